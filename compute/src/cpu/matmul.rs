@@ -1,7 +1,22 @@
 //! Matrix products: a checked, safe face of the `gemm` crate, always on one thread.
 
+use super::Buffer;
+use super::transpose::transpose;
 use crate::ending;
 use gemm::{Parallelism, gemm};
+use std::cell::RefCell;
+use std::ops::RangeInclusive;
+
+/// Rows of a, and values of b, with which the library's packing of a transposed b takes about as long as the product.
+const FEW_ROWS: RangeInclusive<usize> = 16..=192;
+const LARGE: usize = 1 << 18;
+/// Columns of such a product that are made at once: they stay in the cache.
+const BAND: usize = 384;
+
+thread_local! {
+    /// Room for [`multiply_transposes`]; it grows to the largest that a thread needs.
+    static ROOM: RefCell<Buffer> = RefCell::new(Buffer::zeros(0));
+}
 
 /// A view of a matrix inside a slice.
 #[derive(Clone, Copy)]
@@ -82,6 +97,10 @@ pub(crate) fn multiply(
     if ending::is_near() {
         return;
     }
+    let is_transposed = a.column_stride == 1 && b.column_stride > 1;
+    if is_transposed && write == Write::Replace && FEW_ROWS.contains(&a.rows) && b.rows * b.columns >= LARGE {
+        return multiply_transposes(into, stride, scale, a, b.transposed());
+    }
     // SAFETY: the assertions here and in `Matrix::new` keep every element of the three views inside its slice (strides
     // are not negative); `into` is borrowed exclusively, so it overlaps neither operand, and its elements are
     // distinct. `gemm` reads and writes nothing else.
@@ -110,6 +129,24 @@ pub(crate) fn multiply(
     }
 }
 
+/// `into` = scale x a w^T, computed as (w a^T)^T: the library then reads the weights where they lie.
+fn multiply_transposes(into: &mut [f32], stride: usize, scale: f32, a: Matrix<'_>, weights: Matrix<'_>) {
+    let (rows, depth) = (a.rows, a.columns);
+    ROOM.with_borrow_mut(|room| {
+        if room.len() < (depth + BAND) * rows {
+            *room = Buffer::zeros((depth + BAND) * rows);
+        }
+        let (product, turned) = room.split_at_mut(BAND * rows);
+        transpose(a.data, rows, depth, a.row_stride, turned, rows);
+        for first in (0..weights.rows).step_by(BAND) {
+            let data = &weights.data[first * weights.row_stride..];
+            let band = Matrix::new(data, BAND.min(weights.rows - first), depth, weights.row_stride);
+            multiply(product, rows, Write::Replace, scale, band, Matrix::new(turned, depth, rows, rows));
+            transpose(product, band.rows, rows, rows, &mut into[first..], stride);
+        }
+    });
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -125,6 +162,22 @@ mod tests {
         assert_eq!(c, [14.0, 10.0, 10.0, 32.0, 22.0, 10.0]);
         multiply(&mut c, 3, Write::Add, 1.0, a, b);
         assert_eq!(c, [21.0, 15.0, 10.0, 48.0, 33.0, 10.0]);
+    }
+
+    #[test]
+    fn few_rows_times_large_transposed_weights() {
+        // Small integers: every sum is exact. No size is a multiple of a tile or a band, and all rows have padding.
+        let (rows, depth, columns) = (19, 333, 801);
+        let values = |len: usize| (0..len).map(|at| (at * at % 7) as f32 - 3.0).collect::<Vec<_>>();
+        let (a, w) = (values(rows * 335), values(columns * 334));
+        let mut into = vec![0.5; rows * 803];
+        let weights = Matrix::new(&w, columns, depth, 334).transposed();
+        multiply(&mut into, 803, Write::Replace, 2.0, Matrix::new(&a, rows, depth, 335), weights);
+        for (at, found) in into.iter().enumerate() {
+            let (row, column) = (at / 803, at % 803);
+            let sum = || (0..depth).map(|k| a[row * 335 + k] * w[column * 334 + k]).sum::<f32>();
+            assert_eq!(*found, if column < columns { 2.0 * sum() } else { 0.5 }, "{row} {column}");
+        }
     }
 
     #[test]
