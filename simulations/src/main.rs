@@ -54,6 +54,11 @@ enum Command {
         max_overrun is strict, as in a demo, and every slot counts all who were drawn."
     )]
     Replay(commands::replay::Arguments),
+    /// Print a hash of all that happens in each of the search's worlds
+    #[command(
+        after_help = "Example:\n  driftless-sim traces --seeds 200 > before.txt\n\nA change that only moves code leaves every line as it is."
+    )]
+    Traces(commands::traces::Arguments),
     /// Compute a trace of FedCompass's reference implementation again, event by event
     #[command(
         after_help = "Example:\n  driftless-sim replay-fedcompass simulations/traces/fedcompass.json --json\n\nThe last \
@@ -72,6 +77,7 @@ fn main() -> ExitCode {
         Command::Run(arguments) => commands::run::run(arguments),
         Command::Sweep(arguments) => commands::sweep::run(arguments),
         Command::Search(arguments) => commands::search::run(arguments),
+        Command::Traces(arguments) => commands::traces::run(arguments),
         #[cfg(feature = "mutants")]
         Command::Mutants(arguments) => commands::mutants::run(arguments),
         Command::Record(arguments) => commands::record::run(arguments),

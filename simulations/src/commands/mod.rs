@@ -10,6 +10,7 @@ pub mod run;
 pub mod search;
 pub mod sweep;
 pub mod table;
+pub mod traces;
 
 use crate::session_folder::FolderError;
 

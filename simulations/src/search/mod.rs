@@ -9,7 +9,7 @@ mod volunteers;
 pub use cut::Cut;
 pub use draw::{Draw, Wish};
 pub use shrink::shrink;
-pub use trial::{Finding, quietly, try_out};
+pub use trial::{Finding, quietly, trace, try_out};
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

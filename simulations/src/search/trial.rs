@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
 
+use driftless_protocol::Hash;
 use driftless_protocol::event::{Command, Ending};
 use driftless_protocol::time::{Span, Time};
 
@@ -65,13 +66,21 @@ impl std::fmt::Display for Finding {
 /// # Errors
 /// What went wrong.
 pub fn try_out(draw: &Draw) -> Result<(), Finding> {
+    trace(draw).map(drop)
+}
+
+/// [`World::trace`] at a world's end.
+///
+/// # Errors
+/// What went wrong.
+pub fn trace(draw: &Draw) -> Result<Hash, Finding> {
     match panic::catch_unwind(AssertUnwindSafe(|| live(draw))) {
         Ok(result) => result,
         Err(cause) => Err(Finding::Panic(LAST.take().unwrap_or_else(|| message(cause.as_ref())))),
     }
 }
 
-fn live(draw: &Draw) -> Result<(), Finding> {
+fn live(draw: &Draw) -> Result<Hash, Finding> {
     let violated = |violation: Violation| Finding::Violation(violation.promise, violation.to_string());
     let impossible = |error: SetupError| Finding::Violation(Promise::Driver, error.to_string());
     let mut world = World::new(draw.setup.clone()).map_err(impossible)?;
@@ -119,7 +128,7 @@ fn live(draw: &Draw) -> Result<(), Finding> {
     };
     let wrong = |peer: usize| halts(peer) || left_behind(peer);
     let come_to_the_end = voters(&world).into_iter().all(ended) && !(0..world.peers().len()).any(wrong);
-    if come_to_the_end { Ok(()) } else { Err(Finding::Stuck(standing(&world))) }
+    if come_to_the_end { Ok(world.trace()) } else { Err(Finding::Stuck(standing(&world))) }
 }
 
 /// Where every peer stands.

@@ -78,7 +78,7 @@ const TERN: &[f32] = &[0.017, 0.012, 0.025];
 const GAMMA: &[f32] = &[0.1, 0.05, 0.2];
 
 /// The rows.
-pub const ROWS: [Row; 18] = [
+pub const ROWS: [Row; 20] = [
     Row {
         name: "synchronous-adamw",
         kind: Kind::Synchronous { muon: false },
@@ -167,6 +167,19 @@ pub const ROWS: [Row; 18] = [
         reference: None,
     },
     Row { name: "muloco-h15-inner", kind: Kind::MuLoCoInner, rates: TERN, reference: None },
+    // The presets of a model whose own H is 30, such as gpt:small.
+    Row {
+        name: "tern-loco-h10",
+        kind: session(MethodName::TernLoCo, 10, None, false),
+        rates: TERN,
+        reference: None,
+    },
+    Row {
+        name: "tern-loco-thin-h30",
+        kind: session(MethodName::TernLoCoThin, 30, None, false),
+        rates: TERN,
+        reference: None,
+    },
 ];
 
 impl Row {
