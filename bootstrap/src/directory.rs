@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use driftless_network::control::Control;
 use driftless_network::directory::{Listed, to_bytes};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::manifest::SignedManifest;
-use driftless_protocol::wire::Message;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::SignedManifest;
+use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use clap::Parser;
 use driftless_network::control::{Control, ControlConfig, ControlError, ControlEvent, Limits, ReplyHandle};
 use driftless_network::directory::DIRECTORY;
-use driftless_protocol::wire::Message;
+use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use driftless_network::bandwidth::{Caps, Rate};
 use driftless_network::blobs::{BindError, BlobStore, DataPlane, Hooks, Source, StoreError, Welcome};
 use driftless_network::control::{Control, Reach, both, ip_of};
-use driftless_protocol::manifest::DataFile;
-use driftless_protocol::wire::{Message, limits};
+use driftless_protocol::agreed::limits;
+use driftless_protocol::agreed::manifest::DataFile;
+use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use tokio::task::JoinHandle;
 

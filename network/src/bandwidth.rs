@@ -11,7 +11,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-pub use driftless_protocol::rate::{Rate, RateError};
+pub use driftless_protocol::basics::rate::{Rate, RateError};
 
 const NANOS: u128 = 1_000_000_000;
 

@@ -4,7 +4,8 @@ use std::sync::LazyLock;
 
 use bincode::{Decode, Encode};
 use driftless_protocol::Hash;
-use driftless_protocol::wire::{self, WireError, limits};
+use driftless_protocol::agreed::limits;
+use driftless_protocol::basics::wire::{self, WireError};
 
 /// The port that entry points listen on unless told otherwise.
 pub const PORT: u16 = 4001;

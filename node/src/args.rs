@@ -11,8 +11,11 @@ use std::path::PathBuf;
 use clap::builder::ArgPredicate;
 use clap::{Args, Parser, Subcommand};
 use driftless_network::size::size;
-use driftless_protocol::codec::Codec;
 use driftless_protocol::method::MethodName;
+use driftless_protocol::method::codec::Codec;
+
+use crate::bandwidth::Rate;
+use crate::device::{Device, Share};
 
 pub use bench::{BenchArguments, BenchBlobsArguments, BenchCommand, BenchSlotArguments, ServeBlobsArguments};
 pub use new::{GapsName, NewArguments, PacingName, PrivacyArguments, TableArguments};
@@ -25,9 +28,6 @@ pub use states::{
     AuditArguments, EvalArguments, ExportArguments, HistoryArguments, ImportArguments, MembersArguments,
     NumberType, PredictArguments, SampleArguments, StateArgument, VerifyArguments,
 };
-
-use crate::bandwidth::Rate;
-use crate::device::{Device, Share};
 
 /// Driftless trains one model over ordinary internet links.
 ///

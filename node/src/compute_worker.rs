@@ -5,10 +5,10 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use driftless_protocol::charter::Charter;
-use driftless_protocol::event::Input;
-use driftless_protocol::layout::LayoutError;
-use driftless_protocol::worker::{Work, WorkDone, Worker};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::model::layout::LayoutError;
+use driftless_protocol::session::contribute::worker::{Work, WorkDone, Worker};
+use driftless_protocol::session::event::Input;
 use tokio::sync::mpsc;
 
 use crate::engine::TrainerEngine;

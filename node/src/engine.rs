@@ -10,19 +10,21 @@ use driftless_compute::{
     AdamW, Corpus, Data, DataError, Engine, EngineError, EngineOptions, GpuError, LanguageShape, Muon,
     Optimizer, Schedule, Sgd, ShapeError, Tensor, TrainError, Trainer,
 };
-use driftless_protocol::charter::Charter;
-use driftless_protocol::codec::Codec;
-use driftless_protocol::manifest::{self, Held, Manifest};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::{self, Held, Manifest};
+use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::one_byte::Directions;
 use driftless_protocol::planner;
-use driftless_protocol::worker::{self, EngineFailure, Evaluation, Perturbation, Samples};
-pub use driftless_shapes::shape_of;
+use driftless_protocol::session::contribute::worker::{
+    self, EngineFailure, Evaluation, Perturbation, Samples,
+};
 
 use crate::device::Compute;
-use crate::memory;
 use crate::privacy::Privacy;
 use crate::store::{EngineFiles, StoreError};
-use crate::{tables, texts};
+use crate::{memory, tables, texts};
+
+pub use driftless_shapes::shape_of;
 
 /// Why an engine could not be made for a session.
 #[derive(Debug, thiserror::Error)]
@@ -432,9 +434,9 @@ impl worker::Engine for TrainerEngine {
 mod tests {
     use super::*;
     use driftless_compute::{GptShape, GpuEngine, GpuOptions, Shape};
-    use driftless_protocol::committee::Committee;
-    use driftless_protocol::identity::{Hash, PeerKey};
-    use driftless_protocol::manifest::Data;
+    use driftless_protocol::agreed::committee::Committee;
+    use driftless_protocol::agreed::manifest::Data;
+    use driftless_protocol::basics::identity::{Hash, PeerKey};
     use driftless_protocol::method::one_byte::{Direction, Opening};
     use driftless_protocol::model::Model;
 

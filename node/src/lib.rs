@@ -38,5 +38,6 @@ pub mod tuning;
 pub mod verify;
 pub mod wait;
 
-const _: () = assert!(!driftless_protocol::mutant::ARE_HERE, "seeded bugs are for the simulator alone");
-const _: () = assert!(!driftless_protocol::identity::SIGNATURES_ARE_CHEAP, "a product signs");
+const _: () =
+    assert!(!driftless_protocol::basics::mutant::ARE_HERE, "seeded bugs are for the simulator alone");
+const _: () = assert!(!driftless_protocol::basics::identity::SIGNATURES_ARE_CHEAP, "a product signs");

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use driftless_compute::{LanguageShape, Shape, huggingface, merged};
 use driftless_protocol::Hash;
-use driftless_protocol::block::{CertifiedBlock, Height};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::election::Sitting;
-use driftless_protocol::layout::LayoutError;
-use driftless_protocol::manifest::Held;
-use driftless_protocol::state::{PAGE_BYTES, State};
-use driftless_protocol::transition::{self, CandidateError, CandidateJob, Invalid, Parent};
+use driftless_protocol::agreed::block::{CertifiedBlock, Height};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::election::Sitting;
+use driftless_protocol::agreed::manifest::Held;
+use driftless_protocol::agreed::state::{PAGE_BYTES, State};
+use driftless_protocol::agreed::transition::{self, CandidateError, CandidateJob, Invalid, Parent};
+use driftless_protocol::model::layout::LayoutError;
 
 use crate::engine::{EngineSetupError, check_size, shape_of};
 use crate::node::{NodeError, genesis_state};

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use driftless_protocol::charter::Charter;
-use driftless_protocol::layout::LayoutError;
-use driftless_protocol::state::State;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state::State;
+use driftless_protocol::model::layout::LayoutError;
 
 use crate::engine::shape_of;
 

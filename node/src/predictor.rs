@@ -1,7 +1,7 @@
 //! A session's model of tables, ready to tell rows apart.
 
 use driftless_compute::{CpuEngine, EngineError, Shape, Tensor};
-use driftless_protocol::manifest::{Schema, Target};
+use driftless_protocol::agreed::manifest::{Schema, Target};
 use driftless_tables::Layer;
 
 use crate::quality::{Classes, Quality, Values};

@@ -2,8 +2,8 @@
 
 use driftless_compute::Shape;
 use driftless_compute::huggingface::Imported;
-use driftless_protocol::codec::Codec;
-use driftless_protocol::manifest::{Manifest, Optimizer, Preset};
+use driftless_protocol::agreed::manifest::{Manifest, Optimizer, Preset};
+use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::fedhyper::Follows;
 use driftless_protocol::method::{Combine, Method, MethodName};
 use driftless_protocol::model::{Model, ModelError};

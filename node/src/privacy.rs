@@ -6,8 +6,8 @@
 
 use std::path::{Path, PathBuf};
 
-use driftless_protocol::manifest::Manifest;
-use driftless_protocol::worker::EngineFailure;
+use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::session::contribute::worker::EngineFailure;
 use rand::SeedableRng;
 use rand::rngs::{StdRng, SysRng};
 use rand_distr::{Distribution, StandardNormal};
@@ -232,8 +232,11 @@ mod tests {
 
     fn manifest(method: MethodName) -> Manifest {
         let preset = Manifest::preset("mlp:64-32-10").unwrap().with_method(method);
-        let committee = driftless_protocol::committee::Committee::Steward { key: Default::default() };
-        preset.manifest(committee, driftless_protocol::manifest::Data::Private { max_tokens_per_slot: 1 })
+        let committee = driftless_protocol::agreed::committee::Committee::Steward { key: Default::default() };
+        preset.manifest(
+            committee,
+            driftless_protocol::agreed::manifest::Data::Private { max_tokens_per_slot: 1 },
+        )
     }
 
     /// F8 of the specification of FedCompass.

@@ -1,6 +1,6 @@
 //! How well a model of tables does, as a page of its own with plots.
 
-use driftless_protocol::manifest::{Schema, Target};
+use driftless_protocol::agreed::manifest::{Schema, Target};
 use plotters::prelude::*;
 
 use crate::quality::{Classes, Quality};
@@ -181,7 +181,7 @@ fn points_on(root: &Root<'_>, points: &[(f64, f64)]) -> Drawn {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use driftless_protocol::manifest::{Column, Gaps, Kind, Label, Scale};
+    use driftless_protocol::agreed::manifest::{Column, Gaps, Kind, Label, Scale};
 
     fn schema(holds: Target) -> Schema {
         let scale = Scale { middle: 0.0, spread: 1.0 };

@@ -3,7 +3,7 @@
 //! `run`, `new`, `join` and the peers of `demo` write one [`Line`] per event; `demo` reads its
 //! peers' lines with the same type and adds the peer's number to each.
 
-use driftless_protocol::event::{Ending, Event, Waiting};
+use driftless_protocol::session::event::{Ending, Event, Waiting};
 use driftless_protocol::{Hash, PeerKey};
 use serde::{Deserialize, Serialize};
 

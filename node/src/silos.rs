@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use driftless_protocol::PeerKey;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::coordination::{Coordination, seconds};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::coordination::{Coordination, seconds};
 use serde::Serialize;
 
 use crate::offline::OfflineError;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use driftless_protocol::manifest::Manifest;
+use driftless_protocol::agreed::manifest::Manifest;
 
 use crate::bandwidth::{Caps, Rate};
 
@@ -48,8 +48,8 @@ impl fmt::Display for SlowLine {
 #[cfg(test)]
 mod tests {
     use driftless_protocol::PeerKey;
-    use driftless_protocol::committee::Committee;
-    use driftless_protocol::manifest::Data;
+    use driftless_protocol::agreed::committee::Committee;
+    use driftless_protocol::agreed::manifest::Data;
 
     use super::*;
 

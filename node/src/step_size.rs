@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 
 use driftless_compute::{Batch, Data, DataError, Shape};
-use driftless_protocol::manifest::Preset;
+use driftless_protocol::agreed::manifest::Preset;
 use driftless_protocol::method::ef21::step_size::Smoothness;
 use driftless_protocol::method::{Ef21, Method};
 
@@ -55,7 +55,7 @@ fn gradient_rows(method: &Ef21, batch: u32) -> usize {
 #[cfg(test)]
 mod tests {
     use driftless_compute::AUSTRALIAN;
-    use driftless_protocol::manifest::Manifest;
+    use driftless_protocol::agreed::manifest::Manifest;
     use driftless_protocol::method::MethodName;
 
     use super::*;
@@ -71,7 +71,7 @@ mod tests {
         // A tenth of the rows is for validation.
         assert!((0.8 * 0.0111..1.1 * 0.0111).contains(&gamma), "{gamma}");
         let mut dense = preset("logistic:14-0.001");
-        dense.method.set_codec(driftless_protocol::codec::Codec::F32);
+        dense.method.set_codec(driftless_protocol::method::codec::Codec::F32);
         let whole = of_data(&dense, std::slice::from_ref(&file)).unwrap().unwrap();
         assert!((0.9 * 1.409..1.1 * 1.409).contains(&whole), "{whole}");
         assert_eq!(of_data(&preset("mlp:14-8-2"), &[file]).unwrap(), None);

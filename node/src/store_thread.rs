@@ -8,8 +8,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::Height;
-use driftless_protocol::event::{Record, Recovered};
+use driftless_protocol::agreed::block::Height;
+use driftless_protocol::session::event::{Record, Recovered};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::store::{SessionStore, StoreError};

@@ -7,15 +7,15 @@
 use std::path::PathBuf;
 
 use driftless_protocol::Hash;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::committee::Committee;
-use driftless_protocol::identity::Signer;
-use driftless_protocol::manifest::{
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::{
     Admission, DataFile, Held, Manifest, ManifestError, Origin, Pacing, Parent, Preset, SignedManifest,
 };
+use driftless_protocol::agreed::state::State;
+use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::Combine;
 use driftless_protocol::model::Model;
-use driftless_protocol::state::State;
 
 use crate::node::FoundingFiles;
 use crate::offline::{Offline, OfflineError};

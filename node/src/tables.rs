@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use driftless_compute::{Data, DataError, RowShape, Split, Table};
-use driftless_protocol::manifest::{Kind, Schema, Target};
+use driftless_protocol::agreed::manifest::{Kind, Schema, Target};
 use driftless_protocol::model::{DenseShape, MlpShape, Model, ModelError};
 use driftless_tables::{Scaling, TableError, is_idx};
 

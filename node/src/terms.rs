@@ -4,16 +4,16 @@ use std::path::{Path, PathBuf};
 
 use driftless_compute::huggingface::HuggingFaceError;
 use driftless_compute::{Corpus, DataError, Tokenizer};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::codec::Codec;
-use driftless_protocol::committee::Committee;
-use driftless_protocol::identity::Signer;
-use driftless_protocol::layout::LayoutError;
-use driftless_protocol::manifest::{
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::{
     Admission, Data, DataFile, DeadlineBounds, Manifest, ManifestError, Origin, Pacing, Preset,
     SignedManifest, TABLE_RULES,
 };
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Clip, Combine, Method, MethodName};
+use driftless_protocol::model::layout::LayoutError;
 use driftless_protocol::model::{Model, ModelError};
 use rand::TryRng;
 use rand::rngs::SysRng;
@@ -21,6 +21,7 @@ use rand::rngs::SysRng;
 use crate::engine::shape_of;
 use crate::node::FoundingFiles;
 use crate::parameters;
+
 pub use crate::presets::{Overrides, preset_for, preset_of};
 
 /// Tokens that a contribution from data of one's own may claim: its steps are a bound already.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use driftless_compute::huggingface::{ChatTemplate, Companions};
 use driftless_compute::{CHATS, DataError, Progress, Tokenizer};
-use driftless_protocol::manifest::DataFile;
+use driftless_protocol::agreed::manifest::DataFile;
 use driftless_tables::texts::{self, Forms};
 
 use crate::terms;

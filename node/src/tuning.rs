@@ -1,6 +1,6 @@
 //! Fine-tuning: terms for a model that was trained before, so that it keeps what it knows.
 
-use driftless_protocol::manifest::{Optimizer, Preset, Training};
+use driftless_protocol::agreed::manifest::{Optimizer, Preset, Training};
 use driftless_protocol::method::{Method, MethodName};
 
 use crate::terms::{Overrides, Terms, TermsError};

@@ -1,6 +1,6 @@
 //! A peer's own clock. A session is told no other time than what its process reads there.
 
-use driftless_protocol::time::{Span, Time};
+use driftless_protocol::basics::time::{Span, Time};
 
 /// Millionths of the world's time that pass on a clock that is right.
 const RIGHT: u32 = 1_000_000;

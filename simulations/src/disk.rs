@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::{Announcement, CertifiedBlock, Height, Reset, Slot};
-use driftless_protocol::consensus::WalRecord;
-use driftless_protocol::event::{Bar, Checkpoint, Record, Recovered, Snapshot};
-use driftless_protocol::identity::Signed;
-use driftless_protocol::wire::{BlockReply, SnapshotOffer, limits};
+use driftless_protocol::agreed::block::{Announcement, CertifiedBlock, Height, Reset, Slot};
+use driftless_protocol::agreed::limits;
+use driftless_protocol::basics::identity::Signed;
+use driftless_protocol::session::decide::consensus::WalRecord;
+use driftless_protocol::session::event::{Bar, Checkpoint, Record, Recovered, Snapshot};
+use driftless_protocol::session::message::{BlockReply, SnapshotOffer};
 
 use crate::random::Random;
 

@@ -3,20 +3,19 @@
 use std::sync::Arc;
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::{Announcement, Closing};
-use driftless_protocol::event::{Input, Output, Record, Recovered, Snapshot};
-use driftless_protocol::identity::{Domain, PeerKey, Scope, Signed};
-use driftless_protocol::state::State;
-use driftless_protocol::time::{Span, Time};
-use driftless_protocol::transition::{CandidateError, CandidateJob};
-use driftless_protocol::wire::Message;
-use driftless_protocol::worker::Work;
+use driftless_protocol::agreed::block::{Announcement, Closing};
+use driftless_protocol::agreed::state::State;
+use driftless_protocol::agreed::transition::{CandidateError, CandidateJob};
+use driftless_protocol::basics::identity::{Domain, PeerKey, Scope, Signed};
+use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::session::contribute::worker::Work;
+use driftless_protocol::session::event::{Input, Output, Record, Recovered, Snapshot};
+use driftless_protocol::session::message::Message;
 
 use crate::checkers::{Caps, Checkers, Promise, Write};
 use crate::happening::Happening;
 use crate::peer::Peer;
 use crate::setup::Lie;
-
 use crate::world::{Decided, Violation, World, read};
 
 /// Virtual time of computing a candidate state or putting a snapshot together.

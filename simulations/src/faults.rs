@@ -1,6 +1,6 @@
 //! What goes wrong, when, and how: all of it from the seed.
 
-use driftless_protocol::time::{Span, Time};
+use driftless_protocol::basics::time::{Span, Time};
 
 use crate::happening::Happening;
 use crate::random::Random;

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::session::LONGEST_WAIT;
-use driftless_protocol::time::{Span, Time};
 
 /// What a peer's line carries in each direction, in bytes per second; `None` for no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

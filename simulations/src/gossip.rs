@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use driftless_protocol::Hash;
-use driftless_protocol::event::Input;
-use driftless_protocol::time::Time;
-use driftless_protocol::wire::Message;
+use driftless_protocol::basics::time::Time;
+use driftless_protocol::session::event::Input;
+use driftless_protocol::session::message::Message;
 
 use crate::happening::Happening;
 use crate::world::{Violation, World};

@@ -4,11 +4,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use driftless_protocol::Hash;
-use driftless_protocol::catch_up::AssembleJob;
-use driftless_protocol::event::{Command, Input};
-use driftless_protocol::time::Time;
-use driftless_protocol::transition::CandidateJob;
-use driftless_protocol::worker::Work;
+use driftless_protocol::agreed::transition::CandidateJob;
+use driftless_protocol::basics::time::Time;
+use driftless_protocol::session::contribute::worker::Work;
+use driftless_protocol::session::event::{Command, Input};
+use driftless_protocol::session::follow::catch_up::AssembleJob;
 
 use crate::faults::Fault;
 

@@ -1,6 +1,6 @@
 //! Peers notice whom they reach, and whom no more.
 
-use driftless_protocol::event::Input;
+use driftless_protocol::session::event::Input;
 
 use crate::happening::Happening;
 use crate::world::{Violation, World};

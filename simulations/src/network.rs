@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use driftless_protocol::time::Span;
+use driftless_protocol::basics::time::Span;
 
 use crate::random::Random;
 

@@ -1,9 +1,9 @@
 //! A height that is overdue: what bounds the wait for it, and whether the voters could have decided it.
 
-use driftless_protocol::charter::Charter;
-use driftless_protocol::event::Waiting;
-use driftless_protocol::identity::PeerKey;
-use driftless_protocol::time::Span;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::basics::identity::PeerKey;
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::session::event::Waiting;
 
 use crate::checkers::{Promise, Terms};
 use crate::engine::Nominal;

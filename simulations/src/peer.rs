@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use driftless_protocol::Hash;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::control::Control;
-use driftless_protocol::event::{Command, Ending, Event, Output, Snapshot};
-use driftless_protocol::identity::{PeerKey, Signer};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::control::Control;
+use driftless_protocol::agreed::state::{Array, State};
+use driftless_protocol::basics::identity::{PeerKey, Signer};
+use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::session::Session;
-use driftless_protocol::state::{Array, State};
-use driftless_protocol::time::{Span, Time};
-use driftless_protocol::worker::{Work, Worker};
+use driftless_protocol::session::contribute::worker::{Work, Worker};
+use driftless_protocol::session::event::{Command, Ending, Event, Output, Snapshot};
 
 use crate::clock::Clock;
 use crate::disk::Disk;

@@ -2,7 +2,7 @@
 //! does not move the others.
 
 use driftless_protocol::Hash;
-use driftless_protocol::time::Span;
+use driftless_protocol::basics::time::Span;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use driftless_protocol::archive::{SegmentError, read_segment};
-use driftless_protocol::block::CertifiedBlock;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::identity::Hash;
-use driftless_protocol::manifest::{Manifest, ManifestError, SignedManifest};
+use driftless_protocol::agreed::archive::{SegmentError, read_segment};
+use driftless_protocol::agreed::block::CertifiedBlock;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::{Manifest, ManifestError, SignedManifest};
+use driftless_protocol::basics::identity::Hash;
 
 /// The largest chain file that is read; the store begins a new one long before.
 const MAX_SEGMENT: u64 = 1 << 30;

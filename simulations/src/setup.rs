@@ -4,14 +4,16 @@ use std::path::Path;
 
 use driftless_compute::{Example, TINY_SHAKESPEARE};
 use driftless_protocol::Hash;
-use driftless_protocol::codec::Codec;
-use driftless_protocol::committee::{Committee, QuorumRule};
-use driftless_protocol::identity::{PeerKey, Signer};
-use driftless_protocol::manifest::{Data, DataFile, DeadlineBounds, Manifest, Optimizer, Preset, Training};
+use driftless_protocol::agreed::committee::{Committee, QuorumRule};
+use driftless_protocol::agreed::manifest::{
+    Data, DataFile, DeadlineBounds, Manifest, Optimizer, Preset, Training,
+};
+use driftless_protocol::basics::identity::{PeerKey, Signer};
+use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Method, MethodName, Overrun, StreamingDiLoCo};
 use driftless_protocol::model::{GptShape, Model};
 use driftless_protocol::session::Options;
-use driftless_protocol::time::{Span, Time};
 
 use crate::engine::{EngineKind, shape_of};
 use crate::faults::Fault;

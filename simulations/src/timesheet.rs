@@ -1,7 +1,7 @@
 //! Where the peers' time went: each moment of each peer is in exactly one column.
 
-use driftless_protocol::event::{Event, Waiting};
-use driftless_protocol::time::Time;
+use driftless_protocol::basics::time::Time;
+use driftless_protocol::session::event::{Event, Waiting};
 use serde::Serialize;
 
 use crate::peer::Peer;

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use driftless_protocol::Hash;
-use driftless_protocol::event::{Input, patience};
-use driftless_protocol::identity::PeerKey;
+use driftless_protocol::basics::identity::PeerKey;
+use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::session::Session;
-use driftless_protocol::time::{Span, Time};
+use driftless_protocol::session::event::{Input, patience};
 
 use crate::checkers::Way;
 use crate::flows::{Access, Flows, Route};

@@ -8,16 +8,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::{CertifiedBlock, Height, Slot};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::event::{Command, Input};
-use driftless_protocol::identity::PeerKey;
-use driftless_protocol::manifest::Manifest;
+use driftless_protocol::agreed::block::{CertifiedBlock, Height, Slot};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::agreed::state::{Array, State};
+use driftless_protocol::basics::identity::PeerKey;
+use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::method::one_byte::Measurement;
-use driftless_protocol::state::{Array, State};
-use driftless_protocol::time::{Span, Time};
-use driftless_protocol::wire::Message;
-use driftless_protocol::worker::{EngineFailure, Evaluation, Work, WorkDone};
+use driftless_protocol::session::contribute::worker::{EngineFailure, Evaluation, Work, WorkDone};
+use driftless_protocol::session::event::{Command, Input};
+use driftless_protocol::session::message::Message;
 
 use crate::checkers::{Broken, Checkers, Promise};
 use crate::engine::{CostModel, EngineKind, Nominal};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use driftless_protocol::manifest::{Column, Gaps, Kind, Label, Scale, Schema, Target};
+use driftless_protocol::agreed::manifest::{Column, Gaps, Kind, Label, Scale, Schema, Target};
 
 use crate::error::{CellError, TableError, some};
 use crate::matching::{find, usual_labels};

@@ -3,15 +3,14 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-use driftless_protocol::manifest::{Gaps, Kind, Schema, Target};
+use driftless_protocol::agreed::manifest::{Gaps, Kind, Schema, Target};
 
 use crate::cell::{Cell, truth};
 use crate::content::MAX_VALUES;
 use crate::error::{CellError, TableError, some};
 use crate::marks::Mark;
-use crate::matching;
 use crate::sheet::Sheet;
-use crate::spelling;
+use crate::{matching, spelling};
 
 /// No input is farther from 0: a misplaced point in one row does not ruin what all houses learn.
 pub const LIMIT: f32 = 10.0;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use driftless_protocol::manifest::ManifestError;
+use driftless_protocol::agreed::manifest::ManifestError;
 
 use crate::content::MAX_VALUES;
 

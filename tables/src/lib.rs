@@ -1,7 +1,7 @@
 //! Tables as people save them, as numbers that mean the same in every house of a session.
 //!
 //! A [`Sheet`] is a file's rows, whatever its format, encoding, separator and header. [`describe`] draws a
-//! [`Schema`](driftless_protocol::manifest::Schema) from a founder's files; [`read`] turns any house's files into a model's
+//! [`Schema`](driftless_protocol::agreed::manifest::Schema) from a founder's files; [`read`] turns any house's files into a model's
 //! inputs by it, or names file, line and column of what does not fit.
 //!
 //! | file | idea |

@@ -1,6 +1,6 @@
 //! Which column of a file is which of the schema's: by name, or by place where nobody named them.
 
-use driftless_protocol::manifest::Schema;
+use driftless_protocol::agreed::manifest::Schema;
 
 use crate::error::{TableError, some};
 use crate::sheet::Sheet;

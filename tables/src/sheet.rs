@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use driftless_protocol::manifest::Schema;
+use driftless_protocol::agreed::manifest::Schema;
 
 use crate::cell::Cell;
 use crate::columnar::Columnar;

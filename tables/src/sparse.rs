@@ -4,7 +4,7 @@
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
-use driftless_protocol::manifest::Schema;
+use driftless_protocol::agreed::manifest::Schema;
 
 use crate::cell::Cell;
 use crate::content::Text;

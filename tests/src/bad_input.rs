@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
-use driftless_protocol::identity::Signer;
-use driftless_protocol::invitation::Invitation;
-
+use driftless_protocol::agreed::invitation::Invitation;
+use driftless_protocol::basics::identity::Signer;
 use driftless_tests::peers::program::{Outcome, Running, folder_with_text, run, text};
 
 fn new<'a>(dir: &'a Path, more: &[&'a str]) -> Outcome {

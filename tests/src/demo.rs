@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use driftless_protocol::invitation::Invitation;
-
+use driftless_protocol::agreed::invitation::Invitation;
 use driftless_tests::peers::program::{Running, folder_with_text, run, text};
 
 #[test]

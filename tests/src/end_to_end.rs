@@ -45,6 +45,7 @@ mod models;
 mod plan;
 mod private_data;
 mod real_and_simulated;
+mod released_paths;
 mod silos;
 mod steward;
 mod succession;

@@ -3,12 +3,11 @@
 use driftless_compute::{
     AdamW, CpuEngine, Data, EngineOptions, GptShape, Optimizer, Shape, TINY_SHAKESPEARE, Trainer, huggingface,
 };
-use driftless_protocol::charter::Charter;
-use driftless_protocol::committee::Committee;
-use driftless_protocol::manifest::{Data as Texts, Manifest, Preset};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::{Data as Texts, Manifest, Preset};
 use driftless_protocol::method::MethodName;
 use driftless_protocol::model::{self, Model};
-
 use driftless_tests::peers::program::{Running, run, text};
 
 const SHAPE: GptShape = GptShape { layers: 1, heads: 2, width: 32, context: 32, vocabulary: 256 };

@@ -6,17 +6,16 @@ use std::path::{Path, PathBuf};
 use driftless::demo::{Addresses, Order};
 use driftless::store::Folder;
 use driftless::terms::{self, Overrides, Terms};
-use driftless_protocol::committee::{Committee, QuorumRule};
-use driftless_protocol::identity::Signer;
-use driftless_protocol::invitation::{Invitation, Ticket};
-use driftless_protocol::manifest::{Admission, DeadlineBounds, Manifest, Pacing};
+use driftless_protocol::agreed::committee::{Committee, QuorumRule};
+use driftless_protocol::agreed::invitation::{Invitation, Ticket};
+use driftless_protocol::agreed::manifest::{Admission, DeadlineBounds, Manifest, Pacing};
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::{Combine, MethodName};
-use driftless_protocol::time::Span;
 use driftless_sim::record::record;
 use driftless_sim::replay::{Certificates, Options, Verdict, replay};
 use driftless_sim::scenario::Scenario;
 use driftless_sim::session_folder::SessionFolder;
-
 use driftless_tests::peers::program::{Running, folder_with_text, text};
 
 const PEERS: usize = 4;

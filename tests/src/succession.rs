@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 
 use driftless::offline::{Offline, find};
 use driftless_protocol::Hash;
-use driftless_protocol::state::Page;
+use driftless_protocol::agreed::state::Page;
+use driftless_tests::peers::program::{Running, folder_with_text, run, text};
 use serde_json::Value;
 use tempfile::TempDir;
-
-use driftless_tests::peers::program::{Running, folder_with_text, run, text};
 
 const LISTEN: [&str; 4] = ["--listen", "127.0.0.1:0", "--threads", "1"];
 

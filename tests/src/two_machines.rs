@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use driftless_protocol::invitation::Invitation;
-use driftless_tests::hosts::{Families, Internet, Ports};
-use serde_json::Value;
-
-use driftless_tests::hosts::Person;
+use driftless_protocol::agreed::invitation::Invitation;
+use driftless_tests::hosts::{Families, Internet, Person, Ports};
 use driftless_tests::peers::program::Running;
+use serde_json::Value;
 
 /// A block that counts so many.
 pub fn counts(number: u64) -> impl Fn(&Value) -> bool {

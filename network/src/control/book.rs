@@ -347,7 +347,7 @@ mod tests {
     #[test]
     fn a_relay_is_asked_again_while_other_addresses_are_dialled() {
         let mut book = Book::new(SMALL, GRACE);
-        let key = driftless_protocol::identity::Signer::from_seed([9; 32]).key();
+        let key = driftless_protocol::basics::identity::Signer::from_seed([9; 32]).key();
         let relay = peer_of(&key).unwrap();
         let through: Multiaddr = format!("/ip4/5.1.1.2/tcp/4001/p2p/{relay}/p2p-circuit").parse().unwrap();
         let all = vec![address(1)[0].clone(), through.clone()];
@@ -367,7 +367,8 @@ mod tests {
         let mut book = Book::new(SMALL, GRACE);
         book.keep(LARGE, [address(1), address(2)].concat(), 9, at(0));
         book.take_due(at(0));
-        let large = crate::control::peer_of(&driftless_protocol::identity::Signer::from_seed([1; 32]).key());
+        let large =
+            crate::control::peer_of(&driftless_protocol::basics::identity::Signer::from_seed([1; 32]).key());
         book.misled(&LARGE, &address(1)[0].clone().with_p2p(large.unwrap()).unwrap());
         book.dial_failed(&LARGE, at(1));
         assert_eq!(book.take_due(at(1) + FIRST_WAIT), [(LARGE, address(2))]);

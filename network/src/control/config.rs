@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use driftless_protocol::wire::limits;
+use driftless_protocol::agreed::limits;
 use libp2p::Multiaddr;
 
 use super::rate::PeerRates;

@@ -30,7 +30,7 @@ pub(crate) fn keypair_of(mut seed: [u8; 32]) -> Keypair {
 
 #[cfg(test)]
 mod tests {
-    use driftless_protocol::identity::Signer;
+    use driftless_protocol::basics::identity::Signer;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use driftless_protocol::codec::Codec;
+use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Combine, MethodName};
 
 use super::NetworkArguments;

@@ -3,19 +3,18 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use driftless_protocol::block::Payload;
-use driftless_protocol::coordination::seconds;
+use driftless_protocol::agreed::block::Payload;
+use driftless_protocol::agreed::coordination::seconds;
 use driftless_protocol::{Hash, PeerKey};
 use serde_json::json;
 
 use super::CommandError;
 use crate::args::AuditArguments;
-use crate::offline;
 use crate::output::{Output, bytes, columns};
 use crate::privacy::Privacy;
-use crate::quality_page;
 use crate::store::Folder;
 use crate::verify::{Followed, charter_of, follow};
+use crate::{offline, quality_page};
 
 /// An update of this house that a block names.
 struct Update {

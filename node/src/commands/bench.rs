@@ -28,7 +28,7 @@ fn engine(options: &BenchArguments, output: Output) -> Result<(), CommandError> 
         return Err(CommandError::Usage("--seconds is a number above 0".into()));
     }
     let wrong = |error: driftless_protocol::model::ModelError| CommandError::Usage(error.to_string());
-    let preset = driftless_protocol::manifest::Manifest::preset(&options.model).map_err(wrong)?;
+    let preset = driftless_protocol::agreed::manifest::Manifest::preset(&options.model).map_err(wrong)?;
     let shape = terms::engine_shape(&options.model).map_err(wrong)?;
     if shape.text().is_none() {
         return Err(CommandError::Usage("--model is one of texts, such as gpt:tiny".into()));

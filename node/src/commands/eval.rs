@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use driftless_compute::{Batch, Corpus, CpuEngine, Data, EngineOptions, Optimizer, Shape, evaluate};
-use driftless_protocol::manifest::Origin;
-use driftless_protocol::state::State;
+use driftless_protocol::agreed::manifest::Origin;
+use driftless_protocol::agreed::state::State;
 use serde_json::json;
 
 use super::CommandError;

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use driftless_protocol::PeerKey;
-use driftless_protocol::block::Role;
-use driftless_protocol::invitation::Invitation;
+use driftless_protocol::agreed::block::Role;
+use driftless_protocol::agreed::invitation::Invitation;
 use serde_json::Value;
 
 use super::CommandError;

@@ -4,10 +4,10 @@ use std::io::{BufWriter, Write};
 use std::path::Path;
 
 use driftless_protocol::PeerKey;
-use driftless_protocol::block::{Block, Counted, Evidence, Item, Merged, Payload};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::membership::ControlPage;
-use driftless_protocol::transition::Part;
+use driftless_protocol::agreed::block::{Block, Counted, Evidence, Item, Merged, Payload};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::membership::ControlPage;
+use driftless_protocol::agreed::transition::Part;
 use serde::Serialize;
 
 use super::CommandError;

@@ -3,7 +3,7 @@
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
 
-use driftless_protocol::identity::Signer;
+use driftless_protocol::basics::identity::Signer;
 use serde_json::json;
 
 use super::CommandError;

@@ -3,14 +3,12 @@
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
-use driftless_protocol::invitation::{Invitation, InvitationError};
+use driftless_protocol::agreed::invitation::{Invitation, InvitationError};
 use tokio::sync::watch;
 
-use super::CommandError;
 use super::foreground::{Foreground, Opening};
-use super::kept;
 use super::new::session_options;
-use super::open_sessions;
+use super::{CommandError, kept, open_sessions};
 use crate::args::JoinArguments;
 use crate::config;
 use crate::node::{JoinProgress, SessionOptions};

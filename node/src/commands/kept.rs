@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use driftless_protocol::Hash;
-use driftless_protocol::invitation::Invitation;
+use driftless_protocol::agreed::invitation::Invitation;
 
 use super::CommandError;
 use crate::config::ConfigError;

@@ -3,9 +3,9 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use driftless_protocol::committee::Committee;
-use driftless_protocol::identity::Signer;
-use driftless_protocol::manifest::{Data, DataFile, Manifest, ManifestError, Origin};
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::{Data, DataFile, Manifest, ManifestError, Origin};
+use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::model::Model;
 use driftless_tables::TableError;
 use toml::{Table, Value};

@@ -75,7 +75,7 @@ pub enum CommandError {
     Succession(#[from] SuccessionError),
     /// An invitation.
     #[error(transparent)]
-    Invitation(#[from] driftless_protocol::invitation::InvitationError),
+    Invitation(#[from] driftless_protocol::agreed::invitation::InvitationError),
     /// The engine.
     #[error(transparent)]
     Engine(#[from] driftless_compute::EngineError),

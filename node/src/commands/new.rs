@@ -3,22 +3,19 @@
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::PeerKey;
-use driftless_protocol::codec::Codec;
-use driftless_protocol::committee::{Committee, QuorumRule};
-use driftless_protocol::identity::Signer;
-use driftless_protocol::manifest::{
+use driftless_protocol::agreed::committee::{Committee, QuorumRule};
+use driftless_protocol::agreed::manifest::{
     Admission, Data, DeadlineBounds, Held, Manifest, ManifestError, Pacing, Preset, TABLE_RULES,
 };
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Method, MethodName};
 use driftless_protocol::model::Model;
 use driftless_tables::TableError;
 
-use super::CommandError;
 use super::foreground::Foreground;
-use super::identity;
-use super::kept;
 use super::new_from::{self, Beginning, Source};
-use super::plan;
+use super::{CommandError, identity, kept, plan};
 use crate::args::{NewArguments, PacingName};
 use crate::config::{self, Config};
 use crate::engine::shape_of;
@@ -26,12 +23,10 @@ use crate::node::{FoundingFiles, SessionOptions};
 use crate::output::Output;
 use crate::report::{Line, Report, short};
 use crate::settings::Settings;
-use crate::step_size;
 use crate::store::{Folder, SessionFolder};
-use crate::tables;
 use crate::terms::{self, Founding, Overrides, Terms};
 use crate::texts::{self, Reads};
-use crate::tuning;
+use crate::{step_size, tables, tuning};
 
 /// Founds a session and runs it until it ends or is stopped.
 pub(super) async fn run(options: &NewArguments, dir: PathBuf, output: Output) -> Result<(), CommandError> {

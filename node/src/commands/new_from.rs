@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use driftless_compute::huggingface::{self, Companions, Imported};
 use driftless_compute::{Adapters, LanguageShape, Shape, Tokenizer};
-use driftless_protocol::identity::Signer;
-use driftless_protocol::manifest::Manifest;
+use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::model::Model;
 
 use super::CommandError;

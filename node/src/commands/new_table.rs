@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use driftless_protocol::identity::Signer;
-use driftless_protocol::manifest::{Data, Gaps, Houses, Manifest, Rows, Schema, TABLE_RULES, Weight};
+use driftless_protocol::agreed::manifest::{Data, Gaps, Houses, Manifest, Rows, Schema, TABLE_RULES, Weight};
+use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::MethodName;
 use driftless_tables::{Described, Wishes, describe};
 

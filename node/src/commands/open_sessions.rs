@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use driftless_protocol::charter::Charter;
-use driftless_protocol::invitation::Invitation;
-use driftless_protocol::manifest::SignedManifest;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::invitation::Invitation;
+use driftless_protocol::agreed::manifest::SignedManifest;
 use driftless_protocol::{Hash, PeerKey};
 use rand::TryRng;
 use rand::rngs::SysRng;

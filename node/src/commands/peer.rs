@@ -7,8 +7,8 @@ use std::io::{BufRead, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use driftless_protocol::invitation::Invitation;
-use driftless_protocol::manifest::{Manifest, SignedManifest};
+use driftless_protocol::agreed::invitation::Invitation;
+use driftless_protocol::agreed::manifest::{Manifest, SignedManifest};
 use libp2p::Multiaddr;
 use tokio::sync::{mpsc, oneshot};
 

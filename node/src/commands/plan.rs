@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use driftless_protocol::committee::{Committee, MAX_SEATS};
-use driftless_protocol::identity::PeerKey;
-use driftless_protocol::manifest::{Data, Manifest};
+use driftless_protocol::agreed::committee::{Committee, MAX_SEATS};
+use driftless_protocol::agreed::manifest::{Data, Manifest};
+use driftless_protocol::basics::identity::PeerKey;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
 use driftless_protocol::planner::{
     Advice, ByRole, Circumstances, Limits, Line, Nearest, Peers, Plan, Role, measured_loss, misfits, nearest,
     plan, recommend,
 };
 use driftless_protocol::session::WRITES_PER_DAY;
-use driftless_protocol::time::Span;
 use serde_json::{Value, json};
 
 use super::CommandError;

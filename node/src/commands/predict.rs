@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
-use driftless_protocol::manifest::Target;
+use driftless_protocol::agreed::manifest::Target;
 use driftless_tables::{Cell, Encoder, Sheet};
 use serde_json::{Map, Value, json};
 

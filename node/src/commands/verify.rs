@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::Height;
+use driftless_protocol::agreed::block::Height;
 use serde_json::json;
 
 use super::CommandError;

@@ -322,7 +322,7 @@ impl Ledger {
 
 /// A reason to wait, as it fits into a column.
 fn waiting_word(reason: &str) -> &'static str {
-    use driftless_protocol::event::Waiting;
+    use driftless_protocol::session::event::Waiting;
     let words = [
         (Waiting::Paused, "paused"),
         (Waiting::Stopped, "not finite"),

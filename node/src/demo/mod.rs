@@ -24,9 +24,9 @@ use std::path::{Path, PathBuf};
 
 use driftless_compute::sample::Sampling;
 use driftless_protocol::PeerKey;
-use driftless_protocol::manifest::{DeadlineBounds, Manifest};
+use driftless_protocol::agreed::manifest::{DeadlineBounds, Manifest};
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
-use driftless_protocol::time::Span;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -41,10 +41,11 @@ use crate::terms::{Overrides, deadline_for, tokens_of_slots};
 use crate::verify;
 use ledger::Ledger;
 use setup::Plan;
-pub use slot::run as bench_slot;
 use summary::{Summary, losses_differ};
 use table::Table;
 use troupe::Troupe;
+
+pub use slot::run as bench_slot;
 
 /// Where a peer listens: what a peer writes to `DIR/addresses`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use driftless_compute::Example;
-use driftless_protocol::committee::{Committee, MAX_SEATS, QuorumRule};
-use driftless_protocol::identity::Signer;
-use driftless_protocol::invitation::{Invitation, Ticket};
-use driftless_protocol::manifest::{Admission, Data, DeadlineBounds, Pacing, Preset};
+use driftless_protocol::agreed::committee::{Committee, MAX_SEATS, QuorumRule};
+use driftless_protocol::agreed::invitation::{Invitation, Ticket};
+use driftless_protocol::agreed::manifest::{Admission, Data, DeadlineBounds, Pacing, Preset};
+use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::Combine;
 
 use super::children::ChildSpec;

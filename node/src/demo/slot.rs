@@ -7,11 +7,11 @@
 
 use std::ops::Add;
 
-use driftless_protocol::codec::Codec;
-use driftless_protocol::manifest::{DeadlineBounds, Manifest, Preset};
+use driftless_protocol::agreed::manifest::{DeadlineBounds, Manifest, Preset};
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::Method;
+use driftless_protocol::method::codec::Codec;
 use driftless_protocol::model::{GptShape, Model};
-use driftless_protocol::time::Span;
 use serde::Serialize;
 
 use super::ledger::{Ledger, Peer};

@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use driftless_protocol::agreed::invitation::Invitation;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
@@ -16,7 +17,6 @@ use super::{Addresses, Order};
 use crate::commands::{CommandError, Signals};
 use crate::output::Output;
 use crate::report::{Line, Report};
-use driftless_protocol::invitation::Invitation;
 
 /// Happenings that wait.
 const QUEUE: usize = 256;

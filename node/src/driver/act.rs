@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use driftless_protocol::charter::Charter;
-use driftless_protocol::event::{Input, Output, Record, Recovered, Snapshot, patience};
-use driftless_protocol::time::Span;
-use driftless_protocol::transition::CandidateJob;
-use driftless_protocol::wire::Message;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::transition::CandidateJob;
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::session::event::{Input, Output, Record, Recovered, Snapshot, patience};
+use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::{CertifiedBlock, Height};
-use driftless_protocol::event::Record;
-use driftless_protocol::wire::Message;
+use driftless_protocol::agreed::block::{CertifiedBlock, Height};
+use driftless_protocol::session::event::Record;
+use driftless_protocol::session::message::Message;
 use tokio::time::timeout;
 
 use super::{Driver, DriverError};
@@ -111,7 +111,7 @@ impl Line {
 
 #[cfg(test)]
 mod tests {
-    use driftless_protocol::block::{Block, Certificate};
+    use driftless_protocol::agreed::block::{Block, Certificate};
 
     use super::*;
 

@@ -16,12 +16,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use driftless_protocol::block::{Admittance, Height};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::event::{Ending, Input};
+use driftless_protocol::agreed::block::{Admittance, Height};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::basics::time::Time;
 use driftless_protocol::session::Session;
-use driftless_protocol::time::Time;
-use driftless_protocol::wire::Message;
+use driftless_protocol::session::event::{Ending, Input};
+use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
@@ -32,13 +32,13 @@ use crate::control::{Control, GossipId, ReplyHandle, Verdict};
 use crate::store::{SessionFolder, StoreReader};
 use crate::store_thread::StoreThread;
 use crate::wait::Scene;
-
 use neighbours::Dialling;
-pub(crate) use neighbours::Neighbours;
 use peers::Addresses;
+use report::Reporter;
+
+pub(crate) use neighbours::Neighbours;
 pub(crate) use peers::{Seen, source};
 pub(crate) use pushers::Pushers;
-use report::Reporter;
 pub use report::{SessionEvent, SessionStatus};
 
 /// Inputs from threads and tasks that wait for the session.
@@ -337,7 +337,7 @@ async fn sleep_until(deadline: Option<tokio::time::Instant>) {
 
 #[cfg(test)]
 mod tests {
-    use driftless_protocol::wire::BlockReply;
+    use driftless_protocol::session::message::BlockReply;
 
     use super::*;
 

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driftless_protocol::PeerKey;
-use driftless_protocol::event::{Command, Input};
-use driftless_protocol::wire::{Introduction, Message, limits};
+use driftless_protocol::agreed::limits;
+use driftless_protocol::session::event::{Command, Input};
+use driftless_protocol::session::message::{Introduction, Message};
 use libp2p::Multiaddr;
 use tokio::time::Instant;
 

@@ -5,9 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use driftless_protocol::PeerKey;
-use driftless_protocol::event::Input;
-use driftless_protocol::wire::Message;
-
+use driftless_protocol::session::event::Input;
+use driftless_protocol::session::message::Message;
 use libp2p::Multiaddr;
 
 use super::Driver;
@@ -176,7 +175,7 @@ mod tests {
 
     #[test]
     fn a_peer_is_dialled_where_it_is_seen_and_then_where_it_says() {
-        let peer = driftless_protocol::identity::Signer::from_seed([1; 32]).key();
+        let peer = driftless_protocol::basics::identity::Signer::from_seed([1; 32]).key();
         let told: Vec<SocketAddr> =
             ["10.0.0.1:5", "0.0.0.0:5", "9.9.9.9:7"].iter().map(|text| text.parse().unwrap()).collect();
         let texts = |seen: &str, told: &[SocketAddr]| -> Vec<String> {

@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use driftless_protocol::block::{Admittance, Guest, Height};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::control::Control;
-use driftless_protocol::state::State;
-use driftless_protocol::transition::{check_guest, check_ticket};
+use driftless_protocol::agreed::block::{Admittance, Guest, Height};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::control::Control;
+use driftless_protocol::agreed::state::State;
+use driftless_protocol::agreed::transition::{check_guest, check_ticket};
 use driftless_protocol::{Hash, PeerKey};
 
 /// Shared between the driver, which knows the state, and the data plane, which asks.
@@ -181,8 +181,8 @@ fn known(state: &State) -> BTreeSet<PeerKey> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use driftless_protocol::identity::Signer;
-    use driftless_protocol::membership::{ControlPage, LeaseRules};
+    use driftless_protocol::agreed::membership::{ControlPage, LeaseRules};
+    use driftless_protocol::basics::identity::Signer;
 
     fn state(height: Height, seats: Vec<PeerKey>) -> State {
         let mut control =

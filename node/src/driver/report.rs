@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use driftless_protocol::Hash;
-use driftless_protocol::event::{Ending, Event, Waiting};
+use driftless_protocol::basics::time::Time;
+use driftless_protocol::session::event::{Ending, Event, Waiting};
 use driftless_protocol::session::{Obstacle, Status};
-use driftless_protocol::time::Time;
 use tokio::sync::{mpsc, watch};
 
 use super::Driver;

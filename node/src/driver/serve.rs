@@ -1,7 +1,8 @@
 //! Answers other peers from the store, without the session.
 
 use driftless_protocol::PeerKey;
-use driftless_protocol::wire::{BlockReply, Message, limits};
+use driftless_protocol::agreed::limits;
+use driftless_protocol::session::message::{BlockReply, Message};
 
 use super::Driver;
 use super::neighbours::introduce;

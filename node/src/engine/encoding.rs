@@ -1,7 +1,7 @@
 //! Which codecs a graphics card has kernels for.
 
 use driftless_compute::Encoding;
-use driftless_protocol::codec::Codec;
+use driftless_protocol::method::codec::Codec;
 
 /// How a card encodes as this codec does. Codecs that leave something for later are the processor's, where that is kept.
 pub(super) fn of(codec: Codec, noise: u64) -> Option<Encoding> {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use driftless_protocol::wire::{Introduction, Message};
+use driftless_protocol::session::message::{Introduction, Message};
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 

@@ -97,7 +97,7 @@ impl Node {
             if addresses.is_empty() {
                 addresses.push(local.to_string());
             }
-            addresses.truncate(driftless_protocol::wire::limits::ADDRESSES);
+            addresses.truncate(driftless_protocol::agreed::limits::ADDRESSES);
             addresses
         })
     }

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use driftless_protocol::Hash;
-use driftless_protocol::layout::LayoutError;
-use driftless_protocol::manifest::ManifestError;
+use driftless_protocol::agreed::manifest::ManifestError;
+use driftless_protocol::model::layout::LayoutError;
 
 use crate::blobs::BindError;
 use crate::control::ControlError;

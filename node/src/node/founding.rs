@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::Hash;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::manifest::{Held, SignedManifest};
-use driftless_protocol::state::{PAGE_VALUES, Page, State};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::{Held, SignedManifest};
+use driftless_protocol::agreed::state::{PAGE_VALUES, Page, State};
 
 use super::{Node, NodeError};
 use crate::blobs::BlobStore;

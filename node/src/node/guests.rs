@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use driftless_protocol::PeerKey;
-use driftless_protocol::block::{Grant, Guest, Role};
-use driftless_protocol::event::Input;
+use driftless_protocol::agreed::block::{Grant, Guest, Role};
+use driftless_protocol::session::event::Input;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 

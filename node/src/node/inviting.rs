@@ -1,9 +1,9 @@
 //! Invitations that this node makes.
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::Role;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::invitation::{Invitation, Ticket};
+use driftless_protocol::agreed::block::Role;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::invitation::{Invitation, Ticket};
 use libp2p::Multiaddr;
 use rand::TryRng;
 use rand::rngs::SysRng;

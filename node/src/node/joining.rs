@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use driftless_protocol::block::Height;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::committee::Committee;
-use driftless_protocol::invitation::{Invitation, Ticket};
-use driftless_protocol::manifest::{DataFile, Held, Manifest, Schema, SignedManifest};
-use driftless_protocol::wire::Message;
+use driftless_protocol::agreed::block::Height;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::invitation::{Invitation, Ticket};
+use driftless_protocol::agreed::manifest::{DataFile, Held, Manifest, Schema, SignedManifest};
+use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 use tokio::time::{Instant, Interval};

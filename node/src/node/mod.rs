@@ -25,10 +25,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use driftless_protocol::block::Height;
-use driftless_protocol::event::{Command, Ending, Input};
-use driftless_protocol::identity::Signer;
-use driftless_protocol::invitation::{Invitation, Ticket};
+use driftless_protocol::agreed::block::Height;
+use driftless_protocol::agreed::invitation::{Invitation, Ticket};
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::session::event::{Command, Ending, Input};
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 use tokio::sync::{mpsc, watch};
@@ -40,21 +40,21 @@ use crate::compute_worker::ComputeWorker;
 use crate::control::{Control, ControlConfig, Limits};
 use crate::device::Compute;
 use crate::driver::{self, Channels, Driver, DriverError, Parts, Pushers};
-pub use crate::driver::{SessionEvent, SessionStatus};
 use crate::store::{Folder, FolderLock};
 use crate::store_thread::StoreThread;
 use crate::wait::Scene;
-
 use acquaintances::Acquaintances;
 use data_ports::DataPorts;
+use prepared::Prepared;
+use router::Router;
+
+pub use crate::driver::{SessionEvent, SessionStatus};
 pub use error::NodeError;
 pub use founding::{FoundingFiles, genesis_state};
 pub use guests::Wish;
 pub use joining::JoinProgress;
 pub use listen::{EVERYWHERE, Listen, Reach};
 pub(crate) use neighbourhood::Neighbourhood;
-use prepared::Prepared;
-use router::Router;
 
 /// Events that wait for whoever shows a session.
 const EVENTS: usize = 4096;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driftless_protocol::Hash;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::identity::Signer;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state::State;
+use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::session::{Options, Session};
-use driftless_protocol::state::State;
 
 use super::{Inner, NodeError, SessionOptions, founding, genesis_state};
 use crate::engine::{RAMP, TrainerEngine, check_size, data_for};
@@ -31,7 +31,7 @@ pub(super) struct Prepared {
 pub(super) struct SessionSeed {
     charter: Arc<Charter>,
     genesis: State,
-    recovered: driftless_protocol::event::Recovered,
+    recovered: driftless_protocol::session::event::Recovered,
 }
 
 impl SessionSeed {
@@ -46,7 +46,7 @@ impl SessionSeed {
             checkpoint_every: options.checkpoint_every,
             writes_per_day: options.writes_per_day,
         };
-        let now = driftless_protocol::time::Time(0);
+        let now = driftless_protocol::basics::time::Time(0);
         let genesis = self.genesis;
         Session::restore(now, self.charter, signer.clone(), options, || genesis, self.recovered)
     }

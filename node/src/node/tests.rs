@@ -4,22 +4,21 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use driftless_protocol::Hash;
-use driftless_protocol::PeerKey;
-use driftless_protocol::block::Guest;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::circle::Cipher;
-use driftless_protocol::committee::{Committee, QuorumRule};
-use driftless_protocol::event::{Ending, Event};
-use driftless_protocol::identity::Signer;
-use driftless_protocol::invitation::Ticket;
-use driftless_protocol::manifest::{
+use driftless_protocol::agreed::block::Guest;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::circle::Cipher;
+use driftless_protocol::agreed::committee::{Committee, QuorumRule};
+use driftless_protocol::agreed::invitation::Ticket;
+use driftless_protocol::agreed::manifest::{
     Admission, Data, DataFile, DeadlineBounds, Manifest, SignedManifest, TABLE_RULES, Training,
 };
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::Method;
 use driftless_protocol::model::{GptShape, Model};
-use driftless_protocol::time::Span;
-use driftless_protocol::wire::Message;
+use driftless_protocol::session::event::{Ending, Event};
+use driftless_protocol::session::message::Message;
+use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 
 use super::{FoundingFiles, Listen, Node, NodeOptions, SessionHandle, SessionOptions};

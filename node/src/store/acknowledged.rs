@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::Height;
+use driftless_protocol::agreed::block::Height;
 
 use super::disk::Disk;
 use super::error::StoreError;

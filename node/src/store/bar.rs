@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use driftless_protocol::event::Bar;
-use driftless_protocol::wire;
+use driftless_protocol::basics::wire;
+use driftless_protocol::session::event::Bar;
 
 use super::disk::Disk;
 use super::error::StoreError;

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use driftless_protocol::Hash;
-use driftless_protocol::archive::Kind;
-use driftless_protocol::event::Checkpoint;
+use driftless_protocol::agreed::archive::Kind;
+use driftless_protocol::session::event::Checkpoint;
 
 use super::disk::{Disk, numbered, numbered_path, remove_temporaries};
 use super::error::{StoreError, Warning};

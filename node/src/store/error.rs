@@ -4,9 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::{Height, Slot};
-use driftless_protocol::identity::PeerKey;
-use driftless_protocol::manifest::ManifestError;
+use driftless_protocol::agreed::block::{Height, Slot};
+use driftless_protocol::agreed::manifest::ManifestError;
+use driftless_protocol::basics::identity::PeerKey;
 
 use crate::blobs::StoreError as BlobError;
 

@@ -16,8 +16,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::Hash;
-use driftless_protocol::identity::Signer;
-use driftless_protocol::manifest::{Manifest, SignedManifest};
+use driftless_protocol::agreed::manifest::{Manifest, SignedManifest};
+use driftless_protocol::basics::identity::Signer;
 use rand::TryRng;
 use rand::rngs::SysRng;
 

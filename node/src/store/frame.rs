@@ -1,10 +1,11 @@
-//! Files under the header of `driftless_protocol::archive`: no byte of them goes unchecked.
+//! Files under the header of `driftless_protocol::agreed::archive`: no byte of them goes unchecked.
 
 use std::io::{self, Read};
 use std::path::Path;
 
-use driftless_protocol::archive::{self, HEADER, HeaderError, Kind};
-use driftless_protocol::{Hash, wire};
+use driftless_protocol::Hash;
+use driftless_protocol::agreed::archive::{self, HEADER, HeaderError, Kind};
+use driftless_protocol::basics::wire;
 
 use super::disk::Disk;
 use super::error::StoreError;

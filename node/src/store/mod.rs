@@ -2,7 +2,7 @@
 //!
 //! A driver opens a [`Folder`], takes its lock, and for each session opens a [`SessionStore`],
 //! which returns what the session recovers from. From then on it hands over every
-//! [`Record`](driftless_protocol::event::Record), and answers other peers through a
+//! [`Record`](driftless_protocol::session::event::Record), and answers other peers through a
 //! [`StoreReader`]. All calls block.
 //!
 //! | what | where | durable before |

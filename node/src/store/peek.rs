@@ -4,20 +4,19 @@ use std::io;
 use std::path::PathBuf;
 
 use driftless_protocol::Hash;
-use driftless_protocol::archive::Kind;
-use driftless_protocol::block::Height;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::event::Snapshot;
-use driftless_protocol::state::PAGE_BYTES;
+use driftless_protocol::agreed::archive::Kind;
+use driftless_protocol::agreed::block::Height;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state::PAGE_BYTES;
+use driftless_protocol::session::event::Snapshot;
 
 use super::disk::{numbered, numbered_path};
 use super::error::StoreError;
 use super::folder::SessionFolder;
-use super::frame;
-use super::plain;
 use super::recovery::Shape;
 use super::seatings::read_committees;
 use super::snapshots::{self, Listing, SUFFIX, TAKING, assemble};
+use super::{frame, plain};
 
 /// The newest snapshot in a session's folder that is whole; `None` if there is none.
 ///

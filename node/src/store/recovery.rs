@@ -3,12 +3,12 @@
 use std::sync::{Arc, Mutex};
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::{Announcement, CertifiedBlock, Height};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::consensus::WalRecord;
-use driftless_protocol::event::{Recovered, Snapshot};
-use driftless_protocol::identity::Signed;
-use driftless_protocol::state;
+use driftless_protocol::agreed::block::{Announcement, CertifiedBlock, Height};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state;
+use driftless_protocol::basics::identity::Signed;
+use driftless_protocol::session::decide::consensus::WalRecord;
+use driftless_protocol::session::event::{Recovered, Snapshot};
 
 use super::acknowledged::{Acknowledged, Mark};
 use super::chain::{Chain, Found};

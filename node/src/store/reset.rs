@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::Hash;
-use driftless_protocol::archive::Kind;
-use driftless_protocol::block::Reset;
-use driftless_protocol::identity::Signed;
-use driftless_protocol::wire;
+use driftless_protocol::agreed::archive::Kind;
+use driftless_protocol::agreed::block::Reset;
+use driftless_protocol::basics::identity::Signed;
+use driftless_protocol::basics::wire;
 
 use super::disk::Disk;
 use super::error::StoreError;

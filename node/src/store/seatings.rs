@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use driftless_protocol::Hash;
-use driftless_protocol::archive::Kind;
-use driftless_protocol::block::{CertifiedBlock, Height};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::election::Committees;
-use driftless_protocol::wire::{self, limits};
+use driftless_protocol::agreed::archive::Kind;
+use driftless_protocol::agreed::block::{CertifiedBlock, Height};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::election::Committees;
+use driftless_protocol::agreed::limits;
+use driftless_protocol::basics::wire;
 
 use super::disk::{Disk, numbered, numbered_path};
 use super::error::StoreError;

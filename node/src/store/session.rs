@@ -3,16 +3,15 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::{CertifiedBlock, Height};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::consensus::WalRecord;
-use driftless_protocol::election::Committees;
-use driftless_protocol::event::{Record, Recovered, Snapshot};
-use driftless_protocol::manifest::SignedManifest;
-use driftless_protocol::wire::SnapshotOffer;
+use driftless_protocol::agreed::block::{CertifiedBlock, Height};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::election::Committees;
+use driftless_protocol::agreed::manifest::SignedManifest;
+use driftless_protocol::session::decide::consensus::WalRecord;
+use driftless_protocol::session::event::{Record, Recovered, Snapshot};
+use driftless_protocol::session::message::SnapshotOffer;
 
 use super::acknowledged::{self, Acknowledged, Mark};
-use super::bar;
 use super::chain::{Chain, Index};
 use super::checkpoints::Checkpoints;
 use super::disk::Disk;
@@ -21,10 +20,10 @@ use super::error::{StoreError, Warning};
 use super::folder::{Folder, SessionFolder};
 use super::journal::{self, Journal};
 use super::recovery::{Shape, recover};
-use super::reset;
 use super::seatings::Seatings;
 use super::snapshots::Snapshots;
 use super::sweep::Pending;
+use super::{bar, reset};
 use crate::blobs::{self, BlobStore};
 use crate::disk_use::DiskUse;
 

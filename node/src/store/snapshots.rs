@@ -11,14 +11,15 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use driftless_protocol::Hash;
-use driftless_protocol::archive::Kind;
-use driftless_protocol::block::{CertifiedBlock, Height};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::election::Committees;
-use driftless_protocol::event::Snapshot;
-use driftless_protocol::membership::ControlPage;
-use driftless_protocol::state::{Page, PageError, State, state_digest};
-use driftless_protocol::wire::{self, SnapshotOffer};
+use driftless_protocol::agreed::archive::Kind;
+use driftless_protocol::agreed::block::{CertifiedBlock, Height};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::election::Committees;
+use driftless_protocol::agreed::membership::ControlPage;
+use driftless_protocol::agreed::state::{Page, PageError, State, state_digest};
+use driftless_protocol::basics::wire;
+use driftless_protocol::session::event::Snapshot;
+use driftless_protocol::session::message::SnapshotOffer;
 
 use super::disk::{Disk, numbered, numbered_path, remove_temporaries};
 use super::error::{StoreError, Warning};

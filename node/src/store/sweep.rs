@@ -9,11 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use driftless_protocol::block::{Announcement, Block, Slot};
-use driftless_protocol::consensus::WalRecord;
-use driftless_protocol::event::Recovered;
-use driftless_protocol::identity::Signed;
-use driftless_protocol::transition::blob_root;
+use driftless_protocol::agreed::block::{Announcement, Block, Slot};
+use driftless_protocol::agreed::transition::blob_root;
+use driftless_protocol::basics::identity::Signed;
+use driftless_protocol::session::decide::consensus::WalRecord;
+use driftless_protocol::session::event::Recovered;
 use driftless_protocol::{Hash, PeerKey};
 
 use super::error::StoreError;

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use driftless_protocol::membership::ControlPage;
+use driftless_protocol::agreed::membership::ControlPage;
+use driftless_protocol::agreed::state::PAGE_BYTES;
 use driftless_protocol::method::MethodName;
-use driftless_protocol::state::PAGE_BYTES;
 
 use super::*;
 use crate::node::genesis_state;

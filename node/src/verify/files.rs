@@ -6,8 +6,8 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::Hash;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::election::Committees;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::election::Committees;
 
 use super::{Problem, Step, Verified};
 use crate::blobs::outboard_of;

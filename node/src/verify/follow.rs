@@ -4,10 +4,10 @@ use std::fs::TryLockError;
 use std::path::Path;
 
 use driftless_protocol::Hash;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::election::{Committees, Sitting};
-use driftless_protocol::membership::ControlPage;
-use driftless_protocol::transition::{self, Plan};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::election::{Committees, Sitting};
+use driftless_protocol::agreed::membership::ControlPage;
+use driftless_protocol::agreed::transition::{self, Plan};
 
 use super::{Problem, list};
 use crate::offline::OfflineError;

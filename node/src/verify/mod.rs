@@ -20,8 +20,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use driftless_protocol::block::Height;
-use driftless_protocol::charter::Charter;
+use driftless_protocol::agreed::block::Height;
+use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::{Hash, PeerKey};
 
 use crate::offline::OfflineError;

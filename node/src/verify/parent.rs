@@ -4,9 +4,9 @@
 //! pages. Whether that session's voters certified this digest only its own chain tells.
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::Height;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::manifest::Parent;
+use driftless_protocol::agreed::block::Height;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::Parent;
 
 use super::{Followed, Problem, Verified, charter_of, follow};
 use crate::offline::OfflineError;

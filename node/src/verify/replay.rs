@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::{Block, Height};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::election::Committees;
-use driftless_protocol::state::State;
+use driftless_protocol::agreed::block::{Block, Height};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::election::Committees;
+use driftless_protocol::agreed::state::State;
 
 use super::{Problem, Step, Verified};
 use crate::offline::{self, OfflineError};

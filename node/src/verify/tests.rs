@@ -6,19 +6,19 @@ use std::path::Path;
 use std::sync::Arc;
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::{
+use driftless_protocol::agreed::block::{
     Announcement, Block, Certificate, CertifiedBlock, Closing, Counted, Height, Item, Payload, Slot, Step,
     Vote, Work,
 };
-use driftless_protocol::charter::Charter;
-use driftless_protocol::committee::Committee;
-use driftless_protocol::event::{Record, Snapshot};
-use driftless_protocol::identity::{Domain, Scope, Signer};
-use driftless_protocol::manifest::{Data, Manifest, SignedManifest};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::{Data, Manifest, SignedManifest};
+use driftless_protocol::agreed::state::State;
+use driftless_protocol::agreed::transition::{self, CandidateJob, Parent};
+use driftless_protocol::basics::identity::{Domain, Scope, Signer};
 use driftless_protocol::method::Method;
 use driftless_protocol::model::{GptShape, Model};
-use driftless_protocol::state::State;
-use driftless_protocol::transition::{self, CandidateJob, Parent};
+use driftless_protocol::session::event::{Record, Snapshot};
 
 use super::{Problem, Verified, verify};
 use crate::store::{Folder, Options, SessionFolder, SessionStore};

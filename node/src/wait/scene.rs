@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use driftless_protocol::PeerKey;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::committee::Committee;
-use driftless_protocol::event::Waiting;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::session::event::Waiting;
 use driftless_protocol::session::{Absence, Obstacle};
-use driftless_protocol::time::{Span, Time};
 
 use super::{Matter, Wait};
 use crate::bandwidth::Caps;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use driftless::store::Warning;
 use driftless_protocol::Hash;
-use driftless_protocol::event::Record;
+use driftless_protocol::session::event::Record;
 
 use super::life::{Known, Life, known_of, open};
 use super::session::*;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use driftless::store::{Folder, Options, SessionStore, StoreError};
 use driftless_protocol::Hash;
-use driftless_protocol::block::{Height, Slot};
-use driftless_protocol::consensus::WalRecord;
-use driftless_protocol::event::{Record, Recovered, Snapshot};
-use driftless_protocol::wire::SnapshotOffer;
+use driftless_protocol::agreed::block::{Height, Slot};
+use driftless_protocol::session::decide::consensus::WalRecord;
+use driftless_protocol::session::event::{Record, Recovered, Snapshot};
+use driftless_protocol::session::message::SnapshotOffer;
 use rand::RngExt;
 use rand::rngs::StdRng;
 

@@ -1,19 +1,19 @@
 //! A session whose every record follows from a number, so that whatever comes back can be judged.
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::*;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::codec::Codec;
-use driftless_protocol::committee::Committee;
-use driftless_protocol::consensus::WalRecord;
-use driftless_protocol::event::{Bar, Checkpoint, Snapshot};
-use driftless_protocol::identity::{Domain, Scope, Signature, Signed, Signer};
-use driftless_protocol::manifest::*;
-use driftless_protocol::membership::{ControlPage, LeaseRules};
+use driftless_protocol::agreed::block::*;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::*;
+use driftless_protocol::agreed::membership::{ControlPage, LeaseRules};
+use driftless_protocol::agreed::state::{Array, State};
+use driftless_protocol::basics::identity::{Domain, Scope, Signature, Signed, Signer};
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::Method;
+use driftless_protocol::method::codec::Codec;
 use driftless_protocol::model::{GptShape, Model};
-use driftless_protocol::state::{Array, State};
-use driftless_protocol::time::Span;
+use driftless_protocol::session::decide::consensus::WalRecord;
+use driftless_protocol::session::event::{Bar, Checkpoint, Snapshot};
 
 /// Blocks that are made beforehand.
 pub const HEIGHTS: Height = 400;

@@ -13,10 +13,10 @@
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use super::codec::{Codec, CodecError};
 use super::norm::{decoded_norm, norm};
 use super::one_byte::LogError;
 use super::robust::{self, Combine};
-use crate::codec::{Codec, CodecError};
 
 /// Updates that are no longer have no direction: of values whose squares are no numbers of f32 any more, the norm is too
 /// small, and what is divided by it too long.

@@ -20,10 +20,10 @@
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use super::codec::Codec;
 use super::norm::norm;
 use super::numbers::{need, within};
 use super::{MethodNumberError, StreamingDiLoCo, SyncSchedule};
-use crate::codec::Codec;
 
 /// The method's numbers.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]

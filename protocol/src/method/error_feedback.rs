@@ -7,7 +7,7 @@
 //! counted has not been, and the next one, whose delta holds the same work again, is taken as if
 //! nothing had been sent.
 
-use crate::codec::{Codec, CodecError};
+use super::codec::{Codec, CodecError};
 
 /// What the contributions to one fragment left out. It is the sender's own, and nobody else needs it.
 #[derive(Clone, PartialEq, Debug)]
@@ -77,7 +77,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::codec::TopK;
+    use crate::method::codec::TopK;
 
     fn top_1(of: u32) -> Codec {
         Codec::TopK(TopK { keep: 1, of, whole: false, statistical: false })

@@ -6,21 +6,25 @@
 
 pub mod aggregate;
 pub mod co2;
+pub mod codec;
 pub mod ef21;
 pub mod error_feedback;
 pub mod fedcompass;
 pub mod fedhyper;
+pub mod masking;
 mod name;
 pub mod norm;
 mod numbers;
 pub mod one_byte;
 pub mod outer_optimizer;
+pub mod payload;
 pub mod robust;
 pub mod sparse_loco;
 pub mod streaming_diloco;
 pub mod tern_loco;
 
 use bincode::{Decode, Encode};
+use codec::Codec;
 use serde::{Deserialize, Serialize};
 
 pub use aggregate::{Aggregate, Clip, Contribution, MethodError, Rules};
@@ -36,8 +40,6 @@ pub use robust::{Combine, UnknownCombine};
 pub use sparse_loco::SparseLoCo;
 pub use streaming_diloco::{Overrun, StreamingDiLoCo, SyncSchedule};
 pub use tern_loco::TernLoCo;
-
-use crate::codec::Codec;
 
 /// The method of a session.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]

@@ -14,8 +14,8 @@ use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use super::Contribution;
+use super::codec::Codec;
 use super::fedhyper::Follows;
-use crate::codec::Codec;
 
 /// How the contributions to a slot become one.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Encode, Decode, Serialize, Deserialize)]

@@ -16,9 +16,9 @@
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use super::codec::Codec;
 use super::numbers::{need, within};
 use super::{MethodNumberError, StreamingDiLoCo, SyncSchedule};
-use crate::codec::Codec;
 
 /// The method's numbers.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]

@@ -112,7 +112,7 @@ fn s1_traffic_of_the_papers_table() {
 #[test]
 fn s1_our_fragments_send_every_parameter_once_per_period() {
     let model = crate::model::Model::named("gpt:gpt2").unwrap();
-    let layout = crate::layout::Layout::new(&model.tensors(), 4);
+    let layout = crate::model::layout::Layout::new(&model.tensors(), 4);
     let lengths = || layout.fragments.iter().map(|fragment| fragment.len as usize);
     let sent = |codec: Codec| lengths().map(|values| codec.encoded_len(values)).sum::<u64>();
     assert_eq!(sent(Codec::F32), 4 * model.parameters());

@@ -3,8 +3,10 @@
 //! The engine keeps its own copy of the same list; `layout.rs` matches the two by name.
 
 mod decoder;
+pub mod genesis;
 mod gpt;
 mod language;
+pub mod layout;
 mod llama;
 mod names;
 mod small;
@@ -303,7 +305,7 @@ mod tests {
     /// Manifests are kept and signed: a new form goes to the end.
     #[test]
     fn golden_bytes() {
-        let bytes = |name| crate::wire::encode(&Model::named(name).unwrap());
+        let bytes = |name| crate::basics::wire::encode(&Model::named(name).unwrap());
         assert_eq!(bytes("gpt:tiny"), [0, 4, 4, 128, 64, 251, 0, 1]);
         assert_eq!(["mlp:4-3-2", "cnn:8x1-2-2", "logistic:3"].map(|name| bytes(name)[0]), [1, 2, 3]);
         let llama = [4, 4, 4, 2, 128, 251, 96, 1, 64, 251, 0, 1, 251, 16, 39, 251, 16, 39, 0];
@@ -312,7 +314,7 @@ mod tests {
         let language = Model::named("gpt:tiny").unwrap().language().unwrap();
         let adapters = Some(Adapters { rank: 8, alpha: 16 });
         let adapted =
-            crate::wire::encode(&Model::Language(LanguageShape { window: 32, adapters, ..language }));
+            crate::basics::wire::encode(&Model::Language(LanguageShape { window: 32, adapters, ..language }));
         assert_eq!(adapted, [6, 0, 4, 4, 128, 64, 251, 0, 1, 32, 1, 8, 16]);
     }
 

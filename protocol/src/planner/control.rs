@@ -5,16 +5,16 @@
 //! What is said now and then (where a chain ends, every ten seconds) is not counted; nor is what libp2p adds.
 
 use super::{ByRole, Peers, Role};
-use crate::block::{
+use crate::agreed::block::{
     Announcement, Block, Certificate, CertifiedBlock, Closing, Counted, Item, Payload, Presence, Proposal,
     Roll, Slot, Step, Vote, Work,
 };
-use crate::committee::Committee;
-use crate::identity::{Hash, PeerKey, Signature, Signed};
-use crate::manifest::Manifest;
+use crate::agreed::committee::Committee;
+use crate::agreed::manifest::Manifest;
+use crate::basics::identity::{Hash, PeerKey, Signature, Signed};
+use crate::basics::positions::Positions;
 use crate::method::OneByte;
-use crate::positions::Positions;
-use crate::wire::Message;
+use crate::session::message::Message;
 
 /// Who waits longer than this for a certificate announces a second time. (`session/contributing.rs`: after
 /// half of what the last slot took, but a second at least.)

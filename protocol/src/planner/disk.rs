@@ -5,7 +5,7 @@
 //! (`schedule/writes.rs`). The texts, and contributions kept with `--keep-history`, are not counted.
 
 use super::{Circumstances, Pace, Role, control};
-use crate::manifest::Manifest;
+use crate::agreed::manifest::Manifest;
 
 /// Checkpoints that are kept, and one being written.
 const CHECKPOINTS: u64 = 3;

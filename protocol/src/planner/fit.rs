@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{Circumstances, Line, Memory, Peers, Plan, Role, pace, plan};
-use crate::manifest::{Manifest, Preset};
+use crate::agreed::manifest::{Manifest, Preset};
 use crate::method::MethodName;
 use crate::model::Model;
 

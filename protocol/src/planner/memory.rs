@@ -3,7 +3,7 @@
 //!
 //! The numbers are those of `compute`'s engine on the CPU, which every peer has: a follower evaluates with it.
 
-use crate::manifest::Manifest;
+use crate::agreed::manifest::Manifest;
 use crate::model::{Family, Model};
 
 /// Parts of a batch that have gradients of their own.

@@ -31,9 +31,9 @@ pub use fit::{Limits, Misfit, Nearest, misfits, nearest};
 pub use memory::{CHECKPOINTS_IN_FILES, Memory, memory};
 pub use pace::{ON_A_LINE, Pace};
 
-use crate::manifest::{Manifest, Pacing};
-use crate::rate::Rate;
-use crate::time::Span;
+use crate::agreed::manifest::{Manifest, Pacing};
+use crate::basics::rate::Rate;
+use crate::basics::time::Span;
 
 /// What a peer does in a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,7 +105,7 @@ pub struct Peers {
 impl Peers {
     /// So many contributors of whom as many as possible vote.
     pub fn all_voting(contributors: u32) -> Peers {
-        let most = crate::committee::MAX_SEATS as u32;
+        let most = crate::agreed::committee::MAX_SEATS as u32;
         Peers { contributors, voters: contributors.min(most), followers: 0 }
     }
 

@@ -9,9 +9,9 @@
 use super::control::Words;
 use super::deliveries::Deliveries;
 use super::{ByRole, Circumstances, Line, Role};
-use crate::manifest::Manifest;
+use crate::agreed::manifest::Manifest;
+use crate::basics::rate::Rate;
 use crate::method::Method;
-use crate::rate::Rate;
 
 /// Bytes on the wire for one of a blob: QUIC's framing and acknowledgements (1.023, measured), and the hash
 /// tree's 64 bytes for every 16 KiB (1.004).

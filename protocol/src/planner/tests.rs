@@ -1,7 +1,7 @@
 use super::*;
-use crate::committee::Committee;
-use crate::identity::Signer;
-use crate::manifest::{Data, DeadlineBounds};
+use crate::agreed::committee::Committee;
+use crate::agreed::manifest::{Data, DeadlineBounds};
+use crate::basics::identity::Signer;
 use crate::method::{Method, MethodName, Overrun};
 
 const KEY: [u8; 32] = [1; 32];

@@ -2,17 +2,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::block::{Attempt, Block, CertifiedBlock, Evidence, Height, Item, Slot};
-use crate::election::Sitting;
-use crate::event::{Event, Output, Record};
-use crate::holdings::{Tell, tell};
-use crate::identity::{Hash, PeerKey};
-use crate::mutant::Mutant;
-use crate::state::State;
-use crate::time::Time;
-use crate::transition::{self, CandidateError, CandidateJob, Parent, Plan};
-
 use super::Session;
+use super::event::{Event, Output, Record};
+use crate::agreed::block::{Attempt, Block, CertifiedBlock, Evidence, Height, Item, Slot};
+use crate::agreed::election::Sitting;
+use crate::agreed::state::State;
+use crate::agreed::transition::{self, CandidateError, CandidateJob, Parent, Plan};
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Hash, PeerKey};
+use crate::basics::mutant::Mutant;
+use crate::basics::time::Time;
 
 /// Proposals that wait to be judged, at most: of each attempt whose proposal consensus keeps there is one.
 pub(super) const MAX_CHECKING: usize = 32;
@@ -386,7 +385,7 @@ impl Session {
         self.compare_with_suspect();
     }
 
-    fn counts_me(&self, closing: &crate::block::Closing) -> bool {
+    fn counts_me(&self, closing: &crate::agreed::block::Closing) -> bool {
         let me = self.state.control.index_of(&self.me);
         closing.counted.iter().any(|counted| Some(usize::from(counted.member)) == me)
     }
@@ -504,5 +503,5 @@ impl Session {
 
 /// Bytes of all contributions that a block counts.
 pub(super) fn counted_bytes(block: &Block) -> u64 {
-    block.counted().map(crate::block::Payload::bytes).fold(0, u64::saturating_add)
+    block.counted().map(crate::agreed::block::Payload::bytes).fold(0, u64::saturating_add)
 }

@@ -3,13 +3,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::block::Item;
-use crate::charter::Charter;
-use crate::circle::{Cipher, Circle};
-use crate::identity::{Domain, PeerKey, Scope, Signed};
-use crate::wire::Message;
-
 use super::Session;
+use super::message::Message;
+use crate::agreed::block::Item;
+use crate::agreed::charter::Charter;
+use crate::agreed::circle::{Cipher, Circle};
+use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
 
 /// The ciphers that this peer knows.
 pub(super) struct Ciphers {

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use crate::block::{Announcement, Block, Height, Payload, Slot, Work as ClaimedWork};
-use crate::event::{Checkpoint, Event, Output, Record, Waiting};
-use crate::holdings::{Tell, tell};
-use crate::identity::{Domain, Hash, PeerKey, Scope, Signed, Signer};
-use crate::method::one_byte::Measurement;
-use crate::mutant::Mutant;
-use crate::slot::Verdict;
-use crate::time::{Span, Time};
-use crate::training::{Next, SavedTraining};
-use crate::wire::{self, Message};
-use crate::worker::{EngineFailure, Evaluation, Work, WorkDone};
-
 use super::Session;
+use super::collect::slots::Verdict;
+use super::contribute::training::{Next, SavedTraining};
+use super::contribute::worker::{EngineFailure, Evaluation, Work, WorkDone};
+use super::event::{Checkpoint, Event, Output, Record, Waiting};
+use super::message::Message;
+use crate::agreed::block::{Announcement, Block, Height, Payload, Slot, Work as ClaimedWork};
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Domain, Hash, PeerKey, Scope, Signed, Signer};
+use crate::basics::mutant::Mutant;
+use crate::basics::time::{Span, Time};
+use crate::basics::wire;
+use crate::method::one_byte::Measurement;
 
 /// An own announcement is sent again after half the time that the last one waited until its slot closed,
 /// then after twice as long, ...: but never sooner than this, ...

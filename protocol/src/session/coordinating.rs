@@ -5,16 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::block::{Announcement, Arrival, Item, Payload, Slot, Work};
-use crate::coordination::{Coordination, after, base, seconds};
-use crate::event::{Output, Record};
-use crate::holdings::{Tell, tell};
-use crate::identity::{Hash, PeerKey, Signed};
-use crate::membership::MAX_MEMBERS;
-use crate::time::{Span, Time};
-use crate::transition::{blob_root, check_update};
-
 use super::Session;
+use super::event::{Output, Record};
+use crate::agreed::block::{Announcement, Arrival, Item, Payload, Slot, Work};
+use crate::agreed::coordination::{Coordination, after, base, seconds};
+use crate::agreed::membership::MAX_MEMBERS;
+use crate::agreed::transition::{blob_root, check_update};
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Hash, PeerKey, Signed};
+use crate::basics::time::{Span, Time};
 
 /// Updates of a member after which others should have delivered, too, ...
 const MANY: u32 = 40;

@@ -3,18 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::block::{CertifiedBlock, Item, Presence, Roll, Stand};
-use crate::committee::{Committee, MAX_SEATS};
-use crate::election::{self, Sitting};
-use crate::event::Event;
-use crate::holdings::{Tell, tell};
-use crate::identity::{Domain, Hash, PeerKey, Signature, Signed};
-use crate::mutant::Mutant;
-use crate::time::{Span, Time};
-use crate::transition;
-use crate::wire::Message;
-
 use super::Session;
+use super::event::Event;
+use super::message::Message;
+use crate::agreed::block::{CertifiedBlock, Item, Presence, Roll, Stand};
+use crate::agreed::committee::{Committee, MAX_SEATS};
+use crate::agreed::election::{self, Sitting};
+use crate::agreed::transition;
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Domain, Hash, PeerKey, Signature, Signed};
+use crate::basics::mutant::Mutant;
+use crate::basics::time::{Span, Time};
 
 /// A word that is not in a block yet is repeated after this long.
 const STAND_AGAIN: Span = Span::seconds(5);
@@ -93,7 +92,7 @@ impl Session {
         } else if block == self.head
             && self.elections.block == block
             && !self.elections.heard.contains_key(&from)
-            && self.charter.memory.signatures.holds(
+            && self.charter.cache.signatures.holds(
                 &from,
                 Domain::Presence,
                 self.scope(),

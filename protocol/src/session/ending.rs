@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::block::{Block, Height, Leave};
-use crate::event::{Command, Ending as Outcome, Output};
-use crate::identity::{Domain, PeerKey};
-use crate::time::{Span, Time};
-use crate::wire::Message;
-
 use super::Session;
+use super::event::{Command, Ending as Outcome, Output};
+use super::message::Message;
+use crate::agreed::block::{Block, Height, Leave};
+use crate::basics::identity::{Domain, PeerKey};
+use crate::basics::time::{Span, Time};
 
 /// How long a complete session serves those who did not acknowledge the last block: they may have to
 /// ask several times, and are told where the chain ends every ten seconds only.

@@ -2,19 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use crate::block::{CertifiedBlock, Height, Join, Leave, Role};
-use crate::catch_up::{Ask, AssembleJob, OfferError, certifiers, check_offer};
-use crate::election::Sitting;
-use crate::event::{Event, Output, Record, Snapshot};
-use crate::identity::{Domain, Hash, PeerKey, Signed};
-use crate::membership::ControlPage;
-use crate::mutant::Mutant;
-use crate::state::State;
-use crate::time::{Span, Time};
-use crate::transition;
-use crate::wire::{BlockReply, Message, SnapshotOffer, limits};
-
 use super::Session;
+use super::event::{Event, Output, Record, Snapshot};
+use super::follow::catch_up::{Ask, AssembleJob, OfferError, certifiers, check_offer};
+use super::message::{BlockReply, Message, SnapshotOffer};
+use crate::agreed::block::{CertifiedBlock, Height, Join, Leave, Role};
+use crate::agreed::election::Sitting;
+use crate::agreed::membership::ControlPage;
+use crate::agreed::state::State;
+use crate::agreed::{limits, transition};
+use crate::basics::identity::{Domain, Hash, PeerKey, Signed};
+use crate::basics::mutant::Mutant;
+use crate::basics::time::{Span, Time};
 
 /// A request to join is repeated after this long.
 const JOIN_AGAIN: Span = Span::seconds(2);

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::block::{Height, HeldOut};
-use crate::event::Event;
-use crate::holdings::{Tell, tell};
-use crate::identity::{Domain, PeerKey, Signed};
-use crate::membership::MAX_MEMBERS;
-use crate::wire::Message;
-
 use super::Session;
+use super::event::Event;
+use super::message::Message;
+use crate::agreed::block::{Height, HeldOut};
+use crate::agreed::membership::MAX_MEMBERS;
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Domain, PeerKey, Signed};
 
 /// What this peer tells of its own rows, and heard of others'.
 #[derive(Debug, Default)]

@@ -1,10 +1,9 @@
 //! What this session holds, part by part.
 
-use crate::committee::MAX_SEATS;
-use crate::holdings::{Tell, tell};
-use crate::wire::limits;
-
 use super::Session;
+use crate::agreed::committee::MAX_SEATS;
+use crate::agreed::limits;
+use crate::basics::holdings::{Tell, tell};
 
 /// Contributions that one block can name: none takes fewer bytes of it than this.
 const SMALLEST_COUNTED: usize = 96;
@@ -47,7 +46,7 @@ impl Session {
         if let Some(batch) = self.training.batch() {
             batch.holdings(to);
         }
-        self.charter.memory.holdings(to);
+        self.charter.cache.holdings(to);
     }
 
     /// Slots that are open at one time.

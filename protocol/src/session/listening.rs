@@ -6,15 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::block::Height;
-use crate::consensus::WalRecord;
-use crate::holdings::{Tell, tell};
-use crate::identity::PeerKey;
-use crate::mutant::Mutant;
-use crate::time::{Span, Time};
-use crate::wire::{Message, Statements, limits};
-
 use super::Session;
+use super::decide::consensus::WalRecord;
+use super::message::{Message, Statements};
+use crate::agreed::block::Height;
+use crate::agreed::limits;
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::PeerKey;
+use crate::basics::mutant::Mutant;
+use crate::basics::time::{Span, Time};
 
 /// After so long, voters that could decide with this peer are enough, whatever others decided
 /// before: in a majority committee, or where nobody else votes, the others may be gone for good.

@@ -1,12 +1,11 @@
 //! What keeps a peer from training, in more detail than [`Waiting`] has: for its user, who may have to do
 //! something.
 
-use crate::block::Height;
-use crate::event::Waiting;
-use crate::identity::PeerKey;
-use crate::time::Time;
-
 use super::Session;
+use super::event::Waiting;
+use crate::agreed::block::Height;
+use crate::basics::identity::PeerKey;
+use crate::basics::time::Time;
 
 /// What keeps a peer from training.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,12 +1,11 @@
 //! What the other voters say while this one does not vote: it may be asked for it, and it may be the
 //! only one who heard it.
 
-use crate::consensus::{Consensus, Timeouts};
-use crate::identity::PeerKey;
-use crate::time::Time;
-use crate::wire::Message;
-
 use super::Session;
+use super::decide::consensus::{Consensus, Timeouts};
+use super::message::Message;
+use crate::basics::identity::PeerKey;
+use crate::basics::time::Time;
 
 impl Session {
     /// A statement of another voter: kept by an observer, which verifies it and says nothing.
@@ -17,7 +16,7 @@ impl Session {
         let (height, generation) = (self.height() + 1, self.generation());
         let seats = self.seats();
         let observe = || {
-            let known = self.charter.memory.signatures.clone();
+            let known = self.charter.cache.signatures.clone();
             Consensus::new(None, self.charter.session, known, Timeouts::default())
         };
         let observer = self.observer.get_or_insert_with(observe);

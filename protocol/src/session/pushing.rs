@@ -4,18 +4,17 @@
 //! otherwise share the others' lines with what is left of an earlier one, which everybody waits for. And peers that
 //! begin together, at a block, are through together.
 
-use crate::block::{Announcement, Block, Payload, Slot, Work};
-use crate::event::{Output, Record};
-use crate::holdings::{Tell, tell};
-use crate::identity::{Hash, PeerKey};
-use crate::masking::Sealed;
-use crate::membership::Member;
-use crate::positions::Positions;
-use crate::slot::COPIES;
-use crate::time::{Span, Time};
-use crate::wire::limits;
-
+use super::collect::slots::COPIES;
+use super::event::{Output, Record};
 use super::{LONGEST_WAIT, Session};
+use crate::agreed::block::{Announcement, Block, Payload, Slot, Work};
+use crate::agreed::limits;
+use crate::agreed::membership::Member;
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Hash, PeerKey};
+use crate::basics::positions::Positions;
+use crate::basics::time::{Span, Time};
+use crate::method::masking::Sealed;
 
 /// What a push may take beside the time of its bytes: until both sides found each other.
 const FINDING: Span = Span::seconds(5);

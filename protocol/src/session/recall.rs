@@ -12,18 +12,17 @@
 
 use std::collections::BTreeSet;
 
-use crate::block::{Announcement, Attempt, CertifiedBlock, Height, Slot, Step, Vote};
-use crate::consensus::WalRecord;
-use crate::event::{Bar, Output, Record};
-use crate::holdings::{Tell, tell};
-use crate::identity::{Domain, Hash, PeerKey, Signed};
-use crate::mutant::Mutant;
-use crate::time::{Span, Time};
-use crate::wire::Message;
-
 use super::Session;
+use super::decide::consensus::WalRecord;
+use super::event::{Bar, Output, Record};
 use super::listening::{BEYOND, Listening};
+use super::message::Message;
 use super::voting::Voting;
+use crate::agreed::block::{Announcement, Attempt, CertifiedBlock, Height, Slot, Step, Vote};
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Domain, Hash, PeerKey, Signed};
+use crate::basics::mutant::Mutant;
+use crate::basics::time::{Span, Time};
 
 /// A height that is not decided for so long needs a voter that would rather leave it out.
 const NEEDED: Span = Span::seconds(30);

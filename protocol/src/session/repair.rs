@@ -8,13 +8,12 @@
 
 use std::fmt::Write;
 
-use crate::block::Height;
-use crate::event::{Output, Recovered};
-use crate::state::{Array, PAGE_VALUES, Page, State};
-use crate::time::Time;
-
 use super::Session;
+use super::event::{Output, Recovered};
 use super::voting::Voting;
+use crate::agreed::block::Height;
+use crate::agreed::state::{Array, PAGE_VALUES, Page, State};
+use crate::basics::time::Time;
 
 /// Pages that a warning names.
 const NAMED: usize = 8;

@@ -1,11 +1,10 @@
 //! Who gets the seats where the founder starts a committee anew.
 
-use crate::committee::MAX_SEATS;
-use crate::election;
-use crate::identity::PeerKey;
-use crate::time::Time;
-
 use super::Session;
+use crate::agreed::committee::MAX_SEATS;
+use crate::agreed::election;
+use crate::basics::identity::PeerKey;
+use crate::basics::time::Time;
 
 impl Session {
     /// Whether a peer is a member, or has a seat.

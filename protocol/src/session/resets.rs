@@ -5,16 +5,15 @@
 //! others sign from there on. Of several the highest generation holds; two of one generation stop a
 //! peer, and so does a reset below its own head that others went on from: it asks its user.
 
-use crate::block::{CertifiedBlock, Reset, Vote};
-use crate::committee::Committee;
-use crate::election::{self, Sitting};
-use crate::event::{Event, Output, Record};
-use crate::holdings::{Tell, tell};
-use crate::identity::{Domain, PeerKey, Scope, Signed};
-use crate::time::{Span, Time};
-use crate::wire::Message;
-
 use super::Session;
+use super::event::{Event, Output, Record};
+use super::message::Message;
+use crate::agreed::block::{CertifiedBlock, Reset, Vote};
+use crate::agreed::committee::Committee;
+use crate::agreed::election::{self, Sitting};
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
+use crate::basics::time::{Span, Time};
 
 /// So long nobody decides after a reset: whoever holds a later certificate has to be heard first.
 const LAST_CALL: Span = Span::seconds(10);

@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-use crate::block::{Announcement, CertifiedBlock, Height, Slot, Step};
-use crate::charter::Charter;
-use crate::consensus::WalRecord;
-use crate::event::{Checkpoint, Recovered};
-use crate::identity::{Domain, Signed, Signer};
-use crate::mutant::Mutant;
-use crate::state::State;
-use crate::time::Time;
-use crate::training::SavedTraining;
-use crate::wire::{self, SnapshotOffer};
-
+use super::contribute::training::SavedTraining;
+use super::decide::consensus::WalRecord;
+use super::event::{Checkpoint, Recovered};
+use super::message::SnapshotOffer;
 use super::resets::Resets;
 use super::{Options, Session};
+use crate::agreed::block::{Announcement, CertifiedBlock, Height, Slot, Step};
+use crate::agreed::charter::Charter;
+use crate::agreed::state::State;
+use crate::basics::identity::{Domain, Signed, Signer};
+use crate::basics::mutant::Mutant;
+use crate::basics::time::Time;
+use crate::basics::wire;
 
 /// The largest checkpoint that is read back, in bytes.
 const MAX_CHECKPOINT: usize = 1 << 36;

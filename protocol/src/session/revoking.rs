@@ -1,10 +1,9 @@
 //! Who invites to a closed session shows somebody out, or takes an invitation back.
 
-use crate::block::{Evidence, Revocation};
-use crate::identity::{Domain, PeerKey, Scope, Signed};
-use crate::wire::Message;
-
 use super::Session;
+use super::message::Message;
+use crate::agreed::block::{Evidence, Revocation};
+use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
 
 impl Session {
     /// This peer's user takes back a place, or an invitation.

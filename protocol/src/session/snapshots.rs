@@ -6,15 +6,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::block::{CertifiedBlock, Height};
-use crate::event::{Output, Record, Snapshot};
-use crate::holdings::{Tell, tell};
-use crate::identity::Hash;
-use crate::state::Page;
-use crate::time::{Span, Time};
-
 use super::Session;
 use super::chain::counted_bytes;
+use super::event::{Output, Record, Snapshot};
+use crate::agreed::block::{CertifiedBlock, Height};
+use crate::agreed::state::Page;
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::Hash;
+use crate::basics::time::{Span, Time};
 
 /// Snapshots that are kept in any case.
 const ALWAYS: usize = 2;

@@ -4,13 +4,12 @@
 //! block came to it in a while, in case that one is gone. Two voters rarely hold the same certificate, so
 //! a crowd would carry the block once for each of them.
 
-use crate::block::{CertifiedBlock, Height};
-use crate::election::Sitting;
-use crate::event::Output;
-use crate::time::{Span, Time};
-use crate::wire::Message;
-
 use super::Session;
+use super::event::Output;
+use super::message::Message;
+use crate::agreed::block::{CertifiedBlock, Height};
+use crate::agreed::election::Sitting;
+use crate::basics::time::{Span, Time};
 
 /// By then gossip comes back from the neighbours of whoever began it.
 const IN_VAIN: Span = Span::seconds(1);

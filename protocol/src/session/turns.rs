@@ -6,11 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::block::{Block, Slot};
-use crate::identity::Hash;
-use crate::time::Span;
-
 use super::Session;
+use crate::agreed::block::{Block, Slot};
+use crate::basics::identity::Hash;
+use crate::basics::time::Span;
 
 /// How long an offered blob waits at most for those that its receiver fetches: soon afterwards the receiver is taken for dead.
 pub const LONGEST_WAIT: Span = Span::seconds(10);

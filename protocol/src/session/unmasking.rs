@@ -3,15 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::block::{Block, Closing, Item, Slot, Unmasking as Word, Work};
-use crate::holdings::{Tell, tell};
-use crate::identity::{Domain, PeerKey, Signed};
-use crate::masking::{self, FEWEST, MOST, Round, Sealed};
-use crate::time::{Span, Time};
-use crate::transition::{is_unmasking, masked_weight, summed};
-use crate::wire::Message;
-
 use super::Session;
+use super::message::Message;
+use crate::agreed::block::{Block, Closing, Item, Slot, Unmasking as Word, Work};
+use crate::agreed::transition::{is_unmasking, masked_weight, summed};
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Domain, PeerKey, Signed};
+use crate::basics::time::{Span, Time};
+use crate::method::masking::{self, FEWEST, MOST, Round, Sealed};
 
 /// What was told is told again after this.
 const AGAIN: Span = Span::seconds(2);

@@ -1,17 +1,16 @@
 //! Voting: enters heights, proposes, checks proposals.
 
-use crate::block::{Attempt, Block, Closing, Counted, Evidence, Height, Item};
-use crate::charter::Charter;
-use crate::consensus::{Consensus, ConsensusOutput, Seats, Timeouts};
-use crate::event::{Output, Record};
-use crate::identity::Signer;
-use crate::state::State;
-use crate::time::{Span, Time};
-use crate::transition;
-use crate::wire::{self, limits};
-
 use super::Session;
 use super::chain::{Applying, Proposed, Purpose};
+use super::decide::consensus::{Consensus, ConsensusOutput, Seats, Timeouts};
+use super::event::{Output, Record};
+use crate::agreed::block::{Attempt, Block, Closing, Counted, Evidence, Height, Item};
+use crate::agreed::charter::Charter;
+use crate::agreed::state::State;
+use crate::agreed::{limits, transition};
+use crate::basics::identity::Signer;
+use crate::basics::time::{Span, Time};
+use crate::basics::wire;
 
 /// Joins, leaves and convictions alone make a height only this long after the one before.
 const STATEMENTS_WAIT: Span = Span::seconds(1);
@@ -29,7 +28,7 @@ pub(super) struct Voting {
 
 impl Voting {
     pub fn new(charter: &Charter, signer: &Signer) -> Voting {
-        let known = charter.memory.signatures.clone();
+        let known = charter.cache.signatures.clone();
         let consensus = Consensus::new(Some(signer.clone()), charter.session, known, Timeouts::default());
         Voting { consensus, proposing: None, work: Span::ZERO }
     }

@@ -4,7 +4,7 @@
 //! the manifest and of constants where they are enforced. Looked at after every block, and at every
 //! [`EVERY`]th thing that a peer is told, before its outputs are taken away.
 
-use driftless_protocol::holdings::Holding;
+use driftless_protocol::basics::holdings::Holding;
 use driftless_protocol::session::Session;
 
 /// Of so many things that a peer is told, one is followed by a look.

@@ -19,8 +19,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use driftless_protocol::Hash;
-use driftless_protocol::identity::PeerKey;
-use driftless_protocol::time::{Span, Time};
+use driftless_protocol::basics::identity::PeerKey;
+use driftless_protocol::basics::time::{Span, Time};
 
 /// Transfers of a line that are remembered.
 const WINDOWS: usize = 32;

@@ -12,10 +12,10 @@
 
 use std::collections::BTreeMap;
 
-use driftless_protocol::block::Height;
-use driftless_protocol::identity::PeerKey;
-use driftless_protocol::membership::ControlPage;
-use driftless_protocol::time::Time;
+use driftless_protocol::agreed::block::Height;
+use driftless_protocol::agreed::membership::ControlPage;
+use driftless_protocol::basics::identity::PeerKey;
+use driftless_protocol::basics::time::Time;
 
 /// What every peer was told, and where it stands.
 #[derive(Debug, Default)]
@@ -113,7 +113,7 @@ impl Clock {
 
 #[cfg(test)]
 mod tests {
-    use driftless_protocol::charter::Charter;
+    use driftless_protocol::agreed::charter::Charter;
 
     use super::*;
     use crate::setup::Setup;

@@ -1,10 +1,10 @@
 //! Whatever is counted was signed by whom it is counted for, for this slot and the parameters that the
 //! slot starts from.
 
-use driftless_protocol::block::Block;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::identity::{Domain, Scope};
-use driftless_protocol::state::State;
+use driftless_protocol::agreed::block::Block;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state::State;
+use driftless_protocol::basics::identity::{Domain, Scope};
 
 /// Checks what a block on top of `before` counts.
 ///

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use driftless_protocol::block::{Block, Closing, Slot};
-use driftless_protocol::identity::PeerKey;
-use driftless_protocol::membership::ControlPage;
+use driftless_protocol::agreed::block::{Block, Closing, Slot};
+use driftless_protocol::agreed::membership::ControlPage;
+use driftless_protocol::basics::identity::PeerKey;
 
 /// What the chain counted so far.
 #[derive(Debug, Default)]

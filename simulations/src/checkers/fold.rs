@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use driftless_protocol::block::{CertifiedBlock, Height};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::identity::Hash;
-use driftless_protocol::state::State;
-use driftless_protocol::transition::{self, Aggregation, CandidateJob, Parent};
+use driftless_protocol::agreed::block::{CertifiedBlock, Height};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state::State;
+use driftless_protocol::agreed::transition::{self, Aggregation, CandidateJob, Parent};
+use driftless_protocol::basics::identity::Hash;
 
 /// The fold of all blocks seen so far.
 #[derive(Debug)]

@@ -17,13 +17,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use driftless_protocol::block::{Block, Closing, Counted, Item};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::identity::PeerKey;
-use driftless_protocol::manifest::{Held, Pacing};
-use driftless_protocol::membership::{ControlPage, Draw, Lease, Member};
+use driftless_protocol::agreed::block::{Block, Closing, Counted, Item};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::{Held, Pacing};
+use driftless_protocol::agreed::membership::{ControlPage, Draw, Lease, Member};
+use driftless_protocol::agreed::transition::{Aggregation, Part};
+use driftless_protocol::basics::identity::PeerKey;
 use driftless_protocol::method::Method;
-use driftless_protocol::transition::{Aggregation, Part};
 
 /// Members that one block admits.
 const ADMITTED: usize = 16;
@@ -264,9 +264,9 @@ impl Influence {
 
 #[cfg(test)]
 mod tests {
-    use driftless_protocol::block::{Payload, Slot, Work};
-    use driftless_protocol::identity::{Hash, Signature};
-    use driftless_protocol::positions::Piece;
+    use driftless_protocol::agreed::block::{Payload, Slot, Work};
+    use driftless_protocol::basics::identity::{Hash, Signature};
+    use driftless_protocol::basics::positions::Piece;
 
     use super::*;
     use crate::setup::Setup;
@@ -393,10 +393,10 @@ mod tests {
         };
         assert!(observe(&block, &after).unwrap_err().contains("leases 25 samples of 24"));
         after.members[1].leases[0].samples -= 1;
-        let signer = driftless_protocol::identity::Signer::from_seed([9; 32]);
-        let scope = driftless_protocol::identity::Scope { session: Hash::default(), generation: 0 };
-        let join = driftless_protocol::block::Join { height: 0, admittance: None };
-        let join = signer.seal(driftless_protocol::identity::Domain::Join, scope, join);
+        let signer = driftless_protocol::basics::identity::Signer::from_seed([9; 32]);
+        let scope = driftless_protocol::basics::identity::Scope { session: Hash::default(), generation: 0 };
+        let join = driftless_protocol::agreed::block::Join { height: 0, admittance: None };
+        let join = signer.seal(driftless_protocol::basics::identity::Domain::Join, scope, join);
         block.items.extend(vec![Item::Join(join); 17]);
         assert!(observe(&block, &after).unwrap_err().contains("17 members join"));
     }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use driftless_protocol::event::Record;
-use driftless_protocol::identity::PeerKey;
+use driftless_protocol::basics::identity::PeerKey;
+use driftless_protocol::session::event::Record;
 
 /// Who may be convicted or barred.
 #[derive(Debug, Default)]

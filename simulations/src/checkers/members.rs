@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use driftless_protocol::block::{Block, Closing, Evidence, Item, Join};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::identity::{Domain, Hash, PeerKey, Scope, Signed};
-use driftless_protocol::membership::ControlPage;
+use driftless_protocol::agreed::block::{Block, Closing, Evidence, Item, Join};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::membership::ControlPage;
+use driftless_protocol::basics::identity::{Domain, Hash, PeerKey, Scope, Signed};
 
 /// Slots of one stream that a member is drawn for and misses before it has to go.
 const MISSED: u32 = 8;

@@ -18,27 +18,28 @@ mod signed_once;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use driftless_protocol::block::{CertifiedBlock, Height};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::event::Record;
-use driftless_protocol::identity::{Domain, Hash, PeerKey, Scope};
+use driftless_protocol::agreed::block::{CertifiedBlock, Height};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state::State;
+use driftless_protocol::basics::identity::{Domain, Hash, PeerKey, Scope};
+use driftless_protocol::basics::time::Time;
 use driftless_protocol::session::Session;
-use driftless_protocol::state::State;
-use driftless_protocol::time::Time;
-use driftless_protocol::wire::Message;
+use driftless_protocol::session::event::Record;
+use driftless_protocol::session::message::Message;
 
 use bounds::EVERY;
-pub(crate) use caps::{Caps, Way, Write};
 use clock::Clock;
-pub use counted_once::CountedOnce;
-pub use fold::Fold;
 use influence::{Influence, Step};
 use innocent::Innocent;
 use members::Members;
 use one_digest::OneDigest;
+use seats::Seats;
+
+pub(crate) use caps::{Caps, Way, Write};
+pub use counted_once::CountedOnce;
+pub use fold::Fold;
 pub(crate) use progress::{Progress, Terms};
 pub use quorum::Quorum;
-use seats::Seats;
 pub use signed_once::SignedOnce;
 
 /// What every world keeps.

@@ -1,7 +1,7 @@
 //! At one height there is one certified block, and all peers have the digest that it names.
 
-use driftless_protocol::block::{Block, Height};
-use driftless_protocol::identity::Hash;
+use driftless_protocol::agreed::block::{Block, Height};
+use driftless_protocol::basics::identity::Hash;
 
 /// Block hash and state digest of every height, from 1 on.
 #[derive(Debug)]

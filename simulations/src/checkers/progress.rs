@@ -32,7 +32,7 @@
 //! A voter cannot that is off, lies, computes wrongly, cannot read its disk, is barred or halted, rebuilds
 //! its state with the help of others, or is out of reach of another that can.
 
-use driftless_protocol::time::{Span, Time};
+use driftless_protocol::basics::time::{Span, Time};
 
 /// The terms of a world that the bound is made of.
 #[derive(Debug, Clone, Copy)]

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use driftless_protocol::block::{CertifiedBlock, Step, Vote};
-use driftless_protocol::committee::QuorumRule;
-use driftless_protocol::identity::{Domain, Hash, PeerKey, Scope};
-use driftless_protocol::wire;
+use driftless_protocol::agreed::block::{CertifiedBlock, Step, Vote};
+use driftless_protocol::agreed::committee::QuorumRule;
+use driftless_protocol::basics::identity::{Domain, Hash, PeerKey, Scope};
+use driftless_protocol::basics::wire;
 
 /// Certificates seen so far.
 #[derive(Debug)]

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use driftless_protocol::block::{Block, Item};
-use driftless_protocol::committee::Committee;
-use driftless_protocol::identity::{Domain, Hash, PeerKey, Scope};
-use driftless_protocol::membership::ControlPage;
+use driftless_protocol::agreed::block::{Block, Item};
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::membership::ControlPage;
+use driftless_protocol::basics::identity::{Domain, Hash, PeerKey, Scope};
 
 use super::members::accused;
 

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use driftless_protocol::block::{Attempt, Height, Slot, Step};
-use driftless_protocol::identity::{Hash, PeerKey};
-use driftless_protocol::wire::{self, Message};
+use driftless_protocol::agreed::block::{Attempt, Height, Slot, Step};
+use driftless_protocol::basics::identity::{Hash, PeerKey};
+use driftless_protocol::basics::wire;
+use driftless_protocol::session::message::Message;
 
 /// What a signature may be given for only once, in one generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,7 +1,7 @@
 //! A world from its start to its end, and what came of it in a line.
 
-use driftless_protocol::event::Ending;
-use driftless_protocol::time::{Span, Time};
+use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::session::event::Ending;
 use serde_json::{Value, json};
 
 use super::CommandError;

@@ -1,6 +1,6 @@
 //! `driftless-sim mutants`: does the search find bugs?
 
-use driftless_protocol::mutant::Mutant;
+use driftless_protocol::basics::mutant::Mutant;
 use serde_json::json;
 
 use super::{CommandError, threads};

@@ -3,9 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use driftless_protocol::basics::time::{Span, Time};
 use serde_json::Value;
-
-use driftless_protocol::time::{Span, Time};
 
 use super::CommandError;
 use super::living::{live, summary};

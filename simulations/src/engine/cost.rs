@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use driftless_protocol::charter::Charter;
-use driftless_protocol::worker::{Engine, EngineFailure, Evaluation, Samples};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Evaluation, Samples};
 
 use super::stand_in::{Landscape, StandIn};
 

@@ -7,9 +7,9 @@ use driftless_compute::{
     AdamW, CpuEngine as ComputeEngine, Data, DataError, Engine as AnyEngine, EngineError, EngineOptions,
     Example, Muon, Optimizer, Schedule, Sgd, TrainError, Trainer,
 };
-use driftless_protocol::charter::Charter;
-use driftless_protocol::manifest::{self, Training};
-use driftless_protocol::worker::{Engine, EngineFailure, Evaluation, Samples};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::{self, Training};
+use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Evaluation, Samples};
 use driftless_shapes::shape_of;
 
 /// A trainer with the session's learning-rate schedule.

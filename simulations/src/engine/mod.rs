@@ -8,8 +8,8 @@ mod stand_in;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use driftless_protocol::charter::Charter;
-use driftless_protocol::worker::{Engine, EngineFailure, Evaluation, Samples};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Evaluation, Samples};
 
 pub use cost::{CostEngine, CostModel, LossCurve, Nominal};
 pub use cpu::CpuEngine;

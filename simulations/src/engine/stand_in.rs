@@ -7,8 +7,8 @@
 
 use std::ops::Range;
 
-use driftless_protocol::charter::Charter;
-use driftless_protocol::worker::{Engine, EngineFailure, Evaluation, Samples};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Evaluation, Samples};
 
 const RATE: f32 = 0.05;
 const NOISE: f32 = 0.01;

@@ -3,7 +3,7 @@
 use driftless_compute::{
     Batch, CpuEngine, DIGITS, EngineOptions, MlpShape, Optimizer, Sgd, Table, TableOptions,
 };
-use driftless_protocol::charter::Charter;
+use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::method::fedhyper::OwnRate;
 use rand_distr::{Distribution, Gamma, Normal};
 

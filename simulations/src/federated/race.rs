@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use driftless_protocol::block::Payload;
-use driftless_protocol::identity::PeerKey;
+use driftless_protocol::agreed::block::Payload;
+use driftless_protocol::basics::identity::PeerKey;
 use driftless_protocol::method::fedcompass::{LeastSteps, Rules, Schedule, Staleness, Weighted};
 use driftless_protocol::method::fedhyper::{Rate, Signal};
 use rand_distr::{Distribution, Exp, Normal};

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use driftless_protocol::block::Payload;
-use driftless_protocol::identity::PeerKey;
+use driftless_protocol::agreed::block::Payload;
+use driftless_protocol::basics::identity::PeerKey;
 use driftless_protocol::method::fedcompass::{
     Branch, Compat, LeastSteps, Outcome, Rules, Schedule, Staleness, Weighted,
 };

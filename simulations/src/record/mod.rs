@@ -5,13 +5,13 @@
 
 mod text;
 
-use driftless_protocol::block::{Block, Height, Item};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::election::Sitting;
-use driftless_protocol::identity::PeerKey;
-use driftless_protocol::membership::ControlPage;
-use driftless_protocol::time::Span;
-use driftless_protocol::transition::{self, Invalid};
+use driftless_protocol::agreed::block::{Block, Height, Item};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::election::Sitting;
+use driftless_protocol::agreed::membership::ControlPage;
+use driftless_protocol::agreed::transition::{self, Invalid};
+use driftless_protocol::basics::identity::PeerKey;
+use driftless_protocol::basics::time::Span;
 
 use crate::scenario::{Scenario, ScenarioError};
 use crate::session_folder::SessionFolder;

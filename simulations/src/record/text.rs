@@ -2,11 +2,11 @@
 
 use std::fmt::Write;
 
-use driftless_protocol::charter::Charter;
-use driftless_protocol::committee::{Committee, QuorumRule};
-use driftless_protocol::manifest::Manifest;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::{Committee, QuorumRule};
+use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::model::Model;
-use driftless_protocol::time::Span;
 
 use super::{End, History, Stay, median, time_of};
 

@@ -1,6 +1,6 @@
 //! The engines of a recorded session, if it is one that can be computed again at all.
 
-use driftless_protocol::manifest::{Origin, Pacing};
+use driftless_protocol::agreed::manifest::{Origin, Pacing};
 
 use super::ReplayError;
 use crate::engine::CpuEngine;

@@ -21,16 +21,17 @@ mod verdict;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use driftless_protocol::block::{CertifiedBlock, Closing, Slot};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::identity::Hash;
-use driftless_protocol::slot::Ground;
-use driftless_protocol::state::State;
-use driftless_protocol::transition::{self, CandidateJob, Parent, Plan, blob_root};
+use driftless_protocol::agreed::block::{CertifiedBlock, Closing, Slot};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state::State;
+use driftless_protocol::agreed::transition::{self, CandidateJob, Parent, Plan, blob_root};
+use driftless_protocol::basics::identity::Hash;
+use driftless_protocol::session::collect::slots::Ground;
 
 use crate::session_folder::SessionFolder;
 use engines::Engines;
 use peer::Peer;
+
 pub use verdict::{Difference, Progress, ReplayError, Report, Verdict};
 
 /// When certificates arrive at the peers.

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use driftless_protocol::block::{Block, Slot, Work as ClaimedWork};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::event::Waiting;
-use driftless_protocol::identity::{Hash, PeerKey};
-use driftless_protocol::slot::Ground;
-use driftless_protocol::state::State;
-use driftless_protocol::time::Span;
-use driftless_protocol::training::{Next, Training};
-use driftless_protocol::worker::{Work, WorkDone, Worker};
+use driftless_protocol::agreed::block::{Block, Slot, Work as ClaimedWork};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state::State;
+use driftless_protocol::basics::identity::{Hash, PeerKey};
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::session::collect::slots::Ground;
+use driftless_protocol::session::contribute::training::{Next, Training};
+use driftless_protocol::session::contribute::worker::{Work, WorkDone, Worker};
+use driftless_protocol::session::event::Waiting;
 
 use super::Certificates;
 use crate::engine::CpuEngine;

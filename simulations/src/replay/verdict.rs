@@ -1,8 +1,8 @@
 //! What comes of computing a session again.
 
-use driftless_protocol::block::{Height, Work};
-use driftless_protocol::identity::Hash;
-use driftless_protocol::transition::{CandidateError, Invalid};
+use driftless_protocol::agreed::block::{Height, Work};
+use driftless_protocol::agreed::transition::{CandidateError, Invalid};
+use driftless_protocol::basics::identity::Hash;
 
 /// Why a session cannot be computed again.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

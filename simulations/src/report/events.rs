@@ -1,6 +1,6 @@
 //! Events as lines of JSON, named as the product names them.
 
-use driftless_protocol::event::Event;
+use driftless_protocol::session::event::Event;
 use serde_json::{Value, json};
 
 use crate::world::World;

@@ -1,6 +1,6 @@
 //! What is plotted and tabulated of a world.
 
-use driftless_protocol::event::Event;
+use driftless_protocol::session::event::Event;
 
 use super::charts::{Chart, Kind, Line};
 use crate::peer::Traffic;

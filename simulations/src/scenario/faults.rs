@@ -2,9 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use driftless_protocol::event::Command;
-use driftless_protocol::manifest::text;
-use driftless_protocol::time::{Span, Time};
+use driftless_protocol::agreed::manifest::text;
+use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::session::event::Command;
 use serde::Deserialize;
 
 use super::{Duration, ScenarioError, moment, per_mille, wrong};

@@ -6,9 +6,9 @@ mod peers;
 
 use std::path::Path;
 
-use driftless_protocol::committee::{Committee, QuorumRule};
-use driftless_protocol::manifest::{Manifest, text};
-use driftless_protocol::time::{Span, Time};
+use driftless_protocol::agreed::committee::{Committee, QuorumRule};
+use driftless_protocol::agreed::manifest::{Manifest, text};
+use driftless_protocol::basics::time::{Span, Time};
 use serde::Deserialize;
 
 use crate::engine::EngineKind;
@@ -19,7 +19,6 @@ use crate::search::Wish;
 use crate::setup::{DETECTION, Setup};
 use crate::topology::CROWD;
 use crate::world::World;
-
 use cost::CostForm;
 use faults::FaultForm;
 use peers::PeersForm;

@@ -1,10 +1,10 @@
 //! Groups of peers that are alike.
 
-use driftless_protocol::event::Command;
-use driftless_protocol::manifest::text;
-use driftless_protocol::rate::Rate;
+use driftless_protocol::agreed::manifest::text;
+use driftless_protocol::basics::rate::Rate;
+use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::session::Options;
-use driftless_protocol::time::{Span, Time};
+use driftless_protocol::session::event::Command;
 use serde::Deserialize;
 
 use super::faults::FACTORS;

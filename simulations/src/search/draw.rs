@@ -1,23 +1,22 @@
 //! Worlds that a seed makes up: committee, peers, links, faults and what users wish. After the last
 //! fault they must come to their end within a bound.
 
-use driftless_protocol::codec::{Codec, Ternary, TopK};
-use driftless_protocol::committee::QuorumRule;
-use driftless_protocol::event::Command;
-use driftless_protocol::manifest::Pacing;
+use driftless_protocol::agreed::committee::QuorumRule;
+use driftless_protocol::agreed::manifest::Pacing;
+use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::method::codec::{Codec, Ternary, TopK};
 use driftless_protocol::method::one_byte::{Directions, Estimator};
 use driftless_protocol::method::{
     Co2, Combine, Ef21, Method, OneByte, Overrun, SparseLoCo, StreamingDiLoCo, TernLoCo,
 };
-use driftless_protocol::time::{Span, Time};
+use driftless_protocol::session::event::Command;
 
+use super::volunteers::volunteers;
 use crate::faults::{self, Fault};
 use crate::flows::Access;
 use crate::network::{Link, Reach};
 use crate::random::Random;
 use crate::setup::{Lie, PeerSetup, Setup};
-
-use super::volunteers::volunteers;
 
 /// Faults happen before this moment.
 const FAULTS: Time = Time(Span::seconds(25).0);

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
 
 use driftless_protocol::Hash;
-use driftless_protocol::event::{Command, Ending};
-use driftless_protocol::time::{Span, Time};
+use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::session::event::{Command, Ending};
 
 use super::draw::Draw;
 use crate::checkers::Promise;

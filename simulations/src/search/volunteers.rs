@@ -1,11 +1,11 @@
 //! Volunteers at home: a step takes them a while, an exchange about as long as the steps between two, and machines are off
 //! for a night, also when the last block comes.
 
-use driftless_protocol::codec::Codec;
-use driftless_protocol::manifest::DeadlineBounds;
+use driftless_protocol::agreed::manifest::DeadlineBounds;
+use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::one_byte::Estimator;
 use driftless_protocol::method::{Co2, Method, OneByte, Overrun};
-use driftless_protocol::time::{Span, Time};
 
 use super::draw::Draw;
 use crate::faults::Fault;

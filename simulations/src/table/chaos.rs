@@ -8,9 +8,9 @@
 //! if every peer is up for all of it, and a failure takes back everything since the last checkpoint,
 //! which costs nothing and is written as often as ours. It starts again the moment that all are up.
 
-use driftless_protocol::manifest::Pacing;
+use driftless_protocol::agreed::manifest::Pacing;
+use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::method::{Method, MethodName};
-use driftless_protocol::time::{Span, Time};
 
 use crate::engine::{CostModel, EngineKind, LossCurve};
 use crate::faults::Fault;

@@ -6,11 +6,12 @@
 //! Which rows are tested on makes more of a difference than what is compared, so the table's fixed shuffle is one
 //! whose test rows are as hard as the reference's for plain averaging (`compute/src/data/table`).
 
-use driftless_protocol::charter::Charter;
-use driftless_protocol::codec::{Codec, TopK};
+use Expected::{Below, Near};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state::Array;
+use driftless_protocol::method::codec::{Codec, TopK};
 use driftless_protocol::method::{Co2, Ef21, Method, Overrun, SparseLoCo, StreamingDiLoCo};
-use driftless_protocol::state::Array;
-use driftless_protocol::worker::{Engine, Samples, Work, WorkDone, Worker};
+use driftless_protocol::session::contribute::worker::{Engine, Samples, Work, WorkDone, Worker};
 
 use super::Progress;
 use super::runs::{self, Outcome};
@@ -67,8 +68,6 @@ enum Kind {
     Sparse { beta: f32, statistical: bool },
     Ef21 { gamma: f32, eta: f32 },
 }
-
-use Expected::{Below, Near};
 
 const fn near(accuracies: [f64; 4]) -> [(u32, Expected); 4] {
     let [a, b, c, d] = accuracies;

@@ -8,7 +8,7 @@ use driftless_compute::{
     AUSTRALIAN, Batch, CpuEngine, EngineOptions, LogisticShape, Optimizer, Scaling, Sgd, Split, Table,
     TableOptions,
 };
-use driftless_protocol::codec::{Codec, TopK};
+use driftless_protocol::method::codec::{Codec, TopK};
 use driftless_protocol::method::ef21::step_size::Smoothness;
 use driftless_protocol::method::{Ef21, Method, ef21};
 

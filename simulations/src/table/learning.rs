@@ -6,8 +6,8 @@
 //! (one peer, and synchronous data parallelism as one engine with the peers' whole batch) train
 //! without a session, on the same samples from the same start.
 
-use driftless_protocol::codec::Codec;
 use driftless_protocol::method::Overrun;
+use driftless_protocol::method::codec::Codec;
 
 use super::Progress;
 use super::runs::{self, Outcome};

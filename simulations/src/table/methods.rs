@@ -1,8 +1,8 @@
 //! All methods on one task: `gpt:tiny` on the embedded text, equal tokens, four peers, against an
 //! independent PyTorch reference (one seed a row, untuned).
 
-use driftless_protocol::codec::Codec;
-use driftless_protocol::manifest::Optimizer;
+use driftless_protocol::agreed::manifest::Optimizer;
+use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Method, MethodName};
 
 use super::Progress;

@@ -4,12 +4,12 @@
 //! What is sent as bytes are sessions of the product with one peer. What it is compared with, slopes in full precision
 //! and their signs alone, is a plain loop over the product's engine and directions.
 
-use driftless_protocol::charter::Charter;
-use driftless_protocol::identity::{Hash, PeerKey};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state::Array;
+use driftless_protocol::basics::identity::{Hash, PeerKey};
 use driftless_protocol::method::one_byte::{Direction, Directions, Estimator, Opening, byte};
 use driftless_protocol::method::{Method, OneByte};
-use driftless_protocol::state::Array;
-use driftless_protocol::worker::{Engine, Samples, Work, Worker};
+use driftless_protocol::session::contribute::worker::{Engine, Samples, Work, Worker};
 
 use super::Progress;
 use super::runs::{self, Outcome};

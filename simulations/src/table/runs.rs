@@ -1,8 +1,8 @@
 //! Whole trainings on real text, for tables about learning.
 
-use driftless_protocol::charter::Charter;
-use driftless_protocol::time::Time;
-use driftless_protocol::worker::{Engine, Samples, Work, WorkDone, Worker};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::basics::time::Time;
+use driftless_protocol::session::contribute::worker::{Engine, Samples, Work, WorkDone, Worker};
 
 use super::Progress;
 use crate::engine::{EngineKind, SimEngine};

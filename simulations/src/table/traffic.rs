@@ -1,7 +1,7 @@
 //! What a peer sends in a whole training: Streaming DiLoCo's traffic against data parallelism (arXiv
 //! 2501.18512, the specification's check S1), and what our codec makes of it.
 
-use driftless_protocol::codec::Codec;
+use driftless_protocol::method::codec::Codec;
 
 /// Parameters of the paper's 1B model.
 pub const PARAMETERS: u64 = 1_273_495_552;

@@ -1,6 +1,6 @@
 //! Seeded protocol bugs are caught, each in a world that `driftless-sim mutants` found.
 
-use driftless_protocol::mutant::Mutant;
+use driftless_protocol::basics::mutant::Mutant;
 use driftless_sim::search::{Draw, quietly, shrink, try_out};
 
 /// A world that catches it, and which checker does.

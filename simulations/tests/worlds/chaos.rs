@@ -1,9 +1,9 @@
 //! Peers that keep failing: the short form of the table, and what one failure costs.
 
-use driftless_protocol::block::Slot;
-use driftless_protocol::event::Event;
+use driftless_protocol::agreed::block::Slot;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
-use driftless_protocol::time::Span;
+use driftless_protocol::session::event::Event;
 use driftless_sim::World;
 use driftless_sim::faults::Fault;
 use driftless_sim::table::chaos::{Cell, Terms};

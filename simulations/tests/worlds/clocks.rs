@@ -1,7 +1,7 @@
 //! Clocks that are fast or slow: sessions know no other time, and need no common one.
 
-use driftless_protocol::event::Event;
-use driftless_protocol::time::Span;
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::session::event::Event;
 use driftless_sim::faults::Fault;
 use driftless_sim::{Setup, World};
 

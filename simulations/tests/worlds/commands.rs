@@ -1,7 +1,7 @@
 //! What users ask for: pause, resume, finish, leave, stop.
 
-use driftless_protocol::event::{Command, Ending, Event, Waiting};
-use driftless_protocol::time::Span;
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::session::event::{Command, Ending, Event, Waiting};
 use driftless_sim::faults::Fault;
 use driftless_sim::{PeerSetup, Setup, World};
 

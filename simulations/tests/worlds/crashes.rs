@@ -1,11 +1,11 @@
 //! Power cuts: between any two outputs, of anybody, of all.
 
-use driftless_protocol::event::Waiting;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::session::Obstacle;
-use driftless_protocol::time::Span;
-use driftless_sim::faults::Fault;
+use driftless_protocol::session::event::Waiting;
+use driftless_sim::faults::{self, Fault};
 use driftless_sim::network::Link;
-use driftless_sim::{PeerSetup, Setup, World, faults};
+use driftless_sim::{PeerSetup, Setup, World};
 
 use crate::support::{at, complete, counted, report, until, world};
 

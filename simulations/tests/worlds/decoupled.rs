@@ -2,9 +2,9 @@
 //!
 //! Source of the checks D1 to D4: Douillard et al. 2026, arXiv 2604.21428.
 
-use driftless_protocol::manifest::Pacing;
+use driftless_protocol::agreed::manifest::Pacing;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::Overrun;
-use driftless_protocol::time::Span;
 use driftless_sim::faults::Fault;
 use driftless_sim::{Setup, World};
 

@@ -1,6 +1,6 @@
 //! One seed, one trace.
 
-use driftless_protocol::time::Span;
+use driftless_protocol::basics::time::Span;
 use driftless_sim::{Setup, faults};
 
 use crate::support::{at, complete, world};

@@ -1,9 +1,9 @@
 //! EF21: what is known of every member's gradient is state like any other, and goes with its member.
 
-use driftless_protocol::codec::{Codec, TopK};
-use driftless_protocol::event::{Command, Event};
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::method::codec::{Codec, TopK};
 use driftless_protocol::method::{Ef21, Method};
-use driftless_protocol::time::Span;
+use driftless_protocol::session::event::{Command, Event};
 use driftless_sim::faults::{self, Fault};
 use driftless_sim::network::Link;
 use driftless_sim::{PeerSetup, Setup, World};

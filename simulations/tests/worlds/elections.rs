@@ -1,7 +1,7 @@
 //! Elected committees: how they grow, how they heal, and how a founder starts one anew.
 
-use driftless_protocol::event::{Command, Event, Input};
-use driftless_protocol::time::{Span, Time};
+use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::session::event::{Command, Event, Input};
 use driftless_sim::faults::Fault;
 use driftless_sim::network::Link;
 use driftless_sim::{PeerSetup, Setup, World};

@@ -1,7 +1,7 @@
 //! The end: the first block that reaches `stop_at` is final, everywhere.
 
-use driftless_protocol::event::Event;
-use driftless_protocol::time::Span;
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::session::event::Event;
 use driftless_sim::flows::Access;
 use driftless_sim::network::Link;
 use driftless_sim::{PeerSetup, Setup};

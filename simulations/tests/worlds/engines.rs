@@ -1,8 +1,8 @@
 //! Engines: one whose loss is not finite, and the product's own.
 
-use driftless_protocol::event::{Command, Event, Waiting};
 use driftless_protocol::model::{GptShape, LlamaShape, Model};
-use driftless_protocol::worker::EngineFailure;
+use driftless_protocol::session::contribute::worker::EngineFailure;
+use driftless_protocol::session::event::{Command, Event, Waiting};
 use driftless_sim::engine::{EngineKind, Landscape};
 use driftless_sim::{Setup, World};
 
@@ -89,7 +89,7 @@ fn outer_copies_are_equal(model: Model) {
         }
         height = states[0].control.height;
         compared += 1;
-        let bits = |state: &driftless_protocol::state::State| -> Vec<u32> {
+        let bits = |state: &driftless_protocol::agreed::state::State| -> Vec<u32> {
             state.pages().flat_map(|page| page.values()).map(|value| value.to_bits()).collect()
         };
         assert!(states.iter().all(|state| bits(state) == bits(states[0])), "height {height}");

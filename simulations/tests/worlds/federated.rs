@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use driftless_protocol::codec::Codec;
-use driftless_protocol::event::{Command, Event};
-use driftless_protocol::manifest::{Data, Optimizer};
+use driftless_protocol::agreed::manifest::{Data, Optimizer};
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::fedhyper::{Follows, rate};
 use driftless_protocol::method::{Combine, FedCompass, Method};
-use driftless_protocol::time::Span;
+use driftless_protocol::session::event::{Command, Event};
 use driftless_sim::faults::Fault;
 use driftless_sim::{PeerSetup, Setup, World};
 

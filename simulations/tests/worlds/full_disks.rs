@@ -1,6 +1,6 @@
 //! Disks that are full for a while: nothing is said that is not written, and nothing is lost.
 
-use driftless_protocol::time::Span;
+use driftless_protocol::basics::time::Span;
 use driftless_sim::faults::Fault;
 use driftless_sim::{PeerSetup, Setup, World};
 

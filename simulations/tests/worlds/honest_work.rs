@@ -5,10 +5,10 @@
 //! in it: at most those that it claims. (Fewer, since at alpha 0 a merge throws away what was
 //! trained while the result was on its way.)
 
-use driftless_protocol::block::Payload;
-use driftless_protocol::codec::Codec;
-use driftless_protocol::event::Command;
-use driftless_protocol::time::Span;
+use driftless_protocol::agreed::block::Payload;
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::method::codec::Codec;
+use driftless_protocol::session::event::Command;
 use driftless_sim::engine::EngineKind;
 use driftless_sim::network::Link;
 use driftless_sim::{PeerSetup, Setup, World, faults};

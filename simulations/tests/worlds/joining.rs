@@ -1,7 +1,7 @@
 //! Whoever comes late, only watches, or was away: one path to the head of the chain.
 
-use driftless_protocol::event::{Ending, Event};
-use driftless_protocol::time::Span;
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::session::event::{Ending, Event};
 use driftless_sim::faults::Fault;
 use driftless_sim::network::Link;
 use driftless_sim::{PeerSetup, Setup, World};

@@ -1,8 +1,8 @@
 //! Who says two things is convicted by what it said; who boasts holds up nobody.
 
-use driftless_protocol::event::Event;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::session::Obstacle;
-use driftless_protocol::time::Span;
+use driftless_protocol::session::event::Event;
 use driftless_sim::faults::Fault;
 use driftless_sim::{Lie, PeerSetup, Setup, World};
 

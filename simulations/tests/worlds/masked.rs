@@ -1,10 +1,10 @@
 //! Secure aggregation: two blocks make a sum, whoever goes before, between and after them.
 
-use driftless_protocol::codec::Codec;
-use driftless_protocol::event::{Command, Event};
-use driftless_protocol::manifest::{Data, Pacing};
-use driftless_protocol::masking::MOST;
-use driftless_protocol::time::Span;
+use driftless_protocol::agreed::manifest::{Data, Pacing};
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::method::codec::Codec;
+use driftless_protocol::method::masking::MOST;
+use driftless_protocol::session::event::{Command, Event};
 use driftless_sim::faults::Fault;
 use driftless_sim::search::{Draw, try_out};
 use driftless_sim::{PeerSetup, Setup, World};

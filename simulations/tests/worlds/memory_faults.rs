@@ -1,8 +1,8 @@
 //! A wrong bit in a peer's memory: it notices at the next certificate, says nothing, rebuilds its
 //! state, names the page and goes on.
 
-use driftless_protocol::event::Event;
-use driftless_protocol::time::Span;
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::session::event::Event;
 use driftless_sim::faults::Fault;
 use driftless_sim::network::Link;
 use driftless_sim::{PeerSetup, Setup, World};

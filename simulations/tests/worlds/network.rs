@@ -1,10 +1,10 @@
 //! Links that delay, reorder, lose and part.
 
-use driftless_protocol::time::Span;
-use driftless_sim::faults::Fault;
+use driftless_protocol::basics::time::Span;
+use driftless_sim::faults::{self, Fault};
 use driftless_sim::flows::Access;
 use driftless_sim::network::Link;
-use driftless_sim::{PeerSetup, Setup, faults};
+use driftless_sim::{PeerSetup, Setup};
 
 use crate::support::{at, closings, closings_of, complete, until, world};
 

@@ -2,12 +2,12 @@
 //! contradicted. The checkers see every statement that ever left a peer.
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::{Step, Vote};
-use driftless_protocol::committee::QuorumRule;
-use driftless_protocol::event::{Command, Event};
-use driftless_protocol::identity::{Domain, Scope};
-use driftless_protocol::time::Span;
-use driftless_protocol::wire::{Message, Statements};
+use driftless_protocol::agreed::block::{Step, Vote};
+use driftless_protocol::agreed::committee::QuorumRule;
+use driftless_protocol::basics::identity::{Domain, Scope};
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::session::event::{Command, Event};
+use driftless_protocol::session::message::{Message, Statements};
 use driftless_sim::faults::Fault;
 use driftless_sim::network::Link;
 use driftless_sim::{PeerSetup, Setup, World};

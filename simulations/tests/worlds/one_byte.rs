@@ -1,9 +1,9 @@
 //! One byte per sample: batches of steps that one peer orders and all follow. Checks B2, B3 and B5.
 
-use driftless_protocol::event::Event;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::one_byte::{Directions, Estimator};
 use driftless_protocol::method::{Method, OneByte};
-use driftless_protocol::time::Span;
+use driftless_protocol::session::event::Event;
 use driftless_sim::faults::Fault;
 use driftless_sim::network::Link;
 use driftless_sim::table::Progress;

@@ -3,10 +3,10 @@
 //!
 //! The check C3 of Sun et al., ICLR 2024, arXiv 2401.16265 (their tau is our `period`).
 
-use driftless_protocol::manifest::Preset;
+use driftless_protocol::agreed::manifest::Preset;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
 use driftless_protocol::model::Model;
-use driftless_protocol::time::Span;
 use driftless_sim::Setup;
 use driftless_sim::engine::{CostModel, EngineKind, LossCurve};
 use driftless_sim::flows::Access;

@@ -1,9 +1,9 @@
 //! Peers of different speeds, and how far training runs ahead of certificates.
 
-use driftless_protocol::event::{Event, Waiting};
-use driftless_protocol::manifest::Pacing;
+use driftless_protocol::agreed::manifest::Pacing;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::Overrun;
-use driftless_protocol::time::Span;
+use driftless_protocol::session::event::{Event, Waiting};
 use driftless_sim::faults::Fault;
 use driftless_sim::network::Link;
 use driftless_sim::{Setup, World};
@@ -27,7 +27,7 @@ fn at_proportional_pacing_a_slow_peer_is_counted_each_time_with_the_steps_it_man
     let (fast, slow) = (counted(&world, 0), counted(&world, 3));
     // It takes a first slot of H steps to know a speed.
     assert!(slow.len() + 4 >= fast.len(), "{} and {}", slow.len(), fast.len());
-    let steps = |counted: &[driftless_protocol::block::Counted]| counted.last().unwrap().work.steps;
+    let steps = |counted: &[driftless_protocol::agreed::block::Counted]| counted.last().unwrap().work.steps;
     assert!((6..=9).contains(&steps(&fast)), "{}", steps(&fast));
     assert!((1..=3).contains(&steps(&slow)), "{}", steps(&slow));
     assert!(slow.iter().all(|counted| counted.work.tokens == u64::from(counted.work.steps) * 8));

@@ -1,12 +1,12 @@
 //! The planner's bytes against those of sessions that run: blobs and messages, sent and received, by role.
 
-use driftless_protocol::manifest::Manifest;
+use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::basics::rate::Rate;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::{Method, MethodName, Overrun};
 use driftless_protocol::model::{GptShape, Model};
 use driftless_protocol::planner::{ByRole, Bytes, Circumstances, Line, ON_A_LINE, Peers, Plan, Role, plan};
-use driftless_protocol::rate::Rate;
 use driftless_protocol::session::WRITES_PER_DAY;
-use driftless_protocol::time::Span;
 use driftless_sim::engine::{CostModel, EngineKind, LossCurve};
 use driftless_sim::faults::Fault;
 use driftless_sim::flows::Access;

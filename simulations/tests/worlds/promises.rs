@@ -1,6 +1,6 @@
 //! Worlds that tell whether checkers see what they are there for.
 
-use driftless_protocol::time::Span;
+use driftless_protocol::basics::time::Span;
 use driftless_sim::Setup;
 use driftless_sim::faults::Fault;
 

@@ -1,6 +1,6 @@
 //! Worlds that a seed makes up (`search`).
 
-use driftless_protocol::time::Span;
+use driftless_protocol::basics::time::Span;
 use driftless_sim::faults::Fault;
 use driftless_sim::network::Reach;
 use driftless_sim::search::{Draw, Finding, search, shrink, try_out};
@@ -41,7 +41,7 @@ fn whatever_can_go_wrong_goes_wrong_in_some_worlds() {
     assert!(worlds.iter().all(|worlds| (100..=250).contains(worlds)), "{worlds:?}");
     // Whatever begins is over when the last fault is, also where it takes voters to be elected first.
     for draw in draws.into_iter().chain((0..1000).map(Draw::new)) {
-        let over = |(at, fault): &(driftless_protocol::time::Time, Fault)| match fault {
+        let over = |(at, fault): &(driftless_protocol::basics::time::Time, Fault)| match fault {
             Fault::Full { lasting, .. } | Fault::Slow { lasting, .. } => *at + *lasting <= draw.faults_end(),
             _ => *at <= draw.faults_end(),
         };
@@ -56,7 +56,7 @@ fn a_finding_is_shrunk_to_what_it_takes() {
         .find(|seed| Draw::new(*seed).setup.peers.iter().filter(|peer| peer.seat).count() == 5)
         .unwrap();
     let mut draw = Draw::new(seed);
-    draw.setup.quorum = driftless_protocol::committee::QuorumRule::TwoThirds;
+    draw.setup.quorum = driftless_protocol::agreed::committee::QuorumRule::TwoThirds;
     let before = draw.setup.faults.len();
     for peer in [0, 1] {
         draw.setup.faults.push((at(500), Fault::Crash { peer, outputs: 0, down: None }));

@@ -2,11 +2,11 @@
 //! the end-to-end tests.)
 
 use driftless_compute::TINY_SHAKESPEARE;
-use driftless_protocol::event::Command;
-use driftless_protocol::identity::Hash;
+use driftless_protocol::basics::identity::Hash;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::Overrun;
 use driftless_protocol::model::{GptShape, Model};
-use driftless_protocol::time::Span;
+use driftless_protocol::session::event::Command;
 use driftless_sim::record::record;
 use driftless_sim::replay::{Certificates, Options, ReplayError, Report, Verdict, replay};
 use driftless_sim::scenario::Scenario;

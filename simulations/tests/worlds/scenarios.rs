@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use driftless_protocol::event::Ending;
-use driftless_protocol::time::Time;
+use driftless_protocol::basics::time::Time;
+use driftless_protocol::session::event::Ending;
 use driftless_sim::World;
 use driftless_sim::report::Run;
 use driftless_sim::scenario::Scenario;

@@ -1,8 +1,8 @@
 //! What the tests share.
 
-use driftless_protocol::block::{Closing, Counted};
-use driftless_protocol::event::{Ending, Event};
-use driftless_protocol::time::{Span, Time};
+use driftless_protocol::agreed::block::{Closing, Counted};
+use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::session::event::{Ending, Event};
 use driftless_sim::{Setup, World};
 
 /// A moment so many milliseconds after the start.

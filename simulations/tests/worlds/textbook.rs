@@ -1,13 +1,13 @@
 //! The session computes what the paper's algorithm says: a plain loop over the same samples, with
 //! no session, network or chain, ends with the same outer parameters, bit for bit.
 
-use driftless_protocol::block::Slot;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::codec::{Codec, TopK};
+use driftless_protocol::agreed::block::Slot;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state::Array;
+use driftless_protocol::method::codec::{Codec, TopK};
 use driftless_protocol::method::{Co2, Contribution, Ef21, Method, Overrun, Rules, SparseLoCo, ef21};
 use driftless_protocol::model::{GptShape, Model};
-use driftless_protocol::state::Array;
-use driftless_protocol::worker::{Engine, Samples, Work, WorkDone, Worker};
+use driftless_protocol::session::contribute::worker::{Engine, Samples, Work, WorkDone, Worker};
 use driftless_sim::Setup;
 use driftless_sim::engine::{EngineKind, SimEngine};
 

@@ -6,7 +6,7 @@
 
 mod format;
 
-use driftless_protocol::manifest::{Kind, Scale, Schema, Target};
+use driftless_protocol::agreed::manifest::{Kind, Scale, Schema, Target};
 use prost::Message;
 
 use crate::encode::LIMIT;
@@ -249,7 +249,7 @@ impl Writer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use driftless_protocol::manifest::{Column, Gaps, Label};
+    use driftless_protocol::agreed::manifest::{Column, Gaps, Label};
 
     /// Against the format's own numbers, decoded by hand: tag and length, then the field.
     #[test]

@@ -6,7 +6,7 @@ mod schemas;
 
 use std::path::PathBuf;
 
-use driftless_protocol::manifest::{Gaps, Schema};
+use driftless_protocol::agreed::manifest::{Gaps, Schema};
 
 use crate::{Described, Encoded, TableError, Wishes, describe, read};
 

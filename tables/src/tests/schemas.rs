@@ -1,6 +1,6 @@
 //! What becomes of each kind of column, and what is refused with which words.
 
-use driftless_protocol::manifest::{Kind, Target};
+use driftless_protocol::agreed::manifest::{Kind, Target};
 
 use super::*;
 
@@ -68,7 +68,7 @@ fn ids_and_free_text_are_left_out() {
     assert_eq!(out, ["id", "name", "empty"]);
     assert!(matches!(
         found.schema.columns[..],
-        [driftless_protocol::manifest::Column { holds: Kind::Number(_), .. }]
+        [driftless_protocol::agreed::manifest::Column { holds: Kind::Number(_), .. }]
     ));
 }
 

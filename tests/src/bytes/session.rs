@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use driftless_compute::Example;
-use driftless_protocol::identity::PeerKey;
-use driftless_protocol::manifest::{DeadlineBounds, Manifest};
+use driftless_protocol::agreed::manifest::{DeadlineBounds, Manifest};
+use driftless_protocol::basics::identity::PeerKey;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::{Method, MethodName};
-use driftless_protocol::time::Span;
 use driftless_tests::peers::cast::{self, Cast, Part};
 use driftless_tests::peers::failure::Failure;
 use driftless_tests::peers::founding::{self, Wanted};

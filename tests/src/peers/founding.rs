@@ -14,11 +14,11 @@ use driftless::control::peer_of;
 use driftless::store::{Folder, Options as StoreOptions, SessionStore};
 use driftless::terms::{self, Founding, Terms};
 use driftless_protocol::Hash;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::committee::{Committee, QuorumRule};
-use driftless_protocol::identity::Signer;
-use driftless_protocol::invitation::{Invitation, Ticket};
-use driftless_protocol::manifest::{Admission, DeadlineBounds, Manifest, Pacing, Preset};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::{Committee, QuorumRule};
+use driftless_protocol::agreed::invitation::{Invitation, Ticket};
+use driftless_protocol::agreed::manifest::{Admission, DeadlineBounds, Manifest, Pacing, Preset};
+use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::Combine;
 
 use super::failure::Failure;

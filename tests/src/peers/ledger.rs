@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use driftless::report::{Line, Report, waiting_for};
 use driftless_protocol::Hash;
-use driftless_protocol::event::Waiting;
+use driftless_protocol::session::event::Waiting;
 
 use super::failure::Failure;
 

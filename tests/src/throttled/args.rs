@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Parser;
+use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::method::MethodName;
-use driftless_protocol::rate::Rate;
 
 /// Runs sessions of real processes on throttled lines, and holds the share of the time that they train
 /// against the planner's.

@@ -1,10 +1,10 @@
 //! What was measured beside what is planned under the same circumstances.
 
-use driftless_protocol::manifest::Manifest;
+use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::basics::rate::Rate;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Plan, Role, plan};
-use driftless_protocol::rate::Rate;
 use driftless_protocol::session::WRITES_PER_DAY;
-use driftless_protocol::time::Span;
 use driftless_tests::peers::netns::Carried;
 
 use crate::measure::Measured;

@@ -111,7 +111,7 @@ fn waited(lines: &[Line], from: f64, to: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use driftless::report::ClosedSlot;
-    use driftless_protocol::identity::Hash;
+    use driftless_protocol::basics::identity::Hash;
 
     use super::*;
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use driftless::report::Line;
 use driftless::terms::Overrides;
-use driftless_protocol::manifest::{DeadlineBounds, Manifest};
+use driftless_protocol::agreed::manifest::{DeadlineBounds, Manifest};
 use driftless_protocol::method::MethodName;
 use driftless_tests::peers::cast::{self, Cast, Part};
 use driftless_tests::peers::failure::Failure;

@@ -4,9 +4,9 @@
 
 use std::time::{Duration, Instant};
 
-use driftless_protocol::manifest::{Admission, Manifest};
+use driftless_protocol::agreed::manifest::{Admission, Manifest};
+use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::model::{GptShape, Model};
-use driftless_protocol::time::{Span, Time};
 use driftless_sim::faults::Fault;
 use driftless_sim::{Setup, World};
 

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use driftless::terms::Overrides;
-use driftless_protocol::manifest::{DeadlineBounds, Manifest};
-use driftless_protocol::time::Span;
+use driftless_protocol::agreed::manifest::{DeadlineBounds, Manifest};
+use driftless_protocol::basics::time::Span;
 
 use crate::args::Arguments;
 use crate::failure::Failure;
@@ -47,8 +47,8 @@ fn text(args: &Arguments, dir: &Path) -> Result<PathBuf, Failure> {
 
 #[cfg(test)]
 pub mod tests {
-    use driftless_protocol::charter::Charter;
-    use driftless_protocol::identity::Signer;
+    use driftless_protocol::agreed::charter::Charter;
+    use driftless_protocol::basics::identity::Signer;
 
     use super::*;
     use crate::founding;

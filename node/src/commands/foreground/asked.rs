@@ -1,6 +1,6 @@
 //! Answers the local socket: `status`, `pause`, `resume`, `finish`, `leave`, `invite`, `revoke`.
 
-use driftless_protocol::event::Command;
+use driftless_protocol::session::event::Command;
 use driftless_protocol::{Hash, PeerKey};
 use serde_json::{Value, json};
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use driftless_protocol::Hash;
-use driftless_protocol::event::{Command, Ending, Event, Waiting};
+use driftless_protocol::session::event::{Command, Ending, Event, Waiting};
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
@@ -23,8 +23,9 @@ use crate::local_socket::{Request, Server};
 use crate::node::{Node, NodeError, Reach, SessionControl, SessionHandle, SessionOptions, SessionStatus};
 use crate::output::{Output, Progress};
 use crate::report::{Line, Report, ending_word, short};
-pub(super) use opening::Opening;
 use shown::{Waits, summary_of};
+
+pub(super) use opening::Opening;
 
 /// Lines that wait to be written.
 const LINES: usize = 256;

@@ -1,6 +1,6 @@
 //! A session in words.
 
-use driftless_protocol::event::Waiting;
+use driftless_protocol::session::event::Waiting;
 
 use crate::node::SessionStatus;
 use crate::output::bytes;

@@ -1,6 +1,6 @@
 //! The chain on disk: certified blocks in append-only files, `chain/NNNNNNNN.blocks`.
 //!
-//! A file is named by the height of its first block; its header (`driftless_protocol::archive`) says whether that
+//! A file is named by the height of its first block; its header (`driftless_protocol::agreed::archive`) says whether that
 //! block continues the file before or follows a gap that a snapshot bridges. A file is never
 //! changed but at its end, and a new one begins when it has grown large.
 
@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use driftless_protocol::Hash;
-use driftless_protocol::archive::{self, AFTER_GAP, CONTINUES, HEADER, Kind, PREFIX};
-use driftless_protocol::block::{CertifiedBlock, Height};
+use driftless_protocol::agreed::archive::{self, AFTER_GAP, CONTINUES, HEADER, Kind, PREFIX};
+use driftless_protocol::agreed::block::{CertifiedBlock, Height};
 
 use super::disk::{Disk, numbered_path};
 use super::error::StoreError;

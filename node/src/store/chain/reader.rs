@@ -1,7 +1,7 @@
 //! Reading a chain without a store: offline, or beside a node that is running.
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::{CertifiedBlock, Height};
+use driftless_protocol::agreed::block::{CertifiedBlock, Height};
 
 use super::walk::Walk;
 use crate::store::acknowledged;

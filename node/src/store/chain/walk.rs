@@ -6,14 +6,13 @@ use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::Hash;
-use driftless_protocol::archive::{self, CONTINUES, HEADER, Kind, LARGEST, PREFIX, Prefix};
-use driftless_protocol::block::{CertifiedBlock, Height};
+use driftless_protocol::agreed::archive::{self, CONTINUES, HEADER, Kind, LARGEST, PREFIX, Prefix};
+use driftless_protocol::agreed::block::{CertifiedBlock, Height};
 
 use super::SUFFIX;
 use crate::store::disk::numbered;
 use crate::store::error::StoreError;
-use crate::store::frame;
-use crate::store::plain;
+use crate::store::{frame, plain};
 
 /// A block with its place.
 #[derive(Debug)]

@@ -12,7 +12,7 @@
 
 use bincode::{Decode, Encode};
 use driftless_protocol::Hash;
-use driftless_protocol::block::{Height, Slot};
+use driftless_protocol::agreed::block::{Height, Slot};
 
 /// Bytes of a logged input in one value: a leaf of 16 entries and 10 changes stays far below the
 /// 128 KiB above which the database would put it into a file of its own.

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::{Announcement, Height};
-use driftless_protocol::identity::Signed;
-use driftless_protocol::wire;
+use driftless_protocol::agreed::block::{Announcement, Height};
+use driftless_protocol::basics::identity::Signed;
+use driftless_protocol::basics::wire;
 
 use super::Contents;
 use super::database::Database;

@@ -12,15 +12,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::{Announcement, Height, Slot};
-use driftless_protocol::identity::Signed;
-use driftless_protocol::wire;
+use driftless_protocol::agreed::block::{Announcement, Height, Slot};
+use driftless_protocol::basics::identity::Signed;
+use driftless_protocol::basics::wire;
 
 use super::disk::Disk;
 use super::error::StoreError;
 use database::Database;
-pub(super) use database::discard;
 use entry::{Key, Meta, PART};
+
+pub(super) use database::discard;
 
 /// Slots of a stream for which a signature is kept after they closed.
 const KEPT_CLOSED: u32 = 1024;

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use driftless_protocol::PeerKey;
-use driftless_protocol::block::Reset;
-use driftless_protocol::event::{Bar, Record, Recovered};
-use driftless_protocol::identity::Signed;
+use driftless_protocol::agreed::block::Reset;
+use driftless_protocol::basics::identity::Signed;
+use driftless_protocol::session::event::{Bar, Record, Recovered};
 
 use super::fixture::*;
 

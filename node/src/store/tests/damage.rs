@@ -3,7 +3,7 @@
 use std::fs;
 
 use driftless_protocol::Hash;
-use driftless_protocol::event::Record;
+use driftless_protocol::session::event::Record;
 
 use super::fixture::*;
 use crate::store::chain::{Chain, ChainReader};

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use driftless_protocol::event::{Checkpoint, Record};
+use driftless_protocol::session::event::{Checkpoint, Record};
 
 use super::fixture::*;
 

@@ -4,12 +4,12 @@ use std::fs;
 use std::path::Path;
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::*;
-use driftless_protocol::consensus::WalRecord;
-use driftless_protocol::event::{Checkpoint, Record, Recovered, Snapshot};
-use driftless_protocol::identity::{Domain, Scope, Signature, Signed, Signer};
-use driftless_protocol::membership::{ControlPage, LeaseRules};
-use driftless_protocol::state::{Array, State};
+use driftless_protocol::agreed::block::*;
+use driftless_protocol::agreed::membership::{ControlPage, LeaseRules};
+use driftless_protocol::agreed::state::{Array, State};
+use driftless_protocol::basics::identity::{Domain, Scope, Signature, Signed, Signer};
+use driftless_protocol::session::decide::consensus::WalRecord;
+use driftless_protocol::session::event::{Checkpoint, Record, Recovered, Snapshot};
 
 use crate::store::recovery::{Shape, recover};
 use crate::store::{Options, SessionFolder, SessionStore, StoreError};
@@ -43,7 +43,8 @@ pub(super) fn state(height: Height) -> State {
 }
 
 pub(super) fn shape() -> Shape {
-    let pages = driftless_protocol::state::Shape { arrays: 2, lengths: LENGTHS.to_vec(), estimates: None };
+    let pages =
+        driftless_protocol::agreed::state::Shape { arrays: 2, lengths: LENGTHS.to_vec(), estimates: None };
     Shape { session: session(), genesis: state(0).digest(), pages }
 }
 

@@ -4,14 +4,14 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use driftless_protocol::Hash;
-use driftless_protocol::charter::Charter;
-use driftless_protocol::codec::Codec;
-use driftless_protocol::committee::Committee;
-use driftless_protocol::event::{Record, Snapshot};
-use driftless_protocol::identity::Signer;
-use driftless_protocol::manifest::*;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::*;
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::Method;
-use driftless_protocol::time::Span;
+use driftless_protocol::method::codec::Codec;
+use driftless_protocol::session::event::{Record, Snapshot};
 
 use super::fixture::flip;
 use crate::store::{Folder, Options, SessionStore, StoreError, newest_snapshot};

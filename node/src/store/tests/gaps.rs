@@ -1,6 +1,6 @@
 //! A peer that lagged takes a newer snapshot; the chain jumps over what it never had.
 
-use driftless_protocol::event::Record;
+use driftless_protocol::session::event::Record;
 
 use super::fixture::*;
 use crate::store::chain::ChainReader;

@@ -1,7 +1,7 @@
 //! What was signed is never signed otherwise; the log of a height comes back whole.
 
-use driftless_protocol::block::Slot;
-use driftless_protocol::event::Record;
+use driftless_protocol::agreed::block::Slot;
+use driftless_protocol::session::event::Record;
 
 use super::fixture::*;
 use crate::store::StoreError;

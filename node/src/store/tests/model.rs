@@ -1,6 +1,6 @@
 //! Any order of records, restarts and kills: what comes back is what a list of records says.
 
-use driftless_protocol::event::Record;
+use driftless_protocol::session::event::Record;
 use proptest::prelude::*;
 
 use super::fixture::*;

@@ -1,8 +1,8 @@
 //! Whatever was persisted comes back, after an orderly close and after a kill.
 
 use driftless_protocol::Hash;
-use driftless_protocol::event::Record;
-use driftless_protocol::state::{Array, PAGE_VALUES, State};
+use driftless_protocol::agreed::state::{Array, PAGE_VALUES, State};
+use driftless_protocol::session::event::Record;
 
 use super::fixture::*;
 use crate::store::recovery::{Shape, recover};
@@ -131,11 +131,12 @@ fn a_state_of_several_full_pages_comes_back() {
     let dir = tempfile::tempdir().unwrap();
     let values: Vec<f32> = (0..PAGE_VALUES + 3).map(|index| index as f32).collect();
     let full = State { arrays: vec![vec![Array::new(&values)]], ..state(0) };
-    let pages = driftless_protocol::state::Shape { arrays: 1, lengths: vec![values.len()], estimates: None };
+    let pages =
+        driftless_protocol::agreed::state::Shape { arrays: 1, lengths: vec![values.len()], estimates: None };
     let shape = Shape { session: session(), genesis: full.digest(), pages };
     let open = || recover(SessionFolder::at(dir.path()), &shape, Options::default()).unwrap();
     let (mut store, _) = open();
-    let snapshot = driftless_protocol::event::Snapshot { block: None, state: full.clone() };
+    let snapshot = driftless_protocol::session::event::Snapshot { block: None, state: full.clone() };
     store.persist(&Record::Snapshot(snapshot), true).unwrap();
     store.close().unwrap();
     assert_eq!(open().1.snapshot.unwrap().state, full);

@@ -1,7 +1,7 @@
 //! Blocks that changed the seats: they stay, also where the chain has a gap, and are checked.
 
-use driftless_protocol::block::{CertifiedBlock, Height, Item, Seating};
-use driftless_protocol::event::Record;
+use driftless_protocol::agreed::block::{CertifiedBlock, Height, Item, Seating};
+use driftless_protocol::session::event::Record;
 
 use super::fixture::*;
 use crate::store::StoreError;

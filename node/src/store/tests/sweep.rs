@@ -6,10 +6,12 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use driftless_protocol::Hash;
-use driftless_protocol::block::{Announcement, CertifiedBlock, Closing, Counted, Item, Payload, Slot, Work};
-use driftless_protocol::consensus::WalRecord;
-use driftless_protocol::event::{Record, Snapshot};
-use driftless_protocol::identity::{Domain, Scope, Signature};
+use driftless_protocol::agreed::block::{
+    Announcement, CertifiedBlock, Closing, Counted, Item, Payload, Slot, Work,
+};
+use driftless_protocol::basics::identity::{Domain, Scope, Signature};
+use driftless_protocol::session::decide::consensus::WalRecord;
+use driftless_protocol::session::event::{Record, Snapshot};
 
 use super::fixture::*;
 use crate::store::{Options, SessionStore};

@@ -4,7 +4,7 @@
 use std::fs;
 use std::sync::Arc;
 
-use driftless_protocol::event::Record;
+use driftless_protocol::session::event::Record;
 
 use super::fixture::*;
 use crate::store::chain::{Chain, ChainReader};

@@ -20,12 +20,12 @@ mod tests;
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-pub use schedule::{Branch, Client, Group, Outcome, Schedule, Update, Weighted};
-pub use staleness::Staleness;
-
+use super::codec::Codec;
 use super::numbers::need;
 use super::{MethodNumberError, StreamingDiLoCo, SyncSchedule};
-use crate::codec::Codec;
+
+pub use schedule::{Branch, Client, Group, Outcome, Schedule, Update, Weighted};
+pub use staleness::Staleness;
 
 /// The method's numbers.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 
 use super::{Compat, Rules};
-use crate::block::Payload;
-use crate::identity::PeerKey;
+use crate::basics::identity::PeerKey;
+use crate::method::payload::Payload;
 
 /// What keeps (now + Q s - now) / s, which is less than Q as often as not, from losing a step.
 const ROUNDING: f64 = 1e-9;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::schedule::Branch;
 use super::*;
-use crate::block::Payload;
-use crate::identity::PeerKey;
+use crate::basics::identity::PeerKey;
+use crate::method::payload::Payload;
 
 fn rules(most_steps: u32, least_steps: u32, latest: f64) -> Rules {
     Rules {

@@ -1,8 +1,7 @@
 //! Whether a member's bytes are what its samples say.
 
-use crate::identity::PeerKey;
-
 use super::{Log, Measurement, byte};
+use crate::basics::identity::PeerKey;
 
 /// Share of all slopes by which two honest measurements of a step may differ: each byte is off by 6.45% at most,
 /// and two machines round differently.

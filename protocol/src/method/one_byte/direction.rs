@@ -3,10 +3,9 @@
 use bincode::{Decode, Encode};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
-
 use serde::{Deserialize, Serialize};
 
-use crate::identity::{Hash, PeerKey};
+use crate::basics::identity::{Hash, PeerKey};
 
 /// What a batch of steps opens with: certified, and not known before the batch before it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

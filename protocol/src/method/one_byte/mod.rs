@@ -12,7 +12,7 @@
 //! | a step's list | the members that a [`Log`] each says were listed |
 //!
 //! A slot is a batch of steps. While it runs, its steps are ordered by one peer and applied to copies
-//! ([`batch`](crate::batch)); in the end every contributor signs its own bytes, and the outer parameters move by
+//! ([`batch`](crate::session::one_byte::batch)); in the end every contributor signs its own bytes, and the outer parameters move by
 //! what was signed: `theta <- theta - rate / sqrt(N) * sum decode(byte) z` in every step, over its N samples in
 //! the order of members' keys and samples (`fzoo`: `rate / N`). Bytes above three medians of the step count as
 //! three medians. The rate falls in a line to 0 at the session's budget.
@@ -31,15 +31,14 @@ mod tests;
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use super::numbers::{need, within};
+use super::{MethodNumberError, SyncSchedule};
+use crate::basics::identity::PeerKey;
+
 pub use audit::Audit;
 pub use direction::{Direction, Directions, Opening};
 pub use estimate::{Estimator, Measurement};
 pub use log::{Log, LogError};
-
-use crate::identity::PeerKey;
-
-use super::numbers::{need, within};
-use super::{MethodNumberError, SyncSchedule};
 
 /// The method's numbers.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]

@@ -1,10 +1,9 @@
 //! What a step's list does to the parameters.
 
-use crate::identity::PeerKey;
-use crate::method::aggregate::median;
-
 use super::direction::{Direction, Opening};
 use super::{Estimator, Log, OneByte, byte};
+use crate::basics::identity::PeerKey;
+use crate::method::aggregate::median;
 
 /// Values that all samples of a step are added to before the next ones: they stay in the nearest cache.
 const BLOCK: usize = 4096;

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::identity::{Hash, PeerKey};
+use crate::basics::identity::{Hash, PeerKey};
 
 fn opening() -> Opening {
     Opening { base: Hash([7; 32]), ordinal: 3, counted: 0, budget: 1000, tokens: 1, drawn: 0 }

@@ -3,18 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::batch::{Audits, Batch};
-use crate::block::Slot;
-use crate::holdings::{Tell, tell};
-use crate::identity::{Domain, Hash, PeerKey};
-use crate::membership::MAX_MEMBERS;
+use super::Session;
+use crate::agreed::block::Slot;
+use crate::agreed::membership::MAX_MEMBERS;
+use crate::agreed::transition::Plan;
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Domain, Hash, PeerKey};
+use crate::basics::time::Time;
 use crate::method::OneByte;
 use crate::method::one_byte::{Audit, Measurement};
-use crate::time::Time;
-use crate::transition::Plan;
-
-use super::Session;
 use crate::session::chain::Purpose;
+use crate::session::one_byte::batch::{Audits, Batch};
 
 /// Batches for which a voter proposes nothing of whoever made up samples: until others have found out as well, and for
 /// as long as it takes to be shown out a few times over.

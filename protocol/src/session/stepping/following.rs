@@ -1,13 +1,12 @@
 //! Following: own samples go to whoever orders, lists come back, and what they say nobody has to fetch.
 
-use crate::block::{Block, Payload, Slot};
-use crate::event::{Output, Record};
-use crate::identity::{Hash, PeerKey};
-use crate::time::Time;
-use crate::wire::Message;
-use crate::worker::EngineFailure;
-
 use super::{Session, TELL_AGAIN, UNSOUND};
+use crate::agreed::block::{Block, Payload, Slot};
+use crate::basics::identity::{Hash, PeerKey};
+use crate::basics::time::Time;
+use crate::session::contribute::worker::EngineFailure;
+use crate::session::event::{Output, Record};
+use crate::session::message::Message;
 
 impl Session {
     /// What this peer measured in a step.

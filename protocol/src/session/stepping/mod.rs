@@ -10,14 +10,13 @@ mod ordering;
 
 use std::collections::BTreeMap;
 
-use crate::batch::Batch;
-use crate::block::Slot;
-use crate::holdings::{Tell, tell};
-use crate::identity::PeerKey;
-use crate::method::OneByte;
-use crate::time::{Span, Time};
-
 use super::Session;
+use super::one_byte::batch::Batch;
+use crate::agreed::block::Slot;
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::PeerKey;
+use crate::basics::time::{Span, Time};
+use crate::method::OneByte;
 use auditing::Doubts;
 
 /// Lists that one answer tells, ...

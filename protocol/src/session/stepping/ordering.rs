@@ -1,12 +1,11 @@
 //! Ordering: whoever orders gathers samples, lists the step, and tells everybody.
 
-use crate::batch::{Batch, List};
-use crate::block::Slot;
-use crate::identity::PeerKey;
-use crate::time::Time;
-use crate::wire::Message;
-
 use super::{PATIENCE, Session, TELL_AGAIN, TOLD};
+use crate::agreed::block::Slot;
+use crate::basics::identity::PeerKey;
+use crate::basics::time::Time;
+use crate::session::message::Message;
+use crate::session::one_byte::batch::{Batch, List};
 
 impl Session {
     pub(super) fn take_samples(&mut self, now: Time, step: u32, place: usize, bytes: Vec<u8>) {

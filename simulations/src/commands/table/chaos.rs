@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
+use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
-use driftless_protocol::time::Span;
 use serde_json::json;
 
 use crate::commands::{CommandError, threads};

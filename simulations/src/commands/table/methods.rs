@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use driftless_protocol::manifest::Manifest;
+use driftless_protocol::agreed::manifest::Manifest;
 use serde_json::json;
 
 use super::cells::{self, Choice};

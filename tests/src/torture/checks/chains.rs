@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use driftless::store::{ChainReader, SessionFolder, StoreError};
 use driftless_protocol::Hash;
-use driftless_protocol::block::{CertifiedBlock, Item};
-use driftless_protocol::charter::Charter;
+use driftless_protocol::agreed::block::{CertifiedBlock, Item};
+use driftless_protocol::agreed::charter::Charter;
 
 use crate::failure::Failure;
 
@@ -102,7 +102,7 @@ pub fn hold_all(chains: &[Chain], certificates: &BTreeMap<u64, Hash>) -> Result<
 
 #[cfg(test)]
 mod tests {
-    use driftless_protocol::block::{Block, Certificate};
+    use driftless_protocol::agreed::block::{Block, Certificate};
 
     use super::*;
 

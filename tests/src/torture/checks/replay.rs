@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use driftless::store::SessionFolder;
 use driftless_protocol::Hash;
-use driftless_protocol::block::CertifiedBlock;
-use driftless_protocol::charter::Charter;
+use driftless_protocol::agreed::block::CertifiedBlock;
+use driftless_protocol::agreed::charter::Charter;
 use driftless_sim::checkers::{CountedOnce, Fold, Quorum};
 
 use super::chains::Chain;

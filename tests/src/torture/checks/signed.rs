@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use driftless::store::{Folder, Options, SessionFolder, SessionStore};
-use driftless_protocol::block::{Announcement, CertifiedBlock, Slot, Step, Vote};
-use driftless_protocol::charter::Charter;
-use driftless_protocol::consensus::WalRecord;
-use driftless_protocol::identity::{Hash, PeerKey, Signed as Statement};
-use driftless_protocol::state::State;
-use driftless_protocol::transition::blob_root;
-use driftless_protocol::wire::Message;
+use driftless_protocol::agreed::block::{Announcement, CertifiedBlock, Slot, Step, Vote};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state::State;
+use driftless_protocol::agreed::transition::blob_root;
+use driftless_protocol::basics::identity::{Hash, PeerKey, Signed as Statement};
+use driftless_protocol::session::decide::consensus::WalRecord;
+use driftless_protocol::session::message::Message;
 use driftless_sim::checkers::SignedOnce;
 
 use super::chains::Chain;

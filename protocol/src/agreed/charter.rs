@@ -1,0 +1,217 @@
+//! A session's constitution: the manifest and everything that follows from it alone.
+
+use std::collections::BTreeMap;
+
+use super::block::Slot;
+use super::cache::Cache;
+use super::coordination::Coordination;
+use super::manifest::{Admission, DataFile, Held, Manifest, ManifestError, Pacing, TABLE_RULES};
+use super::membership::{ControlPage, Federation, LeaseRules};
+use super::state::{Array, Page, PageError, Shape, State};
+use crate::basics::identity::{Hash, PeerKey};
+use crate::basics::wire::Tail;
+use crate::method::codec::Codec;
+use crate::method::masking;
+use crate::method::one_byte::Opening;
+use crate::model::genesis::genesis_outer;
+use crate::model::layout::Layout;
+
+/// A checked manifest with what is derived from it once.
+#[derive(Clone, Debug)]
+pub struct Charter {
+    /// The manifest.
+    pub manifest: Manifest,
+    /// Its hash: the session's name, and the parent of block 1.
+    pub session: Hash,
+    /// How the model's tensors lie in fragments.
+    pub layout: Layout,
+    /// Number of values of each fragment.
+    pub lengths: Vec<usize>,
+    pub(crate) cache: Cache,
+}
+
+impl Charter {
+    /// Checks `manifest` and derives the rest.
+    pub fn new(manifest: Manifest) -> Result<Charter, ManifestError> {
+        manifest.check()?;
+        let layout = manifest.layout();
+        let lengths = layout.fragments.iter().map(|fragment| fragment.len as usize).collect();
+        Ok(Charter { session: manifest.id(), manifest, layout, lengths, cache: Cache::default() })
+    }
+
+    /// The genesis state of a session that starts from random parameters.
+    ///
+    /// Its digest is the manifest's `genesis` once the founder filled that in.
+    pub fn genesis_state(&self) -> State {
+        let tensors = self.manifest.model.tensors();
+        let outer = genesis_outer(self.manifest.seed, self.manifest.init_scale, &tensors, &self.layout);
+        self.genesis_with(outer)
+    }
+
+    /// The genesis state with the given outer parameters, fragment by fragment.
+    pub fn genesis_with(&self, outer: Vec<Vec<f32>>) -> State {
+        let outer: Vec<Array> = outer.iter().map(|values| Array::new(values)).collect();
+        let zeros: Vec<Array> = self.lengths.iter().map(|length| Array::new(&vec![0.0; *length])).collect();
+        let method = &self.manifest.method;
+        let array = |array| if method.starts_as_outer(array) { outer.clone() } else { zeros.clone() };
+        let arrays = (0..self.manifest.arrays()).map(array).collect();
+        State { control: self.genesis_control().into(), arrays, estimates: BTreeMap::new() }
+    }
+
+    /// How the pages of a state lie.
+    pub fn shape(&self) -> Shape {
+        let method = &self.manifest.method;
+        Shape { arrays: self.manifest.arrays(), lengths: self.lengths.clone(), estimates: method.estimates() }
+    }
+
+    /// The genesis state with all arrays in the given pages; `read` returns a page of so many values. Pages
+    /// beyond are of estimates, which begin anew.
+    pub fn genesis_of_pages(
+        &self,
+        roots: &[Hash],
+        read: impl FnMut(Hash, usize) -> Result<Page, PageError>,
+    ) -> Result<State, PageError> {
+        let shape = self.shape();
+        let roots = &roots[..roots.len().min(shape.array_sizes().len())];
+        State::assemble(self.genesis_control(), &shape, roots, read)
+    }
+
+    /// The pages that the manifest's origin names, each with its number of values.
+    pub fn origin_pages(&self) -> impl Iterator<Item = (Hash, usize)> {
+        let roots = self.manifest.origin.pages();
+        let sizes = match roots {
+            [] => Vec::new(),
+            _ => self.shape().array_sizes(),
+        };
+        roots.iter().copied().zip(sizes)
+    }
+
+    /// The files that everybody trains on.
+    pub fn texts(&self) -> &[DataFile] {
+        match self.manifest.data.held() {
+            Held::ByAll { files, .. } => files,
+            Held::ByEach { .. } => &[],
+        }
+    }
+
+    /// What else a joiner needs: the tokenizer, what came with the model, the model itself where its adapters are trained, and the
+    /// parameters that the session begins with.
+    pub fn beginnings(&self) -> Vec<DataFile> {
+        let pages = self.origin_pages().map(|(root, values)| DataFile {
+            name: "the parameters that it begins with".into(),
+            root,
+            length: values as u64 * 4,
+        });
+        let origin = &self.manifest.origin;
+        let files = self.manifest.tokenizer.iter().chain(origin.companions()).chain(origin.base());
+        files.cloned().chain(pages).collect()
+    }
+
+    /// The control page of height 0.
+    pub fn genesis_control(&self) -> ControlPage {
+        let done = self.manifest.origin.progress();
+        let streams = self.manifest.method.streams();
+        let control = ControlPage::genesis_after(done, streams, self.founding_seats(), self.lease_rules());
+        let Some(method) = self.manifest.method.fedcompass() else { return control };
+        let mut coordination = Coordination::default();
+        if self.has_begun(&control) {
+            let founders = control.members.iter().map(|member| member.key);
+            founders.for_each(|key| coordination.schedule.join(&method.rules(), 0.0, key, 0));
+        }
+        let federation = Federation { coordination: Some(coordination), ..Federation::default() };
+        ControlPage { federation: Tail(Some(federation)), ..control }
+    }
+
+    /// The keys that the manifest seats.
+    pub fn founding_seats(&self) -> Vec<PeerKey> {
+        self.manifest.committee.founding_seats()
+    }
+
+    /// Votes needed out of `seats`.
+    pub fn quorum(&self, seats: usize) -> usize {
+        self.manifest.committee.quorum_rule().needed(seats)
+    }
+
+    /// Lease sizes: a slot's largest work more than may be under way, so that a peer trains on while that
+    /// is decided.
+    pub fn lease_rules(&self) -> LeaseRules {
+        let window = self.manifest.method.window();
+        let slot = self.manifest.largest_steps().saturating_mul(self.manifest.training.batch);
+        let slots = if self.manifest.data.is_private() { 0 } else { self.manifest.method.leased_slots() };
+        let target = slot.saturating_mul(slots);
+        LeaseRules { target, max_lag: self.manifest.max_lag, window, batch: self.manifest.training.batch }
+    }
+
+    /// The most steps that one contribution may stand for.
+    pub(crate) fn largest_claim(&self) -> u64 {
+        (u64::from(self.manifest.max_lag) + 2) * u64::from(self.manifest.largest_steps())
+    }
+
+    /// Inner steps for a member's next slot: H, or its certified speed times the slot time.
+    pub fn steps_for(&self, speed: u32) -> u32 {
+        match self.manifest.pacing {
+            Pacing::Uniform | Pacing::Decoupled { .. } => self.manifest.method.period(),
+            Pacing::Proportional { slot_time, minimum, maximum } if speed > 0 => {
+                let steps = u64::from(speed) * slot_time.as_millis() / 1_000_000;
+                (steps.min(u64::from(maximum)) as u32).max(minimum)
+            }
+            Pacing::Proportional { .. } => self.manifest.method.period(),
+        }
+    }
+
+    /// Whether anything may be counted yet: houses may have agreed to begin together.
+    pub fn has_begun(&self, control: &ControlPage) -> bool {
+        self.awaited(control) == 0
+    }
+
+    /// Whether tokens are counted by round: how many train does not bring the end nearer.
+    pub fn counts_rounds(&self) -> bool {
+        self.manifest.data.houses().is_some() || self.manifest.method.fedcompass().is_some()
+    }
+
+    /// Members that have to join before anything is counted.
+    pub fn awaited(&self, control: &ControlPage) -> usize {
+        let together = self.manifest.data.houses().map_or(0, |houses| usize::from(houses.start_with));
+        let together = if self.is_masked() { together.max(masking::FEWEST) } else { together };
+        let scheduled = control.coordination().into_iter().any(|known| !known.schedule.clients.is_empty());
+        match scheduled || control.closed.iter().any(|closed| *closed > 0) {
+            true => 0,
+            false => together.saturating_sub(control.members.len()),
+        }
+    }
+
+    /// What the batch of steps of an open slot opens with, for which so many are drawn.
+    pub fn opening(&self, state: &State, slot: Slot, drawn: usize) -> Opening {
+        Opening {
+            base: state.base(&self.manifest.method, slot).digest(),
+            ordinal: slot.ordinal,
+            counted: state.control.counted_tokens,
+            budget: self.manifest.training.budget_tokens,
+            tokens: u64::from(self.manifest.training.batch) * self.tokens_per_sample(),
+            drawn,
+        }
+    }
+
+    /// Tokens predicted per training sample.
+    pub fn tokens_per_sample(&self) -> u64 {
+        u64::from(self.manifest.model.context())
+    }
+
+    /// Whether only those who are in, or were invited, get to hear or see anything.
+    pub fn is_closed(&self) -> bool {
+        self.manifest.rules >= TABLE_RULES && self.manifest.is_for_members()
+    }
+
+    /// Whether contributions are masked, so that only their sum becomes known.
+    pub fn is_masked(&self) -> bool {
+        self.manifest.method.codec() == Some(Codec::Masked)
+    }
+
+    /// The key whose token a joiner needs; none where anybody may join.
+    pub fn token_issuer(&self) -> Option<PeerKey> {
+        match self.manifest.admission {
+            Admission::Open => None,
+            Admission::Invitation { issuer } => Some(issuer),
+        }
+    }
+}

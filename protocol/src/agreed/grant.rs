@@ -1,0 +1,106 @@
+//! What an invitation's ticket lets its bearer do, and the proof that somebody has one.
+
+use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use crate::basics::identity::{Domain, Hash, PeerKey, Scope, Signature, Signer};
+use crate::basics::wire::Tail;
+
+/// Proof that a key was invited: the issuer vouches for a ticket, the ticket for the joiner. It is
+/// public and of no use to any other key.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Admittance {
+    /// The public key of the invitation's ticket.
+    pub ticket: PeerKey,
+    /// The issuer's signature over `ticket`.
+    pub word: Signature,
+    /// The ticket's signature over the joiner's key.
+    pub signature: Signature,
+}
+
+/// Whom an issuer lets in with a ticket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub enum Guest {
+    /// Everybody who has it.
+    #[default]
+    Anybody,
+    /// The first key that uses it.
+    One,
+    /// This key.
+    Key(PeerKey),
+}
+
+/// What somebody may do in a closed session; each role may do what those before it may.
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Encode, Decode, Serialize, Deserialize,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
+    /// Hear and see everything.
+    Follow,
+    /// Contribute.
+    #[default]
+    Contribute,
+    /// Take a seat, if elected.
+    Vote,
+    /// Let in others.
+    Invite,
+}
+
+/// Whom a ticket lets in, and as what.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct Grant {
+    /// Whom.
+    pub guest: Guest,
+    /// As what.
+    pub role: Role,
+}
+
+impl Admittance {
+    /// Whether `issuer` invited `joiner` to `session` with a ticket that lets in anybody, to contribute.
+    pub fn admits(&self, session: Hash, issuer: PeerKey, joiner: PeerKey) -> bool {
+        self.grant(session, issuer, joiner) == Some(Grant::default())
+    }
+
+    /// What the ticket grants, if `issuer` made it for `session` and `joiner` has it.
+    pub fn grant(&self, session: Hash, issuer: PeerKey, joiner: PeerKey) -> Option<Grant> {
+        self.grant_by(session, [issuer], joiner).map(|(grant, _)| grant)
+    }
+
+    /// What the ticket grants, and who of these issuers made it.
+    pub(crate) fn grant_by(
+        &self,
+        session: Hash,
+        issuers: impl IntoIterator<Item = PeerKey>,
+        joiner: PeerKey,
+    ) -> Option<(Grant, PeerKey)> {
+        let scope = Scope { session, generation: 0 };
+        if !self.ticket.verify(Domain::Admittance, scope, &joiner, &self.signature) {
+            return None;
+        }
+        let guests = [Guest::Anybody, Guest::One, Guest::Key(joiner)];
+        let roles = [Role::Contribute, Role::Follow, Role::Vote, Role::Invite];
+        let grants = || roles.into_iter().flat_map(|role| guests.map(|guest| Grant { guest, role }));
+        let mut claims = issuers.into_iter().flat_map(|issuer| grants().map(move |grant| (grant, issuer)));
+        claims.find(|(grant, issuer)| {
+            let (domain, terms) = grant.terms(self.ticket);
+            issuer.verify(domain, scope, &terms, &self.word)
+        })
+    }
+}
+
+impl Grant {
+    /// The issuer's word for a ticket.
+    pub(crate) fn word(&self, issuer: &Signer, scope: Scope, ticket: PeerKey) -> Signature {
+        let (domain, terms) = self.terms(ticket);
+        issuer.sign(domain, scope, &terms)
+    }
+
+    /// What an issuer signs. A ticket that lets in anybody to contribute is as in the first release, which knows no other.
+    fn terms(&self, ticket: PeerKey) -> (Domain, (PeerKey, Tail<Grant>)) {
+        match *self == Grant::default() {
+            true => (Domain::Ticket, (ticket, Tail(None))),
+            false => (Domain::TicketWithTerms, (ticket, Tail(Some(*self)))),
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! The defaults of the named models (FORMATS, "Defaults").
+
+use super::{Admission, Data, DeadlineBounds, Manifest, Optimizer, Origin, Pacing, Training, text};
+use crate::agreed::committee::Committee;
+use crate::basics::identity::Hash;
+use crate::method::codec::{Codec, Ternary};
+use crate::method::one_byte::Estimator;
+use crate::method::{
+    Co2, Combine, Ef21, FedCompass, Method, MethodName, OneByte, Overrun, SparseLoCo, StreamingDiLoCo,
+    TernLoCo, masking,
+};
+use crate::model::{Model, ModelError};
+
+/// Muon's learning rate, measured on `gpt:tiny`; its updates have one size, whatever the model.
+const MUON_RATE: f32 = 0.02;
+
+/// EF21's step sizes: on `gpt:tiny` the best of .5, .25, .2, .1 and .05, of which .25 is unsteady and .5 diverges where
+/// batches are small; on the digits .7 is the best of .3 to 2, and not steady either.
+const TEXT_GAMMA: f32 = 0.1;
+const TABLE_GAMMA: f32 = 0.5;
+/// With a scale for each column a row is several times as long: on the digits .05 is the best of .02, .05, .1, .2 and .5.
+const ROW_GAMMA: f32 = 0.05;
+
+/// Local steps of FedAvg, and the most of FedCompass, as in its specification's study of the digits.
+const MOST_STEPS: u32 = 60;
+
+/// A named model with the method and training that suit it.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Preset {
+    /// The model.
+    pub model: Model,
+    /// The method, with numbers that suit the model.
+    pub method: Method,
+    /// The inner training; set `budget_tokens` to the session's.
+    pub training: Training,
+}
+
+impl Manifest {
+    /// The defaults for a named model.
+    pub fn preset(model: &str) -> Result<Preset, ModelError> {
+        match Model::named(model)? {
+            text if text.is_of_texts() => Ok(Manifest::preset_of_texts(text)),
+            table => Ok(Manifest::preset_of_tables(table)),
+        }
+    }
+
+    /// Gradient descent on 16 rows a step, all of a small model at once.
+    fn preset_of_tables(model: Model) -> Preset {
+        let method = streaming(1, 12, 0.7);
+        let training = Training {
+            batch: 16,
+            optimizer: Optimizer::Sgd,
+            learning_rate: 0.2,
+            warmup: 0.0,
+            final_share: 0.0,
+            weight_decay: 0.0,
+            // No gradient is as long.
+            clip: 1.0e6,
+            budget_tokens: 122_880,
+        };
+        Preset { model, method: Method::StreamingDiLoCo(method), training }
+    }
+
+    /// For tables whose columns have scales: AdamW, whose steps are of one size whatever the columns are. On four of
+    /// scikit-learn's tables it does as well as scikit-learn's own models (docs/tables.md).
+    #[must_use]
+    pub fn preset_of_rows(model: Model) -> Preset {
+        let is_linear = model.layers() == 1;
+        let training = Training {
+            batch: 16,
+            optimizer: Optimizer::AdamW,
+            learning_rate: if is_linear { 3e-3 } else { 1e-3 },
+            warmup: 0.05,
+            // Whoever comes late still teaches something.
+            final_share: 0.1,
+            weight_decay: 0.3,
+            clip: 1.0e6,
+            budget_tokens: 122_880,
+        };
+        Preset { training, ..Manifest::preset_of_tables(model) }
+    }
+
+    /// By size: the numbers of gpt:tiny, gpt:small and gpt:gpt2.
+    fn preset_of_texts(model: Model) -> Preset {
+        // A tiny run has few steps at a high rate: with a warm-up of 5% its loss varies by .05 between
+        // seeds, with 10% by .02 and it is lower (simulations, `table streaming-diloco-learning`).
+        // llama:tiny, 500 steps on one machine: 1.98 nats per byte at 2e-3, 1.99 at 4e-3, 2.12 at 8e-3; 1.86 at 4e-3 with
+        // Muon's 0.02. So gpt:tiny's numbers are its, too.
+        let (period, eta, batch, learning_rate, warmup, budget_tokens) = match model.parameters() {
+            0..3_000_000 => (15, 0.7, 12, 4e-3, 0.1, 1_536_000),
+            3_000_000..50_000_000 => (30, 0.4, 8, 1e-3, 0.05, 100_000_000),
+            _ => (100, 0.4, (8192 / model.context().max(1)).max(1), 6e-4, 0.05, 10_000_000_000),
+        };
+        let method = streaming(model.layers().div_ceil(3), period, eta);
+        let training = Training {
+            batch,
+            optimizer: Optimizer::AdamW,
+            learning_rate,
+            warmup,
+            final_share: 0.05,
+            weight_decay: 0.1,
+            clip: 1.0,
+            budget_tokens,
+        };
+        Preset { model, method: Method::StreamingDiLoCo(method), training }
+    }
+}
+
+/// What all presets of Streaming DiLoCo have in common.
+fn streaming(fragments: u16, period: u32, eta: f32) -> StreamingDiLoCo {
+    StreamingDiLoCo {
+        fragments,
+        period,
+        tau: 1,
+        alpha: 0.5,
+        eta,
+        mu: 0.9,
+        codec: Codec::E3M0,
+        feedback: None,
+        max_overrun: Overrun::Slot,
+    }
+}
+
+impl Training {
+    /// From the numbers that suit AdamW alone: with the matrices left to Muon it bears a higher rate and a shorter warm-up.
+    #[must_use]
+    pub fn for_muon(&self) -> Training {
+        Training {
+            optimizer: Optimizer::Muon { learning_rate: 0.017 },
+            learning_rate: 4.0 * self.learning_rate,
+            warmup: 0.04,
+            weight_decay: 1.5 * self.weight_decay,
+            ..*self
+        }
+    }
+}
+
+impl Preset {
+    /// The same with another method, whose numbers are those that suit the model as far as they are
+    /// known.
+    #[must_use]
+    pub fn with_method(mut self, name: MethodName) -> Preset {
+        match name {
+            MethodName::StreamingDiLoCo => {}
+            MethodName::SparseLoCo => {
+                let (period, eta, beta, codec) = (self.method.period(), 1.0, 0.95, SparseLoCo::CODEC);
+                self.method = Method::SparseLoCo(SparseLoCo { period, eta, beta, codec });
+            }
+            MethodName::Co2 => {
+                let (period, codec) = (self.method.period(), self.method.codec().unwrap_or(Codec::E3M0));
+                let (eta, beta, phi, penalty) = (1.0, 0.2, 1.0, true);
+                self.method = Method::Co2(Co2 { period, eta, beta, phi, penalty, codec });
+            }
+            MethodName::TernLoCo | MethodName::TernLoCoThin => self.with_ternary(name),
+            MethodName::Spsa => self.with_bytes(Estimator::Spsa),
+            MethodName::Fzoo => self.with_bytes(Estimator::Fzoo),
+            MethodName::Ef21 => {
+                let gamma = match self.training.optimizer {
+                    _ if self.model.is_of_texts() => TEXT_GAMMA,
+                    // The preset of rows whose columns have scales.
+                    Optimizer::AdamW | Optimizer::FedProx { .. } => ROW_GAMMA,
+                    Optimizer::Sgd | Optimizer::Muon { .. } => TABLE_GAMMA,
+                };
+                let (batches, members, codec) = (8, Ef21::MEMBERS, Ef21::CODEC);
+                self.method = Method::Ef21(Ef21 { batches, gamma, eta: 1.0, members, codec });
+                // The engine takes no steps of its own, so that an optimizer's moments would be of no use.
+                self.training.optimizer = Optimizer::Sgd;
+            }
+            MethodName::FedCompass => {
+                self.method = Method::FedCompass(FedCompass::of(MOST_STEPS, Codec::F32));
+            }
+            MethodName::FedAvg => {
+                self.method = Method::StreamingDiLoCo(StreamingDiLoCo {
+                    tau: 0,
+                    alpha: 0.0,
+                    eta: 1.0,
+                    mu: 0.0,
+                    codec: Codec::F32,
+                    max_overrun: Overrun::Strict,
+                    ..streaming(1, MOST_STEPS, 1.0)
+                });
+            }
+            MethodName::MuLoCo => {
+                self.method.set_codec(Codec::Statistical);
+                // Muon is for matrices in the middle of a network; small models have hardly any.
+                if self.model.is_of_texts() {
+                    self.training.optimizer = Optimizer::Muon { learning_rate: MUON_RATE };
+                }
+            }
+        }
+        self
+    }
+
+    /// The same with another optimizer, and for tables with the numbers that suit that one.
+    #[must_use]
+    pub fn with_optimizer(mut self, optimizer: Optimizer) -> Preset {
+        if !self.model.is_of_texts() {
+            let usual = match optimizer {
+                Optimizer::Sgd => Manifest::preset_of_tables(self.model),
+                _ => Manifest::preset_of_rows(self.model),
+            };
+            let Training { batch, budget_tokens, .. } = self.training;
+            self.training = Training { batch, budget_tokens, ..usual.training };
+        }
+        self.training.optimizer = optimizer;
+        self
+    }
+
+    /// The fewer bits, the more is left out, and the less of that a peer may keep to itself.
+    fn with_ternary(&mut self, name: MethodName) {
+        let (period, bytes, eta, gamma, beta) = match name {
+            MethodName::TernLoCoThin => (self.method.period(), 116, 1.6, 0.4, 0.5),
+            _ => (self.method.period().div_ceil(3), 336, 1.5, 0.55, 0.35),
+        };
+        // Exchanges are hidden behind training as they are: fragments only bound the memory that one takes.
+        let most = u64::from(self.method.fragments()).min(period.into());
+        let fragments = self.model.parameters().div_ceil(1 << 25).min(most) as u16;
+        let codec = Codec::Ternary(Ternary { bytes });
+        self.method = Method::TernLoCo(TernLoCo { fragments, period, eta, gamma, beta, codec, overrun: 3 });
+        if self.model.is_of_texts() {
+            self.training = self.training.for_muon();
+        }
+    }
+
+    /// Eight samples a step of each member.
+    fn with_bytes(&mut self, estimator: Estimator) {
+        let texts = self.model.is_of_texts();
+        let rate = match (estimator, texts) {
+            // Measured for `gpt:tiny` (834,304 parameters). What is steady falls with the sum of all curvatures.
+            (Estimator::Spsa | Estimator::Fzoo, true) => 834.0 / self.model.parameters() as f32,
+            (Estimator::Spsa, _) => 8e-3,
+            (Estimator::Fzoo, _) => 2.4e-2,
+        };
+        // Steps of a small model take milliseconds: a certificate is rarer, and costs less of each sample.
+        let batch_steps = if texts { 64 } else { 128 };
+        self.method = Method::OneByte(OneByte { batch_steps, ..OneByte::of(estimator, rate) });
+        if !texts {
+            (self.training.batch, self.training.budget_tokens) = (64, 512_000);
+        }
+    }
+
+    /// A manifest with this model, method and training, and the general defaults in everything else:
+    /// anyone may join, nothing is clipped, it has no name, no end, and its seed and genesis are zero.
+    #[must_use]
+    pub fn manifest(self, committee: Committee, data: Data) -> Manifest {
+        let most = self.method.one_byte().map_or(u16::MAX, OneByte::most_contributors);
+        let masked = self.method.codec() == Some(Codec::Masked);
+        let most = if masked { masking::MOST as u16 } else { most };
+        let max_contributors = text::max_contributors().min(most);
+        let manifest = Manifest {
+            name: String::new(),
+            rules: text::rules(),
+            model: self.model,
+            tokenizer: None,
+            seed: [0; 32],
+            genesis: Hash::default(),
+            origin: Origin::Seed,
+            init_scale: text::init_scale(),
+            method: self.method,
+            training: self.training,
+            pacing: Pacing::Uniform,
+            committee,
+            admission: Admission::Open,
+            data,
+            stop_at: None,
+            deadline: DeadlineBounds::default(),
+            heartbeat: text::heartbeat(),
+            max_lag: text::max_lag(),
+            max_contributors,
+            snapshot_every: text::snapshot_every(),
+            clip: None,
+            combine: Combine::Mean,
+            slowest_link: text::slowest_link(),
+        };
+        Manifest { rules: manifest.needed_rules(), max_lag: manifest.usual_max_lag(), ..manifest }
+    }
+}

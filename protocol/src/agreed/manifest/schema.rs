@@ -1,0 +1,306 @@
+//! What the columns of a session's tables mean: agreed once, for every house.
+//!
+//! Each column has one scale, so that a value means the same wherever it lies; categories and classes are listed by name.
+
+use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use super::check::{is_printable, need};
+use super::{DataFile, ManifestError};
+
+/// The columns of a table.
+#[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Schema {
+    /// What is learned.
+    pub label: Label,
+    /// What becomes of rows with gaps.
+    #[serde(default)]
+    pub gaps: Gaps,
+    /// What it is learned from, in the order of the model's inputs; other columns are left out.
+    pub columns: Vec<Column>,
+    /// Whether rows of rare classes are trained on more often, until all classes count the same.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub balanced: bool,
+}
+
+/// One column.
+#[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Column {
+    /// Its name in the header.
+    pub name: String,
+    /// What stands in it.
+    pub holds: Kind,
+}
+
+/// What stands in a column.
+#[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Kind {
+    /// Numbers: one input.
+    Number(Scale),
+    /// Dates, in days since 1970: one input.
+    Date(Scale),
+    /// One of these words: an input for each.
+    Category(Vec<String>),
+}
+
+/// A value becomes (value - middle) / spread.
+#[derive(Clone, Copy, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Scale {
+    /// What becomes 0.
+    pub middle: f32,
+    /// What becomes 1 more.
+    pub spread: f32,
+}
+
+/// The column that is learned.
+#[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Label {
+    /// Its name in the header.
+    pub name: String,
+    /// What stands in it.
+    pub holds: Target,
+}
+
+/// What is learned.
+#[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Target {
+    /// One of these.
+    Classes(Vec<String>),
+    /// A number.
+    Value(Scale),
+}
+
+/// What becomes of rows in which something is missing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Gaps {
+    /// They are refused, by line.
+    #[default]
+    Refused,
+    /// A missing number is the column's middle, a missing word none of the list.
+    Filled,
+    /// They are left out.
+    Dropped,
+}
+
+/// Where the rows are.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Rows {
+    /// Everybody has the same files; work is leased.
+    Shared {
+        /// The files, in the order of the samples.
+        files: Vec<DataFile>,
+        /// Training rows of all files together.
+        samples_per_epoch: u64,
+    },
+    /// Each house has its own, which stay there.
+    Houses(Houses),
+}
+
+/// How houses with rows of their own learn together. Tokens are counted by round: those of a slot are the mean of its houses'.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Houses {
+    /// What a house's updates weigh.
+    pub weight: Weight,
+    /// Nothing is counted before so many contribute.
+    #[serde(default = "one")]
+    pub start_with: u16,
+}
+
+/// What a house's updates weigh among the others'.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Weight {
+    /// All the same.
+    Equal,
+    /// As much as the house has rows for training.
+    Rows {
+        /// But no more than this.
+        at_most: u32,
+    },
+}
+
+fn one() -> u16 {
+    1
+}
+
+impl Schema {
+    /// The most columns.
+    pub const MAX_COLUMNS: usize = 8192;
+    /// The most classes, and words of a category.
+    pub const MAX_WORDS: usize = 1024;
+
+    /// Values that a model takes of each row.
+    pub fn inputs(&self) -> usize {
+        self.columns.iter().map(|column| column.holds.inputs()).sum()
+    }
+
+    /// Values that a model gives for each row.
+    pub fn outputs(&self) -> usize {
+        match &self.label.holds {
+            Target::Classes(names) => names.len(),
+            Target::Value(_) => 1,
+        }
+    }
+
+    /// Refuses what no table can be read with.
+    pub fn check(&self) -> Result<(), ManifestError> {
+        let count = self.columns.len();
+        let known = (1..=Schema::MAX_COLUMNS).contains(&count);
+        need(known, "data.table.schema.columns", count, "1 to 8192 columns")?;
+        check_names("data.table.schema.columns", self.columns.iter().map(|column| &column.name))?;
+        let apart = self.columns.iter().all(|column| column.name != self.label.name);
+        need(apart, "data.table.schema.label.name", &self.label.name, "another than those of the columns")?;
+        check_names("data.table.schema.label.name", std::iter::once(&self.label.name))?;
+        for column in &self.columns {
+            match &column.holds {
+                Kind::Number(scale) | Kind::Date(scale) => scale.check()?,
+                Kind::Category(words) => check_words("data.table.schema.columns.category", words)?,
+            }
+        }
+        match &self.label.holds {
+            Target::Classes(names) => check_words("data.table.schema.label.classes", names),
+            Target::Value(scale) => scale.check(),
+        }
+    }
+}
+
+impl Kind {
+    /// Values that a model takes of it.
+    pub fn inputs(&self) -> usize {
+        match self {
+            Kind::Number(_) | Kind::Date(_) => 1,
+            Kind::Category(words) => words.len(),
+        }
+    }
+}
+
+impl Scale {
+    fn check(&self) -> Result<(), ManifestError> {
+        let sound = self.middle.is_finite() && self.spread.is_finite() && self.spread > 0.0;
+        let found = format!("middle {}, spread {}", self.middle, self.spread);
+        need(sound, "a scale in data.table.schema", found, "finite, with a spread above 0")
+    }
+
+    /// A value as models take it.
+    #[inline]
+    pub fn apply(&self, value: f32) -> f32 {
+        (value - self.middle) / self.spread
+    }
+
+    /// The value that a model's output stands for.
+    pub fn undo(&self, output: f32) -> f32 {
+        output * self.spread + self.middle
+    }
+}
+
+fn check_words(field: &'static str, words: &[String]) -> Result<(), ManifestError> {
+    need((2..=Schema::MAX_WORDS).contains(&words.len()), field, words.len(), "2 to 1024 names")?;
+    check_names(field, words.iter())
+}
+
+fn check_names<'a>(
+    field: &'static str,
+    names: impl Iterator<Item = &'a String> + Clone,
+) -> Result<(), ManifestError> {
+    let odd = names.clone().find(|name| !is_printable(name, 255));
+    let found = odd.map_or(String::new(), |name| format!("{name:?}"));
+    need(odd.is_none(), field, found, "names of 1 to 255 printable bytes")?;
+    let mut sorted: Vec<&String> = names.collect();
+    sorted.sort_unstable();
+    let twice = sorted.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| pair[0]);
+    let found = twice.map_or(String::new(), |name| format!("a list with {name:?} twice"));
+    need(twice.is_none(), field, found, "a list with each name once")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Data, Manifest, RULES, TABLE_RULES};
+    use super::*;
+    use crate::agreed::committee::Committee;
+    use crate::basics::identity::PeerKey;
+    use crate::model::Model;
+
+    fn patients(rows: Rows) -> Manifest {
+        let scale = Scale { middle: 60.0, spread: 12.5 };
+        let column = |name: &str, holds| Column { name: name.into(), holds };
+        let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
+        let schema = Schema {
+            label: Label { name: "readmitted".into(), holds: Target::Classes(words(&["no", "yes"])) },
+            gaps: Gaps::Filled,
+            columns: vec![
+                column("age", Kind::Number(scale)),
+                column("admitted", Kind::Date(scale)),
+                column("sex", Kind::Category(words(&["F", "M"]))),
+            ],
+            balanced: false,
+        };
+        let preset = Manifest::preset_of_rows(Model::named("mlp:4-8-2").unwrap());
+        let manifest =
+            preset.manifest(Committee::Steward { key: PeerKey([1; 32]) }, Data::Table { schema, rows });
+        Manifest { name: "patients".into(), ..manifest }
+    }
+
+    fn houses() -> Manifest {
+        patients(Rows::Houses(Houses { weight: Weight::Rows { at_most: 300 }, start_with: 3 }))
+    }
+
+    #[test]
+    fn a_described_table_is_written_and_read() {
+        let files =
+            vec![DataFile { name: "a.csv".into(), length: 7, root: crate::basics::identity::Hash::of(b"a") }];
+        let shared = patients(Rows::Shared { files, samples_per_epoch: 24 });
+        for manifest in [houses(), shared] {
+            assert_eq!(manifest.rules, TABLE_RULES);
+            let text = manifest.to_toml().unwrap();
+            assert_eq!(Manifest::from_toml(&text).unwrap(), manifest, "{text}");
+        }
+    }
+
+    /// Manifests are kept and signed: a change of these bytes would lose every session of a table.
+    #[test]
+    fn golden_bytes() {
+        let schema = |manifest: Manifest| crate::basics::wire::encode(manifest.data.schema().unwrap());
+        let mut golden = b"\x0areadmitted\x00\x02\x02no\x03yes\x01\x03".to_vec();
+        let scale = [60.0_f32.to_le_bytes(), 12.5_f32.to_le_bytes()].concat();
+        golden.extend(
+            [&b"\x03age\x00"[..], &scale, b"\x08admitted\x01", &scale, b"\x03sex\x02\x02\x01F\x01M\x00"]
+                .concat(),
+        );
+        assert_eq!(schema(houses()), golden);
+    }
+
+    #[test]
+    fn what_does_not_fit_is_refused_by_name() {
+        let refused = |change: fn(&mut Manifest, &mut Schema)| {
+            let mut manifest = houses();
+            let Data::Table { mut schema, rows } = manifest.data.clone() else { unreachable!() };
+            change(&mut manifest, &mut schema);
+            manifest.data = Data::Table { schema, rows };
+            manifest.check().unwrap_err().to_string()
+        };
+        assert!(refused(|manifest, _| manifest.rules = RULES).contains("rules is 4, it must be 5"));
+        assert!(refused(|_, schema| drop(schema.columns.pop())).contains("the model's inputs is 4"));
+        assert!(refused(|_, schema| schema.columns[1].name = "age".into()).contains("with each name once"));
+        assert!(
+            refused(|_, schema| schema.label.name = "age".into())
+                .contains("another than those of the columns")
+        );
+        assert!(
+            refused(|_, schema| schema.columns[0].holds = Kind::Number(Scale { middle: 0.0, spread: 0.0 }))
+                .contains("with a spread above 0")
+        );
+        assert!(
+            refused(|manifest, _| manifest.model = Model::named("gpt:tiny").unwrap())
+                .contains("one of tables")
+        );
+    }
+}

@@ -1,0 +1,20 @@
+//! What all peers agree on: the manifest, blocks, and the state that follows from them.
+//!
+//! Everything here is a function of certified bytes. What one peer does about it is in `session`.
+
+pub mod archive;
+pub mod block;
+pub(crate) mod cache;
+pub mod charter;
+pub mod circle;
+pub mod committee;
+pub mod control;
+pub mod coordination;
+pub mod election;
+pub(crate) mod grant;
+pub mod invitation;
+pub mod limits;
+pub mod manifest;
+pub mod membership;
+pub mod state;
+pub mod transition;

@@ -1,0 +1,120 @@
+//! Whom an issuer lets in, and whom it shows out again.
+
+use crate::agreed::block::{Admittance, Grant, Guest, Revocation, Role};
+use crate::agreed::charter::Charter;
+use crate::agreed::membership::{ControlPage, Federation};
+use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
+
+/// Tickets for one that a session remembers: they are a part of every state.
+const MAX_USED: usize = 4096;
+
+/// Members that may invite, at most: whoever knocks has to be compared with what each of them signs.
+const MAX_DELEGATES: usize = 4;
+
+/// Whether `joiner` may use this invitation now; in a closed session to hear anything, in others to join.
+pub fn check_guest(
+    charter: &Charter,
+    control: &ControlPage,
+    admittance: &Admittance,
+    joiner: PeerKey,
+) -> Result<Grant, &'static str> {
+    let founder = charter.token_issuer().ok_or("nobody is invited to this session")?;
+    let issuers = std::iter::once(founder).chain(control.delegates().iter().copied());
+    let granted = admittance.grant_by(charter.session, issuers, joiner);
+    // Other sessions have members that know of no such tickets.
+    let granted = granted.filter(|(grant, _)| *grant == Grant::default() || charter.is_closed());
+    let (grant, issuer) = granted.ok_or("the invitation is not the issuer's, or was given to another key")?;
+    if charter.is_closed() {
+        check_ticket(control, &admittance.ticket, joiner)?;
+    }
+    let is_delegate = control.delegates().binary_search(&joiner).is_ok();
+    match control.ticket_used_by(&admittance.ticket) {
+        _ if grant.role == Role::Invite && issuer != founder => Err("only the founder lets others invite"),
+        _ if grant.role == Role::Invite && !is_delegate && control.delegates().len() >= MAX_DELEGATES => {
+            Err("enough members may invite already")
+        }
+        None if grant.guest == Guest::One && control.used().len() >= MAX_USED => {
+            Err("too many invitations were used")
+        }
+        _ => Ok(grant),
+    }
+}
+
+/// Whether a ticket that held when `joiner` showed it still does.
+pub fn check_ticket(control: &ControlPage, ticket: &PeerKey, joiner: PeerKey) -> Result<(), &'static str> {
+    let revoked = |key: &PeerKey| control.convicted.binary_search(key).is_ok();
+    if revoked(ticket) || revoked(&joiner) {
+        return Err("the invitation was revoked");
+    }
+    match control.ticket_used_by(ticket) {
+        Some(user) if user != joiner => Err("another key used the invitation"),
+        _ => Ok(()),
+    }
+}
+
+/// Remembers who used a ticket for one, who may take a seat, and who may invite.
+pub(super) fn note_grant(control: &mut ControlPage, grant: Grant, ticket: PeerKey, joiner: PeerKey) {
+    if grant.guest == Guest::One {
+        let used = &mut control.federation.get_or_insert_with(Federation::default).used;
+        if let Err(at) = used.binary_search_by(|(other, _)| other.cmp(&ticket)) {
+            used.insert(at, (ticket, joiner));
+        }
+    }
+    note_role(control, grant.role, joiner);
+}
+
+/// Whoever was shown out invites nobody.
+pub(super) fn forget_role(control: &mut ControlPage, key: PeerKey) {
+    note_role(control, Role::Follow, key);
+}
+
+fn note_role(control: &mut ControlPage, role: Role, key: PeerKey) {
+    // Where nobody has such a role, the page has nothing there.
+    if control.may_vote().binary_search(&key).is_ok() != (role >= Role::Vote) {
+        toggle(&mut control.more().may_vote, key);
+    }
+    if control.delegates().binary_search(&key).is_ok() != (role >= Role::Invite) {
+        toggle(&mut control.more().delegates, key);
+    }
+}
+
+/// Puts a key into an ascending list, or takes it out.
+fn toggle(list: &mut Vec<PeerKey>, key: PeerKey) {
+    match list.binary_search(&key) {
+        Ok(at) => drop(list.remove(at)),
+        Err(at) => list.insert(at, key),
+    }
+}
+
+/// Whether this peer's invitations let others in.
+pub(crate) fn may_invite(charter: &Charter, control: &ControlPage, key: &PeerKey) -> bool {
+    charter.token_issuer() == Some(*key) || control.delegates().binary_search(key).is_ok()
+}
+
+/// Whether a member may take a seat: in a closed session who founded it, and whom it was granted.
+pub(crate) fn may_stand(charter: &Charter, control: &ControlPage, member: &PeerKey) -> bool {
+    !charter.is_closed()
+        || charter.founding_seats().contains(member)
+        || control.may_vote().binary_search(member).is_ok()
+}
+
+/// Whose place, or which invitation, an issuer takes back.
+pub(super) fn revoked(
+    charter: &Charter,
+    control: &ControlPage,
+    word: &Signed<Revocation>,
+) -> Result<PeerKey, &'static str> {
+    let key = word.content.key;
+    let scope = Scope { session: charter.session, generation: 0 };
+    if !charter.is_closed() || !may_invite(charter, control, &word.by) {
+        return Err("only who invites to a closed session can revoke");
+    }
+    if charter.token_issuer() == Some(key) {
+        return Err("the founder cannot be shown out");
+    }
+    let is_known = control.has_part(&key) || may_invite(charter, control, &key);
+    if charter.token_issuer() != Some(word.by) && is_known {
+        return Err("only the founder shows members out");
+    }
+    if word.holds(Domain::Revocation, scope) { Ok(key) } else { Err("the signature does not hold") }
+}

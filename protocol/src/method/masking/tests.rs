@@ -1,0 +1,152 @@
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng, SeedableRng};
+
+use super::*;
+use crate::agreed::block::{Block, Closing, Counted, Item, Unmasking, Work};
+use crate::agreed::limits;
+use crate::basics::identity::{Signature, Signed};
+use crate::basics::positions::Positions;
+use crate::method::codec::Codec;
+use crate::method::payload::Payload;
+use crate::session::message::Message;
+
+const ROUND: Round = Round { session: Hash([7; 32]), slot: Slot { stream: 0, ordinal: 3 } };
+const VALUES: usize = 4000;
+
+/// Houses in the order of their keys.
+fn houses(count: u8) -> Vec<Signer> {
+    let mut houses: Vec<Signer> = (1..=count).map(|seed| Signer::from_seed([seed; 32])).collect();
+    houses.sort_by_key(Signer::key);
+    houses
+}
+
+fn keys(houses: &[Signer]) -> Vec<PeerKey> {
+    houses.iter().map(Signer::key).collect()
+}
+
+/// An update as small as most are.
+fn update(seed: usize) -> Vec<f32> {
+    let mut rng = ChaCha8Rng::from_seed([seed as u8; 32]);
+    (0..VALUES).map(|_| rng.next_u32() as i32 as f32 * (1.0 / (1u64 << 41) as f32)).collect()
+}
+
+fn masked(house: &Signer, all: &[PeerKey], update: &[f32], weight: u64) -> (Vec<u8>, Sealed) {
+    let mut bytes = Vec::new();
+    Codec::Masked.encode(update, 0, &mut bytes).unwrap();
+    let sealed = ROUND.mask(house, all, weight, &mut bytes).unwrap();
+    sealed.check(&house.key(), all).unwrap();
+    (bytes, sealed)
+}
+
+/// Of five houses `counted` are in the sum, and `telling` say what they know of the masks. Returns the largest error of the mean.
+fn error_of(counted: &[usize], telling: &[usize], lies: Option<usize>) -> Option<f64> {
+    let (houses, weights) = (houses(5), [1u64, 20, 300, 4000, 50_000]);
+    let keys = keys(&houses);
+    let sent: Vec<_> =
+        counted.iter().map(|at| masked(&houses[*at], &keys, &update(*at), weights[*at])).collect();
+    let one =
+        |(at, (bytes, sealed)): (&usize, &'_ (Vec<u8>, Sealed))| (keys[*at], Hash::of(bytes), sealed.clone());
+    let sum: Vec<_> = counted.iter().zip(&sent).map(one).collect();
+    let sum: Vec<Masked<'_>> =
+        sum.iter().map(|(house, root, sealed)| Masked { house: *house, root: *root, sealed }).collect();
+    let told = telling.iter().map(|at| {
+        let mut parts = ROUND.tell(&houses[*at], &sum).unwrap();
+        parts.iter_mut().filter(|_| lies == Some(*at)).for_each(|part| part[0] ^= 1);
+        (keys[*at], parts)
+    });
+    let masks = recover(&sum, &told.collect::<Vec<_>>())?;
+    let weight: u64 = counted.iter().map(|at| weights[*at]).sum();
+    let mut mean = vec![0.0; VALUES];
+    super::mean(sent.iter().map(|(bytes, _)| &bytes[..]), &masks, weight, &mut mean);
+    let error = |index: usize| {
+        let plain = counted.iter().map(|at| f64::from(update(*at)[index]) * weights[*at] as f64);
+        (plain.sum::<f64>() / weight as f64 - f64::from(mean[index])).abs()
+    };
+    (0..VALUES).map(error).reduce(f64::max)
+}
+
+#[test]
+fn the_sum_is_the_plain_mean_whoever_is_gone() {
+    // A step of the codec is 2^-24; of rounded values the mean is half a step off at most.
+    let most = 1.0 / f64::from(1 << 25);
+    assert!(error_of(&[0, 1, 2, 3, 4], &[0, 1, 2, 3, 4], None).unwrap() <= most);
+    // Gone before it contributed, and after.
+    assert!(error_of(&[0, 2, 3, 4], &[0, 2, 3, 4], None).unwrap() <= most);
+    assert!(error_of(&[0, 1, 2, 3, 4], &[0, 1, 3], None).unwrap() <= most);
+    assert!(error_of(&[0, 1, 3], &[1, 2, 4], None).unwrap() <= most);
+}
+
+#[test]
+fn nothing_is_known_before_most_houses_tell_and_a_lie_is_left_out() {
+    assert_eq!(error_of(&[0, 1, 2, 3, 4], &[1, 4], None), None);
+    assert_eq!(error_of(&[0, 1, 2, 3, 4], &[1, 2, 4], Some(2)), None);
+    assert!(error_of(&[0, 1, 2, 3, 4], &[0, 1, 2, 4], Some(2)).is_some());
+}
+
+/// What 255 degrees of freedom give for bytes that are evenly spread is above 400 once in a hundred million times.
+fn chi_square(bytes: &[u8]) -> f64 {
+    let mut counts = [0.0; 256];
+    bytes.iter().for_each(|byte| counts[usize::from(*byte)] += 1.0);
+    let expected = bytes.len() as f64 / 256.0;
+    counts.iter().map(|count: &f64| (count - expected) * (count - expected) / expected).sum()
+}
+
+#[test]
+fn one_contribution_is_noise_to_everybody_else() {
+    let houses = houses(3);
+    let keys = keys(&houses);
+    let mut plain = Vec::new();
+    Codec::Masked.encode(&update(0), 0, &mut plain).unwrap();
+    let (bytes, sealed) = masked(&houses[0], &keys, &update(0), 1);
+    assert!(chi_square(&plain) > 10_000.0, "{}", chi_square(&plain));
+    assert!(chi_square(&bytes) < 400.0, "{}", chi_square(&bytes));
+    // Also with the mask taken off that another house shares.
+    let shared = derive(&houses[1].agree(&keys[0]).unwrap(), "shared", &ROUND.name());
+    assert_eq!(Hash::of(&shared), sealed.secrets[1]);
+    let mut less = bytes.clone();
+    add_noise(&mut less, &shared, !is_added(&keys[0], &keys[1]));
+    assert!(chi_square(&less) < 400.0, "{}", chi_square(&less));
+    // Another update, or the same in another round, has other masks.
+    let (other, _) = masked(&houses[0], &keys, &update(1), 1);
+    let difference: Vec<u8> = bytes.iter().zip(&other).map(|(one, other)| one.wrapping_sub(*other)).collect();
+    assert!(chi_square(&difference) < 400.0, "{}", chi_square(&difference));
+}
+
+#[test]
+fn what_does_not_fit_the_others_is_refused() {
+    let houses = houses(4);
+    let keys = keys(&houses);
+    let (_, sealed) = masked(&houses[0], &keys[..3], &update(0), 1);
+    assert!(sealed.check(&keys[0], &keys[..2]).is_ok(), "somebody left");
+    assert!(sealed.check(&keys[0], &keys).unwrap_err().contains("no mask with somebody"));
+    assert!(sealed.check(&keys[3], &keys[..3]).is_err());
+    let cut = Sealed { parts: sealed.parts[1..].to_vec(), ..sealed.clone() };
+    assert!(cut.check(&keys[0], &keys[..3]).is_err());
+    assert_eq!(ROUND.mask(&houses[3], &keys[..3], 1, &mut [0; 8]), None);
+}
+
+#[test]
+fn a_block_holds_as_many_as_a_sum_has() {
+    let houses = houses(MOST as u8);
+    let keys = keys(&houses);
+    let (_, sealed) = masked(&houses[0], &keys, &update(0), 1);
+    let payload = Payload::Masked { root: Hash([1; 32]), length: 1 << 30, sealed: Box::new(sealed) };
+    let work =
+        Work { steps: 1 << 20, tokens: 1 << 40, samples: Positions::range(0, 1 << 24), speed: 1 << 30 };
+    let signature = Signature([1; 64]);
+    let counted = |member| Counted { member, payload: payload.clone(), work: work.clone(), signature };
+    let closing = Closing { slot: ROUND.slot, counted: (0..MOST as u16).map(counted).collect() };
+    let word = |by| {
+        // One of them left a house out that is not there any more.
+        let content = Unmasking { height: 1 << 40, parts: vec![[1; 32]; MOST + 1] };
+        Signed { by, content, signature }
+    };
+    let items = vec![Item::Unmask(keys.into_iter().map(word).collect()), Item::Close(closing)];
+    let block =
+        Block { height: 1 << 40, generation: 0, parent: Hash::default(), items, digest: Hash::default() };
+    let bytes = crate::basics::wire::encode(&block).len();
+    assert!(bytes + 2048 < limits::BLOCK, "{bytes}");
+    let Some(Item::Unmask(told)) = block.items.first() else { unreachable!() };
+    let message = Message::Unmask(told[0].clone());
+    assert_eq!(Message::from_bytes(&message.to_bytes()), Ok(message));
+}

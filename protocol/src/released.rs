@@ -1,0 +1,28 @@
+//! Paths of earlier releases, for programs that were written against them. Nothing in this workspace uses them.
+
+pub use crate::agreed::{
+    archive, block, charter, circle, committee, control, coordination, election, invitation, manifest,
+    membership, state, transition,
+};
+pub use crate::basics::{holdings, identity, mutant, positions, rate, time};
+pub use crate::method::{codec, masking};
+pub use crate::model::{genesis, layout};
+pub use crate::session::collect::slots as slot;
+pub use crate::session::contribute::{training, worker};
+pub use crate::session::decide::consensus;
+pub use crate::session::event;
+pub use crate::session::follow::catch_up;
+pub use crate::session::one_byte::batch;
+
+/// Deadlines are in `session::collect`, the pace of writes in `session::follow`.
+pub mod schedule {
+    pub use crate::session::collect::{deadlines, grace};
+    pub use crate::session::follow::{cadence, writes};
+}
+
+/// The encoding is in `basics`, its limits in `agreed`, messages in `session`.
+pub mod wire {
+    pub use crate::agreed::limits;
+    pub use crate::basics::wire::*;
+    pub use crate::session::message::*;
+}

@@ -1,0 +1,5 @@
+//! Collect.
+
+pub mod deadlines;
+pub mod grace;
+pub mod slots;

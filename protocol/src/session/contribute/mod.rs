@@ -1,0 +1,4 @@
+//! Contribute.
+
+pub mod training;
+pub mod worker;

@@ -1,0 +1,191 @@
+//! What a session needs of a training engine, and what engines need not do in a way of their own.
+
+use std::ops::Range;
+
+use crate::method::codec::{Codec, CodecError};
+use crate::method::one_byte::Direction;
+use crate::method::streaming_diloco;
+
+/// What a session needs of a training engine. Parameters are one flat buffer of f32.
+pub trait Engine {
+    /// Name, offset and length of every tensor in the flat buffer.
+    fn tensors(&self) -> Vec<(String, usize, usize)>;
+    /// One inner step per entry of `progress` (share of the token budget, 0 to 1, which decides
+    /// the learning rate). Returns the loss of each step in nats per token. After an error the
+    /// parameters are those of the last good step.
+    fn train(&mut self, samples: &Samples, progress: &[f32]) -> Result<Vec<f32>, EngineFailure>;
+    /// The learning rate of a step at this share of the budget, for terms that are no part of the loss.
+    fn learning_rate(&self, _progress: f32) -> Option<f32> {
+        None
+    }
+    /// The mean loss of so many samples at the present parameters, by forward passes alone.
+    fn loss(&mut self, samples: &Samples) -> Result<f32, EngineFailure>;
+    /// The mean loss of so many samples where `by` leads from the present parameters, which stay.
+    fn loss_along(&mut self, samples: &Samples, by: &Perturbation<'_>) -> Result<f32, EngineFailure> {
+        perturbed_loss(self, samples, by)
+    }
+    /// The mean loss of one batch of `samples` at the present parameters, in nats per token, and its gradient
+    /// in `into`, which is as long as the parameters and laid out as they are. Nothing moves.
+    fn gradient(&mut self, samples: &Samples, into: &mut [f32]) -> Result<f32, EngineFailure>;
+    /// Copies a range of the parameters out.
+    fn read(&mut self, range: Range<usize>, into: &mut [f32]) -> Result<(), EngineFailure>;
+    /// Replaces a range of the parameters.
+    fn write(&mut self, range: Range<usize>, values: &[f32]) -> Result<(), EngineFailure>;
+    /// What of `outer` the parameters at `ranges` differ by, encoded as [`Codec::encode`] does.
+    fn encode(
+        &mut self,
+        ranges: &[Range<usize>],
+        outer: Vec<f32>,
+        codec: Codec,
+        noise: u64,
+    ) -> Result<Vec<u8>, EngineFailure> {
+        encoded_difference(self, ranges, outer, codec, noise)
+    }
+    /// `theta <- alpha theta + (1 - alpha) outer` at `ranges`.
+    fn merge(&mut self, ranges: &[Range<usize>], outer: &[f32], alpha: f32) -> Result<(), EngineFailure> {
+        merged(self, ranges, outer, alpha)
+    }
+    /// How the present parameters do, over at most `windows` validation windows, or rows.
+    fn evaluate(&mut self, windows: Option<u64>) -> Result<Evaluation, EngineFailure>;
+    /// Parameters and optimizer as bytes.
+    fn save(&mut self) -> Result<Vec<u8>, EngineFailure>;
+    /// Restores what `save` returned.
+    fn load(&mut self, bytes: &[u8]) -> Result<(), EngineFailure>;
+}
+
+/// A step along a direction.
+pub struct Perturbation<'a> {
+    /// All parameters, in the order of the direction's values.
+    pub ranges: &'a [Range<usize>],
+    /// The present ones, in that order.
+    pub theta: &'a [f32],
+    /// The direction.
+    pub direction: Direction,
+    /// What it is multiplied with.
+    pub size: f32,
+}
+
+/// [`Engine::loss_along`] for engines that have no way of their own: the parameters are moved here, and put back.
+pub fn perturbed_loss(
+    engine: &mut (impl Engine + ?Sized),
+    samples: &Samples,
+    by: &Perturbation<'_>,
+) -> Result<f32, EngineFailure> {
+    if by.size == 0.0 {
+        return engine.loss(samples);
+    }
+    let mut moved = by.theta.to_vec();
+    by.direction.clone().add(by.size, &mut moved);
+    write(engine, by.ranges, &moved)?;
+    drop(moved);
+    let loss = engine.loss(samples);
+    write(engine, by.ranges, by.theta)?;
+    loss
+}
+
+/// [`Engine::encode`] for engines that have no way of their own: the parameters are read, and encoded here.
+pub fn encoded_difference(
+    engine: &mut (impl Engine + ?Sized),
+    ranges: &[Range<usize>],
+    outer: Vec<f32>,
+    codec: Codec,
+    noise: u64,
+) -> Result<Vec<u8>, EngineFailure> {
+    let delta = difference(engine, ranges, outer)?;
+    let mut bytes = Vec::with_capacity(codec.encoded_len(delta.len()) as usize);
+    codec.encode(&delta, noise, &mut bytes)?;
+    Ok(bytes)
+}
+
+/// `outer - theta` at `ranges`.
+pub fn difference(
+    engine: &mut (impl Engine + ?Sized),
+    ranges: &[Range<usize>],
+    outer: Vec<f32>,
+) -> Result<Vec<f32>, EngineFailure> {
+    let mut delta = outer;
+    streaming_diloco::subtract(&mut delta, &read(engine, ranges)?);
+    Ok(delta)
+}
+
+/// [`Engine::merge`] for engines that have no way of their own.
+pub fn merged(
+    engine: &mut (impl Engine + ?Sized),
+    ranges: &[Range<usize>],
+    outer: &[f32],
+    alpha: f32,
+) -> Result<(), EngineFailure> {
+    let mut theta = read(engine, ranges)?;
+    streaming_diloco::merge(&mut theta, outer, alpha);
+    write(engine, ranges, &theta)
+}
+
+/// Why an engine could not do it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum EngineFailure {
+    /// The loss, a gradient or a parameter is NaN or infinite.
+    #[error("{0} is not finite")]
+    NotFinite(String),
+    /// The device stopped, and with it went parameters and optimizer: the engine has another one and waits for
+    /// parameters.
+    #[error("{0}")]
+    Lost(String),
+    /// What this peer may tell of its data is used up.
+    #[error("{0}")]
+    Spent(String),
+    /// Anything else: data, device, memory.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<CodecError> for EngineFailure {
+    fn from(error: CodecError) -> EngineFailure {
+        EngineFailure::NotFinite(format!("the update ({error})"))
+    }
+}
+
+/// How parameters do on what they were not trained on.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Evaluation {
+    /// Mean loss in nats per predicted token, or per row.
+    pub loss: f64,
+    /// Share of the rows whose class is told, where there are classes.
+    pub accuracy: Option<f64>,
+}
+
+/// Which samples to train on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Samples {
+    /// Positions of the session's sample order, `batch` per step.
+    Leased(Vec<u64>),
+    /// Private data: the engine walks its own order.
+    Own,
+}
+
+/// The parameters at these ranges, one behind the other.
+pub(super) fn read(
+    engine: &mut (impl Engine + ?Sized),
+    ranges: &[Range<usize>],
+) -> Result<Vec<f32>, EngineFailure> {
+    let mut values = vec![0.0; ranges.iter().map(Range::len).sum()];
+    let mut at = 0;
+    for range in ranges {
+        engine.read(range.clone(), &mut values[at..at + range.len()])?;
+        at += range.len();
+    }
+    Ok(values)
+}
+
+/// Writes the parameters at these ranges, whose values come one behind the other.
+pub(super) fn write(
+    engine: &mut (impl Engine + ?Sized),
+    ranges: &[Range<usize>],
+    values: &[f32],
+) -> Result<(), EngineFailure> {
+    let mut at = 0;
+    for range in ranges {
+        engine.write(range.clone(), &values[at..at + range.len()])?;
+        at += range.len();
+    }
+    Ok(())
+}

@@ -1,0 +1,64 @@
+//! Measuring samples of a batch of steps, at parameters that follow its lists.
+
+use super::{Engine, EngineFailure, Perturbation, Samples, WorkDone, Worker};
+use crate::agreed::state::Array;
+use crate::basics::identity::PeerKey;
+use crate::method::one_byte::Opening;
+use crate::session::one_byte::batch::Step;
+
+/// Theta of a method whose steps all peers take: the outer parameters, with the batch's lists behind them. The engine has the
+/// same.
+#[derive(Default)]
+pub(super) struct Speculation {
+    theta: Vec<f32>,
+    /// Steps behind it.
+    steps: u32,
+    /// Members' samples in them.
+    done: u64,
+}
+
+impl<E: Engine> Worker<E> {
+    pub(super) fn begin_speculation(&mut self, outer: &[Array]) {
+        if self.method.one_byte().is_some() {
+            let theta = outer.first().map(Array::to_vec).unwrap_or_default();
+            self.speculation = Speculation { theta, steps: 0, done: 0 };
+        }
+    }
+
+    pub(super) fn apply_lists(&mut self, opening: &Opening, lists: &[Step]) -> Result<(), EngineFailure> {
+        let Some(method) = self.method.one_byte().filter(|_| !lists.is_empty()) else { return Ok(()) };
+        let ahead = &mut self.speculation;
+        for list in lists {
+            let listed: Vec<(PeerKey, &[u8])> = list.iter().map(|(key, bytes)| (*key, &bytes[..])).collect();
+            method.step(&mut ahead.theta, opening, ahead.steps, ahead.done, &listed);
+            ahead.steps += 1;
+            ahead.done += listed.len() as u64;
+        }
+        super::write(&mut self.engine, &self.ranges[0], &ahead.theta)
+    }
+
+    /// A member's samples of a step at theta.
+    pub(super) fn measure(
+        &mut self,
+        opening: &Opening,
+        step: u32,
+        member: PeerKey,
+        samples: &Samples,
+    ) -> Result<WorkDone, EngineFailure> {
+        let method = self.method.one_byte();
+        let method =
+            method.ok_or_else(|| EngineFailure::Other("this method has no steps to measure".into()))?;
+        let loss = |sample: u16, size: f32| {
+            let direction = method.direction(opening, step, member, sample);
+            let by =
+                Perturbation { ranges: &self.ranges[0], theta: &self.speculation.theta, direction, size };
+            match self.engine.loss_along(samples, &by) {
+                // A step that leads nowhere is one sample less, not the end of training.
+                Err(EngineFailure::NotFinite(_)) => Ok(f32::NAN),
+                loss => loss,
+            }
+        };
+        let found = method.estimator.measure(method.samples, method.epsilon, loss)?;
+        Ok(WorkDone::Measured { step, member, found })
+    }
+}

@@ -1,0 +1,3 @@
+//! Decide.
+
+pub mod consensus;

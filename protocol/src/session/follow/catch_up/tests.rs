@@ -1,0 +1,61 @@
+use super::*;
+use crate::agreed::block::{Certificate, Item, Seating};
+use crate::agreed::committee::Committee;
+use crate::agreed::manifest::{Data, Manifest};
+
+fn seats(keys: &[u8]) -> Vec<PeerKey> {
+    keys.iter().map(|n| PeerKey([*n; 32])).collect()
+}
+
+/// A block that seats these, or leaves the seats as they are.
+fn block(height: Height, seated: Option<&[u8]>) -> CertifiedBlock {
+    let items = seated.map(|keys| Item::Seats(Seating { before: 0, seats: seats(keys) }));
+    let items = items.into_iter().collect();
+    let block = Block { height, generation: 0, parent: Hash([0; 32]), items, digest: Hash([0; 32]) };
+    CertifiedBlock { block, certificate: Certificate { attempt: 0, precommits: Vec::new() } }
+}
+
+fn offer(block: CertifiedBlock, seatings: Vec<CertifiedBlock>) -> SnapshotOffer {
+    SnapshotOffer { block, control: Vec::new(), pages: Vec::new(), seatings }
+}
+
+/// Votes in a certificate go by seat: whose they are depends on who sat there before that block.
+#[test]
+fn who_certified_a_snapshot_sat_before_its_block() {
+    let known = seats(&[1, 2, 3, 4]);
+    let unchanged = offer(block(9, None), Vec::new());
+    assert_eq!(certifiers(&unchanged, &known), known);
+    let (fifth, seventh) = (block(5, Some(&[1, 3, 4])), block(7, Some(&[3, 4, 5])));
+    let changed = offer(block(9, None), vec![fifth.clone(), seventh.clone()]);
+    assert_eq!(certifiers(&changed, &known), seats(&[3, 4, 5]));
+    let by_itself = offer(seventh.clone(), vec![fifth, seventh]);
+    assert_eq!(certifiers(&by_itself, &known), seats(&[1, 3, 4]));
+}
+
+/// A peer writes down what leads to a snapshot's seats. What anybody can make up must not get there.
+#[test]
+fn seats_that_no_quorum_signed_are_left_out_of_an_offer() {
+    let (committee, data) =
+        (Committee::Elected { founder: PeerKey([1; 32]) }, Data::Private { max_tokens_per_slot: 1 });
+    let manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);
+    let charter = Charter::new(Manifest { name: "seats".into(), ..manifest }).unwrap();
+    let mut made_up = vec![block(1, Some(&[2])), block(2, None)];
+    Sitting::founding(&charter).keep_leading(&charter, &mut made_up);
+    assert_eq!(made_up, []);
+}
+
+/// Else whoever tells of a head that is not there could keep a founder from resetting a dead committee.
+#[test]
+fn a_peer_that_never_proves_its_head_is_not_believed_for_long() {
+    let (liar, honest) = (PeerKey([1; 32]), PeerKey([2; 32]));
+    let mut catch_up = CatchUp::default();
+    catch_up.told_head(liar, u64::MAX);
+    for second in 0..28 {
+        assert_eq!(catch_up.credible(), u64::MAX, "after {second} s");
+        assert_eq!(catch_up.credible_to(|peer| *peer == honest), 0, "a stranger is not listened to");
+        catch_up.ask(Time(0) + Span::seconds(second), 7, 100);
+    }
+    assert_eq!(catch_up.credible(), 0);
+    catch_up.told_head(honest, 9);
+    assert_eq!(catch_up.credible(), 9);
+}

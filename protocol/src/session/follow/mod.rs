@@ -1,0 +1,5 @@
+//! Follow.
+
+pub mod cadence;
+pub mod catch_up;
+pub mod writes;

@@ -1,0 +1,3 @@
+//! One byte per sample.
+
+pub mod batch;
