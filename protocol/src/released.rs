@@ -26,3 +26,15 @@ pub mod wire {
     pub use crate::basics::wire::*;
     pub use crate::session::message::*;
 }
+
+/// The former name of [`Priorities`](crate::session::Priorities).
+#[deprecated = "renamed to Priorities"]
+pub type Turns = crate::session::Priorities;
+
+impl crate::session::Session {
+    /// The former name of [`priorities`](Self::priorities).
+    #[deprecated = "renamed to priorities"]
+    pub fn turns(&self) -> crate::session::Priorities {
+        self.priorities()
+    }
+}

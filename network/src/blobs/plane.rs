@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-use driftless_protocol::session::Turns;
+use driftless_protocol::session::Priorities;
 use driftless_protocol::{Hash, PeerKey};
 use libp2p_identity::Keypair;
 use quinn::{Connection, Endpoint, VarInt};
@@ -198,7 +198,7 @@ impl DataPlane {
     }
 
     /// Tells the turns of contributions: the earliest leave and come first, pages leave last.
-    pub fn take_turns(&self, turns: Turns) {
+    pub fn take_turns(&self, turns: Priorities) {
         self.inner.uplink.order(turns);
     }
 

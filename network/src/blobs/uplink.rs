@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use driftless_protocol::Hash;
-use driftless_protocol::session::Turns;
+use driftless_protocol::session::Priorities;
 use quinn::Connection;
 use tokio::sync::Notify;
 
@@ -28,7 +28,7 @@ const BATCH: std::ops::RangeInclusive<u64> = 32 << 10..=256 << 10;
 /// When an upload's turn comes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Turn {
-    /// A contribution ([`Turns::of`]).
+    /// A contribution ([`Priorities::of`]).
     Slot(u64),
     /// Pages, and what those want who are not in the session.
     Last,
@@ -55,7 +55,7 @@ pub(crate) struct Uplink {
 
 #[derive(Default)]
 struct State {
-    turns: Turns,
+    turns: Priorities,
     running: BTreeMap<u64, Running>,
     next: u64,
 }
@@ -97,7 +97,7 @@ impl Uplink {
     }
 
     /// The turns from now on.
-    pub(crate) fn order(&self, turns: Turns) {
+    pub(crate) fn order(&self, turns: Priorities) {
         let mut state = self.lock();
         if state.turns != turns {
             state.turns = turns;
@@ -166,7 +166,7 @@ mod tests {
 
     fn state(now: Instant, running: &[(u8, Kind)]) -> State {
         let open = [(Hash([1; 32]), 100), (Hash([2; 32]), 150)].into();
-        let turns = Turns::new([(Hash([3; 32]), 50)], open);
+        let turns = Priorities::new([(Hash([3; 32]), 50)], open);
         let running =
             running.iter().map(|(root, kind)| Running { root: Hash([*root; 32]), kind: *kind, moved: now });
         State { turns, running: (0..).zip(running).collect(), next: 0 }

@@ -192,7 +192,7 @@ impl Driver {
     async fn drive(&mut self, channels: &mut Channels) -> Result<Ending, DriverError> {
         loop {
             // First, since transfers take theirs when they begin.
-            self.parts.plane.take_turns(self.session.turns());
+            self.parts.plane.take_turns(self.session.priorities());
             self.parts.pushers.follow(self.session.state(), || self.session.status().head);
             while let Some(output) = self.session.poll_output() {
                 self.act(output).await?;

@@ -70,7 +70,7 @@ pub enum RopeScaling {
     Llama3 {
         /// By this.
         factor: f32,
-        /// Turns within the original positions up to which an angle is slow.
+        /// Priorities within the original positions up to which an angle is slow.
         low: f32,
         /// From which on it is fast.
         high: f32,

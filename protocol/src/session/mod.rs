@@ -7,95 +7,63 @@
 //! goes back. `Output::Persist` with `sync` is a barrier. After `Output::Finished` the session
 //! takes no more input.
 //!
-//! The parts: `chain` applies blocks, `voting` drives consensus, `spreading` gossips what it decides,
-//! `contributing` drives the engine and announces what `pushing` gave to mirrors, `stepping` orders batches of steps, `coordinating` takes updates where there are no slots, `unmasking` has sums of contributions that nobody can read, `elections` and `resets` see to it that somebody votes,
-//! `following` catches up, `recall` sees that nothing signed is forgotten, `repair` gets over a state that
-//! went wrong, `ending` stops in order, `obstacle` tells why a peer does not train; `circle` keeps gossip among members; `snapshots` decides which are written and kept.
+//! # Parts
+//! Each part owns its state. It is given the `Context` and what else it needs as arguments, never the session, and
+//! returns what concerns others. `flow/` has the sequences that cross parts.
+//!
+//! | part | does | hears |
+//! |---|---|---|
+//! | [`contribute`] | trains, encodes, pushes, announces | `WorkDone`, `Pushed`, `HeldOut` |
+//! | [`collect`] | keeps open slots, fetches blobs, knows when to stop waiting | `Announce`, `Unmask`, `BlobStored`, `BlobFailed` |
+//! | [`decide`] | proposes, checks, votes | `Propose`, `Vote`, `Candidate`, `Join`, `Leave`, `Stand`, `Presence`, `Revoke`, `Reset` |
+//! | [`follow`] | applies blocks, catches up, keeps snapshots | `Block`, `Blocks`, `Head`, `Snapshot`, `Assembled`, `Circle` |
+//! | `restart` | replays the disk, recalls what was signed, repairs | `Statements`, `GetStatements`, `StateDamaged`, `Reloaded` |
+//! | [`one_byte`] | orders and follows batches of steps | `Samples`, `List` |
+//! | `participation` | joins, stands, leaves, ends | `Command` |
+//!
+//! After every input `go_on` lets each do what became possible: follow and decide for as long as the chain moves, then
+//! collect, restart, one_byte, contribute, participation.
 
-mod chain;
-mod circle;
 pub mod collect;
+mod context;
 pub mod contribute;
-mod contributing;
-mod coordinating;
 pub mod decide;
-mod elections;
-mod ending;
 pub mod event;
+mod flow;
 pub mod follow;
-mod following;
-mod held_out;
-mod holdings;
-mod listening;
 pub mod message;
 mod obstacle;
 pub mod one_byte;
-mod overhearing;
-mod pushing;
-mod recall;
-mod repair;
-mod reseating;
-mod resets;
-mod restore;
-mod revoking;
-mod snapshots;
-mod spreading;
-mod stepping;
-mod turns;
-mod unmasking;
-mod voting;
+mod participation;
+mod restart;
+mod status;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use collect::slots::{Ground, Slots};
-use contribute::training::Training;
-use decide::consensus::Consensus;
-use event::{Event, Input, Output, Waiting};
-use follow::catch_up::CatchUp;
-use follow::writes::Writes;
-use message::Message;
-
-use crate::agreed::block::{Evidence, Height, Join, Leave, Slot};
+use crate::agreed::block::Height;
 use crate::agreed::charter::Charter;
-use crate::agreed::committee::MAX_SEATS;
 use crate::agreed::invitation::Ticket;
-use crate::agreed::membership::MAX_MEMBERS;
 use crate::agreed::state::State;
-use crate::agreed::transition;
-use crate::basics::identity::{Hash, PeerKey, Scope, Signed, Signer};
-use crate::basics::time::{Span, Time};
-use chain::Candidates;
-use circle::Ciphers;
-use contributing::Contributing;
-use coordinating::Coordinating;
-use elections::Elections;
-use ending::Ending;
-use held_out::Figures;
-use pushing::Pushing;
-use recall::Recall;
-use repair::Repair;
-use resets::Resets;
-use restore::Restoring;
-use snapshots::Snapshots;
-use spreading::Spreading;
-use stepping::Stepping;
-use unmasking::Unmasking;
-use voting::Voting;
+use crate::basics::identity::{PeerKey, Signer};
+use crate::basics::time::Time;
+use collect::Collect;
+use context::Context;
+use contribute::Contribute;
+use decide::Decide;
+use event::{Command, Input, Output, Recovered};
+use follow::Follow;
+use message::Message;
+use one_byte::Stepping;
+use one_byte::batch::List;
+use participation::{Participation, ask_to_leave};
+use restart::Restart;
 
+#[doc(hidden)]
+#[allow(deprecated, reason = "its released path")]
+pub use crate::released::Turns;
+pub use collect::priorities::{LONGEST_WAIT, Priorities};
 pub use obstacle::{Absence, Obstacle};
-pub use turns::{LONGEST_WAIT, Turns};
-
-/// The most pending joins, leaves and convictions kept.
-const MAX_PENDING: usize = 256;
-/// Peers that this one knows to be in reach, at most: all members, and as many others.
-const MAX_IN_REACH: usize = 2 * MAX_MEMBERS;
-/// How often peers tell where their chain ends.
-const BEACON: Span = Span::seconds(10);
-/// A voter that says nothing for so long, not even where its chain ends, is not there.
-const SILENT: Span = Span::seconds(25);
-/// A failed fetch is tried again after this long.
-const FETCH_AGAIN: Span = Span::seconds(1);
+pub use status::Status;
 
 /// What a peer wants in a session.
 #[derive(Debug, Clone)]
@@ -117,9 +85,6 @@ pub struct Options {
     pub writes_per_day: u64,
 }
 
-/// What a home machine's disk is asked to bear unless its owner says otherwise: 20 GB.
-pub const WRITES_PER_DAY: u64 = 20_000_000_000;
-
 impl Default for Options {
     fn default() -> Options {
         Options {
@@ -134,162 +99,73 @@ impl Default for Options {
     }
 }
 
+/// What a home machine's disk is asked to bear unless its owner says otherwise: 20 GB.
+pub const WRITES_PER_DAY: u64 = 20_000_000_000;
+
 /// One peer in one session.
 pub struct Session {
-    charter: Arc<Charter>,
-    signer: Signer,
-    me: PeerKey,
-    options: Options,
-    /// The certified head: the state and the hash of the block that led to it.
-    state: State,
-    head: Hash,
-    /// When the head was applied here.
-    head_at: Time,
+    cx: Context,
+    contribute: Contribute,
+    collect: Collect,
+    decide: Decide,
+    follow: Follow,
+    restart: Restart,
+    stepping: Stepping,
+    participation: Participation,
     /// When this peer last did everything that it could.
     done_at: Time,
-    connected: BTreeSet<PeerKey>,
-    /// When each voter said something last: a connection may outlive whoever is behind it.
-    heard_at: BTreeMap<PeerKey, Time>,
-    slots: Slots,
-    voting: Voting,
-    spreading: Spreading,
-    /// Hears the other voters while this one does not vote.
-    observer: Option<Consensus>,
-    elections: Elections,
-    resets: Resets,
-    recall: Recall,
-    repair: Repair,
-    candidates: Candidates,
-    snapshots: Snapshots,
-    catch_up: CatchUp,
-    restoring: Option<Restoring>,
-    training: Training,
-    stepping: Stepping,
-    contributing: Contributing,
-    pushing: Pushing,
-    coordinating: Coordinating,
-    unmasking: Unmasking,
-    figures: Figures,
-    ciphers: Ciphers,
-    writes: Writes,
-    /// Contributions that the last block counted which closed a slot.
-    counted: Vec<(Slot, Hash)>,
-    /// Blobs known to be in the store, among those that matter now.
-    held: BTreeSet<Hash>,
-    /// Blobs asked for; `Some` is when a failed one may be asked for again.
-    fetching: BTreeMap<Hash, Option<Time>>,
-    joins: BTreeMap<PeerKey, Signed<Join>>,
-    leaves: BTreeMap<PeerKey, Signed<Leave>>,
-    evidence: Vec<Evidence>,
-    next_beacon: Time,
-    /// Whose turn it is to be told.
-    beacon_turn: usize,
-    next_join: Time,
-    ending: Option<Ending>,
-    /// Why this peer's chain may not go on; it only waits for its user.
-    halted: Option<String>,
-    waiting: Waiting,
-    outputs: VecDeque<Output>,
-}
-
-/// A session at a glance.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Status {
-    /// Height of the head.
-    pub height: Height,
-    /// Hash of the head block.
-    pub head: Hash,
-    /// Digest of the state.
-    pub digest: Hash,
-    /// Tokens counted so far.
-    pub tokens: u64,
-    /// Members.
-    pub members: usize,
-    /// Whether this peer is one.
-    pub member: bool,
-    /// Whether this peer has a seat.
-    pub voter: bool,
-    /// Whether whoever joins with its invitations may train.
-    pub invites: bool,
-    /// Who votes on the next height.
-    pub seats: Vec<PeerKey>,
-    /// Whether nothing is decided while any one of them is away.
-    pub all_needed: bool,
-    /// Local inner steps.
-    pub step: u64,
-    /// Why training stands still.
-    pub waiting: Waiting,
-    /// Why the chain may not go on here.
-    pub halted: Option<String>,
-    /// Why this peer signs nothing.
-    pub barred: Option<String>,
 }
 
 impl Session {
-    fn at(
+    /// A session that goes on where its folder ends: with `genesis` if there is no snapshot, as in a new
+    /// folder. An empty folder does not tell whether its key is new too.
+    ///
+    /// Blocks after the snapshot are applied again from their blobs, then the log of the running
+    /// height is replayed (votes and locks come back), then the checkpoint is taken up. Until
+    /// then, and until it heard from others (`recall`), this peer neither votes nor contributes.
+    pub fn restore(
         now: Time,
         charter: Arc<Charter>,
         signer: Signer,
         options: Options,
-        state: State,
-        head: Hash,
+        genesis: impl FnOnce() -> State,
+        mut recovered: Recovered,
     ) -> Session {
-        let me = signer.key();
-        let issuer = charter.token_issuer().unwrap_or_default();
-        // With an invitation to follow it is as without one.
-        let ticket = options.ticket.filter(|ticket| ticket.lets_contribute(charter.session, issuer, me));
-        let options = Options { ticket, ..options };
-        Session {
-            slots: Slots::new(&charter),
-            voting: Voting::new(&charter, &signer),
-            spreading: Spreading::default(),
-            observer: None,
-            elections: Elections::default(),
-            resets: Resets::default(),
-            recall: Recall::default(),
-            repair: Repair::default(),
-            training: Training::new(charter.clone(), me, &state),
-            ciphers: Ciphers::new(&charter),
-            charter,
-            signer,
-            me,
-            state,
-            head,
-            head_at: now,
-            done_at: now,
-            connected: BTreeSet::new(),
-            heard_at: BTreeMap::new(),
-            candidates: Candidates::default(),
-            snapshots: Snapshots::default(),
-            catch_up: CatchUp::default(),
-            restoring: None,
+        let (state, head) = match recovered.snapshot.take() {
+            Some(snapshot) => {
+                let head = snapshot.block.as_ref().map_or(charter.session, |block| block.block.hash());
+                (snapshot.state, head)
+            }
+            None => (genesis(), charter.session),
+        };
+        let mut cx = Context::new(now, charter, signer, options, state, head);
+        cx.reset = recovered.reset.take();
+        let mut session = Session {
+            contribute: Contribute::new(&cx),
+            collect: Collect::new(&cx),
+            decide: Decide::new(&cx),
+            follow: Follow::new(&cx),
+            restart: Restart::default(),
             stepping: Stepping::default(),
-            contributing: Contributing::default(),
-            pushing: Pushing::default(),
-            coordinating: Coordinating::default(),
-            unmasking: Unmasking::default(),
-            figures: Figures::default(),
-            counted: Vec::new(),
-            writes: Writes::new(now, options.writes_per_day),
-            options,
-            held: BTreeSet::new(),
-            fetching: BTreeMap::new(),
-            joins: BTreeMap::new(),
-            leaves: BTreeMap::new(),
-            evidence: Vec::new(),
-            next_beacon: now,
-            beacon_turn: 0,
-            next_join: now,
-            ending: None,
-            halted: None,
-            waiting: Waiting::No,
-            outputs: VecDeque::new(),
-        }
+            participation: Participation::default(),
+            done_at: now,
+            cx,
+        };
+        session.restart.remember_bar(&mut session.cx, recovered.bar.take());
+        session.follow.snapshots.found(now, &recovered.snapshots);
+        session.replay_from(now, recovered);
+        session.go_on(now);
+        session
     }
 
     /// Tells how many rows this house has for training; before the first input.
     pub fn declare_rows(&mut self, rows: u32) {
-        self.training.declare(rows);
+        self.contribute.training.declare(rows);
+    }
+
+    /// Lets the other members know how the model does on this peer's own rows; before the first input.
+    pub fn tell_others_of_held_out(&mut self) {
+        self.contribute.figures.tell_others(&self.cx);
     }
 
     /// Takes one input; drain the outputs afterwards.
@@ -298,27 +174,28 @@ impl Session {
         match input {
             Input::Message { from, message } => self.handle_message(now, from, message),
             Input::Connected(peer) => self.peer_connected(peer),
-            Input::Disconnected(peer) => {
-                self.connected.remove(&peer);
-                // Of connections that two peers open at once one is closed, often before anything was said on it.
-                if self.catch_up.has_greeted(&peer) {
-                    self.slots.went(peer);
-                }
-                self.catch_up.forget(&peer);
-                self.recall.asked.remove(&peer);
-            }
+            Input::Disconnected(peer) => self.peer_disconnected(peer),
             Input::Restarted(peer) => self.peer_restarted(peer),
-            Input::BlobStored(root) => self.blob_stored(now, root),
-            Input::BlobFailed(root) => self.blob_failed(now, root),
-            Input::Pushed { root, to } => self.pushed(now, root, to),
-            Input::WorkDone(done) => self.work_done(now, done),
+            Input::BlobStored(root) => {
+                self.follow.page_stored(&mut self.cx, &root);
+                self.collect.blob_stored(now, &self.cx, root);
+            }
+            Input::BlobFailed(root) => {
+                self.collect.blobs.failed(now, &root);
+                self.follow.blob_failed(&self.cx, root);
+            }
+            Input::Pushed { root, to } => {
+                let ready = self.contribute.outgoing.pushed(now, &mut self.cx, &self.restart, root, to);
+                self.announce_own(now, ready);
+            }
+            Input::WorkDone(done) => self.engine_answered(now, done),
             Input::Candidate { id, result } => self.candidate_done(now, id, result),
             Input::Assembled(result) => self.assembled(now, result),
-            Input::StateDamaged(what) => self.state_is_wrong(self.height() + 1, &what),
+            Input::StateDamaged(what) => self.state_is_wrong(self.cx.height() + 1, &what),
             Input::Reloaded(result) => self.reloaded(now, result),
             Input::Command(command) => self.command(now, command),
             Input::Reseat(seats) => self.reset_committee(now, Some(seats)),
-            Input::Revoke(key) => self.revoke(key),
+            Input::Revoke(key) => self.decide.pending.revoke(&mut self.cx, key),
         }
         if matters {
             self.go_on(now);
@@ -329,10 +206,10 @@ impl Session {
     /// so: one of many blobs that the next block needs, and word that a peer is no further than this one.
     fn matters(&self, input: &Input) -> bool {
         match input {
-            Input::BlobStored(root) => self.is_voter() || self.candidates.may_go_on_with(root),
+            Input::BlobStored(root) => self.cx.is_voter() || self.follow.may_go_on_with(root),
             Input::Message { from, message: Message::Head { height } } => {
-                let news = *height > self.height() || self.state.control.seats.contains(from);
-                news || self.is_complete() || self.ending.is_some()
+                let news = *height > self.cx.height() || self.cx.state.control.seats.contains(from);
+                news || self.cx.is_complete() || self.participation.ending.is_some()
             }
             _ => true,
         }
@@ -340,143 +217,134 @@ impl Session {
 
     /// Acts on the time that `next_timeout` named.
     pub fn handle_timeout(&mut self, now: Time) {
-        if self.can_vote() {
-            self.voting.consensus.handle_timeout(now);
+        let Session { cx, contribute, decide, restart, .. } = self;
+        if restart.can_vote(cx) {
+            decide.voting.consensus.handle_timeout(now);
         }
-        self.resend(now);
+        contribute.outgoing.resend(now, cx);
         self.go_on(now);
     }
 
     /// The next thing to do, if any.
     pub fn poll_output(&mut self) -> Option<Output> {
-        self.outputs.pop_front()
+        self.cx.outputs.pop_front()
     }
 
     /// When to call `handle_timeout`, if nothing else happens before.
     pub fn next_timeout(&self) -> Option<Time> {
-        if self.is_over() {
+        let Session { cx, contribute, collect, decide, follow, restart, stepping, participation, .. } = self;
+        if participation.is_over() {
             return None;
         }
-        let fetches = self.fetching.values().flatten().copied();
-        let join = (self.wants_to_join() || self.wants_out()).then_some(self.next_join);
-        let voting = self.can_vote().then(|| self.voting_timeouts());
-        let stand = self.stand_timeout();
-        let spread = self.spreading.timeout();
+        let fetches = collect.blobs.timeouts();
+        let [join, stand] = participation.timeouts(cx, restart);
+        let voting = restart.can_vote(cx).then(|| decide.timeouts(cx, collect));
+        let spread = follow.spreading.timeout();
         let some = [
             join,
             stand,
             spread,
-            self.catch_up.next_timeout(),
-            self.ending_timeout(),
-            self.pushing.timeout(),
-            self.unmasking_timeout(),
+            follow.catch_up.next_timeout(),
+            participation.ending_timeout(cx, self.done_at),
+            contribute.outgoing.next_push(),
+            collect.unmasking.timeout(cx),
         ];
-        let some = some.into_iter().flatten().chain(self.recall.timeouts()).chain(self.stepping_timeouts());
+        let some = some
+            .into_iter()
+            .flatten()
+            .chain(restart.recall.timeouts())
+            .chain(stepping.timeouts(cx, contribute.training.batch()));
         // What was due when this peer last did all it could waits for an input, not for time.
         let pending = some.chain(fetches).chain(voting.into_iter().flatten());
         let pending = pending.filter(|at| *at > self.done_at).min();
-        let consensus = self.can_vote().then(|| self.voting.consensus.next_timeout()).flatten();
-        [pending, consensus, Some(self.next_beacon), self.resend_timeout()].into_iter().flatten().min()
-    }
-
-    /// The session at a glance.
-    pub fn status(&self) -> Status {
-        Status {
-            height: self.height(),
-            head: self.head,
-            digest: self.state.digest(),
-            tokens: self.state.control.counted_tokens,
-            members: self.state.control.members.len(),
-            member: self.is_member(),
-            voter: self.is_voter(),
-            invites: transition::may_invite(&self.charter, &self.state.control, &self.me),
-            seats: self.voters().to_vec(),
-            all_needed: self.charter.quorum(self.voters().len()) == self.voters().len(),
-            step: self.training.step(),
-            waiting: self.waiting,
-            halted: self.halted.clone(),
-            barred: self.recall.bar().map(|bar| bar.reason.clone()),
-        }
-    }
-
-    /// Peers of this session that can be reached.
-    pub fn connected(&self) -> usize {
-        self.connected.len()
-    }
-
-    /// Whether gossip may travel on.
-    pub fn vouches_for(&self, message: &Message) -> bool {
-        match message {
-            Message::Block(certified) => self.vouches_for_block(certified),
-            Message::Reset(reset) => self.vouches_for_reset(reset),
-            _ => false,
-        }
-    }
-
-    /// The certified state.
-    pub fn state(&self) -> &State {
-        &self.state
+        let consensus = restart.can_vote(cx).then(|| decide.voting.consensus.next_timeout()).flatten();
+        let resend = contribute.outgoing.next_resend().filter(|_| !cx.is_complete());
+        [pending, consensus, Some(follow.next_beacon), resend].into_iter().flatten().min()
     }
 
     /// Everything that may have become possible, in the order of the data flow.
     fn go_on(&mut self, now: Time) {
-        if self.is_over() {
+        if self.participation.is_over() {
             return;
         }
-        self.slots.set_push_time(self.pushing.time(now));
+        self.collect.slots.set_push_time(self.contribute.outgoing.push_time(now));
         loop {
-            let height = self.height();
+            let height = self.cx.height();
             self.apply_next(now);
-            self.slots.note_whole(now);
-            self.go_on_unmasking(now);
+            self.collect.slots.note_whole(now);
+            self.collect.unmasking.go_on(now, &mut self.cx, &self.restart);
             self.vote(now);
-            if self.height() == height {
+            if self.cx.height() == height {
                 break;
             }
         }
-        self.fetch_missing(now);
-        self.follow(now);
-        self.go_on_listening(now);
+        self.collect.fetch_missing(now, &mut self.cx);
+        self.ask_others_for_more(now);
+        if self.restart.go_on_listening(now, &mut self.cx, &self.follow.catch_up) {
+            self.speak_again(now);
+        }
         self.vote_late(now);
-        self.go_on_stepping(now);
-        self.drive_engine(now);
-        self.push_prepared(now);
-        self.drive_ending(now);
-        self.spread_due(now);
+        self.work(now);
+        self.contribute.outgoing.push_encoded(now, &mut self.cx, &self.collect);
+        if self.participation.drive_ending(now, &mut self.cx, &self.restart, &self.contribute) {
+            ask_to_leave(&mut self.cx, &mut self.decide.pending);
+            self.vote(now);
+        }
+        self.follow.spreading.spread_due(now, &mut self.cx);
         self.beacon(now);
         self.done_at = now;
     }
 
     fn handle_message(&mut self, now: Time, from: PeerKey, message: Message) {
-        if self.voters().contains(&from) {
-            self.hear(now, from);
+        let Session { cx, contribute, collect, decide, follow, restart, stepping, participation, .. } = self;
+        if cx.voters().contains(&from) {
+            cx.hear(now, from);
         }
         match message {
-            Message::Announce { announcement, .. } if announcement.by == self.me => {
-                self.own_announcement_received(&announcement);
+            Message::Announce { announcement, .. } if announcement.by == cx.me => {
+                restart.own_announcement_received(cx, contribute, decide, &announcement);
             }
             Message::Announce { announcement, mirrors, relay } => {
                 self.announcement_received(now, announcement, mirrors, relay)
             }
             Message::Propose { .. } | Message::Vote(_) => self.statement_received(now, from, message),
-            Message::Block(certified) => self.certified_received(from, certified),
-            Message::Join(join) => self.join_received(join),
-            Message::Leave(leave) => self.leave_received(leave),
-            Message::Stand(word) => self.stand_received(word),
-            Message::Presence(presence) => self.presence_received(from, presence),
-            Message::Reset(reset) => self.reset_received(now, from, reset),
-            Message::Revoke(word) => self.revocation_received(word),
-            Message::Unmask(word) => self.unmasking_received(word),
-            Message::HeldOut(word) => self.held_out_received(&word),
-            Message::Circle(word) => self.circle_received(word),
-            Message::Head { height } => self.head_received(now, from, height),
-            Message::Blocks(reply) => self.blocks_received(from, reply),
-            Message::Snapshot(offer) => self.snapshot_received(from, offer),
-            Message::Samples { slot, step, bytes } => self.samples_received(now, from, slot, step, bytes),
-            Message::List { slot, step, listed, bytes } => {
-                self.list_received(now, from, slot, step, listed, bytes)
+            Message::Block(certified) => {
+                restart.look_for_branch(cx, &mut contribute.training, &certified);
+                follow.certified_received(cx, from, certified);
             }
-            Message::GetStatements => self.statements_asked(from),
+            Message::Join(join) => decide.pending.join_received(cx, join),
+            Message::Leave(leave) => decide.pending.leave_received(cx, leave),
+            Message::Stand(word) => decide.pending.stand_received(cx, word),
+            Message::Presence(presence) => decide.elections.presence_received(cx, from, presence),
+            Message::Reset(reset) => self.reset_received(now, from, reset),
+            Message::Revoke(word) => decide.pending.revocation_received(cx, word),
+            Message::Unmask(word) => collect.unmasking.received(cx, word),
+            Message::HeldOut(word) => contribute.figures.received(cx, &word),
+            Message::Circle(word) => follow.ciphers.circle_received(cx, word),
+            Message::Head { height } => {
+                collect.slots.came(&from);
+                let news = follow.head_received(cx, from, height);
+                participation.acknowledged(now, cx, from, height, news);
+            }
+            Message::Blocks(reply) => {
+                for certified in &reply.blocks {
+                    restart.look_for_branch(cx, &mut contribute.training, certified);
+                }
+                follow.blocks_received(cx, from, reply);
+            }
+            Message::Snapshot(offer) => follow.snapshot_received(cx, &mut collect.blobs, from, offer),
+            Message::Samples { slot, step, bytes } => {
+                stepping.samples_received(now, cx, contribute.training.batch(), from, (slot, step), bytes)
+            }
+            Message::List { slot, step, listed, bytes } => stepping.list_received(
+                now,
+                cx,
+                &mut contribute.training,
+                &mut collect.slots,
+                from,
+                (slot, step, List { listed, bytes }),
+            ),
+            Message::GetStatements => restart.statements_asked(cx, &collect.slots, decide, from),
             Message::Statements(statements) => self.statements_received(now, from, *statements),
             // Answered by the driver from its store.
             Message::GetBlocks { .. }
@@ -493,67 +361,20 @@ impl Session {
         }
     }
 
-    fn ground(&self) -> Ground<'_> {
-        Ground { charter: &self.charter, state: &self.state, head: self.head }
-    }
-
-    fn scope(&self) -> Scope {
-        self.ground().scope()
-    }
-
-    fn height(&self) -> Height {
-        self.state.control.height
-    }
-
-    fn is_member(&self) -> bool {
-        self.state.control.index_of(&self.me).is_some()
-    }
-
-    fn is_voter(&self) -> bool {
-        match self.adopted_reset() {
-            Some(reset) => reset.content.seats.contains(&self.me),
-            None => self.state.control.seat_of(&self.me).is_some(),
+    fn command(&mut self, now: Time, command: Command) {
+        match command {
+            Command::Pause => self.contribute.training.set_paused(true, &self.cx.state),
+            Command::Resume => self.contribute.training.set_paused(false, &self.cx.state),
+            Command::VoteAgain => {
+                if self.restart.lift_bar(&mut self.cx, &mut self.contribute.training) {
+                    self.listen(now, Vec::new());
+                }
+            }
+            Command::Stand(stand) => self.cx.options.stand = Some(stand),
+            Command::Reset => self.reset_committee(now, None),
+            Command::Finish => self.participation.finish(&mut self.contribute.training),
+            Command::Leave => self.participation.leave(now, &self.cx, &mut self.contribute.training),
+            Command::Stop => self.participation.stop(&mut self.contribute.orders),
         }
-    }
-
-    /// A voter said something. Those who vote no more are forgotten.
-    fn hear(&mut self, now: Time, voter: PeerKey) {
-        if self.heard_at.len() >= MAX_SEATS && !self.heard_at.contains_key(&voter) {
-            let voters: BTreeSet<PeerKey> = self.voters().iter().copied().collect();
-            self.heard_at.retain(|key, _| voters.contains(key));
-        }
-        self.heard_at.insert(voter, now);
-    }
-
-    /// Whether a voter said something lately.
-    fn speaks(&self, now: Time, key: &PeerKey) -> bool {
-        let heard = self.heard_at.get(key).is_some_and(|at| now.since(*at) < SILENT);
-        heard && self.connected.contains(key)
-    }
-
-    /// The other voters that can be reached.
-    fn other_voters(&self) -> Vec<PeerKey> {
-        self.voters().iter().filter(|key| **key != self.me && self.connected.contains(key)).copied().collect()
-    }
-
-    fn event(&mut self, event: Event) {
-        self.outputs.push_back(Output::Event(event));
-    }
-
-    fn warn(&mut self, text: String) {
-        self.event(Event::Warning(text));
-    }
-
-    fn send(&mut self, to: Vec<PeerKey>, message: Message) {
-        if !to.is_empty() {
-            self.outputs.push_back(Output::Send { to, message });
-        }
-    }
-
-    /// Stops this peer's chain for good: going on could only make it worse.
-    fn halt(&mut self, reason: String) {
-        self.warn(reason.clone());
-        self.training.stop(Waiting::Stopped);
-        self.halted = Some(reason);
     }
 }

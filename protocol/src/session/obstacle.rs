@@ -67,49 +67,53 @@ pub struct Absence {
 impl Session {
     /// What keeps this peer from training, if anything does.
     pub fn obstacle(&self, now: Time) -> Option<Obstacle> {
-        if self.is_complete() {
+        if self.cx.is_complete() {
             return None;
         }
         // These last, though the engine still follows the session.
-        if self.state.control.convicted.contains(&self.me) {
+        if self.cx.state.control.convicted.contains(&self.cx.me) {
             return Some(Obstacle::Convicted);
         }
-        if self.recall.twin && self.is_member() {
+        if self.restart.recall.twin && self.cx.is_member() {
             return Some(Obstacle::Twin);
         }
         // Where nobody is connected, there is no need to wait for their silence.
-        let waits = matches!(self.waiting, Waiting::Certificate | Waiting::Turn);
+        let waits = matches!(self.contribute.waiting, Waiting::Certificate | Waiting::Turn);
         if waits
-            && self.connected.is_empty()
-            && let Some(absence) = self.absence(now)
+            && self.cx.connected.is_empty()
+            && let Some(absence) = self.cx.absence(now)
         {
             return Some(Obstacle::Voters(absence));
         }
-        let awaited = self.charter.awaited(&self.state.control);
-        if waits && awaited > 0 && self.is_member() {
+        let awaited = self.cx.charter.awaited(&self.cx.state.control);
+        if waits && awaited > 0 && self.cx.is_member() {
             return Some(Obstacle::Beginning { awaited });
         }
-        Some(match self.waiting {
+        Some(match self.contribute.waiting {
             Waiting::No => return None,
             Waiting::Quorum => {
-                let goes_on =
-                    self.recall.listening.as_ref().is_some_and(|listening| listening.hears_blocks(now));
-                match self.absence(now) {
+                let goes_on = self
+                    .restart
+                    .recall
+                    .listening
+                    .as_ref()
+                    .is_some_and(|listening| listening.hears_blocks(now));
+                match self.cx.absence(now) {
                     Some(_) if goes_on && !self.may_take_part() => self.why_outside(),
                     Some(absence) if goes_on => Obstacle::OutOfReach(absence),
                     Some(absence) => Obstacle::Voters(absence),
-                    None if self.recall.listening.is_some() => Obstacle::Listening,
+                    None if self.restart.recall.listening.is_some() => Obstacle::Listening,
                     None => Obstacle::Plain(Waiting::Certificate),
                 }
             }
             Waiting::CatchUp => Obstacle::Behind {
-                height: self.height(),
-                target: self.catch_up.target(),
-                pages: self.catch_up.pages(),
+                height: self.cx.height(),
+                target: self.follow.catch_up.target(),
+                pages: self.follow.catch_up.pages(),
             },
-            Waiting::Turn if self.ending.is_some() => Obstacle::Leaving,
-            Waiting::Turn if !self.is_member() => self.why_outside(),
-            Waiting::Turn if self.training.is_drawn() => Obstacle::Lease,
+            Waiting::Turn if self.participation.ending.is_some() => Obstacle::Leaving,
+            Waiting::Turn if !self.cx.is_member() => self.why_outside(),
+            Waiting::Turn if self.contribute.training.is_drawn() => Obstacle::Lease,
             Waiting::Turn => Obstacle::Draw,
             other => Obstacle::Plain(other),
         })
@@ -117,23 +121,14 @@ impl Session {
 
     /// Whether anything but time keeps this peer from becoming a member, if it is none.
     fn may_take_part(&self) -> bool {
-        self.is_member() || self.why_outside() == Obstacle::Admission
+        self.cx.is_member() || self.why_outside() == Obstacle::Admission
     }
 
     fn why_outside(&self) -> Obstacle {
-        match self.charter.token_issuer() {
-            _ if !self.options.contribute => Obstacle::Follows,
-            Some(issuer) if self.options.ticket.is_none() => Obstacle::Uninvited { issuer },
+        match self.cx.charter.token_issuer() {
+            _ if !self.cx.options.contribute => Obstacle::Follows,
+            Some(issuer) if self.cx.options.ticket.is_none() => Obstacle::Uninvited { issuer },
             _ => Obstacle::Admission,
         }
-    }
-
-    /// The voters that say nothing, if those who do could not decide.
-    pub(super) fn absence(&self, now: Time) -> Option<Absence> {
-        let voters = self.voters();
-        let needed = self.charter.quorum(voters.len());
-        let away = voters.iter().filter(|key| **key != self.me && !self.speaks(now, key));
-        let away: Vec<_> = away.map(|key| (*key, self.heard_at.get(key).copied())).collect();
-        (voters.len() - away.len() < needed).then_some(Absence { away, voters: voters.len(), needed })
     }
 }

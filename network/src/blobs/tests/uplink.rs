@@ -1,7 +1,7 @@
 //! Whose bytes leave first and come first, where the line is the limit.
 
 use driftless_protocol::Hash;
-use driftless_protocol::session::Turns;
+use driftless_protocol::session::Priorities;
 
 use super::{Peer, noise, open_hooks};
 use crate::bandwidth::{Caps, Rate};
@@ -13,7 +13,7 @@ fn giver() -> (Peer, [Hash; 2]) {
     let caps = Caps { up: Rate::bytes_per_second(2_000_000), ..Caps::default() };
     let giver = Peer::capped(1, open_hooks(), caps);
     let roots = [1, 2].map(|seed| giver.store.insert(&noise(BLOB, seed)).unwrap());
-    giver.plane.take_turns(Turns::new([], [(roots[0], 100), (roots[1], 150)].into()));
+    giver.plane.take_turns(Priorities::new([], [(roots[0], 100), (roots[1], 150)].into()));
     (giver, roots)
 }
 
@@ -53,7 +53,7 @@ async fn a_push_waits_for_what_its_receiver_fetches_of_an_earlier_slot() {
     let (giver, [earlier, _]) = giver();
     let (receiver, author) = (Peer::new(2), Peer::new(3));
     let later = author.store.insert(&noise(BLOB, 3)).unwrap();
-    let turns = Turns::new([(earlier, 100)], [(later, 150)].into());
+    let turns = Priorities::new([(earlier, 100)], [(later, 150)].into());
     author.plane.take_turns(turns.clone());
     receiver.plane.take_turns(turns);
     let (plane, source) = (receiver.plane.clone(), giver.source());

@@ -1,5 +1,150 @@
-//! Collect.
+//! Everybody's contributions: `slots` knows who announced and how long to wait, `blobs` fetches the bytes.
 
+pub(super) mod blobs;
+pub(super) mod coordinating;
 pub mod deadlines;
 pub mod grace;
+mod mirrors;
+pub(super) mod priorities;
 pub mod slots;
+pub(super) mod unmasking;
+
+use std::collections::BTreeSet;
+
+use super::context::Context;
+use super::decide::pending::Pending;
+use super::event::Record;
+use super::one_byte::batch::Batch;
+use super::one_byte::following::take_from_lists;
+use crate::agreed::block::{Announcement, Slot};
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Hash, PeerKey, Signed};
+use crate::basics::time::Time;
+use blobs::{Blobs, FETCH_AGAIN};
+use coordinating::Coordinating;
+use slots::{Slots, Verdict};
+use unmasking::Unmasking;
+
+/// What this peer has of everybody's contributions.
+pub(super) struct Collect {
+    pub slots: Slots,
+    pub blobs: Blobs,
+    pub coordinating: Coordinating,
+    pub unmasking: Unmasking,
+    /// Contributions that the last block counted which closed a slot.
+    counted: Vec<(Slot, Hash)>,
+}
+
+impl Collect {
+    pub fn new(cx: &Context) -> Collect {
+        Collect {
+            slots: Slots::new(&cx.charter),
+            blobs: Blobs::default(),
+            coordinating: Coordinating::default(),
+            unmasking: Unmasking::default(),
+            counted: Vec::new(),
+        }
+    }
+
+    /// A new head. Returns early announcements that have their slot now.
+    pub fn open_slots(&mut self, now: Time, cx: &Context) -> Vec<Signed<Announcement>> {
+        self.unmasking.begin(cx);
+        self.slots.refresh(now, cx.ground())
+    }
+
+    /// Judges an announcement and fetches its blob. Returns whether it is news.
+    pub fn receive_announcement(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        open_batch: Option<&Batch>,
+        pending: &mut Pending,
+        announcement: &Signed<Announcement>,
+        mirrors: &[PeerKey],
+    ) -> bool {
+        if cx.is_federated() {
+            return self.coordinating.update_received(now, cx, &mut self.blobs, announcement);
+        }
+        match self.slots.receive(now, cx.ground(), announcement) {
+            Verdict::Accepted => {
+                if let Some((root, length)) = announcement.content.payload.blob() {
+                    take_from_lists(
+                        cx,
+                        open_batch,
+                        self,
+                        announcement.content.slot,
+                        &announcement.by,
+                        root,
+                        length,
+                    );
+                    let holders = self.holders(cx, announcement.by, mirrors);
+                    self.blobs.fetch(cx, root, length, holders);
+                    if self.blobs.held.contains(&root) {
+                        self.slots.blob_stored(now, &root);
+                    }
+                }
+                true
+            }
+            Verdict::Contradiction(evidence) => {
+                pending.keep_evidence(cx, evidence);
+                false
+            }
+            Verdict::Duplicate | Verdict::Early | Verdict::Refused(_) => false,
+        }
+    }
+
+    /// A blob is in the store.
+    pub fn blob_stored(&mut self, now: Time, cx: &Context, root: Hash) {
+        self.blobs.fetching.remove(&root);
+        self.hold(cx, root);
+        self.slots.blob_stored(now, &root);
+        self.coordinating.update_stored(now, cx, &root);
+    }
+
+    /// A blob that was here cannot be read any more.
+    pub fn blob_lost(&mut self, now: Time, cx: &mut Context, root: Hash, reason: &str) {
+        cx.warn(format!("blob {} could not be read ({reason}); fetching it again", root.short()));
+        self.blobs.held.remove(&root);
+        self.slots.blob_lost(&root);
+        self.blobs.fetching.insert(root, Some(now + FETCH_AGAIN));
+    }
+
+    /// Writes a blob that was made here.
+    pub fn store(&mut self, cx: &mut Context, root: Hash, bytes: Vec<u8>) {
+        cx.persist(Record::Blob { root, bytes });
+        self.hold(cx, root);
+    }
+
+    /// Notes that a blob is in the store. What is forgotten for want of room, the store gives at once.
+    fn hold(&mut self, cx: &Context, root: Hash) {
+        if self.blobs.held.len() >= cx.held_at_most() {
+            let announced = self.roots_under_way(cx);
+            self.blobs.held.retain(|root| announced.contains(root));
+        }
+        self.blobs.held.insert(root);
+    }
+
+    /// Blobs that are announced and not in the state yet.
+    pub fn roots_under_way(&self, cx: &Context) -> BTreeSet<Hash> {
+        let mut roots = self.slots.roots();
+        roots.extend(self.coordinating.updates_under_way(cx));
+        let gathered = cx.state.control.gathered().into_iter().flat_map(|closing| &closing.counted);
+        roots.extend(gathered.filter_map(|counted| Some(counted.payload.blob()?.0)));
+        roots
+    }
+
+    /// Announced blobs whose fetch failed are tried again.
+    pub fn fetch_missing(&mut self, now: Time, cx: &mut Context) {
+        let missing = self.slots.missing().into_iter();
+        let missing = missing.map(|(root, length, author)| (root, length, vec![author]));
+        self.blobs.fetch_all(now, cx, missing.chain(self.coordinating.missing_updates()).collect());
+    }
+
+    pub fn holdings(&self, cx: &Context, to: Tell<'_>) {
+        tell(to, "blobs held", self.blobs.held.len(), cx.held_at_most());
+        tell(to, "blobs asked for", self.blobs.fetching.len(), cx.fetched_at_most());
+        self.slots.holdings(&cx.charter, to);
+        self.coordinating.holdings(to);
+        self.unmasking.holdings(to);
+    }
+}

@@ -1,4 +1,103 @@
-//! Contribute.
+//! This peer's own work: `training` says what is next, `orders` has the `worker` do it, `outgoing` gets the update to the voters.
 
+mod held_out;
+pub(super) mod orders;
+pub(super) mod outgoing;
 pub mod training;
 pub mod worker;
+
+use super::context::Context;
+use super::event::Waiting;
+use super::restart::Restart;
+use crate::agreed::block::Block;
+use crate::agreed::membership::Member;
+use crate::basics::holdings::Tell;
+use crate::basics::time::Time;
+use held_out::Figures;
+use orders::Orders;
+use outgoing::Outgoing;
+use training::Training;
+
+/// This peer as a contributor.
+pub(super) struct Contribute {
+    pub training: Training,
+    pub orders: Orders,
+    pub outgoing: Outgoing,
+    pub figures: Figures,
+    /// Why training stands still.
+    pub waiting: Waiting,
+}
+
+impl Contribute {
+    pub fn new(cx: &Context) -> Contribute {
+        let training = Training::new(cx.charter.clone(), cx.me, &cx.state);
+        Contribute {
+            training,
+            orders: Orders::default(),
+            outgoing: Outgoing::default(),
+            figures: Figures::default(),
+            waiting: Waiting::No,
+        }
+    }
+
+    /// A block was applied, whose closings `counted` this peer or not. Every so many slots a checkpoint follows.
+    pub fn applied(&mut self, now: Time, cx: &Context, block: &Block, counted: &[bool]) {
+        self.training.apply(&cx.state, block.closings().zip(counted.iter().copied()));
+        let every = cx.options.checkpoint_every.max(1);
+        for (closing, counted) in block.closings().zip(counted) {
+            let is_turn = closing.slot.stream == 0 && closing.slot.ordinal % every == every - 1;
+            self.orders.save |= *counted && is_turn && cx.writes.checkpoints.is_due(now);
+            self.outgoing.closed(now, closing.slot);
+        }
+        self.drop_lost_contributions(cx);
+    }
+
+    /// A block may have taken leases back.
+    fn drop_lost_contributions(&mut self, cx: &Context) {
+        if cx.charter.manifest.data.is_private() {
+            // Nothing is leased.
+            return;
+        }
+        let leased = cx.state.control.member(&cx.me).map(Member::positions).unwrap_or_default();
+        for slot in self.outgoing.drop_lost(&leased) {
+            self.training.withdraw(slot);
+        }
+    }
+
+    /// This peer was drawn before the last block. If it rests now, what it trained on is counted at its next turn, which may be many slots away.
+    pub fn save_before_rest(&mut self, now: Time, cx: &Context) {
+        if !self.training.is_drawn()
+            && cx.writes.checkpoints.is_due(now)
+            && cx.charter.manifest.method.trains_on()
+        {
+            self.orders.request_save();
+        }
+    }
+
+    /// The state jumped: uncounted local work is dropped.
+    pub fn jumped(&mut self, cx: &Context) {
+        self.training.align(&cx.state);
+        self.outgoing.jumped(&cx.state.control.closed);
+    }
+
+    /// Tells training which open slots take a contribution of this peer.
+    pub fn set_draws(&mut self, cx: &Context, restart: &Restart) {
+        let begun = cx.charter.has_begun(&cx.state.control);
+        let mut draws = if begun { cx.ground().draws() } else { Vec::new() };
+        for (ordinal, drawn) in &mut draws {
+            if !restart.recall.may_contribute_to(*ordinal) {
+                drawn.retain(|key| *key != cx.me);
+            }
+        }
+        self.training.set_draws(&draws);
+    }
+
+    pub fn holdings(&self, cx: &Context, to: Tell<'_>) {
+        self.outgoing.holdings(cx.slots_at_most(), to);
+        self.figures.holdings(to);
+        self.training.holdings(to);
+        if let Some(batch) = self.training.batch() {
+            batch.holdings(to);
+        }
+    }
+}

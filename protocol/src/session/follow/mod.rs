@@ -1,5 +1,53 @@
-//! Follow.
+//! The chain: `blocks` and `offers` get it from others, `applying` computes it, `snapshots` keeps it, `spreading` passes it on.
 
+pub(super) mod applying;
+mod blocks;
 pub mod cadence;
 pub mod catch_up;
+mod ciphers;
+mod offers;
+pub(super) mod report;
+pub(super) mod snapshots;
+mod spreading;
 pub mod writes;
+
+use super::context::Context;
+use crate::basics::holdings::Tell;
+use crate::basics::time::Time;
+use applying::Applying;
+use catch_up::CatchUp;
+use ciphers::Ciphers;
+use snapshots::Snapshots;
+use spreading::Spreading;
+
+/// This peer's way along the chain.
+pub(super) struct Follow {
+    pub catch_up: CatchUp,
+    /// The certified block to apply next.
+    applying: Option<Applying>,
+    pub snapshots: Snapshots,
+    pub spreading: Spreading,
+    pub ciphers: Ciphers,
+    pub next_beacon: Time,
+    /// Whose turn it is to be told.
+    beacon_turn: usize,
+}
+
+impl Follow {
+    pub fn new(cx: &Context) -> Follow {
+        Follow {
+            catch_up: CatchUp::default(),
+            applying: None,
+            snapshots: Snapshots::default(),
+            spreading: Spreading::default(),
+            ciphers: Ciphers::new(&cx.charter),
+            next_beacon: cx.head_at,
+            beacon_turn: 0,
+        }
+    }
+
+    pub fn holdings(&self, cx: &Context, to: Tell<'_>) {
+        self.snapshots.holdings(to);
+        self.catch_up.holdings(cx.charter.shape().most_pages(), to);
+    }
+}

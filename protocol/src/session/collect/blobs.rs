@@ -1,0 +1,143 @@
+//! Blobs from other peers: whom to ask, once, and again after a failure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::agreed::block::Block;
+use crate::basics::identity::{Hash, PeerKey};
+use crate::basics::time::{Span, Time};
+use crate::session::context::Context;
+use crate::session::event::Output;
+
+/// A failed fetch is tried again after this long.
+pub(super) const FETCH_AGAIN: Span = Span::seconds(1);
+/// Peers that are asked for one blob.
+const MAX_SOURCES: usize = 32;
+
+/// What is in the store, and what is on its way there.
+#[derive(Debug, Default)]
+pub(in crate::session) struct Blobs {
+    /// Known to be in the store, among those that matter now.
+    pub(super) held: BTreeSet<Hash>,
+    /// Asked for; `Some` is when a failed one may be asked for again.
+    pub(super) fetching: BTreeMap<Hash, Option<Time>>,
+}
+
+impl Blobs {
+    pub fn holds(&self, root: &Hash) -> bool {
+        self.held.contains(root)
+    }
+
+    /// The store is asked for it again.
+    pub fn forget(&mut self, root: &Hash) {
+        self.held.remove(root);
+    }
+
+    /// When failed ones may be asked for again.
+    pub fn timeouts(&self) -> impl Iterator<Item = Time> {
+        self.fetching.values().flatten().copied()
+    }
+
+    /// Those `wanted` that failed and may be asked for again by now.
+    pub fn take_failed(&mut self, now: Time, wanted: impl Fn(&Hash) -> bool) -> Vec<Hash> {
+        let due = self
+            .fetching
+            .extract_if(.., |root, again| again.is_some_and(|again| again <= now) && wanted(root));
+        due.map(|(root, _)| root).collect()
+    }
+
+    /// Forgets all but what is `needed` and pages that are awaited. Returns the fetches that are given up.
+    pub fn keep(&mut self, needed: &BTreeSet<Hash>, is_page: impl Fn(&Hash) -> bool) -> Vec<Hash> {
+        self.held.retain(|root| needed.contains(root));
+        let useless = self.fetching.extract_if(.., |root, _| !needed.contains(root) && !is_page(root));
+        useless.map(|(root, _)| root).collect()
+    }
+
+    /// Asks for a blob, once.
+    pub fn fetch(&mut self, cx: &mut Context, root: Hash, length: u64, sources: Vec<PeerKey>) {
+        if !self.is_at_hand(&root) {
+            let keepers = keepers(cx);
+            self.fetch_from(cx, root, length, sources, &keepers);
+        }
+    }
+
+    pub fn fetch_all(&mut self, now: Time, cx: &mut Context, missing: Vec<(Hash, u64, Vec<PeerKey>)>) {
+        missing.iter().for_each(|(root, ..)| self.forget_failed(now, root));
+        let missing: Vec<_> = missing.into_iter().filter(|(root, ..)| !self.is_at_hand(root)).collect();
+        if missing.is_empty() {
+            return;
+        }
+        let keepers = keepers(cx);
+        for (root, length, sources) in missing {
+            // Two may have made the same blob.
+            if !self.is_at_hand(&root) {
+                self.fetch_from(cx, root, length, sources, &keepers);
+            }
+        }
+    }
+
+    /// Blobs that a block counts and that are not here, with whom to ask first.
+    pub fn missing_blobs(&self, cx: &Context, block: &Block) -> Vec<(Hash, u64, Vec<PeerKey>)> {
+        let closings = block.closings().chain(block.gathered());
+        let counted = closings.flat_map(|closing| &closing.counted).map(|counted| {
+            let author = cx.state.control.members.get(usize::from(counted.member));
+            (author.map(|member| member.key), &counted.payload)
+        });
+        let arrived =
+            block.arrivals().map(|arrival| (Some(arrival.update.by), &arrival.update.content.payload));
+        let merged = block.merged().iter().map(|merged| (Some(merged.member), &merged.payload));
+        let missing = counted.chain(arrived).chain(merged).filter_map(|(author, payload)| {
+            let (root, length) = payload.blob().filter(|(root, _)| !self.held.contains(root))?;
+            Some((root, length, author.into_iter().collect()))
+        });
+        missing.collect()
+    }
+
+    fn is_at_hand(&self, root: &Hash) -> bool {
+        self.held.contains(root) || self.fetching.contains_key(root)
+    }
+
+    /// Whether a blob comes, and so does everything else that was asked for.
+    pub fn is_on_its_way(&self, root: &Hash) -> bool {
+        self.fetching.contains_key(root) && self.fetching.values().all(Option::is_none)
+    }
+
+    fn fetch_from(
+        &mut self,
+        cx: &mut Context,
+        root: Hash,
+        length: u64,
+        mut sources: Vec<PeerKey>,
+        keepers: &[PeerKey],
+    ) {
+        sources.retain(|key| *key != cx.me && cx.connected.contains(key));
+        sources.reserve_exact(MAX_SOURCES.min(keepers.len()));
+        for keeper in keepers {
+            if sources.len() < MAX_SOURCES && !sources.contains(keeper) {
+                sources.push(*keeper);
+            }
+        }
+        self.fetching.insert(root, None);
+        cx.outputs.push_back(Output::Fetch { root, length, sources });
+    }
+
+    /// A blob cannot be had for now. One that was given up may fail, too.
+    pub fn failed(&mut self, now: Time, root: &Hash) {
+        if let Some(again) = self.fetching.get_mut(root) {
+            *again = Some(now + FETCH_AGAIN);
+        }
+    }
+
+    fn forget_failed(&mut self, now: Time, root: &Hash) {
+        if self.fetching.get(root).is_some_and(|again| again.is_some_and(|again| again <= now)) {
+            self.fetching.remove(root);
+        }
+    }
+}
+
+/// Whom to ask for anything: voters keep what blocks name, mirrors what was pushed to them.
+fn keepers(cx: &Context) -> Vec<PeerKey> {
+    let (mut keepers, others): (Vec<PeerKey>, Vec<PeerKey>) =
+        cx.connected.iter().partition(|key| cx.state.control.seats.contains(key));
+    keepers.extend(others.into_iter().take(MAX_SOURCES));
+    keepers
+}

@@ -1,0 +1,174 @@
+//! Federated sessions: the coordinator takes updates as they come, and members deliver what they were given.
+//!
+//! There are no slots here. An update is announced until a block says that it arrived; the next steps follow from the
+//! schedule in the state, so no message carries them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::blobs::Blobs;
+use crate::agreed::block::{Announcement, Arrival, Item, Payload};
+use crate::agreed::coordination::{Coordination, after, seconds};
+use crate::agreed::membership::MAX_MEMBERS;
+use crate::agreed::transition::{blob_root, check_update};
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Hash, PeerKey, Signed};
+use crate::basics::time::{Span, Time};
+use crate::session::context::Context;
+
+/// Updates of a member after which others should have delivered, too, ...
+const MANY: u32 = 40;
+/// ... at least one for so many.
+const FAIR: u32 = 4;
+
+/// An update that no block names yet.
+#[derive(Debug)]
+pub(in crate::session) struct Update {
+    signed: Signed<Announcement>,
+    root: Hash,
+    length: u64,
+    /// When its blob was here, by the coordinator's time.
+    arrived: Option<Span>,
+}
+
+/// What a coordinator knows beside the chain.
+#[derive(Debug, Default)]
+pub(in crate::session) struct Coordinating {
+    /// What this process's time and the coordinator's differ by: that goes on over restarts.
+    ahead: Option<i128>,
+    /// By author.
+    updates: BTreeMap<PeerKey, Update>,
+    /// Updates that cannot be merged, by their blobs.
+    refused: BTreeSet<Hash>,
+    /// The user knows that some silos count for more than others.
+    warned: bool,
+}
+
+impl Coordinating {
+    /// The coordinator's time.
+    fn clock(&self, now: Time, known: &Coordination) -> Span {
+        let time = i128::from(now.0) + self.ahead.unwrap_or(0);
+        known.time.max(Span(u64::try_from(time).unwrap_or(0)))
+    }
+
+    /// When the coordinator's time will be that.
+    fn moment(&self, at: Span) -> Time {
+        Time(u64::try_from(i128::from(at.0) - self.ahead.unwrap_or(0)).unwrap_or(0))
+    }
+
+    pub fn holdings(&self, to: Tell<'_>) {
+        tell(to, "updates that arrive", self.updates.len(), MAX_MEMBERS);
+        tell(to, "updates that are refused", self.refused.len(), MAX_MEMBERS);
+    }
+
+    /// A new head: the clock goes on, and what it names is not waited for any more.
+    pub fn begin(&mut self, now: Time, cx: &mut Context) {
+        let Some(known) = cx.state.control.coordination() else { return };
+        self.ahead.get_or_insert(i128::from(known.time.0) - i128::from(now.0));
+        let (charter, control) = (&cx.charter, &cx.state.control);
+        let scope = cx.scope();
+        self.updates.retain(|_, update| check_update(charter, scope, control, &update.signed).is_ok());
+        self.warn_of_skew(cx);
+    }
+
+    /// Where the way to the coordinator takes longer than the steps, whoever is near delivers far more often.
+    fn warn_of_skew(&mut self, cx: &mut Context) {
+        let counted =
+            cx.state.control.members.iter().map(|member| member.counted).filter(|counted| *counted > 0);
+        let (least, most) = counted.fold((u32::MAX, 0), |(least, most), one| (least.min(one), most.max(one)));
+        if !cx.is_voter() || self.warned || most < MANY || least.saturating_mul(FAIR) >= most {
+            return;
+        }
+        self.warned = true;
+        cx.warn(format!(
+            "one silo delivered {most} updates and another {least}, so its rows count for more: steps take less time here \
+             than the way between silos. With more steps for each update (--period), or with --method fedavg, all count alike"
+        ));
+    }
+
+    /// Somebody announces an update. Returns whether it is news.
+    pub fn update_received(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        blobs: &mut Blobs,
+        signed: &Signed<Announcement>,
+    ) -> bool {
+        let Some(root) = blob_root(&signed.content.payload) else { return false };
+        let known = self.updates.get(&signed.by).is_some_and(|update| update.root == root);
+        let refused = self.refused.contains(&root);
+        if known || refused || check_update(&cx.charter, cx.scope(), &cx.state.control, signed).is_err() {
+            return false;
+        }
+        let Payload::Blob { length, .. } = signed.content.payload else { return false };
+        let update = Update { signed: signed.clone(), root, length, arrived: None };
+        self.updates.insert(signed.by, update);
+        blobs.fetch(cx, root, length, vec![signed.by]);
+        if blobs.held.contains(&root) {
+            self.update_stored(now, cx, &root);
+        }
+        true
+    }
+
+    /// A blob is in the store: it may be that of an update.
+    pub fn update_stored(&mut self, now: Time, cx: &Context, root: &Hash) {
+        let Some(known) = cx.state.control.coordination() else { return };
+        let at = self.clock(now, known);
+        for update in self.updates.values_mut().filter(|update| update.root == *root) {
+            update.arrived.get_or_insert(at);
+        }
+    }
+
+    /// An update cannot be merged: its author is told by what follows from that, nobody waits for it.
+    pub fn refuse_update(&mut self, member: &PeerKey) {
+        if let Some(update) = self.updates.remove(member) {
+            if self.refused.len() >= MAX_MEMBERS {
+                self.refused.clear();
+            }
+            self.refused.insert(update.root);
+        }
+    }
+
+    /// Updates whose blobs are not here yet, with their authors.
+    pub fn missing_updates(&self) -> Vec<(Hash, u64, Vec<PeerKey>)> {
+        let missing = self.updates.values().filter(|update| update.arrived.is_none());
+        missing.map(|update| (update.root, update.length, vec![update.signed.by])).collect()
+    }
+
+    /// Blobs of updates that are still to be merged.
+    pub fn updates_under_way(&self, cx: &Context) -> impl Iterator<Item = Hash> {
+        let pending = cx.state.control.coordination().into_iter().flat_map(|known| known.schedule.pending());
+        let pending = pending.filter_map(|update| blob_root(&update.payload));
+        self.updates.values().map(|update| update.root).chain(pending)
+    }
+
+    /// Whether the schedule has something to go on with.
+    pub fn has_arrivals(&self, now: Time, cx: &Context) -> bool {
+        let Some(known) = cx.state.control.coordination() else { return false };
+        let arrived = self.updates.values().any(|update| update.arrived.is_some());
+        let rules = cx.charter.manifest.method.fedcompass().map(|method| method.rules());
+        let now = seconds(self.clock(now, known));
+        let silent = rules.is_some_and(|rules| known.schedule.silent(&rules, now).is_some());
+        arrived || silent || known.schedule.due(now).is_some()
+    }
+
+    /// When the next group runs out of time.
+    pub fn next_group_timeout(&self, cx: &Context) -> Option<Time> {
+        let known = cx.state.control.coordination()?;
+        let (_, latest) = known.schedule.due(f64::INFINITY)?;
+        Some(self.moment(after(latest)))
+    }
+
+    /// What a coordinator's block says of updates, in their order.
+    pub fn arrivals(&self, now: Time, cx: &Context) -> Vec<Item> {
+        let Some(known) = cx.state.control.coordination() else { return Vec::new() };
+        let arrived = self.updates.values();
+        let mut arrived: Vec<(Span, &Update)> =
+            arrived.filter_map(|update| Some((update.arrived?, update))).collect();
+        arrived.sort_by_key(|(at, _)| *at);
+        let arrivals = arrived.into_iter().map(|(at, update)| {
+            let at = at.max(known.time);
+            Item::Arrive(Arrival { at, update: update.signed.clone() })
+        });
+        arrivals.chain([Item::Clock(self.clock(now, known))]).collect()
+    }
+}

@@ -1,0 +1,76 @@
+//! Whose bytes go first where a line is the limit: an earlier slot's before a later one's.
+//!
+//! Whoever lacks a contribution that a block counted cannot apply the block, begins its next push late, and everybody waits
+//! for that. So what the last slots counted comes before all that is open, at its source (`node`'s `uplink`) and where it
+//! arrives (`downlink`).
+
+use std::collections::BTreeMap;
+
+use super::Collect;
+use crate::agreed::block::{Block, Slot};
+use crate::basics::identity::Hash;
+use crate::basics::time::Span;
+use crate::session::context::Context;
+
+/// How long an offered blob waits at most for those that its receiver fetches: soon afterwards the receiver is taken for dead.
+pub const LONGEST_WAIT: Span = Span::seconds(10);
+
+/// When the turn of a blob comes: the smallest number first.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Priorities {
+    /// Contributions, by the step after which their slot is due.
+    due: BTreeMap<Hash, u64>,
+    others: u64,
+}
+
+impl Priorities {
+    /// Of contributions that a block counted, and of those to open slots, each with the step after which its slot is due.
+    pub fn new(counted: impl IntoIterator<Item = (Hash, u64)>, open: BTreeMap<Hash, u64>) -> Priorities {
+        let mut due: BTreeMap<Hash, u64> = counted.into_iter().collect();
+        let next = due.values().max().map_or(0, |last| last + 1);
+        let others = open.values().min().copied().unwrap_or(next);
+        due.extend(open);
+        Priorities { due, others }
+    }
+
+    /// The turn of a contribution. Others share that of the earliest open slot, and come after what was counted: whoever asks
+    /// for them is far behind, or only says so.
+    pub fn of(&self, root: &Hash) -> u64 {
+        self.due.get(root).copied().unwrap_or(self.others)
+    }
+}
+
+impl Collect {
+    /// Of what was counted last, what others announced, and this peer's `own`.
+    pub fn priorities(&self, cx: &Context, own: impl Iterator<Item = (Slot, Hash)>) -> Priorities {
+        let schedule = cx.charter.manifest.method.schedule();
+        let due = |(slot, root): (Slot, Hash)| (root, schedule.due(slot.stream, slot.ordinal));
+        let open = self.slots.blobs().chain(own);
+        Priorities::new(self.counted.iter().copied().map(due), open.map(due).collect())
+    }
+
+    /// Keeps what the last block counted that closed a slot.
+    pub fn keep_counted(&mut self, block: &Block) {
+        if block.closings().next().is_some() {
+            let counted = block.closings().flat_map(|closing| {
+                let blobs = closing.counted.iter().filter_map(|counted| counted.payload.blob());
+                blobs.map(|(root, _)| (closing.slot, root))
+            });
+            self.counted = counted.collect();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_counted_is_first_whether_or_not_a_slot_has_contributions() {
+        let [counted, open, unknown] = [1, 2, 3].map(|byte| Hash([byte; 32]));
+        let both = Priorities::new([(counted, 100)], [(open, 150)].into());
+        assert_eq!([counted, open, unknown].map(|root| both.of(&root)), [100, 150, 150]);
+        let between = Priorities::new([(counted, 100)], BTreeMap::new());
+        assert!(between.of(&counted) < between.of(&unknown));
+    }
+}

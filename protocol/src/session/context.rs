@@ -1,0 +1,288 @@
+//! What all parts share: who this peer is, the certified head, who is in reach, and the outputs.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use super::Options;
+use super::collect::slots::Ground;
+use super::decide::candidates::MAX_CHECKING;
+use super::decide::consensus::Seats;
+use super::decide::pending::MAX_PENDING;
+use super::event::{Event, Output, Record};
+use super::follow::snapshots::page_bytes;
+use super::follow::writes::Writes;
+use super::message::Message;
+use super::obstacle::Absence;
+use crate::agreed::block::{Block, CertifiedBlock, Closing, Height, Item, Reset};
+use crate::agreed::charter::Charter;
+use crate::agreed::committee::{Committee, MAX_SEATS};
+use crate::agreed::election::{self, Sitting};
+use crate::agreed::limits;
+use crate::agreed::membership::MAX_MEMBERS;
+use crate::agreed::state::{Page, State};
+use crate::agreed::transition::{self, Parent, Plan};
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Hash, PeerKey, Scope, Signed, Signer};
+use crate::basics::mutant::Mutant;
+use crate::basics::time::{Span, Time};
+
+/// Peers that this one knows to be in reach, at most: all members, and as many others.
+pub(super) const MAX_IN_REACH: usize = 2 * MAX_MEMBERS;
+/// A voter that says nothing for so long, not even where its chain ends, is not there.
+pub(super) const SILENT: Span = Span::seconds(25);
+
+/// Contributions that one block can name: none takes fewer bytes of it than this.
+const SMALLEST_COUNTED: usize = 96;
+/// Outputs of one call beside fetches: records, statements and events.
+const FEW: usize = 1024;
+
+/// What every part is given.
+pub(super) struct Context {
+    pub charter: Arc<Charter>,
+    pub signer: Signer,
+    pub me: PeerKey,
+    pub options: Options,
+    /// The certified head: the state and the hash of the block that led to it. Only `Session::adopt` moves it.
+    pub state: State,
+    pub head: Hash,
+    /// When the head was applied here.
+    pub head_at: Time,
+    /// The founder's last word for a new committee.
+    pub reset: Option<Signed<Reset>>,
+    pub connected: BTreeSet<PeerKey>,
+    /// When each voter said something last: a connection may outlive whoever is behind it.
+    heard_at: BTreeMap<PeerKey, Time>,
+    /// The disk's daily budget.
+    pub writes: Writes,
+    pub outputs: VecDeque<Output>,
+}
+
+impl Context {
+    pub fn new(
+        now: Time,
+        charter: Arc<Charter>,
+        signer: Signer,
+        options: Options,
+        state: State,
+        head: Hash,
+    ) -> Context {
+        let me = signer.key();
+        let issuer = charter.token_issuer().unwrap_or_default();
+        // With an invitation to follow it is as without one.
+        let ticket = options.ticket.filter(|ticket| ticket.lets_contribute(charter.session, issuer, me));
+        Context {
+            charter,
+            signer,
+            me,
+            state,
+            head,
+            head_at: now,
+            reset: None,
+            connected: BTreeSet::new(),
+            heard_at: BTreeMap::new(),
+            writes: Writes::new(now, options.writes_per_day),
+            options: Options { ticket, ..options },
+            outputs: VecDeque::new(),
+        }
+    }
+
+    pub fn ground(&self) -> Ground<'_> {
+        Ground { charter: &self.charter, state: &self.state, head: self.head }
+    }
+
+    pub fn scope(&self) -> Scope {
+        self.ground().scope()
+    }
+
+    fn parent(&self) -> Parent<'_> {
+        Parent { state: &self.state, hash: self.head }
+    }
+
+    pub fn height(&self) -> Height {
+        self.state.control.height
+    }
+
+    /// Whether the head is the session's last block.
+    pub fn is_complete(&self) -> bool {
+        self.charter.manifest.stop_at.is_some_and(|stop_at| self.state.control.counted_tokens >= stop_at)
+    }
+
+    /// Whether a coordinator takes updates as they come.
+    pub fn is_federated(&self) -> bool {
+        self.state.control.coordination().is_some()
+    }
+
+    pub fn is_elected(&self) -> bool {
+        matches!(self.charter.manifest.committee, Committee::Elected { .. })
+    }
+
+    pub fn is_member(&self) -> bool {
+        self.state.control.index_of(&self.me).is_some()
+    }
+
+    pub fn counts_me(&self, closing: &Closing) -> bool {
+        let me = self.state.control.index_of(&self.me);
+        closing.counted.iter().any(|counted| Some(usize::from(counted.member)) == me)
+    }
+
+    /// Plans a new block on the head.
+    pub fn compose(&self, items: &mut Vec<Item>) -> Result<Plan, transition::Invalid> {
+        transition::compose(&self.charter, self.parent(), items)
+    }
+
+    /// Checks a block's place and items on the head.
+    pub fn plan(&self, block: &Block) -> Result<Plan, transition::Invalid> {
+        transition::continues(self.parent(), block)?;
+        transition::check(&self.charter, self.parent(), &block.items)
+    }
+
+    pub fn is_voter(&self) -> bool {
+        match self.adopted_reset() {
+            Some(reset) => reset.content.seats.contains(&self.me),
+            None => self.state.control.seat_of(&self.me).is_some(),
+        }
+    }
+
+    /// Who votes on the next height.
+    pub fn voters(&self) -> &[PeerKey] {
+        self.adopted_reset().map_or(&self.state.control.seats, |reset| &reset.content.seats)
+    }
+
+    pub fn seats(&self) -> Seats {
+        let quorum = self.charter.manifest.committee.quorum_rule();
+        let control = &self.state.control;
+        let keys = self.voters().to_vec();
+        if self.adopted_reset().is_some() {
+            return Seats { keys, quorum, unheard: control.convicted.clone(), silent: Vec::new() };
+        }
+        let left = keys.iter().filter(|key| control.seat_of(key).is_none());
+        let unheard = control.convicted.iter().chain(left).copied().collect();
+        let silent = self.silent_voters();
+        Seats { keys, quorum, unheard, silent }
+    }
+
+    /// Voters that have not been there lately.
+    fn silent_voters(&self) -> Vec<PeerKey> {
+        let control = &self.state.control;
+        election::silent_seats(control).map(|seat| control.seats[seat]).collect()
+    }
+
+    /// The reset that the next block begins with.
+    pub fn adopted_reset(&self) -> Option<&Signed<Reset>> {
+        self.reset.as_ref().filter(|reset| {
+            let Reset { generation, height, parent, .. } = reset.content;
+            generation > self.state.control.generation && (height, parent) == (self.height(), self.head)
+        })
+    }
+
+    /// The generation of votes on the next height.
+    pub fn generation(&self) -> u32 {
+        let control = &self.state.control;
+        self.adopted_reset().map_or(control.generation, |reset| reset.content.generation)
+    }
+
+    pub fn vote_scope(&self) -> Scope {
+        Scope { session: self.charter.session, generation: self.generation() }
+    }
+
+    /// Whether a quorum of those whom the head seats certified a later block.
+    pub fn is_certified(&self, certified: &CertifiedBlock) -> bool {
+        Mutant::BelievesCertificates.lives()
+            || Sitting::of(&self.state.control).certifies(&self.charter, certified)
+    }
+
+    /// Who signs the certificate of the block after the head.
+    pub fn certifiers<'a>(&'a self, certified: &'a CertifiedBlock) -> &'a [PeerKey] {
+        let seats = &self.state.control.seats;
+        certified.block.reset().map_or(seats, |reset| &reset.content.seats)
+    }
+
+    /// A voter said something. Those who vote no more are forgotten.
+    pub fn hear(&mut self, now: Time, voter: PeerKey) {
+        if self.heard_at.len() >= MAX_SEATS && !self.heard_at.contains_key(&voter) {
+            let voters: BTreeSet<PeerKey> = self.voters().iter().copied().collect();
+            self.heard_at.retain(|key, _| voters.contains(key));
+        }
+        self.heard_at.insert(voter, now);
+    }
+
+    /// Whether a voter said something lately.
+    pub fn speaks(&self, now: Time, key: &PeerKey) -> bool {
+        let heard = self.heard_at.get(key).is_some_and(|at| now.since(*at) < SILENT);
+        heard && self.connected.contains(key)
+    }
+
+    /// The other voters that can be reached.
+    pub fn other_voters(&self) -> Vec<PeerKey> {
+        self.voters().iter().filter(|key| **key != self.me && self.connected.contains(key)).copied().collect()
+    }
+
+    /// The voters that say nothing, if those who do could not decide.
+    pub fn absence(&self, now: Time) -> Option<Absence> {
+        let voters = self.voters();
+        let needed = self.charter.quorum(voters.len());
+        let away = voters.iter().filter(|key| **key != self.me && !self.speaks(now, key));
+        let away: Vec<_> = away.map(|key| (*key, self.heard_at.get(key).copied())).collect();
+        (voters.len() - away.len() < needed).then_some(Absence { away, voters: voters.len(), needed })
+    }
+
+    /// Whether so many voters said something lately that they could decide.
+    pub fn hears_quorum(&self, now: Time) -> bool {
+        // What was certified a moment ago was decided by a quorum.
+        now.since(self.head_at) < SILENT || self.absence(now).is_none()
+    }
+
+    pub fn event(&mut self, event: Event) {
+        self.outputs.push_back(Output::Event(event));
+    }
+
+    pub fn warn(&mut self, text: String) {
+        self.event(Event::Warning(text));
+    }
+
+    pub fn send(&mut self, to: Vec<PeerKey>, message: Message) {
+        if !to.is_empty() {
+            self.outputs.push_back(Output::Send { to, message });
+        }
+    }
+
+    /// Has a record written, durably before anything that follows.
+    pub fn persist(&mut self, record: Record) {
+        self.outputs.push_back(Output::Persist { sync: true, record });
+    }
+
+    /// How long pages take on the slowest link that the session admits.
+    pub fn longest_download<'a>(&self, pages: impl Iterator<Item = &'a Page>) -> Span {
+        Span::seconds(page_bytes(pages) / self.charter.manifest.slowest_link.max(1) + 1)
+    }
+
+    pub fn holdings(&self, to: Tell<'_>) {
+        tell(to, "peers in reach", self.connected.len(), MAX_IN_REACH);
+        tell(to, "voters heard", self.heard_at.len(), MAX_SEATS);
+        tell(to, "outputs of one call", self.outputs.len(), self.fetched_at_most() + FEW);
+        self.charter.cache.holdings(to);
+    }
+
+    /// Slots that are open at one time.
+    pub fn slots_at_most(&self) -> usize {
+        let method = &self.charter.manifest.method;
+        // Where there are none, an update is announced like a contribution.
+        usize::from(method.streams()) * method.window().max(1) as usize
+    }
+
+    /// Contributions to open slots, twice while a state is rebuilt from an older one.
+    fn announced_at_most(&self) -> usize {
+        2 * self.slots_at_most() * usize::from(self.charter.manifest.max_contributors)
+    }
+
+    /// Blobs that are known to be in the store: as many were pushed here before they are announced.
+    pub fn held_at_most(&self) -> usize {
+        2 * self.announced_at_most() + MAX_PENDING
+    }
+
+    /// Blobs that may be asked for at one time.
+    pub fn fetched_at_most(&self) -> usize {
+        let of_blocks = (MAX_CHECKING + 1) * (limits::BLOCK / SMALLEST_COUNTED);
+        self.announced_at_most() + self.charter.shape().most_pages() + of_blocks
+    }
+}

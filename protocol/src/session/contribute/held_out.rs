@@ -1,0 +1,64 @@
+//! How the model does on the rows that each house holds back: its members tell each other. Nothing is decided by that.
+
+use std::collections::BTreeMap;
+
+use crate::agreed::block::{Height, HeldOut};
+use crate::agreed::membership::MAX_MEMBERS;
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Domain, PeerKey, Signed};
+use crate::session::context::Context;
+use crate::session::event::Event;
+use crate::session::message::Message;
+
+/// What this peer tells of its own rows, and heard of others'.
+#[derive(Debug, Default)]
+pub(in crate::session) struct Figures {
+    /// Whether the others hear how the model does on this house's own rows.
+    tells: bool,
+    /// Of which height each member told last.
+    heard: BTreeMap<PeerKey, Height>,
+}
+
+impl Figures {
+    pub fn holdings(&self, to: Tell<'_>) {
+        tell(to, "houses that told of their rows", self.heard.len(), MAX_MEMBERS);
+    }
+
+    /// From now on, where houses have rows of their own.
+    pub fn tell_others(&mut self, cx: &Context) {
+        self.tells = cx.charter.manifest.data.is_private() && cx.charter.counts_rounds();
+    }
+
+    pub fn tell_held_out(&self, cx: &mut Context, loss: f64, accuracy: Option<f64>) {
+        if !self.tells || !cx.is_member() {
+            return;
+        }
+        let height = cx.height();
+        cx.event(Event::HeldOut { member: cx.me, height, loss, accuracy });
+        let figures = HeldOut { height, loss: loss.to_bits(), accuracy: accuracy.map(f64::to_bits) };
+        let word = cx.signer.seal(Domain::HeldOut, cx.scope(), figures);
+        let members = cx.connected.iter().filter(|key| cx.state.control.index_of(key).is_some());
+        let members = members.copied().collect();
+        cx.send(members, Message::HeldOut(word));
+    }
+
+    pub fn received(&mut self, cx: &mut Context, word: &Signed<HeldOut>) {
+        let HeldOut { height, loss, accuracy } = word.content;
+        let (loss, accuracy) = (f64::from_bits(loss), accuracy.map(f64::from_bits));
+        let possible = loss.is_finite() && accuracy.is_none_or(|share| (0.0..=1.0).contains(&share));
+        let member = cx.state.control.index_of(&word.by).is_some();
+        if possible && member && cx.charter.counts_rounds() && word.holds(Domain::HeldOut, cx.scope()) {
+            if self.heard.len() < MAX_MEMBERS || self.heard.contains_key(&word.by) {
+                self.heard.insert(word.by, height);
+            }
+            cx.event(Event::HeldOut { member: word.by, height, loss, accuracy });
+        }
+    }
+
+    /// Whether all members in reach told how the present model does on their rows, where that is told.
+    pub fn has_heard_figures(&self, cx: &Context) -> bool {
+        let told = |key: &PeerKey| self.heard.get(key).is_some_and(|height| *height >= cx.height());
+        let members = cx.connected.iter().filter(|key| cx.state.control.index_of(key).is_some());
+        !self.tells || members.into_iter().all(told)
+    }
+}

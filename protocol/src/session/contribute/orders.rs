@@ -1,0 +1,318 @@
+//! One order at a time for the engine, and what its answers mean.
+
+use bincode::{Decode, Encode};
+
+use super::Contribute;
+use super::training::{Next, SavedTraining, Training};
+use super::worker::{EngineFailure, Evaluation, Work, WorkDone};
+use crate::agreed::block::{Block, Height, Slot, Work as ClaimedWork};
+use crate::basics::identity::PeerKey;
+use crate::basics::time::Time;
+use crate::basics::wire;
+use crate::method::one_byte::Measurement;
+use crate::session::collect::slots::Slots;
+use crate::session::context::Context;
+use crate::session::event::{Checkpoint, Event, Output, Record, Waiting};
+use crate::session::follow::catch_up::CatchUp;
+use crate::session::participation::Participation;
+use crate::session::restart::Restart;
+
+/// Rounds after which a house first judges the model on the rows that it held out; it does again after twice as many.
+const JUDGED_AFTER: u64 = 50;
+
+/// The largest checkpoint that is read back, in bytes.
+const MAX_CHECKPOINT: usize = 1 << 36;
+
+#[derive(Encode, Decode)]
+struct CheckpointBytes(SavedTraining, Vec<u8>);
+
+/// The kind of order in progress.
+#[derive(Debug)]
+enum Order {
+    Train,
+    /// With the work that is in theta at the moment of the order: a block may give some back before the answer.
+    Encode {
+        slot: Slot,
+        work: ClaimedWork,
+    },
+    Change,
+    Restore,
+    /// With what belongs to theta at the moment of the order: blocks may come before the answer.
+    Save(Height, SavedTraining),
+    Evaluate,
+    /// Of a batch's slot.
+    Measure(Slot),
+}
+
+/// What the engine made for others.
+pub(in crate::session) enum Product {
+    /// An encoded update.
+    Update { slot: Slot, work: ClaimedWork, bytes: Vec<u8> },
+    /// Samples of a step, a byte each: this peer's own, or another member's measured again.
+    Samples { slot: Slot, step: u32, member: PeerKey, found: Measurement },
+}
+
+/// What the engine does, and what it has to do beside training.
+#[derive(Debug, Default)]
+pub(in crate::session) struct Orders {
+    order: Option<(Order, Time)>,
+    /// A checkpoint is due as soon as theta is settled.
+    pub(super) save: bool,
+    /// Engine bytes of a checkpoint to load first.
+    restore: Option<Vec<u8>>,
+    /// The validation loss is wanted.
+    evaluate: bool,
+    pub evaluated: bool,
+    pub saved: bool,
+}
+
+impl Orders {
+    pub fn is_working(&self) -> bool {
+        self.order.is_some()
+    }
+
+    pub fn request_save(&mut self) {
+        (self.save, self.saved) = (true, false);
+    }
+
+    pub fn request_evaluation(&mut self) {
+        (self.evaluate, self.evaluated) = (true, false);
+    }
+
+    fn order(&mut self, now: Time, cx: &mut Context, order: Order, work: Work) {
+        self.order = Some((order, now));
+        cx.outputs.push_back(Output::Work(work));
+    }
+
+    fn checkpoint(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        height: Height,
+        saved: SavedTraining,
+        engine: Vec<u8>,
+    ) {
+        // The engine may have put parameters and moments into a file of its own.
+        let apart = if engine.is_empty() { 0 } else { 12 * cx.charter.manifest.model.parameters() };
+        let bytes = wire::encode_before(saved, engine);
+        cx.writes.checkpoints.spent(now, apart.max(bytes.len() as u64));
+        cx.persist(Record::Checkpoint(Checkpoint { height, bytes }));
+        self.saved = true;
+    }
+
+    /// Houses with rows of their own see how the model does on those that they held out.
+    pub fn judge_now_and_then(&mut self, cx: &Context, block: &Block) {
+        let due =
+            |rounds: u64| rounds.is_multiple_of(JUDGED_AFTER) && (rounds / JUDGED_AFTER).is_power_of_two();
+        let closed = block.closings().filter(|closing| closing.slot.stream == 0);
+        let mut rounds: Vec<u64> = closed.map(|closing| u64::from(closing.slot.ordinal) + 1).collect();
+        let known = cx.state.control.coordination().filter(|_| !block.merged().is_empty());
+        rounds.extend(known.map(|known| known.schedule.version));
+        if cx.charter.counts_rounds() && rounds.into_iter().any(due) {
+            self.evaluate = true;
+        }
+    }
+}
+
+impl Contribute {
+    /// Gives the engine its next order, if it is idle. Returns whether a batch of steps is over and to be signed.
+    pub fn drive_engine(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        restart: &Restart,
+        participation: &Participation,
+        catch_up: &CatchUp,
+    ) -> bool {
+        if self.orders.is_working() || restart.restoring.is_some() {
+            return false;
+        }
+        if restart.repair.is_going_on() {
+            self.set_waiting(cx, Waiting::Repair);
+            return false;
+        }
+        let ending = cx.is_complete() || participation.is_stopping();
+        if let Some((order, work)) = self.upkeep(cx, ending) {
+            self.orders.order(now, cx, order, work);
+            return false;
+        }
+        !ending && self.train(now, cx, restart, catch_up)
+    }
+
+    /// What comes before training: to load, to evaluate, to settle theta at the end, to save.
+    fn upkeep(&mut self, cx: &Context, ending: bool) -> Option<(Order, Work)> {
+        if let Some(bytes) = self.orders.restore.take() {
+            return Some((Order::Restore, Work::Restore(bytes)));
+        }
+        if std::mem::take(&mut self.orders.evaluate) {
+            return Some((Order::Evaluate, Work::Evaluate { outer: cx.state.arrays[0].clone() }));
+        }
+        if ending && let Some(work) = self.training.settle(&cx.state) {
+            return Some((Order::Change, work));
+        }
+        let saves = self.training.is_settled() && std::mem::take(&mut self.orders.save);
+        saves.then(|| (Order::Save(cx.height(), self.training.save()), Work::Save))
+    }
+
+    /// Orders what the schedule has next. Returns whether that is to sign a batch of steps.
+    fn train(&mut self, now: Time, cx: &mut Context, restart: &Restart, catch_up: &CatchUp) -> bool {
+        let silent = (!restart.recall.may_sign()).then(|| why_silent(cx, restart, catch_up));
+        // Steps sign nothing: they need not wait until this peer knows what it said.
+        if let Some(why) = silent
+            && !(cx.charter.manifest.method.trains_on() && why == Waiting::Quorum)
+        {
+            self.set_waiting(cx, why);
+            return false;
+        }
+        match (self.training.next(&cx.state), silent) {
+            (Next::Work(Work::Encode { .. }) | Next::Wait(_), Some(why)) => self.set_waiting(cx, why),
+            (Next::Work(work), _) => {
+                self.set_waiting(cx, Waiting::No);
+                let order = match &work {
+                    Work::Train { .. } => Order::Train,
+                    Work::Encode { slot, .. } => {
+                        Order::Encode { slot: *slot, work: self.training.claim(*slot) }
+                    }
+                    Work::Measure { opening, .. } => {
+                        Order::Measure(Slot { stream: 0, ordinal: opening.ordinal })
+                    }
+                    _ => Order::Change,
+                };
+                self.orders.order(now, cx, order, work);
+            }
+            (Next::Contribute(_), _) => return true,
+            (Next::Wait(waiting), None) => {
+                let why = explain(now, cx, catch_up, waiting);
+                self.set_waiting(cx, why);
+            }
+        }
+        false
+    }
+
+    fn set_waiting(&mut self, cx: &mut Context, waiting: Waiting) {
+        if self.waiting != waiting {
+            self.waiting = waiting;
+            cx.event(Event::Waiting(waiting));
+        }
+    }
+
+    /// The engine answers.
+    pub fn work_done(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        participation: &Participation,
+        slots: &mut Slots,
+        done: WorkDone,
+    ) -> Option<Product> {
+        let (order, since) = self.orders.order.take()?;
+        match (order, done) {
+            (Order::Train, WorkDone::Trained(losses)) => {
+                self.training.trained(losses.len() as u32, now.since(since));
+                if let Some(span) = self.training.slot_time() {
+                    slots.set_own_slot_time(span);
+                }
+                let mean = losses.iter().sum::<f32>() / losses.len().max(1) as f32;
+                let (step, speed) = (self.training.step(), self.training.speed());
+                cx.event(Event::Trained { step, loss: mean, speed });
+            }
+            (Order::Encode { slot, work }, WorkDone::Encoded { bytes, .. }) => {
+                return Some(Product::Update { slot, work, bytes });
+            }
+            (Order::Measure(slot), WorkDone::Measured { step, member, found }) => {
+                return Some(Product::Samples { slot, step, member, found });
+            }
+            (Order::Evaluate, WorkDone::Evaluated(Evaluation { loss, accuracy })) => {
+                self.orders.evaluated = true;
+                cx.event(Event::Evaluated { height: cx.height(), loss, accuracy });
+                self.figures.tell_held_out(cx, loss, accuracy);
+            }
+            (Order::Save(height, saved), WorkDone::Saved(engine)) => {
+                self.orders.checkpoint(now, cx, height, saved, engine)
+            }
+            (order, WorkDone::Failed(failure)) => self.engine_failed(cx, participation, order, failure),
+            _ => {}
+        }
+        None
+    }
+
+    fn engine_failed(
+        &mut self,
+        cx: &mut Context,
+        participation: &Participation,
+        order: Order,
+        failure: EngineFailure,
+    ) {
+        if let EngineFailure::Lost(_) = failure {
+            // What a merge that failed left of the residual is not known either.
+            self.training.align(&cx.state);
+            cx.warn(format!("{failure}: training goes on from the outer parameters"));
+        }
+        match order {
+            Order::Save(..) => self.orders.saved = true,
+            // Whoever drives the engine may give up what takes long.
+            _ if participation.is_stopping() => {}
+            Order::Evaluate => {
+                self.orders.evaluated = true;
+                cx.warn(format!("the validation loss is not known: {failure}"));
+            }
+            _ if matches!(failure, EngineFailure::Lost(_)) => {}
+            Order::Train | Order::Encode { .. } | Order::Change | Order::Measure(_) => {
+                stop_training(cx, &mut self.training, &failure);
+            }
+            Order::Restore => {
+                self.training.start_over(&cx.state);
+                cx.warn(format!("the checkpoint is not used: {failure}"));
+            }
+        }
+    }
+
+    pub fn take_up_checkpoint(
+        &mut self,
+        cx: &mut Context,
+        checkpoint: Option<Checkpoint>,
+        counted_since: bool,
+    ) {
+        let Some(checkpoint) = checkpoint else { return };
+        match wire::decode_large::<CheckpointBytes>("checkpoint", &checkpoint.bytes, MAX_CHECKPOINT) {
+            Ok(CheckpointBytes(saved, engine)) => {
+                self.training.restore(saved, &cx.state, counted_since);
+                self.orders.restore = Some(engine);
+            }
+            Err(error) => cx.warn(format!("the checkpoint is not used: {error}")),
+        }
+    }
+}
+
+/// Why this peer signs nothing at present.
+fn why_silent(cx: &Context, restart: &Restart, catch_up: &CatchUp) -> Waiting {
+    match restart.recall.bar() {
+        Some(_) => Waiting::Barred,
+        None if catch_up.target() > cx.height() => Waiting::CatchUp,
+        None => Waiting::Quorum,
+    }
+}
+
+/// A wait for a certificate has deeper reasons that a user can do something about.
+fn explain(now: Time, cx: &Context, catch_up: &CatchUp, waiting: Waiting) -> Waiting {
+    match waiting {
+        Waiting::Certificate | Waiting::Turn if catch_up.is_behind(cx.height()) => Waiting::CatchUp,
+        Waiting::Certificate | Waiting::Turn if !cx.hears_quorum(now) => Waiting::Quorum,
+        other => other,
+    }
+}
+
+/// Nothing of what is wrong may leave this peer.
+pub(in crate::session) fn stop_training(cx: &mut Context, training: &mut Training, failure: &EngineFailure) {
+    if let EngineFailure::Spent(what) = failure {
+        training.stop(Waiting::Spent);
+        return cx
+            .warn(format!("training stopped: {what}. Nothing more leaves, and this peer goes on following"));
+    }
+    training.stop(Waiting::Stopped);
+    cx.warn(format!(
+        "training stopped: {failure}. Nothing of it left this peer, which goes on following and \
+             voting. `driftless resume` starts again from the outer parameters; if it happens \
+             again, the learning rate is too high for this data"
+    ));
+}

@@ -1,0 +1,382 @@
+//! This peer's contributions, one record each: encoded and durable, pushed to mirrors, signed once, announced until the slot closes.
+//!
+//! A push waits until earlier slots are closed. Where exchanges take longer than the steps between them it would
+//! otherwise share the others' lines with what is left of an earlier one, which everybody waits for. And peers that
+//! begin together, at a block, are through together.
+
+use std::collections::BTreeMap;
+
+use super::Contribute;
+use crate::agreed::block::{Announcement, Payload, Slot, Work as ClaimedWork};
+use crate::agreed::charter::Charter;
+use crate::agreed::coordination::base;
+use crate::agreed::limits;
+use crate::agreed::transition::blob_root;
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Domain, Hash, PeerKey, Scope, Signed, Signer};
+use crate::basics::mutant::Mutant;
+use crate::basics::positions::Positions;
+use crate::basics::time::{Span, Time};
+use crate::session::collect::Collect;
+use crate::session::collect::priorities::LONGEST_WAIT;
+use crate::session::collect::slots::{COPIES, Slots};
+use crate::session::collect::unmasking::mask;
+use crate::session::context::Context;
+use crate::session::event::{Event, Output, Record};
+use crate::session::message::Message;
+use crate::session::restart::Restart;
+
+/// What a push may take beside the time of its bytes: until both sides found each other.
+const FINDING: Span = Span::seconds(5);
+
+/// An own announcement is sent again after half the time that the last one waited until its slot closed,
+/// then after twice as long, ...: but never sooner than this, ...
+const RESEND_MINIMUM: Span = Span::seconds(1);
+/// ... or later than this. (Connections lose nothing while they last, and who comes back is told at once.)
+const RESEND_MAXIMUM: Span = Span::seconds(20);
+
+/// A signed announcement, and who holds its blob.
+#[derive(Debug)]
+pub(in crate::session) struct Ready {
+    pub signed: Signed<Announcement>,
+    mirrors: Vec<PeerKey>,
+}
+
+/// One contribution of this peer.
+#[derive(Debug)]
+struct Own {
+    announcement: Announcement,
+    stage: Stage,
+    /// When it reached that stage.
+    since: Time,
+    /// Of most contributions to its stream.
+    usual_length: u64,
+    /// How long its push takes on the slowest link admitted: a mirror that hangs tells nothing of this peer's own line.
+    longest: Span,
+}
+
+impl Own {
+    fn new(now: Time, charter: &Charter, announcement: Announcement, stage: Stage) -> Own {
+        let manifest = &charter.manifest;
+        let usual_length =
+            manifest.method.usual_bytes(charter.lengths[usize::from(announcement.slot.stream)]);
+        let bytes = announcement.payload.bytes().saturating_mul(COPIES as u64);
+        let longest =
+            Span(bytes.saturating_mul(1_000_000) / manifest.slowest_link.max(1)) + FINDING + LONGEST_WAIT;
+        Own { announcement, stage, since: now, usual_length, longest }
+    }
+
+    fn slot(&self) -> Slot {
+        self.announcement.slot
+    }
+
+    fn root(&self) -> Option<Hash> {
+        blob_root(&self.announcement.payload)
+    }
+
+    fn is_announced(&self) -> bool {
+        matches!(self.stage, Stage::Announced(_))
+    }
+
+    /// How long a push of the usual length lasts at this moment: a member's first contribution may be longer.
+    fn lasts(&self, now: Time) -> Span {
+        let length = self.announcement.payload.bytes();
+        let usual = self.usual_length.min(length);
+        Span((u128::from(now.since(self.since).0) * u128::from(usual) / u128::from(length.max(1))) as u64)
+    }
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// Earlier slots come first, but only until then: who is awaited for them may be gone.
+    Encoded {
+        until: Time,
+    },
+    Pushing,
+    Announced(Box<Announced>),
+}
+
+#[derive(Debug)]
+struct Announced {
+    ready: Ready,
+    again: Time,
+    delay: Span,
+}
+
+/// This peer's contributions to open slots.
+#[derive(Debug, Default)]
+pub(in crate::session) struct Outgoing {
+    own: Vec<Own>,
+    /// Blobs of unsigned ones that came to nothing: their pushes only take the line from what comes next.
+    dropped: Vec<Hash>,
+    /// How long the last two pushes took, by the usual length.
+    took: [Span; 2],
+    /// How long the last announcement waited until its slot closed.
+    waited: Span,
+}
+
+impl Outgoing {
+    /// A slot closed: what is not announced yet comes too late.
+    pub fn closed(&mut self, now: Time, slot: Slot) {
+        match self.own.iter().find(|own| own.slot() == slot).map(|own| (own, &own.stage)) {
+            Some((own, Stage::Announced(_))) => self.waited = now.since(own.since),
+            // Nobody knows how long it would have taken.
+            Some((own, Stage::Pushing)) => self.note(own.lasts(now).times(2).min(own.longest)),
+            _ => {}
+        }
+        self.keep(|own| own.slot() != slot || own.is_announced() && Mutant::HoardsAnnouncements.lives());
+    }
+
+    /// The state jumped: slots below `closed` are over.
+    pub fn jumped(&mut self, closed: &[u32]) {
+        self.keep(|own| {
+            closed.get(usize::from(own.slot().stream)).is_some_and(|next| own.slot().ordinal >= *next)
+        });
+    }
+
+    /// Nothing that is not signed yet may be.
+    pub fn drop_unsigned(&mut self) {
+        self.keep(Own::is_announced);
+    }
+
+    /// Gives up what names samples that are not leased any more: nobody would count it, and once it is signed nothing else can
+    /// be. Returns for which slots.
+    pub fn drop_lost(&mut self, leased: &Positions) -> Vec<Slot> {
+        let holds = |own: &Own| own.is_announced() || own.announcement.work.samples.are_in(leased);
+        let lost = self.own.iter().filter(|own| !holds(own)).map(Own::slot).collect();
+        self.keep(holds);
+        lost
+    }
+
+    fn keep(&mut self, keep: impl Fn(&Own) -> bool) {
+        let gone = self.own.extract_if(.., |own| !keep(own));
+        self.dropped.extend(gone.filter(|own| !own.is_announced()).filter_map(|own| own.root()));
+    }
+
+    /// Blobs whose pushes are of no use any more.
+    pub fn take_dropped(&mut self) -> Vec<Hash> {
+        let mut dropped = std::mem::take(&mut self.dropped);
+        dropped.retain(|root| self.own.iter().all(|own| own.is_announced() || own.root() != Some(*root)));
+        dropped
+    }
+
+    fn note(&mut self, took: Span) {
+        self.took = [self.took[1], took];
+    }
+
+    /// How long pushes take: a single one that hangs says nothing. The first take as long as they last.
+    pub fn push_time(&self, now: Time) -> Span {
+        match self.took {
+            [Span::ZERO, last] => {
+                let running = self.own.iter().filter(|own| matches!(own.stage, Stage::Pushing));
+                running.map(|own| own.lasts(now)).fold(last, Span::max)
+            }
+            [one, other] => one.min(other),
+        }
+    }
+
+    /// When a push begins whatever else is awaited.
+    pub fn next_push(&self) -> Option<Time> {
+        self.own
+            .iter()
+            .filter_map(|own| if let Stage::Encoded { until } = own.stage { Some(until) } else { None })
+            .min()
+    }
+
+    pub fn next_resend(&self) -> Option<Time> {
+        let again = |own: &Own| if let Stage::Announced(it) = &own.stage { Some(it.again) } else { None };
+        self.own.iter().filter_map(again).min()
+    }
+
+    /// Open slots for which a contribution was signed.
+    pub fn signed(&self) -> impl Iterator<Item = Slot> {
+        self.own.iter().filter(|own| own.is_announced()).map(Own::slot)
+    }
+
+    /// In the order of their slots.
+    fn announced_mut(&mut self) -> impl Iterator<Item = &mut Announced> {
+        let announced = self.own.iter_mut().filter_map(|own| match &mut own.stage {
+            Stage::Announced(announced) => Some((own.announcement.slot, &mut **announced)),
+            _ => None,
+        });
+        announced.collect::<BTreeMap<_, _>>().into_values()
+    }
+
+    /// A voter came that may not know of the announcements yet.
+    pub fn resend_now(&mut self) {
+        self.announced_mut().for_each(|announced| announced.again = Time::default());
+    }
+
+    /// Signs the open announcements again, in another scope.
+    pub fn renew(&mut self, now: Time, signer: &Signer, scope: Scope) -> Vec<Signed<Announcement>> {
+        let renew = |Announced { ready, again, .. }: &mut Announced| {
+            (ready.signed, *again) =
+                (signer.seal(Domain::Announcement, scope, ready.signed.content.clone()), now);
+            ready.signed.clone()
+        };
+        self.announced_mut().map(renew).collect()
+    }
+
+    pub fn blobs(&self) -> impl Iterator<Item = (Slot, Hash)> {
+        self.own.iter().filter_map(|own| Some((own.slot(), own.root()?)))
+    }
+
+    /// Tells how much is held, for slots of which so many are open at one time.
+    pub fn holdings(&self, slots: usize, to: Tell<'_>) {
+        let signed = self.signed().count();
+        tell(to, "own contributions", signed, slots);
+        tell(to, "contributions being pushed", self.own.len() - signed, slots);
+    }
+
+    /// Gives mirrors what waits for no earlier slot any more.
+    pub fn push_encoded(&mut self, now: Time, cx: &mut Context, collect: &Collect) {
+        let schedule = cx.charter.manifest.method.schedule();
+        let due = |slot: Slot| schedule.due(slot.stream, slot.ordinal);
+        for own in &mut self.own {
+            let (Stage::Encoded { until }, Some(root)) = (&own.stage, own.root()) else { continue };
+            if now < *until && collect.slots.open().any(|other| due(other) < due(own.slot())) {
+                continue;
+            }
+            (own.since, own.stage) = (now, Stage::Pushing);
+            let to = collect.mirror_candidates(cx);
+            cx.outputs.push_back(Output::Push { root, to, copies: COPIES, within: own.longest });
+        }
+    }
+
+    /// Mirrors hold the blob (or nobody could be reached): it is signed, unless something forbids that by now.
+    pub fn pushed(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        restart: &Restart,
+        root: Hash,
+        mut mirrors: Vec<PeerKey>,
+    ) -> Option<Ready> {
+        let at = self.own.iter().position(|own| !own.is_announced() && own.root() == Some(root))?;
+        let own = self.own.remove(at);
+        self.note(own.lasts(now).min(own.longest));
+        mirrors.truncate(limits::MIRRORS);
+        restart.may_announce(own.slot()).then(|| sign(cx, own.announcement, mirrors))
+    }
+
+    /// Sends an own announcement now and until its slot closes.
+    pub fn announce(&mut self, now: Time, cx: &mut Context, ready: Ready) {
+        send_announcement(cx, &ready);
+        let delay = Span(self.waited.0 / 2).clamp(RESEND_MINIMUM, RESEND_MAXIMUM);
+        let announcement = ready.signed.content.clone();
+        self.own.retain(|own| !own.is_announced() || own.slot() != announcement.slot);
+        let stage = Stage::Announced(Box::new(Announced { ready, again: now + delay, delay }));
+        self.own.push(Own::new(now, &cx.charter, announcement, stage));
+    }
+
+    /// Repeats announcements whose time has come.
+    pub fn resend(&mut self, now: Time, cx: &mut Context) {
+        if cx.is_complete() {
+            return;
+        }
+        for announced in self.announced_mut().filter(|announced| announced.again <= now) {
+            send_announcement(cx, &announced.ready);
+            announced.delay = announced.delay.times(2).min(RESEND_MAXIMUM);
+            announced.again = now + announced.delay;
+        }
+    }
+
+    /// An update that the coordinator's schedule names is not announced any more.
+    pub fn forget_delivered(&mut self, cx: &Context) {
+        if let Some(known) = cx.state.control.coordination() {
+            self.jumped(&[known.schedule.client(&cx.me).map_or(0, |client| client.next_update)]);
+        }
+    }
+}
+
+impl Contribute {
+    /// An update is encoded: it is made durable and waits for its push. A coordinator is told at once.
+    pub fn encoded(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        restart: &Restart,
+        collect: &mut Collect,
+        (slot, work): (Slot, ClaimedWork),
+        mut bytes: Vec<u8>,
+    ) -> Option<Ready> {
+        let wanted =
+            self.awaited_base(cx, &collect.slots, slot, &work).filter(|_| restart.may_announce(slot));
+        let sealed = wanted.and_then(|_| mask(cx, slot, &work, &mut bytes));
+        let Some(base) = wanted.filter(|_| sealed.is_some() || !cx.charter.is_masked()) else {
+            self.training.not_announced(slot);
+            return None;
+        };
+        let (root, length) = (Hash::of(&bytes), bytes.len() as u64);
+        collect.store(cx, root, bytes);
+        self.training.announced(slot, work.clone());
+        let payload = match sealed {
+            Some(sealed) => Payload::Masked { root, length, sealed },
+            None => Payload::Blob { root, length },
+        };
+        let announcement = Announcement { slot, base, payload, work };
+        if cx.is_federated() {
+            return Some(sign(cx, announcement, Vec::new()));
+        }
+        let contributors = cx.ground().drawn(slot.ordinal).len() as u64;
+        let until = now + self.outgoing.push_time(now).times(contributors);
+        self.outgoing.own.push(Own::new(now, &cx.charter, announcement, Stage::Encoded { until }));
+        None
+    }
+
+    /// What a contribution is taken against, if anybody still waits for it.
+    fn awaited_base(&self, cx: &Context, slots: &Slots, slot: Slot, work: &ClaimedWork) -> Option<Hash> {
+        if let Some(known) = cx.state.control.coordination() {
+            let assigned = known.assignment(&cx.me).filter(|client| client.next_update == slot.ordinal);
+            return assigned.map(|client| base(client.base));
+        }
+        // A block may have voided the work while it was encoded.
+        let holds = slots.is_open(slot) && work.steps > 0 && self.training.claim(slot).steps >= work.steps;
+        holds.then(|| cx.ground().base(slot))
+    }
+
+    /// A contribution signed before the restart is sent again; no other is signed for its slot.
+    pub fn take_up_announcement(
+        &mut self,
+        cx: &Context,
+        slots: &Slots,
+        signed: Signed<Announcement>,
+    ) -> Option<Ready> {
+        let slot = signed.content.slot;
+        if signed.by != cx.me || !is_awaited(cx, slots, slot) {
+            return None;
+        }
+        self.training.restore_announced(slot, signed.content.work.clone());
+        let signed = match signed.holds(Domain::Announcement, cx.scope()) {
+            true => signed,
+            // A reset came between: signatures are of a generation.
+            false => cx.signer.seal(Domain::Announcement, cx.scope(), signed.content),
+        };
+        Some(Ready { signed, mirrors: Vec::new() })
+    }
+}
+
+/// Signs a contribution, once: the signature is durable before anybody sees it.
+pub(in crate::session) fn sign(cx: &mut Context, announcement: Announcement, mirrors: Vec<PeerKey>) -> Ready {
+    if let Some((root, length)) = announcement.payload.blob() {
+        cx.event(Event::Announced { slot: announcement.slot, root, length });
+    }
+    let signed = cx.signer.seal(Domain::Announcement, cx.scope(), announcement);
+    cx.persist(Record::Signed(signed.clone()));
+    Ready { signed, mirrors }
+}
+
+fn send_announcement(cx: &mut Context, ready: &Ready) {
+    let voters = cx.other_voters();
+    let relay = voters.len() < cx.voters().iter().filter(|key| **key != cx.me).count();
+    let (announcement, mirrors) = (ready.signed.clone(), ready.mirrors.clone());
+    cx.send(voters, Message::Announce { announcement, mirrors, relay });
+}
+
+fn is_awaited(cx: &Context, slots: &Slots, slot: Slot) -> bool {
+    let known = cx.state.control.coordination();
+    match known {
+        Some(known) => known.assignment(&cx.me).is_some_and(|client| client.next_update == slot.ordinal),
+        None => slots.is_open(slot),
+    }
+}

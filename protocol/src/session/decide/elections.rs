@@ -1,0 +1,90 @@
+//! A voter of an elected committee says that it is there, and as a proposer whom it heard.
+
+use std::collections::BTreeMap;
+
+use crate::agreed::block::{Item, Presence, Roll};
+use crate::agreed::committee::MAX_SEATS;
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Domain, Hash, PeerKey, Signature, Signed};
+use crate::session::context::Context;
+use crate::session::message::Message;
+use crate::session::restart::Restart;
+
+/// Which voters are there.
+#[derive(Debug, Default)]
+pub(in crate::session) struct Elections {
+    /// The block that the rest is about.
+    block: Hash,
+    own: Option<Signed<Presence>>,
+    heard: BTreeMap<PeerKey, Signature>,
+    /// Of those who applied the next block already.
+    early: BTreeMap<PeerKey, Signed<Presence>>,
+}
+
+impl Elections {
+    pub fn holdings(&self, to: Tell<'_>) {
+        tell(to, "presences", self.heard.len(), MAX_SEATS);
+        tell(to, "early presences", self.early.len(), MAX_SEATS);
+    }
+
+    /// A voter that begins a height says that it is there.
+    pub fn begin_presence(&mut self, cx: &mut Context, restart: &Restart) {
+        if !cx.is_elected() || self.block == cx.head {
+            return;
+        }
+        self.block = cx.head;
+        self.heard.clear();
+        let presence = Presence { height: cx.height(), block: cx.head };
+        self.own = Some(cx.signer.seal(Domain::Presence, cx.scope(), presence));
+        for early in std::mem::take(&mut self.early).into_values() {
+            self.presence_received(cx, early.by, early);
+        }
+        let voters = cx.other_voters();
+        self.say_present(cx, restart, voters);
+    }
+
+    /// Tells other voters that this one is there, if it is.
+    pub fn say_present(&self, cx: &mut Context, restart: &Restart, to: Vec<PeerKey>) {
+        let own = self.own.clone().filter(|_| self.block == cx.head);
+        if let Some(own) = own.filter(|_| restart.can_vote(cx)) {
+            cx.send(to, Message::Presence(own));
+        }
+    }
+
+    /// A voter is there, by its own word.
+    pub fn presence_received(&mut self, cx: &Context, from: PeerKey, presence: Signed<Presence>) {
+        let Presence { height, block } = presence.content;
+        if !cx.is_elected() || from != presence.by || !cx.state.control.seats.contains(&from) {
+            return;
+        }
+        if height == cx.height() + 1 {
+            // Seats change: whoever spoke of an earlier block may have none any more.
+            self.early.retain(|_, early| early.content.height == height);
+            self.early.insert(from, presence);
+        } else if block == cx.head
+            && self.block == block
+            && !self.heard.contains_key(&from)
+            && cx.charter.cache.signatures.holds(
+                &from,
+                Domain::Presence,
+                cx.scope(),
+                &presence.content,
+                &presence.signature,
+            )
+        {
+            self.heard.insert(from, presence.signature);
+        }
+    }
+
+    /// Whom this proposer heard, for its block.
+    pub fn roll(&self, cx: &Context) -> Option<Item> {
+        let seats = &cx.state.control.seats;
+        if !cx.is_elected() || seats.len() < 2 || self.block != cx.head {
+            return None;
+        }
+        let signature = |key| self.heard.get(key).copied();
+        let present = seats.iter().enumerate().filter_map(|(seat, key)| Some((seat as u8, signature(key)?)));
+        let roll = Roll { height: cx.height() + 1, present: present.collect() };
+        Some(Item::Roll(cx.signer.seal(Domain::Roll, cx.scope(), roll)))
+    }
+}

@@ -1,0 +1,138 @@
+//! Joins, farewells, candidacies, revocations and evidence, until a block has them.
+
+use std::collections::BTreeMap;
+
+use crate::agreed::block::{Block, Evidence, Item, Join, Leave, Revocation, Stand};
+use crate::agreed::{limits, transition};
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
+use crate::session::collect::slots::Slots;
+use crate::session::context::Context;
+use crate::session::message::Message;
+
+/// The most pending joins, leaves and convictions kept.
+pub(in crate::session) const MAX_PENDING: usize = 256;
+
+/// Statements that no block has yet.
+#[derive(Debug, Default)]
+pub(in crate::session) struct Pending {
+    joins: BTreeMap<PeerKey, Signed<Join>>,
+    leaves: BTreeMap<PeerKey, Signed<Leave>>,
+    stands: BTreeMap<PeerKey, Signed<Stand>>,
+    evidence: Vec<Evidence>,
+}
+
+impl Pending {
+    pub fn holdings(&self, to: Tell<'_>) {
+        tell(to, "joins", self.joins.len(), MAX_PENDING);
+        tell(to, "farewells", self.leaves.len(), MAX_PENDING);
+        tell(to, "candidacies", self.stands.len(), MAX_PENDING);
+        tell(to, "evidence", self.evidence.len(), MAX_PENDING);
+    }
+
+    /// Makes room for another word of this key on a seat.
+    pub fn withdraw_stand(&mut self, key: &PeerKey) {
+        self.stands.remove(key);
+    }
+
+    pub fn join_received(&mut self, cx: &Context, join: Signed<Join>) {
+        if !cx.is_voter() || self.joins.len() >= MAX_PENDING || self.joins.contains_key(&join.by) {
+            return;
+        }
+        let control = &cx.state.control;
+        if transition::check_join(&cx.charter, cx.scope(), control, control.height + 1, &join).is_ok() {
+            self.joins.insert(join.by, join);
+        }
+    }
+
+    pub fn leave_received(&mut self, cx: &Context, leave: Signed<Leave>) {
+        if !cx.is_voter() || self.leaves.len() >= MAX_PENDING || self.leaves.contains_key(&leave.by) {
+            return;
+        }
+        let control = &cx.state.control;
+        if transition::check_leave(cx.scope(), control, control.height + 1, &leave).is_ok() {
+            self.leaves.insert(leave.by, leave);
+        }
+    }
+
+    pub fn stand_received(&mut self, cx: &Context, word: Signed<Stand>) {
+        let stands = &self.stands;
+        if !cx.is_voter() || stands.len() >= MAX_PENDING || stands.contains_key(&word.by) {
+            return;
+        }
+        let (control, next) = (&cx.state.control, cx.height() + 1);
+        if transition::check_stand(&cx.charter, cx.scope(), control, next, &word).is_ok() {
+            self.stands.insert(word.by, word);
+        }
+    }
+
+    /// This peer's user takes back a place, or an invitation.
+    pub fn revoke(&mut self, cx: &mut Context, key: PeerKey) {
+        let scope = Scope { session: cx.charter.session, generation: 0 };
+        let word = cx.signer.seal(Domain::Revocation, scope, Revocation { key });
+        self.revocation_received(cx, word);
+        self.repeat_revocations(cx);
+    }
+
+    pub fn revocation_received(&mut self, cx: &mut Context, word: Signed<Revocation>) {
+        self.keep_evidence(cx, Evidence::Revoked(word));
+    }
+
+    /// Tells the voters what no block says yet.
+    fn repeat_revocations(&self, cx: &mut Context) {
+        let own = self.evidence.iter().filter_map(|evidence| match evidence {
+            Evidence::Revoked(word) if word.by == cx.me => Some(Message::Revoke(word.clone())),
+            _ => None,
+        });
+        for message in own.collect::<Vec<_>>() {
+            cx.send(cx.other_voters(), message);
+        }
+    }
+
+    /// A block shows what its author showed to others.
+    pub fn note_contradictions(&mut self, cx: &mut Context, slots: &Slots, block: &Block) {
+        for evidence in slots.contradictions(cx.ground(), block) {
+            self.keep_evidence(cx, evidence);
+        }
+    }
+
+    pub fn keep_evidence(&mut self, cx: &mut Context, evidence: Evidence) {
+        if self.evidence.len() >= MAX_PENDING || self.evidence.contains(&evidence) {
+            return;
+        }
+        let control = &cx.state.control;
+        let Ok(key) = transition::check_evidence(&cx.charter, cx.scope(), control, &evidence) else {
+            return;
+        };
+        if !matches!(evidence, Evidence::Revoked(_)) {
+            cx.warn(format!("{} contradicted itself: it signed two contents for one thing", key.short()));
+        }
+        self.evidence.push(evidence);
+    }
+
+    pub fn has_statements(&self) -> bool {
+        let stands = self.stands.is_empty();
+        !(self.joins.is_empty() && self.leaves.is_empty() && self.evidence.is_empty() && stands)
+    }
+
+    /// As many as one block may have.
+    pub fn statements(&self) -> Vec<Item> {
+        let joins = self.joins.values().take(limits::JOINS).cloned().map(Item::Join);
+        let leaves = self.leaves.values().take(limits::JOINS).cloned().map(Item::Leave);
+        let convictions = self.evidence.iter().take(1).cloned().map(Item::Convict);
+        let stands = self.stands.values().take(limits::JOINS).cloned().map(Item::Stand);
+        joins.chain(leaves).chain(convictions).chain(stands).collect()
+    }
+
+    /// Drops statements that the new head made true or stale.
+    pub fn forget_stale(&mut self, cx: &mut Context) {
+        let (charter, scope, control) = (&cx.charter, cx.scope(), &cx.state.control);
+        let next = control.height + 1;
+        self.joins.retain(|_, join| transition::check_join(charter, scope, control, next, join).is_ok());
+        self.leaves.retain(|_, leave| transition::check_leave(scope, control, next, leave).is_ok());
+        self.stands.retain(|_, word| transition::check_stand(charter, scope, control, next, word).is_ok());
+        self.evidence
+            .retain(|evidence| transition::check_evidence(charter, scope, control, evidence).is_ok());
+        self.repeat_revocations(cx);
+    }
+}

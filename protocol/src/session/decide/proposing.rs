@@ -1,0 +1,112 @@
+//! This voter's proposal: slots that can close, pending statements, and the digest of the state after them.
+
+use super::Decide;
+use super::candidates::Purpose;
+use crate::agreed::block::{Attempt, Block, Closing, Counted, Height, Item};
+use crate::agreed::state::State;
+use crate::agreed::{limits, transition};
+use crate::basics::time::Time;
+use crate::basics::wire;
+use crate::session::collect::Collect;
+use crate::session::context::Context;
+use crate::session::one_byte::batch::Batch;
+
+impl Decide {
+    /// Proposes, if it is this peer's turn and what can be closed is here.
+    pub fn propose(&mut self, now: Time, cx: &mut Context, open_batch: Option<&Batch>, collect: &Collect) {
+        let Some((height, attempt, _)) = self.voting.proposing else { return };
+        if height != cx.height() + 1 || self.candidates.is_running() {
+            return;
+        }
+        let closings = collect.slot_items(now, cx);
+        let reset = cx.adopted_reset().cloned();
+        let nothing = closings.is_empty()
+            && !collect.coordinating.has_arrivals(now, cx)
+            && !self.pending.has_statements()
+            && reset.is_none();
+        let sums = cx.state.control.gathered().is_some() && closings.is_empty() && reset.is_none();
+        if sums || nothing && now < cx.head_at + cx.charter.manifest.heartbeat {
+            // A blob is still on its way, or others know more: a block of nothing would only hold them up.
+            return;
+        }
+        let gathers = matches!(closings[..], [Item::Gather(_)]);
+        let mut items = match reset {
+            Some(reset) => vec![Item::Reset(reset)],
+            None if gathers => closings,
+            None => {
+                let closings = closings.into_iter().chain(collect.coordinating.arrivals(now, cx));
+                let mut statements = self.pending.statements();
+                statements.extend(self.elections.roll(cx));
+                within_limits(closings, statements)
+            }
+        };
+        loop {
+            match cx.compose(&mut items) {
+                Ok(plan) => {
+                    return self.candidates.evaluate(
+                        now,
+                        cx,
+                        open_batch,
+                        &collect.slots,
+                        Purpose::Propose { height, attempt, items },
+                        plan,
+                    );
+                }
+                // Statements were checked one by one; together they may collide (a full session).
+                Err(transition::Invalid::Statement { item, reason }) => {
+                    cx.warn(format!("own proposal leaves out a statement: {reason}"));
+                    items.remove(item);
+                }
+                Err(invalid) => return cx.warn(format!("no proposal: {invalid}")),
+            }
+        }
+    }
+
+    /// The state after the proposed items is known: the proposal can leave.
+    pub fn proposal_ready(
+        &mut self,
+        now: Time,
+        cx: &Context,
+        height: Height,
+        attempt: Attempt,
+        items: Vec<Item>,
+        state: State,
+    ) {
+        let generation = cx.generation();
+        let block = Block { height, generation, parent: cx.head, items, digest: state.digest() };
+        self.candidates.keep(block.hash(), state);
+        if let Some((.., since)) = self.voting.proposing.take_if(|owed| (owed.0, owed.1) == (height, attempt))
+        {
+            self.voting.took(now, Some(since));
+            self.voting.consensus.value_ready(now, height, attempt, block);
+        }
+    }
+}
+
+/// Leaves out the longest claims of a slot that no block would hold: whoever sends such may not hold up the others.
+fn trim(closing: &mut Closing, most: usize) {
+    while wire::encode(closing).len() > most && !closing.counted.is_empty() {
+        let length = |counted: &Counted| wire::encode(counted).len();
+        let longest = (0..closing.counted.len()).max_by_key(|index| length(&closing.counted[*index]));
+        longest.into_iter().for_each(|index| drop(closing.counted.remove(index)));
+    }
+}
+
+/// As many of the items as a block holds, closings first: what is left over goes into the next.
+fn within_limits(closings: impl Iterator<Item = Item>, statements: Vec<Item>) -> Vec<Item> {
+    /// What a block holds beside its items, generously.
+    const REST: usize = 2048;
+    let mut left = limits::BLOCK - REST;
+    let mut items = Vec::new();
+    for mut item in closings.chain(statements) {
+        if let Item::Close(closing) = &mut item {
+            trim(closing, left);
+        }
+        let length = wire::encode(&item).len();
+        if length <= left && items.len() < limits::ITEMS {
+            left -= length;
+            items.push(item);
+        }
+    }
+    items
+}

@@ -1,0 +1,160 @@
+//! A committee that lost its quorum, and the founder's word that seats others in its place.
+//!
+//! The word names the last block that the old committee decided; whoever holds a later one answers
+//! with it, and the word is void then. The next block begins with it, so that the chain tells why
+//! others sign from there on. Of several the highest generation holds; two of one generation stop a
+//! peer, and so does a reset below its own head that others went on from: it asks its user.
+
+use super::Decide;
+use super::reseating::{is_of_session, seats_of_chosen, seats_of_those_in_reach};
+use crate::agreed::block::{Reset, Vote};
+use crate::agreed::committee::Committee;
+use crate::agreed::election;
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
+use crate::basics::time::{Span, Time};
+use crate::session::context::Context;
+use crate::session::event::{Event, Output, Record};
+use crate::session::follow::catch_up::CatchUp;
+use crate::session::message::Message;
+use crate::session::restart::Restart;
+
+/// So long nobody decides after a reset: whoever holds a later certificate has to be heard first.
+const LAST_CALL: Span = Span::seconds(10);
+/// Precommits of earlier generations that are remembered.
+const MAX_SAID: usize = 16;
+
+/// What a voter remembers of resets.
+#[derive(Debug, Default)]
+pub(in crate::session) struct Resets {
+    /// When the last one came.
+    pub since: Time,
+    /// What this peer precommitted at the next height in earlier generations: if the old committee
+    /// did decide, its certificate may come yet.
+    pub said: Vec<Vote>,
+}
+
+impl Resets {
+    pub fn holdings(&self, to: Tell<'_>) {
+        tell(to, "precommits before resets", self.said.len(), MAX_SAID);
+    }
+}
+
+impl Decide {
+    /// When the new committee may decide.
+    pub fn reset_due(&self, cx: &Context) -> Option<Time> {
+        cx.adopted_reset().map(|_| self.resets.since.max(cx.head_at) + LAST_CALL)
+    }
+
+    /// Keeps a reset that is news. Returns whether others vote on the next height now.
+    pub fn keep_reset(&mut self, now: Time, cx: &mut Context, reset: Signed<Reset>) -> bool {
+        let known = cx.reset.as_ref().map_or(0, |known| known.content.generation);
+        if reset.content.generation <= known {
+            return false;
+        }
+        cx.persist(Record::Reset(reset.clone()));
+        cx.outputs.push_back(Output::Publish(Message::Reset(reset.clone())));
+        let Reset { generation, height, ref seats, .. } = reset.content;
+        let seats = seats.len();
+        let said = self.voting.consensus.own_precommit().map(|vote| vote.content.clone());
+        self.resets.said.extend(said.filter(|vote| !self.resets.said.contains(vote)));
+        let gone = self.resets.said.len().saturating_sub(MAX_SAID);
+        self.resets.said.drain(..gone);
+        cx.reset = Some(reset);
+        self.resets.since = now;
+        cx.event(Event::Reset { generation, height, seats });
+        cx.adopted_reset().is_some()
+    }
+}
+
+/// The founder's signed word, or why there can be none.
+pub(in crate::session) fn plan_reset(
+    now: Time,
+    cx: &Context,
+    restart: &Restart,
+    catch_up: &CatchUp,
+    chosen: Option<Vec<PeerKey>>,
+) -> Result<Signed<Reset>, String> {
+    let control = &cx.state.control;
+    let Committee::Elected { founder } = cx.charter.manifest.committee else {
+        return Err("the voters of this session are named in its manifest and stay".into());
+    };
+    if founder != cx.me {
+        return Err(format!(
+            "only the session's founder ({}) can. If it is gone for good, anybody who has this session's \
+                 folder may stop and found a new one that goes on from it: `driftless new NAME --from {}`",
+            founder.short(),
+            cx.charter.session.short()
+        ));
+    }
+    let height = cx.height();
+    let highest = catch_up.credible_to(|peer| is_of_session(cx, peer));
+    if catch_up.has_more(height) || !restart.knows_itself() || restart.recall.listening.is_some() {
+        return Err(format!(
+            "this peer is at height {height} and still finds out what came after it; ask again in a minute"
+        ));
+    }
+    if highest > height {
+        return Err(format!(
+            "this peer is at height {height}, and a member it reaches tells of height {highest}: that is \
+                 fetched first; ask again then"
+        ));
+    }
+    let seats = match chosen {
+        Some(chosen) => seats_of_chosen(cx, chosen)?,
+        None => seats_of_those_in_reach(now, cx)?,
+    };
+    let last = cx.reset.as_ref().map_or(0, |reset| reset.content.generation);
+    let generation = control.generation.max(last) + 1;
+    let scope = Scope { session: cx.charter.session, generation };
+    Ok(cx.signer.seal(Domain::Reset, scope, Reset { generation, height, parent: cx.head, seats }))
+}
+
+/// Whether the founder's word is to be kept; `Err` is why this peer has to halt.
+pub(in crate::session) fn judge_reset(
+    cx: &mut Context,
+    restart: &Restart,
+    catch_up: &mut CatchUp,
+    from: PeerKey,
+    reset: &Signed<Reset>,
+) -> Result<bool, String> {
+    let Reset { generation, height, parent, .. } = reset.content;
+    if cx.reset.as_ref() == Some(reset) || restart.halted.is_some() {
+        return Ok(false);
+    }
+    if let Some(known) = cx.reset.as_ref().filter(|known| known.content.generation == generation)
+        && known.content != reset.content
+        && election::check_reset(&cx.charter, 0, reset).is_ok()
+    {
+        return Err(format!(
+            "the founder signed two resets of generation {generation}: which one holds is for people to \
+                 say. This peer stops here; ask the founder"
+        ));
+    }
+    if election::check_reset(&cx.charter, cx.state.control.generation, reset).is_err() {
+        return Ok(false);
+    }
+    if height > cx.height() {
+        catch_up.told_head(from, height);
+    }
+    if height < cx.height() {
+        // It is void, unless others went on from it already: then this peer has to know.
+        let own = cx.height();
+        cx.send(vec![from], Message::Head { height: own });
+        cx.send(vec![from], Message::GetBlocks { from: height + 1 });
+        return Ok(false);
+    }
+    Ok(height > cx.height() || parent == cx.head)
+}
+
+/// Passes the last reset on to a peer that was met anew.
+pub(in crate::session) fn pass_reset_on(cx: &mut Context, to: Vec<PeerKey>) {
+    if let Some(reset) = cx.reset.clone() {
+        cx.send(to, Message::Reset(reset));
+    }
+}
+
+/// Whether gossip about a reset may travel on.
+pub(in crate::session) fn vouches_for_reset(cx: &Context, reset: &Signed<Reset>) -> bool {
+    election::check_reset(&cx.charter, cx.state.control.generation, reset).is_ok()
+}

@@ -1,0 +1,175 @@
+//! When a voter enters a height, and what it does about what consensus says.
+
+use super::Decide;
+use super::consensus::{Consensus, ConsensusOutput, Timeouts, WalRecord};
+use crate::agreed::block::{Attempt, CertifiedBlock, Height, Step};
+use crate::agreed::charter::Charter;
+use crate::basics::identity::Signer;
+use crate::basics::time::{Span, Time};
+use crate::session::collect::Collect;
+use crate::session::collect::slots::Slots;
+use crate::session::collect::unmasking::end_of_unmasking;
+use crate::session::context::Context;
+use crate::session::event::{Output, Record};
+use crate::session::restart::Restart;
+
+/// Joins, leaves and convictions alone make a height only this long after the one before.
+const STATEMENTS_WAIT: Span = Span::seconds(1);
+/// The most that measured work adds to the wait for a proposal.
+const MAX_EXTRA: Span = Span::seconds(60);
+
+/// What consensus found that concerns other parts.
+pub(in crate::session) enum Decision {
+    /// The block after the head.
+    Block(CertifiedBlock),
+    /// This peer's key signed something at this height, and not here.
+    KeyInUseElsewhere(Height),
+}
+
+/// This peer's part in the committee.
+pub(in crate::session) struct Voting {
+    pub consensus: Consensus,
+    /// The attempt for which this peer owes a proposal, and since when.
+    pub(super) proposing: Option<(Height, Attempt, Time)>,
+    /// How long fetching and aggregating lately took, for a proposal or a check of one.
+    work: Span,
+}
+
+impl Voting {
+    pub fn new(charter: &Charter, signer: &Signer) -> Voting {
+        let known = charter.cache.signatures.clone();
+        let consensus = Consensus::new(Some(signer.clone()), charter.session, known, Timeouts::default());
+        Voting { consensus, proposing: None, work: Span::ZERO }
+    }
+
+    /// Notes what a proposal or its check took: a maximum that fades.
+    pub fn took(&mut self, now: Time, since: Option<Time>) {
+        let Some(since) = since else { return };
+        let faded = Span(self.work.0 - self.work.0 / 8);
+        self.work = now.since(since).max(faded);
+    }
+
+    /// What the wait for a proposal needs on top: the proposer's work, then this voter's.
+    fn propose_extra(&self) -> Span {
+        self.work.times(2).min(MAX_EXTRA)
+    }
+}
+
+impl Decide {
+    /// Begins consensus on the height after the head. Returns whether this peer takes part.
+    pub fn start_height(&mut self, now: Time, cx: &mut Context, restart: &Restart) -> bool {
+        self.voting.proposing = None;
+        if !restart.can_vote(cx) {
+            return false;
+        }
+        self.elections.begin_presence(cx, restart);
+        self.voting.consensus.set_propose_extra(self.voting.propose_extra());
+        self.voting.consensus.start_height(now, cx.height() + 1, cx.generation(), cx.head, cx.seats());
+        true
+    }
+
+    /// Enters the height once there is something to decide, and waits for no proposer that is gone.
+    pub fn enter(&mut self, now: Time, cx: &Context, collect: &Collect) {
+        if !self.voting.consensus.is_entered() && self.wants_height(now, cx, collect) {
+            self.voting.consensus.enter(now);
+        }
+        let proposer = self.voting.consensus.proposer(self.voting.consensus.attempt());
+        if proposer.is_some_and(|key| collect.slots.is_gone(&key) && !cx.connected.contains(&key)) {
+            self.voting.consensus.pass_over_proposer(now);
+        }
+    }
+
+    fn wants_height(&self, now: Time, cx: &Context, collect: &Collect) -> bool {
+        if let Some(due) = self.reset_due(cx) {
+            return now >= due;
+        }
+        let sums = cx.charter.is_masked() && !collect.slot_items(now, cx).is_empty();
+        if sums || cx.state.control.gathered().is_some() {
+            // Nothing else is decided before that is summed.
+            return sums;
+        }
+        (self.pending.has_statements() && now >= cx.head_at + STATEMENTS_WAIT)
+            || !cx.charter.is_masked() && collect.slots.wants_height(now, cx.ground())
+            || collect.coordinating.has_arrivals(now, cx)
+            || now >= cx.head_at + cx.charter.manifest.heartbeat
+    }
+
+    /// When this voter looks again at what it waits for, beside the timers of consensus.
+    pub fn timeouts(&self, cx: &Context, collect: &Collect) -> Vec<Time> {
+        let entered = self.voting.consensus.is_entered();
+        let mut times = Vec::new();
+        if !entered || self.has_deferred() {
+            times = collect.slots.deadlines(cx.ground()).collect();
+            times.extend(end_of_unmasking(cx));
+            times.extend(collect.coordinating.next_group_timeout(cx));
+            times.extend(collect.slots.ends_of_objections(cx.ground()));
+        }
+        if !entered {
+            times.extend(self.reset_due(cx));
+            times.push(cx.head_at + cx.charter.manifest.heartbeat);
+            if self.pending.has_statements() {
+                times.push(cx.head_at + STATEMENTS_WAIT);
+            }
+        }
+        times
+    }
+
+    fn has_deferred(&self) -> bool {
+        self.voting.proposing.is_some() || !self.candidates.checking.is_empty()
+    }
+
+    /// Acts on what consensus says, up to what concerns other parts.
+    pub fn drain(&mut self, now: Time, cx: &mut Context, slots: &Slots) -> Option<Decision> {
+        while let Some(output) = self.voting.consensus.poll_output() {
+            match output {
+                ConsensusOutput::Persist { record, sync } => {
+                    cx.outputs.push_back(Output::Persist { record: Record::Wal(record), sync });
+                }
+                ConsensusOutput::Broadcast(message) => {
+                    let to = cx.other_voters();
+                    cx.send(to, message);
+                }
+                ConsensusOutput::Tell { to, message } => cx.send(vec![to], message),
+                ConsensusOutput::NeedBlock { height, attempt } => {
+                    self.voting.proposing = Some((height, attempt, now));
+                }
+                ConsensusOutput::CheckBlock { block } => self.proposal_to_check(now, cx, slots, block),
+                ConsensusOutput::Decided(certified) => {
+                    if certified.block.height == cx.height() + 1 {
+                        return Some(Decision::Block(certified));
+                    }
+                }
+                ConsensusOutput::Evidence(evidence) => self.pending.keep_evidence(cx, evidence),
+                ConsensusOutput::Entered => {}
+                ConsensusOutput::KeyInUseElsewhere { height, .. } => {
+                    return Some(Decision::KeyInUseElsewhere(height));
+                }
+            }
+        }
+        None
+    }
+
+    /// The log is continued if the height that it is of still runs. Returns whether it is.
+    pub fn replay_votes(
+        &mut self,
+        now: Time,
+        cx: &Context,
+        restart: &Restart,
+        wal: Vec<WalRecord>,
+    ) -> Result<bool, String> {
+        let next = cx.height() + 1;
+        let wal: Vec<WalRecord> = wal.into_iter().filter(|record| record.height() == next).collect();
+        let said = wal.iter().filter_map(|record| match record {
+            WalRecord::OwnVote(vote) => Some(vote.content.clone()),
+            _ => None,
+        });
+        self.resets.said.extend(said.filter(|vote| vote.step == Step::Precommit));
+        if wal.is_empty() || !restart.can_vote(cx) {
+            return Ok(false);
+        }
+        if let Err(error) = self.voting.consensus.replay(now, wal) {
+            return Err(format!("the log of votes cannot be replayed ({error})"));
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,204 @@
+//! What the parts hand each other, from the engine's answer to a decided block.
+
+use crate::agreed::block::Announcement;
+use crate::agreed::state::State;
+use crate::agreed::transition::CandidateError;
+use crate::basics::identity::{PeerKey, Signed};
+use crate::basics::time::Time;
+use crate::session::Session;
+use crate::session::contribute::orders::Product;
+use crate::session::contribute::outgoing::Ready;
+use crate::session::contribute::worker::WorkDone;
+use crate::session::decide::candidates::Purpose;
+use crate::session::decide::voting::Decision;
+use crate::session::follow::applying::compare_digests;
+use crate::session::message::Message;
+use crate::session::one_byte::auditing::audited;
+
+impl Session {
+    /// Lets the batch of steps go on, and keeps the engine busy.
+    pub(in crate::session) fn work(&mut self, now: Time) {
+        let Session { cx, contribute, collect, follow, restart, stepping, participation, .. } = self;
+        stepping.go_on(now, cx, &mut contribute.training, &mut collect.slots);
+        if contribute.drive_engine(now, cx, restart, participation, &follow.catch_up) {
+            let ready = stepping.contribute_batch(now, cx, restart, &mut contribute.training, collect);
+            self.announce_own(now, ready);
+        }
+    }
+
+    pub(in crate::session) fn engine_answered(&mut self, now: Time, done: WorkDone) {
+        let Session { cx, contribute, collect, restart, stepping, participation, .. } = self;
+        match contribute.work_done(now, cx, participation, &mut collect.slots, done) {
+            Some(Product::Update { slot, work, bytes }) => {
+                let ready = contribute.encoded(now, cx, restart, collect, (slot, work), bytes);
+                self.announce_own(now, ready);
+            }
+            Some(Product::Samples { slot, step, member, found }) if member == cx.me => {
+                stepping.measured(now, cx, &mut contribute.training, slot, step, found)
+            }
+            Some(Product::Samples { slot, step, member, found }) => {
+                audited(&mut contribute.training, slot, step, member, found)
+            }
+            None => {}
+        }
+    }
+
+    /// An own contribution is announced: to this peer as to any other voter, then to the others.
+    pub(in crate::session) fn announce_own(&mut self, now: Time, ready: Option<Ready>) {
+        let Session { cx, contribute, collect, decide, .. } = self;
+        let Some(ready) = ready else { return };
+        if cx.is_voter() {
+            collect.receive_announcement(
+                now,
+                cx,
+                contribute.training.batch(),
+                &mut decide.pending,
+                &ready.signed,
+                &[],
+            );
+        }
+        contribute.outgoing.announce(now, cx, ready);
+    }
+
+    /// Somebody announced a contribution.
+    pub(in crate::session) fn announcement_received(
+        &mut self,
+        now: Time,
+        announcement: Signed<Announcement>,
+        mirrors: Vec<PeerKey>,
+        relay: bool,
+    ) {
+        let Session { cx, contribute, collect, decide, restart, .. } = self;
+        if !cx.is_voter() || restart.restoring.is_some() || cx.is_complete() {
+            return;
+        }
+        let accepted = collect.receive_announcement(
+            now,
+            cx,
+            contribute.training.batch(),
+            &mut decide.pending,
+            &announcement,
+            &mirrors,
+        );
+        if accepted && relay {
+            let author = announcement.by;
+            let to = cx.other_voters().into_iter().filter(|key| *key != author).collect();
+            cx.send(to, Message::Announce { announcement, mirrors, relay: false });
+        }
+    }
+
+    /// Everything a voter can do now.
+    pub(in crate::session) fn vote(&mut self, now: Time) {
+        if !self.restart.can_vote(&self.cx) {
+            return;
+        }
+        self.decide.enter(now, &self.cx, &self.collect);
+        self.drain_consensus(now);
+        self.decide.check_proposals(now, &mut self.cx, self.contribute.training.batch(), &mut self.collect);
+        self.decide.propose(now, &mut self.cx, self.contribute.training.batch(), &self.collect);
+        self.drain_consensus(now);
+    }
+
+    pub(super) fn begin_voting(&mut self, now: Time) {
+        if self.decide.start_height(now, &mut self.cx, &self.restart) {
+            self.drain_consensus(now);
+        }
+    }
+
+    pub(super) fn drain_consensus(&mut self, now: Time) {
+        match self.decide.drain(now, &mut self.cx, &self.collect.slots) {
+            Some(Decision::Block(certified)) => {
+                self.follow.decided(certified);
+                self.apply_next(now);
+            }
+            Some(Decision::KeyInUseElsewhere(height)) => self.restart.met_own(
+                &mut self.cx,
+                &mut self.contribute,
+                &mut self.decide,
+                &format!("something at height {height}"),
+            ),
+            None => {}
+        }
+    }
+
+    /// A proposal or a vote, not verified yet: consensus takes it in; a peer that does not vote looks for
+    /// what its own key said, and keeps what others did.
+    pub(in crate::session) fn statement_received(&mut self, now: Time, from: PeerKey, statement: Message) {
+        let Some((by, height)) = statement.statement() else { return };
+        if self.follow.is_welcome(now, &mut self.cx, from, by, height) {
+            self.take_in(now, statement);
+        }
+    }
+
+    pub(super) fn take_in(&mut self, now: Time, statement: Message) {
+        let Session { cx, contribute, decide, restart, .. } = self;
+        if restart.can_vote(cx) {
+            decide.voting.consensus.take_in(now, statement);
+        } else if statement.statement().is_some_and(|(by, _)| by == cx.me) {
+            restart.look_for_own_statement(cx, contribute, decide, statement);
+        } else {
+            decide.overhear(now, cx, restart, statement);
+        }
+    }
+
+    /// A candidate state was computed.
+    pub(in crate::session) fn candidate_done(
+        &mut self,
+        now: Time,
+        id: u64,
+        result: Result<State, CandidateError>,
+    ) {
+        let Some(purpose) = self.decide.candidates.finished(id) else { return };
+        match (&purpose, &result) {
+            (_, Err(CandidateError::Missing { root, reason, .. })) => {
+                self.collect.blob_lost(now, &mut self.cx, *root, reason)
+            }
+            (_, Err(error @ CandidateError::Damaged { .. })) => {
+                return self.state_is_wrong(self.cx.height() + 1, &error.to_string());
+            }
+            (_, Err(error @ CandidateError::FloatEnvironment)) => {
+                return self.restart.halt(&mut self.cx, &mut self.contribute.training, error.to_string());
+            }
+            (Purpose::Propose { .. }, Err(error))
+            | (Purpose::Check(_), Err(error @ CandidateError::Doubted { .. })) => self.exclude(error),
+            _ => {}
+        }
+        match (purpose, result) {
+            (Purpose::Propose { height, attempt, items }, Ok(state)) => {
+                self.decide.proposal_ready(now, &self.cx, height, attempt, items, state);
+            }
+            (Purpose::Propose { .. }, Err(_)) | (Purpose::Apply(_), Err(CandidateError::Missing { .. })) => {}
+            (Purpose::Check(proposed), result) => {
+                self.decide.proposal_checked(now, &mut self.cx, proposed, result)
+            }
+            (Purpose::Apply(certified), result) => self.conclude(now, compare_digests(certified, result)),
+        }
+    }
+
+    /// A contribution turned out not to be usable: propose without it.
+    fn exclude(&mut self, error: &CandidateError) {
+        let Session { cx, contribute, collect, stepping, .. } = self;
+        cx.warn(format!("left out: {error}"));
+        match error {
+            CandidateError::Doubted { member, slot, step, signed } => {
+                stepping.doubt(
+                    cx,
+                    contribute.training.batch(),
+                    &mut collect.slots,
+                    (*slot, *member),
+                    (*step, *signed),
+                    error.to_string(),
+                );
+            }
+            CandidateError::Contribution { member, slot, reason } => {
+                collect.slots.reject(*slot, member, reason.to_string());
+                collect.coordinating.refuse_update(member);
+            }
+            // Each alone is finite, so nobody can tell whose fault it is.
+            CandidateError::NotFinite(slot) => collect.slots.reject_all(*slot, &error.to_string()),
+            CandidateError::Missing { .. }
+            | CandidateError::Damaged { .. }
+            | CandidateError::FloatEnvironment => {}
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Peers come and go, and are told what they may have missed.
+
+use crate::basics::identity::PeerKey;
+use crate::basics::time::Time;
+use crate::session::Session;
+use crate::session::context::MAX_IN_REACH;
+use crate::session::decide::resets::pass_reset_on;
+use crate::session::message::Message;
+
+impl Session {
+    pub(in crate::session) fn peer_connected(&mut self, peer: PeerKey) {
+        let room = self.cx.connected.len() < MAX_IN_REACH;
+        if peer != self.cx.me && room && self.cx.connected.insert(peer) {
+            self.introduce(peer);
+        }
+    }
+
+    pub(in crate::session) fn peer_disconnected(&mut self, peer: PeerKey) {
+        let Session { cx, collect, follow, restart, .. } = self;
+        cx.connected.remove(&peer);
+        // Of connections that two peers open at once one is closed, often before anything was said on it.
+        if follow.catch_up.has_greeted(&peer) {
+            collect.slots.went(peer);
+        }
+        follow.catch_up.forget(&peer);
+        restart.will_not_answer(&peer);
+    }
+
+    /// Another process answers for a peer: what the one before was told or asked is lost, and what the
+    /// new one told may have come first.
+    pub(in crate::session) fn peer_restarted(&mut self, peer: PeerKey) {
+        self.follow.catch_up.will_not_answer(&peer);
+        self.collect.slots.began_anew(peer);
+        if self.cx.connected.contains(&peer) {
+            self.introduce(peer);
+        }
+    }
+
+    fn introduce(&mut self, peer: PeerKey) {
+        let Session { cx, contribute, decide, follow, restart, stepping, .. } = self;
+        let height = restart.chain_end(cx);
+        stepping.sends_again(cx, contribute.training.batch(), &peer);
+        cx.send(vec![peer], Message::Head { height });
+        restart.ask_for_statements(cx, peer);
+        pass_reset_on(cx, vec![peer]);
+        follow.ciphers.tell_circle(cx, vec![peer]);
+        if cx.voters().contains(&peer) {
+            contribute.outgoing.resend_now();
+            decide.elections.say_present(cx, restart, vec![peer]);
+        }
+    }
+
+    /// Asks for what is missing and for membership.
+    pub(in crate::session) fn ask_others_for_more(&mut self, now: Time) {
+        let Session { cx, collect, decide, follow, restart, participation, .. } = self;
+        if restart.may_ask(&follow.catch_up) {
+            follow.ask_for_blocks(now, cx);
+            follow.fetch_pages(now, cx, &mut collect.blobs);
+            participation.ask_to_join(now, cx, restart, &mut decide.pending, &follow.catch_up);
+            participation.ask_to_go(now, cx, restart, &mut decide.pending);
+            participation.ask_for_seat(now, cx, restart, &mut decide.pending);
+        }
+    }
+
+    /// Tells where the chain ends, and repeats whatever may have been lost.
+    pub(in crate::session) fn beacon(&mut self, now: Time) {
+        let Session { cx, decide, follow, restart, .. } = self;
+        let Some(to) = follow.told_now(now, cx) else { return };
+        let height = restart.chain_end(cx);
+        cx.send(to.clone(), Message::Head { height });
+        follow.ciphers.tell_circle(cx, to);
+        restart.ask_again(cx);
+        let voters = cx.other_voters();
+        decide.elections.say_present(cx, restart, voters);
+        if cx.adopted_reset().is_some() {
+            let all = cx.connected.iter().copied().collect();
+            pass_reset_on(cx, all);
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! The ways back: after a restart, a state that went wrong, a committee that lost its quorum.
+
+use crate::agreed::block::{Height, Reset};
+use crate::basics::identity::{PeerKey, Signed};
+use crate::basics::mutant::Mutant;
+use crate::basics::time::Time;
+use crate::session::Session;
+use crate::session::decide::consensus::WalRecord;
+use crate::session::decide::resets::{judge_reset, plan_reset};
+use crate::session::event::Recovered;
+use crate::session::message::{Message, Statements};
+
+impl Session {
+    /// Begins to replay what follows the snapshot at which this peer stands.
+    pub(in crate::session) fn replay_from(&mut self, now: Time, recovered: Recovered) {
+        self.restart.begin_replay(&self.cx, recovered);
+        self.begin_height(now);
+        self.end_restoring(now);
+        self.check_completion(now);
+    }
+
+    /// Ends the replay once the last block on disk is applied.
+    pub(super) fn end_restoring(&mut self, now: Time) {
+        let Some(restoring) = self.restart.end_replay(&mut self.cx, &mut self.follow.catch_up) else {
+            return;
+        };
+        self.begin_height(now);
+        self.contribute.take_up_checkpoint(&mut self.cx, restoring.checkpoint, restoring.counted_since);
+        // Whoever begins with the others is not back: it has to wait for them.
+        if self.cx.height() > 0 || !restoring.signed.is_empty() || !restoring.wal.is_empty() {
+            self.contribute.training.come_back();
+            let members = self.cx.state.control.members.iter().map(|member| member.key);
+            let away = members.filter(|key| *key != self.cx.me && !self.cx.connected.contains(key));
+            self.collect.slots.came_back(away);
+        }
+        for signed in restoring.signed {
+            let ready = self.contribute.take_up_announcement(&self.cx, &self.collect.slots, signed);
+            self.announce_own(now, ready);
+        }
+        self.listen(now, restoring.wal);
+        if let Some(offer) = restoring.offer {
+            self.follow.take_up_snapshot(&mut self.cx, &mut self.collect.blobs, offer);
+        }
+    }
+
+    /// Begins to listen, with the log of the height that was running.
+    pub(in crate::session) fn listen(&mut self, now: Time, wal: Vec<WalRecord>) {
+        let Session { cx, follow, restart, .. } = self;
+        restart.begin_listening(now, wal);
+        if Mutant::AsksNobody.lives() || restart.go_on_listening(now, cx, &follow.catch_up) {
+            self.speak_again(now);
+        }
+    }
+
+    /// A peer answered what this key said.
+    pub(in crate::session) fn statements_received(
+        &mut self,
+        now: Time,
+        from: PeerKey,
+        statements: Statements,
+    ) {
+        let Statements { head, votes, proposal, announcements } = statements;
+        if !self.restart.heeds_answer(&self.cx, &mut self.follow.catch_up, from, head) {
+            return;
+        }
+        // Others' statements come from themselves.
+        let votes = votes.into_iter().filter(|vote| vote.by == self.cx.me).map(Message::Vote);
+        let proposal = proposal.filter(|(proposal, _)| proposal.by == self.cx.me);
+        let proposal = proposal.map(|(proposal, block)| Message::Propose { proposal, block });
+        for statement in votes.chain(proposal).collect::<Vec<_>>() {
+            self.take_in(now, statement);
+        }
+        for announcement in announcements {
+            self.restart.own_announcement_received(
+                &mut self.cx,
+                &mut self.contribute,
+                &mut self.decide,
+                &announcement,
+            );
+        }
+        self.restart.answered(from, head);
+    }
+
+    /// What was signed before is known now.
+    pub(in crate::session) fn speak_again(&mut self, now: Time) {
+        let Some(wal) = self.restart.stop_listening(now, &mut self.cx, &mut self.contribute) else { return };
+        self.begin_height(now);
+        match self.decide.replay_votes(now, &self.cx, &self.restart, wal) {
+            Ok(true) => self.drain_consensus(now),
+            Ok(false) => {}
+            Err(cause) => {
+                self.restart.bar(&mut self.cx, &mut self.contribute.outgoing, &mut self.decide, cause)
+            }
+        }
+        self.decide.take_in_overheard(now, &self.cx, &self.restart);
+        self.vote(now);
+        // It was due for as long as nothing could be signed: no later moment is named for it.
+        self.participation.ask_to_join(
+            now,
+            &mut self.cx,
+            &self.restart,
+            &mut self.decide.pending,
+            &self.follow.catch_up,
+        );
+    }
+
+    /// A height that is not decided without this voter: it takes what it said there, from its own log
+    /// and from those who heard it, for said, and goes on from that.
+    pub(in crate::session) fn vote_late(&mut self, now: Time) {
+        let Some(met) = self.restart.needed_after_all(now, &self.cx) else { return };
+        self.decide.start_over(&self.cx);
+        self.begin_height(now);
+        self.decide.voting.consensus.adopt_own(now);
+        met.into_iter().for_each(|statement| self.decide.voting.consensus.take_in(now, statement));
+        self.decide.take_in_overheard(now, &self.cx, &self.restart);
+        self.vote(now);
+    }
+
+    /// The state here does not lead to the certified block of `height`.
+    pub(in crate::session) fn state_is_wrong(&mut self, height: Height, found: &str) {
+        let Session { cx, contribute, decide, follow, restart, .. } = self;
+        if restart.begin_repair(cx, &mut contribute.training, height, found) {
+            decide.candidates.give_up();
+            follow.give_up();
+            contribute.outgoing.drop_unsigned();
+        }
+    }
+
+    /// What the disk holds; `Err` if it leads to no state.
+    pub(in crate::session) fn reloaded(&mut self, now: Time, result: Result<Box<Recovered>, String>) {
+        let Some((snapshot, recovered)) =
+            self.restart.disk_was_read(&mut self.cx, &mut self.follow.catch_up, result)
+        else {
+            return;
+        };
+        let head = snapshot.block.as_ref().map_or(self.cx.charter.session, |block| block.block.hash());
+        self.adopt(now, head, snapshot.state);
+        self.contribute.training.align(&self.cx.state);
+        self.decide.start_over(&self.cx);
+        self.replay_from(now, *recovered);
+    }
+
+    /// The founder's user asks for a reset: the seats go to those who were `chosen`, else to those who can be reached.
+    pub(in crate::session) fn reset_committee(&mut self, now: Time, chosen: Option<Vec<PeerKey>>) {
+        let Session { cx, follow, restart, .. } = self;
+        match plan_reset(now, cx, restart, &follow.catch_up, chosen) {
+            Err(reason) => cx.warn(format!("no reset: {reason}")),
+            Ok(reset) => self.take_reset(now, reset),
+        }
+    }
+
+    pub(in crate::session) fn reset_received(&mut self, now: Time, from: PeerKey, reset: Signed<Reset>) {
+        match judge_reset(&mut self.cx, &self.restart, &mut self.follow.catch_up, from, &reset) {
+            Ok(true) => self.take_reset(now, reset),
+            Ok(false) => {}
+            Err(reason) => self.restart.halt(&mut self.cx, &mut self.contribute.training, reason),
+        }
+    }
+
+    fn take_reset(&mut self, now: Time, reset: Signed<Reset>) {
+        if self.decide.keep_reset(now, &mut self.cx, reset) {
+            self.begin_voting(now);
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! The next certified block: its blobs, the state after it, and whether that has the certified digest.
+
+use super::Follow;
+use crate::agreed::block::{CertifiedBlock, Height};
+use crate::agreed::state::State;
+use crate::agreed::transition::{CandidateError, Plan};
+use crate::basics::identity::Hash;
+use crate::basics::mutant::Mutant;
+use crate::basics::time::Time;
+use crate::session::collect::Collect;
+use crate::session::context::Context;
+use crate::session::decide::candidates::{Candidates, Purpose};
+use crate::session::one_byte::batch::Batch;
+use crate::session::one_byte::following::take_listed;
+use crate::session::restart::Restart;
+
+/// A certified block and the state after it; or its height, and why this peer's state does not lead to it.
+pub(in crate::session) type Applied = Result<(CertifiedBlock, State), (Height, String)>;
+
+/// A certified block that is being applied.
+#[derive(Debug)]
+pub(in crate::session) struct Applying {
+    pub certified: CertifiedBlock,
+    hash: Hash,
+    /// Made once: checking a block costs a signature per contribution.
+    plan: Option<Plan>,
+    /// A blob that is on its way, without which nothing goes on.
+    lacks: Option<Hash>,
+}
+
+impl Applying {
+    pub fn new(certified: CertifiedBlock) -> Applying {
+        Applying { hash: certified.block.hash(), certified, plan: None, lacks: None }
+    }
+}
+
+impl Follow {
+    /// Consensus decided the next block. If another route already applies this height, that is the same block.
+    pub fn decided(&mut self, certified: CertifiedBlock) {
+        self.applying = Some(Applying::new(certified));
+    }
+
+    /// The state on which the next block was to be applied is not the head any more.
+    pub fn give_up(&mut self) {
+        self.applying = None;
+    }
+
+    /// Whether a blob that came may be all that was missing: not if the block to apply lacks another.
+    pub fn may_go_on_with(&self, root: &Hash) -> bool {
+        let lacks = self.applying.as_ref().and_then(|applying| applying.lacks);
+        lacks.is_none_or(|lacks| lacks == *root)
+    }
+
+    /// The next block whose certificate is at hand.
+    fn next_certified(&mut self, cx: &mut Context, restart: &Restart) -> Option<CertifiedBlock> {
+        if let Some(restoring) = &restart.restoring {
+            return restoring.next(cx.height()).cloned();
+        }
+        let next = self.catch_up.next_block(cx.height())?.clone();
+        if next.block.parent != cx.head {
+            cx.warn(format!("two certified blocks of height {}: ours stays", cx.height()));
+            self.catch_up.drop_block(next.block.height);
+            return None;
+        }
+        Some(next)
+    }
+
+    /// Fetches and computes what the next certified block needs. Returns what came of it, once that is known.
+    pub fn advance(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        restart: &Restart,
+        open_batch: Option<&Batch>,
+        collect: &mut Collect,
+        candidates: &mut Candidates,
+    ) -> Option<Applied> {
+        if self.applying.is_none() {
+            self.applying = self.next_certified(cx, restart).map(Applying::new);
+        }
+        let Applying { certified, hash, plan, lacks } = self.applying.as_mut()?;
+        if lacks.is_some_and(|root| collect.blobs.is_on_its_way(&root)) {
+            return None;
+        }
+        if let Some(state) = candidates.take(hash) {
+            return Some(Ok((certified.clone(), state)));
+        }
+        if candidates.is_applying() {
+            return None;
+        }
+        let (block, height) = (&certified.block, certified.block.height);
+        let plan = match plan {
+            Some(plan) => plan,
+            None => match cx.plan(block) {
+                Ok(checked) => plan.insert(checked),
+                Err(invalid) => {
+                    let found = format!(
+                        "the certified block of height {height} is not valid on this peer's state ({invalid})"
+                    );
+                    return Some(Err((height, found)));
+                }
+            },
+        };
+        take_listed(cx, open_batch, collect, block);
+        let missing = collect.blobs.missing_blobs(cx, block);
+        if let Some((root, ..)) = missing.first() {
+            *lacks = Some(*root);
+            collect.blobs.fetch_all(now, cx, missing);
+        } else {
+            candidates.evaluate(
+                now,
+                cx,
+                open_batch,
+                &collect.slots,
+                Purpose::Apply(certified.clone()),
+                plan.clone(),
+            );
+        }
+        None
+    }
+
+    /// A blob cannot be had for now: if the next block needs it, a snapshot may have to do.
+    pub fn blob_failed(&mut self, cx: &Context, root: Hash) {
+        self.catch_up.page_failed(&root);
+        let names = |applying: &Applying| applying.certified.block.blobs().any(|named| named == root);
+        if self.applying.as_ref().is_some_and(names) {
+            self.catch_up.blob_failed(cx.height(), cx.charter.manifest.snapshot_every);
+        }
+    }
+}
+
+/// Holds what this peer computed against what a quorum certified.
+pub(in crate::session) fn compare_digests(
+    certified: CertifiedBlock,
+    computed: Result<State, CandidateError>,
+) -> Applied {
+    let (height, digest) = (certified.block.height, certified.block.digest);
+    let found = match computed {
+        Ok(state) if state.digest() == digest || Mutant::KeepsWrongState.lives() => {
+            return Ok((certified, state));
+        }
+        Ok(state) => {
+            let (own, certified) = (state.digest().short(), digest.short());
+            format!("height {height} has digest {own} here, a quorum certified {certified}")
+        }
+        Err(error) => format!("the certified block of height {height} fails ({error})"),
+    };
+    Err((height, format!("the state of this peer is wrong: {found}")))
+}

@@ -1,0 +1,131 @@
+//! Where everybody's chain ends, and blocks from those who are further.
+
+use super::Follow;
+use super::catch_up::Ask;
+use crate::agreed::block::{CertifiedBlock, Height};
+use crate::agreed::election::Sitting;
+use crate::basics::identity::PeerKey;
+use crate::basics::mutant::Mutant;
+use crate::basics::time::{Span, Time};
+use crate::session::context::Context;
+use crate::session::event::Event;
+use crate::session::message::{BlockReply, Message};
+
+/// Neighbours that one beacon goes to, beside those that vote with this peer.
+const TOLD: usize = 16;
+/// How often peers tell where their chain ends.
+const BEACON: Span = Span::seconds(10);
+/// A vote on the head's own height that comes this long after the head was applied is a repeated one.
+const LATE: Span = Span::seconds(1);
+
+impl Follow {
+    /// A peer told where its chain ends. Returns whether it was not as far before.
+    pub fn head_received(&mut self, cx: &mut Context, from: PeerKey, height: Height) -> bool {
+        let news = self.catch_up.told_head(from, height);
+        if height < cx.height() && height + 1 >= cx.height() {
+            // One behind: it may have missed the gossip. Further behind, it asks for itself.
+            let height = cx.height();
+            cx.send(vec![from], Message::Head { height });
+        }
+        news
+    }
+
+    pub fn certified_received(&mut self, cx: &Context, from: PeerKey, certified: CertifiedBlock) {
+        let height = certified.block.height;
+        self.catch_up.passed_on(from, height);
+        self.spreading.heard_spread(cx, &certified);
+        if height > cx.height() && cx.is_certified(&certified) {
+            self.catch_up.queue(cx.height(), certified);
+        }
+    }
+
+    pub fn blocks_received(&mut self, cx: &Context, from: PeerKey, reply: BlockReply) {
+        let mut useful = false;
+        let mut sitting = Sitting::of(&cx.state.control);
+        for certified in reply.blocks {
+            // Seats may change from one block to the next.
+            let next = certified.block.height > cx.height();
+            if next && (Mutant::BelievesCertificates.lives() || sitting.advance(&cx.charter, &certified)) {
+                useful |= self.catch_up.queue(cx.height(), certified);
+            }
+        }
+        self.catch_up.told_head(from, reply.head);
+        if useful {
+            self.catch_up.answered_blocks(from);
+        }
+    }
+
+    /// Asks somebody who is further for blocks, or for a snapshot.
+    pub fn ask_for_blocks(&mut self, now: Time, cx: &mut Context) {
+        // A kept history has no gaps, as long as others have what is in them.
+        let longest = match cx.options.keep_history {
+            true => u64::MAX,
+            false => u64::from(cx.charter.manifest.snapshot_every),
+        };
+        if let Some(ask) = self.next_question(now, cx, longest) {
+            let (height, target) = (cx.height(), self.catch_up.target());
+            if target > height + 1 {
+                cx.event(Event::CatchingUp { height, target });
+            }
+            let message = match ask {
+                Ask::Blocks { from, .. } => Message::GetBlocks { from },
+                Ask::Snapshot { .. } => Message::GetSnapshot { since: self.sitting(cx).since },
+            };
+            cx.send(vec![ask.of()], message);
+        }
+    }
+
+    fn next_question(&mut self, now: Time, cx: &Context, longest: u64) -> Option<Ask> {
+        loop {
+            match self.catch_up.ask(now, cx.height(), longest) {
+                // What it told was handled after it went.
+                Some(ask) if !cx.connected.contains(&ask.of()) => self.catch_up.forget(&ask.of()),
+                ask => return ask,
+            }
+        }
+    }
+
+    /// Votes travel between voters only, and one of a height to come is taken from its author only: it
+    /// cannot be verified before that height begins, and a forged one would take its place.
+    pub fn is_welcome(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        from: PeerKey,
+        by: PeerKey,
+        height: Height,
+    ) -> bool {
+        if !cx.voters().contains(&from) {
+            return false;
+        }
+        answer_statement(now, cx, from, height);
+        self.catch_up.passed_on(from, height.saturating_sub(1));
+        height <= cx.height() + 1 || from == by
+    }
+
+    /// To whom a beacon goes, if one is due.
+    /// Voters tell each other every time; of the others so many get their turn: in a crowd everybody has
+    /// many neighbours, and somebody always tells.
+    pub fn told_now(&mut self, now: Time, cx: &Context) -> Option<Vec<PeerKey>> {
+        if now < self.next_beacon {
+            return None;
+        }
+        self.next_beacon = now + BEACON;
+        let voters = if cx.is_voter() { cx.other_voters() } else { Vec::new() };
+        let others: Vec<PeerKey> = cx.connected.iter().filter(|key| !voters.contains(key)).copied().collect();
+        let turn = self.beacon_turn.min(others.len());
+        let told: Vec<PeerKey> = others.iter().skip(turn).take(TOLD).copied().collect();
+        self.beacon_turn = if turn + told.len() < others.len() { turn + told.len() } else { 0 };
+        Some(voters.into_iter().chain(told).collect())
+    }
+}
+
+/// Whoever still votes on a height that is decided missed its block. (Ordinary votes come
+/// late too: a quorum does not wait for all.)
+fn answer_statement(now: Time, cx: &mut Context, from: PeerKey, height: Height) {
+    let late = height < cx.height() || now >= cx.head_at + LATE;
+    if height <= cx.height() && late {
+        let height = cx.height();
+        cx.send(vec![from], Message::Head { height });
+    }
+}

@@ -1,0 +1,121 @@
+//! Another peer's snapshot: its offer is checked and written down, then its pages are fetched.
+
+use super::Follow;
+use super::catch_up::{AssembleJob, OfferError, check_offer};
+use crate::agreed::election::Sitting;
+use crate::agreed::limits;
+use crate::agreed::membership::ControlPage;
+use crate::basics::identity::{Hash, PeerKey};
+use crate::basics::time::Time;
+use crate::session::collect::blobs::Blobs;
+use crate::session::context::Context;
+use crate::session::event::{Event, Output, Record};
+use crate::session::message::SnapshotOffer;
+
+impl Follow {
+    pub fn snapshot_received(
+        &mut self,
+        cx: &mut Context,
+        blobs: &mut Blobs,
+        from: PeerKey,
+        offer: Option<SnapshotOffer>,
+    ) {
+        if !self.catch_up.answers_snapshot(from) {
+            return;
+        }
+        let Some(mut offer) = offer else { return self.catch_up.no_snapshot() };
+        // They are written down, also if they lead a part of the way only.
+        self.sitting(cx).keep_leading(&cx.charter, &mut offer.seatings);
+        if self.is_of_another_chain(cx, &offer) {
+            cx.warn(format!(
+                "the snapshot of {} is not of the chain that this peer was invited to",
+                from.short()
+            ));
+            return self.catch_up.no_snapshot();
+        }
+        let mut sitting = self.sitting(cx);
+        match check_offer(&cx.charter, &mut sitting, cx.height(), &offer) {
+            Err(OfferError::NotCertified)
+                if offer.seatings.last().is_some_and(|last| last.block.height == sitting.since) =>
+            {
+                // A part of the way to the snapshot's seats.
+                self.catch_up.walked = Some(sitting);
+                let record = Record::Seatings(offer.seatings);
+                cx.outputs.push_back(Output::Persist { record, sync: false });
+                self.catch_up.ask_again();
+            }
+            Ok(()) => {
+                cx.persist(Record::Offer(offer.clone()));
+                self.take_snapshot(cx, blobs, offer);
+            }
+            Err(OfferError::NotNewer(_)) => self.catch_up.no_snapshot(),
+            Err(error) => {
+                cx.warn(format!("the snapshot of {} is of no use: {error}", from.short()));
+                self.catch_up.no_snapshot();
+            }
+        }
+    }
+
+    /// Whether other peers voted at the invitation's height than it names: those who voted long ago and
+    /// have nothing to lose any more could make up another chain.
+    fn is_of_another_chain(&self, cx: &Context, offer: &SnapshotOffer) -> bool {
+        let Some((height, invited)) = &cx.options.invited else { return false };
+        let start = self.sitting(cx);
+        if start.since > *height || offer.block.block.height < *height {
+            return false;
+        }
+        let later = offer.seatings.iter().filter(|block| block.block.height <= *height);
+        let last = later.filter_map(|block| block.block.seating()).next_back();
+        let more = offer.seatings.len() == limits::BLOCKS_PER_REPLY
+            && offer.seatings.last().is_some_and(|last| last.block.height < *height);
+        !more && last.map_or(&start.seats, |seating| &seating.seats) != invited
+    }
+
+    /// Who votes, as far as this peer followed that.
+    pub fn sitting(&self, cx: &Context) -> Sitting {
+        self.catch_up.walked.clone().unwrap_or_else(|| Sitting::of(&cx.state.control))
+    }
+
+    /// Fetches what is missing of a checked snapshot.
+    fn take_snapshot(&mut self, cx: &mut Context, blobs: &mut Blobs, offer: SnapshotOffer) {
+        let sizes = ControlPage::from_bytes(&offer.control).map(|page| cx.charter.shape().page_sizes(&page));
+        let pages = self.catch_up.begin_snapshot(offer, sizes.unwrap_or_default());
+        let (height, target) = (cx.height(), self.catch_up.target());
+        cx.event(Event::CatchingUp { height, target });
+        for page in pages {
+            // Of an earlier attempt, perhaps: the store answers at once then.
+            blobs.forget(&page);
+            self.fetch_page(cx, blobs, page);
+        }
+    }
+
+    /// Goes on with a snapshot whose pages were being fetched before a restart.
+    pub fn take_up_snapshot(&mut self, cx: &mut Context, blobs: &mut Blobs, offer: SnapshotOffer) {
+        if check_offer(&cx.charter, &mut self.sitting(cx), cx.height(), &offer).is_ok() {
+            self.take_snapshot(cx, blobs, offer);
+        }
+    }
+
+    /// Each page of another peer first, so that many give a part.
+    fn fetch_page(&self, cx: &mut Context, blobs: &mut Blobs, root: Hash) {
+        let Some((index, length)) = self.catch_up.page_place(&root) else { return };
+        let mut sources: Vec<PeerKey> = cx.connected.iter().copied().collect();
+        let first = index % sources.len().max(1);
+        sources.rotate_left(first);
+        blobs.fetch(cx, root, length, sources);
+    }
+
+    /// Pages that failed are asked for again.
+    pub fn fetch_pages(&self, now: Time, cx: &mut Context, blobs: &mut Blobs) {
+        for root in blobs.take_failed(now, |root| self.catch_up.wants_page(root)) {
+            self.fetch_page(cx, blobs, root);
+        }
+    }
+
+    /// A blob is in the store: it may be the last page of a snapshot.
+    pub fn page_stored(&mut self, cx: &mut Context, root: &Hash) {
+        if let Some(offer) = self.catch_up.page_stored(root) {
+            cx.outputs.push_back(Output::Assemble(AssembleJob::new(cx.charter.clone(), offer)));
+        }
+    }
+}

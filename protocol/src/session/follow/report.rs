@@ -1,0 +1,57 @@
+//! What a peer's user is told of a block.
+
+use crate::agreed::block::{Block, Evidence, Item, Payload, Slot};
+use crate::session::context::Context;
+use crate::session::event::Event;
+
+pub(in crate::session) fn report(cx: &mut Context, block: &Block, was_member: bool) {
+    let mut closed: Vec<_> = block.closings().map(|closing| (closing.slot, closing.counted.len())).collect();
+    if let Some(known) = cx.state.control.coordination().filter(|_| !block.merged().is_empty()) {
+        // What others call a slot is an aggregation here.
+        let ordinal = u32::try_from(known.schedule.version - 1).unwrap_or(u32::MAX);
+        closed.push((Slot { stream: 0, ordinal }, block.merged().len()));
+    }
+    let counted_bytes = counted_bytes(block);
+    cx.event(Event::Block {
+        height: block.height,
+        digest: block.digest,
+        closed,
+        tokens: cx.state.control.counted_tokens,
+        counted_bytes,
+        last: cx.is_complete(),
+    });
+    for item in &block.items {
+        if let Item::Convict(Evidence::Revoked(word)) = item {
+            cx.event(Event::Revoked { key: word.content.key, height: block.height });
+        }
+    }
+    match (was_member, cx.is_member()) {
+        (false, true) => {
+            cx.event(Event::Joined { height: block.height });
+            warn_if_late(cx);
+        }
+        (true, false) => cx.event(Event::Removed { height: block.height }),
+        _ => {}
+    }
+}
+
+/// Whoever joins after the learning rate came down teaches little.
+fn warn_if_late(cx: &mut Context) {
+    let training = &cx.charter.manifest.training;
+    if cx.state.control.counted_tokens < training.budget_tokens {
+        return;
+    }
+    let left = match (100.0 * training.final_share).round() {
+        0.0 => "nothing".to_owned(),
+        percent => format!("{percent}%"),
+    };
+    cx.warn(format!(
+            "the session's learning rate has come down: {left} is left of what this peer would have taught it at the start. \
+             `driftless new --from` founds one that goes on with a rate of its own"
+        ));
+}
+
+/// Bytes of all contributions that a block counts.
+pub(super) fn counted_bytes(block: &Block) -> u64 {
+    block.counted().map(Payload::bytes).fold(0, u64::saturating_add)
+}

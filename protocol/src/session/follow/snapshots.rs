@@ -1,0 +1,104 @@
+//! Which snapshots are written, and how long they and the blobs after them stay.
+//!
+//! A peer that takes a snapshot needs its pages and then the blobs of all blocks after it. So a
+//! snapshot stays, after the next one took its place, for four times as long as the slowest link
+//! that the manifest admits takes to download it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::report::counted_bytes;
+use crate::agreed::block::{CertifiedBlock, Height};
+use crate::agreed::state::Page;
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::Hash;
+use crate::basics::time::{Span, Time};
+use crate::session::context::Context;
+use crate::session::event::{Output, Record, Snapshot};
+
+/// Snapshots that are kept in any case.
+const ALWAYS: usize = 2;
+/// Snapshots that are kept at most.
+const AT_MOST: usize = 32;
+
+/// This peer's snapshots.
+#[derive(Debug, Default)]
+pub(in crate::session) struct Snapshots {
+    /// Height and time of those on disk, ascending.
+    kept: VecDeque<(Height, Time)>,
+    /// Blobs by the height whose block counted them.
+    counted: BTreeMap<Height, Vec<Hash>>,
+}
+
+impl Snapshots {
+    /// What a restart found; when they were made is not known.
+    pub fn found(&mut self, now: Time, heights: &[Height]) {
+        let latest = heights.len().saturating_sub(AT_MOST);
+        self.kept = heights.iter().skip(latest).map(|height| (*height, now)).collect();
+    }
+
+    pub fn holdings(&self, to: Tell<'_>) {
+        tell(to, "snapshots", self.kept.len(), AT_MOST);
+    }
+
+    /// Drops those that nobody can be downloading any more; returns the oldest that stays, 0 while
+    /// there is no older one than the newest to go back to.
+    fn retain(&mut self, now: Time, grace: Span) -> Height {
+        while self.kept.len() > ALWAYS {
+            let replaced = self.kept[1].1;
+            if now < replaced + grace && self.kept.len() <= AT_MOST {
+                break;
+            }
+            self.kept.pop_front();
+        }
+        let oldest = self.kept.front().filter(|_| self.kept.len() >= ALWAYS);
+        oldest.map_or(0, |(height, _)| *height)
+    }
+
+    /// A block was applied: what it counted was written, and a snapshot may be due.
+    pub fn is_due(&mut self, now: Time, cx: &mut Context, certified: &CertifiedBlock) -> bool {
+        let height = certified.block.height;
+        cx.writes.contributed(now, counted_bytes(&certified.block));
+        if let Some(bytes) = cx.writes.excess(now) {
+            let (day, budget) = (bytes / 1_000_000_000, cx.options.writes_per_day / 1_000_000_000);
+            cx.warn(format!(
+                "contributions alone are {day} GB of writing a day, too much for the {budget} GB of \
+                 --writes-per-day: snapshots and checkpoints are as rare as they may be, contributions \
+                 cannot be left out. Allow more, or train in a session with a longer period (H)"
+            ));
+        }
+        self.counted.insert(height, certified.block.blobs().collect());
+        let every = u64::from(cx.charter.manifest.snapshot_every);
+        let occasion = height.is_multiple_of(every);
+        cx.is_complete() || (occasion && cx.writes.snapshots.is_due_at(now, height / every))
+    }
+
+    /// Writes a snapshot, and lets go of what nobody needs any more.
+    pub fn store(&mut self, now: Time, cx: &mut Context, snapshot: Snapshot, needed: BTreeSet<Hash>) {
+        cx.writes.snapshots.spent(now, page_bytes(snapshot.pages()));
+        self.kept.push_back((snapshot.height(), now));
+        let from = self.retain(now, cx.longest_download(snapshot.pages()).times(4));
+        cx.outputs.push_back(Output::Retain { from });
+        cx.persist(Record::Snapshot(snapshot));
+        self.forget_blobs(cx, from, needed);
+    }
+
+    /// Blobs that only blocks up to this height name are not needed.
+    fn forget_blobs(&mut self, cx: &mut Context, from: Height, mut needed: BTreeSet<Hash>) {
+        let kept = self.counted.split_off(&(from + 1));
+        let gone = std::mem::replace(&mut self.counted, kept);
+        if cx.options.keep_history {
+            return;
+        }
+        // A blob may have been announced again: what an open slot or a later block names stays.
+        needed.extend(self.counted.values().flatten());
+        let gone = gone.into_values().flatten().filter(|root| !needed.contains(root));
+        let roots: Vec<Hash> = gone.collect();
+        if !roots.is_empty() {
+            cx.outputs.push_back(Output::Forget(roots));
+        }
+    }
+}
+
+pub(in crate::session) fn page_bytes<'a>(pages: impl Iterator<Item = &'a Page>) -> u64 {
+    pages.map(|page| page.bytes().len() as u64).sum()
+}

@@ -1,0 +1,142 @@
+//! Ordering: whoever orders gathers samples, lists the step, and tells everybody.
+
+use super::batch::{Batch, List};
+use super::{PATIENCE, Stepping, TELL_AGAIN, TOLD};
+use crate::agreed::block::Slot;
+use crate::basics::identity::PeerKey;
+use crate::basics::time::Time;
+use crate::session::collect::slots::Slots;
+use crate::session::context::Context;
+use crate::session::contribute::training::Training;
+use crate::session::message::Message;
+
+impl Stepping {
+    pub fn take_samples(
+        &mut self,
+        now: Time,
+        open_batch: Option<&Batch>,
+        step: u32,
+        place: usize,
+        bytes: Vec<u8>,
+    ) {
+        if open_batch.is_some_and(|batch| batch.listed() == step) {
+            self.left_out &= !(1 << place);
+        }
+        self.waiting.entry((step, place)).or_insert(bytes);
+        self.since.get_or_insert(now);
+    }
+
+    /// Somebody sent its samples of a step.
+    pub fn samples_received(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        open_batch: Option<&Batch>,
+        from: PeerKey,
+        (slot, step): (Slot, u32),
+        bytes: Vec<u8>,
+    ) {
+        let Some(method) = cx.charter.manifest.method.one_byte() else { return };
+        let Some(batch) = open_batch.filter(|batch| batch.slot == slot) else { return };
+        let Ok(place) = batch.drawn().binary_search(&from) else { return };
+        if bytes.len() != usize::from(method.samples) {
+            return;
+        }
+        let held = self.waiting.keys().filter(|(_, of)| *of == place).count();
+        if step >= method.batch_steps || held > method.staleness as usize {
+            return;
+        }
+        if step < batch.listed() {
+            // It does not know these lists: it is slow, or was away.
+            if self.told.get(&place).is_some_and(|last| now < *last + TELL_AGAIN) {
+                return;
+            }
+            let end = batch.listed().min(step.saturating_add(TOLD));
+            let lists = (step..end).filter_map(|step| Some((step, batch.list(step, None)?)));
+            let message = |(step, list): (u32, List)| Message::List {
+                slot,
+                step,
+                listed: list.listed,
+                bytes: list.bytes,
+            };
+            let messages: Vec<Message> = lists.map(message).collect();
+            self.told.insert(place, now);
+            messages.into_iter().for_each(|message| cx.send(vec![from], message));
+            return;
+        }
+        if self.orders(now, cx, batch) {
+            let (listed, ahead) = (batch.listed(), step > batch.listed().saturating_add(method.staleness));
+            // Members could make lists up: they are asked only where no voter has any, and none was made since this peer started.
+            let alone = cx.voters() == [cx.me] && self.step_time.is_none();
+            if ahead && self.asked.is_none() && (alone || cx.voters().contains(&from)) {
+                // It has lists of who ordered before, or of this peer before it was restarted.
+                self.asked = Some(from);
+                cx.send(vec![from], Message::Samples { slot, step: listed, bytes: vec![0; bytes.len()] });
+            }
+            self.take_samples(now, open_batch, step, place, bytes);
+        }
+    }
+
+    /// How long the samples of the next step that are here wait for others.
+    pub fn waits_until(&self, batch: &Batch) -> Option<Time> {
+        let (here, patience) = (self.samples_here(batch.listed()), self.patience(batch.listed()));
+        // Fewer than half move nothing: they wait for longer, but not for ever, or nobody would be missed.
+        let patience = if 2 * here < batch.drawn().len() { patience.times(PATIENCE) } else { patience };
+        self.since.filter(|_| here > 0).map(|since| since + patience)
+    }
+
+    /// Members whose samples of a step wait to be listed.
+    fn samples_here(&self, step: u32) -> usize {
+        self.waiting.range((step, 0)..(step + 1, 0)).count()
+    }
+
+    /// Whether all samples of the next step are here that are waited for.
+    pub fn is_step_ready(&self, now: Time, cx: &Context, batch: &Batch) -> bool {
+        let step = batch.listed();
+        let here = |place: usize| self.waiting.contains_key(&(step, place));
+        let awaited = |(place, key): (usize, &PeerKey)| {
+            let left_out = self.left_out >> place & 1 == 1;
+            !left_out && (*key == cx.me || cx.connected.contains(key))
+        };
+        let all =
+            batch.drawn().iter().enumerate().filter(|member| awaited(*member)).all(|(place, _)| here(place));
+        let waited = self.waits_until(batch).is_some_and(|until| now >= until);
+        self.samples_here(step) > 0 && (all || waited) && self.next_list().is_none_or(|next| now >= next)
+    }
+
+    /// Lists the next step, and tells everybody.
+    pub fn list_step(&mut self, now: Time, cx: &mut Context, training: &mut Training, slots: &mut Slots) {
+        let Some(batch) = training.batch_mut() else { return };
+        let (slot, step) = (batch.slot, batch.listed());
+        let (mut listed, mut bytes) = (0u64, Vec::new());
+        for place in 0..batch.drawn().len() {
+            if let Some(samples) = self.waiting.get(&(step, place)) {
+                listed |= 1 << place;
+                bytes.extend_from_slice(samples);
+            }
+        }
+        if !batch.push(step, listed, bytes) {
+            return;
+        }
+        let drawn = batch.drawn().to_vec();
+        self.note_orderer(training, cx.me);
+        let mut messages = Vec::new();
+        let voters = cx.voters().iter().filter(|key| drawn.binary_search(key).is_err());
+        let receivers: Vec<PeerKey> = drawn.iter().chain(voters).copied().collect();
+        for to in receivers.into_iter().filter(|key| *key != cx.me && cx.connected.contains(key)) {
+            let place = drawn.binary_search(&to).ok();
+            if let Some(list) = training.batch().and_then(|batch| batch.list(step, place)) {
+                messages.push((to, Message::List { slot, step, listed: list.listed, bytes: list.bytes }));
+            }
+        }
+        messages.into_iter().for_each(|(to, message)| cx.send(vec![to], message));
+        let all = u64::MAX >> (64 - drawn.len().clamp(1, 64));
+        self.left_out = all & !listed;
+        self.last = Some(now);
+        self.asked = None;
+        let next = training.batch().map_or(step + 1, Batch::listed);
+        self.note_list(now, cx, training.batch(), slots, next);
+        // Of later steps some may be here already.
+        self.since = (!self.waiting.is_empty()).then_some(now);
+    }
+}

@@ -1,0 +1,116 @@
+//! This peer's place in the session: it asks to join, for a seat, to go.
+
+mod ending;
+
+use super::context::Context;
+use super::decide::pending::Pending;
+use super::follow::catch_up::CatchUp;
+use super::message::Message;
+use super::restart::Restart;
+use crate::agreed::block::{Join, Leave, Role, Stand};
+use crate::agreed::transition;
+use crate::basics::identity::Domain;
+use crate::basics::time::{Span, Time};
+use ending::Ending;
+
+/// A request to join is repeated after this long.
+const JOIN_AGAIN: Span = Span::seconds(2);
+
+/// A word that is not in a block yet is repeated after this long.
+const STAND_AGAIN: Span = Span::seconds(5);
+
+/// What this peer asked for, and how it ends.
+#[derive(Default)]
+pub(super) struct Participation {
+    next_join: Time,
+    next_stand: Time,
+    pub ending: Option<Ending>,
+}
+
+impl Participation {
+    fn wants_to_join(&self, cx: &Context, restart: &Restart) -> bool {
+        cx.options.contribute && self.ending.is_none() && !cx.is_member() && restart.recall.may_sign()
+    }
+
+    /// Whoever was a member and shall only follow leaves, so that nobody waits for its contributions. A voter
+    /// stays: it has a seat to fill.
+    fn wants_out(&self, cx: &Context, restart: &Restart) -> bool {
+        let member = cx.is_member() && !cx.is_voter();
+        !cx.options.contribute && self.ending.is_none() && member && restart.recall.may_sign()
+    }
+
+    pub fn ask_to_join(
+        &mut self,
+        now: Time,
+        cx: &mut Context,
+        restart: &Restart,
+        pending: &mut Pending,
+        catch_up: &CatchUp,
+    ) {
+        if !self.wants_to_join(cx, restart) || now < self.next_join || catch_up.is_behind(cx.height()) {
+            return;
+        }
+        let voters = cx.other_voters();
+        if voters.is_empty() && !cx.is_voter() {
+            return;
+        }
+        self.next_join = now + JOIN_AGAIN;
+        let ticket = cx.options.ticket.as_ref();
+        let admittance = ticket.map(|ticket| ticket.admit(cx.charter.session, cx.me));
+        // What a member grants that may invite is known here only.
+        let granted = |shown| transition::check_guest(&cx.charter, &cx.state.control, shown, cx.me);
+        if admittance
+            .as_ref()
+            .is_some_and(|shown| granted(shown).is_ok_and(|grant| grant.role == Role::Follow))
+        {
+            cx.options.ticket = None;
+            return;
+        }
+        let join = Join { height: cx.height(), admittance };
+        let signed = cx.signer.seal(Domain::Join, cx.scope(), join);
+        pending.join_received(cx, signed.clone());
+        cx.send(voters, Message::Join(signed));
+    }
+
+    pub fn ask_to_go(&mut self, now: Time, cx: &mut Context, restart: &Restart, pending: &mut Pending) {
+        if self.wants_out(cx, restart) && now >= self.next_join {
+            self.next_join = now + JOIN_AGAIN;
+            ask_to_leave(cx, pending);
+        }
+    }
+
+    /// Asks for a seat, or to be asked no more.
+    pub fn ask_for_seat(&mut self, now: Time, cx: &mut Context, restart: &Restart, pending: &mut Pending) {
+        let Some(stands) = self.wants_to_say(cx, restart).filter(|_| now >= self.next_stand) else { return };
+        self.next_stand = now + STAND_AGAIN;
+        let stand = Stand { height: cx.height(), stands };
+        let signed = cx.signer.seal(Domain::Stand, cx.scope(), stand);
+        pending.withdraw_stand(&cx.me);
+        pending.stand_received(cx, signed.clone());
+        cx.send(cx.other_voters(), Message::Stand(signed));
+    }
+
+    /// What the chain does not say yet of this peer's wish for a seat. (Who has one wants no other.)
+    fn wants_to_say(&self, cx: &Context, restart: &Restart) -> Option<bool> {
+        let stands = cx.options.stand.filter(|stands| !(*stands && cx.is_voter()))?;
+        let member = cx.state.control.member(&cx.me)?;
+        let may = restart.recall.may_sign() && self.ending.is_none() && restart.knows_itself();
+        let may = may && (!stands || transition::may_stand(&cx.charter, &cx.state.control, &cx.me));
+        (cx.is_elected() && member.stands != stands && may).then_some(stands)
+    }
+
+    /// When this peer asks again to join, to go or for a seat.
+    pub fn timeouts(&self, cx: &Context, restart: &Restart) -> [Option<Time>; 2] {
+        let join = (self.wants_to_join(cx, restart) || self.wants_out(cx, restart)).then_some(self.next_join);
+        [join, self.wants_to_say(cx, restart).map(|_| self.next_stand)]
+    }
+}
+
+/// Asks the voters to let this peer go.
+pub(super) fn ask_to_leave(cx: &mut Context, pending: &mut Pending) {
+    let leave = Leave { height: cx.height() };
+    let signed = cx.signer.seal(Domain::Leave, cx.scope(), leave);
+    pending.leave_received(cx, signed.clone());
+    let voters = cx.other_voters();
+    cx.send(voters, Message::Leave(signed));
+}

@@ -1,0 +1,99 @@
+//! Whether this peer may speak: `restore` replays its disk, `listening` and `recall` find out what it signed, `repair` rebuilds a wrong state.
+
+pub(super) mod listening;
+mod recall;
+mod repair;
+mod restore;
+mod signatures;
+
+use super::context::Context;
+use super::contribute::training::Training;
+use super::event::Waiting;
+use super::follow::catch_up::CatchUp;
+use crate::agreed::block::{CertifiedBlock, Slot};
+use crate::agreed::election::Sitting;
+use crate::basics::time::Time;
+use recall::Recall;
+use repair::Repair;
+use restore::Restoring;
+
+/// How far this peer can trust what it knows of itself.
+#[derive(Default)]
+pub(super) struct Restart {
+    pub restoring: Option<Restoring>,
+    pub recall: Recall,
+    pub repair: Repair,
+    /// Why this peer's chain may not go on; it only waits for its user.
+    pub halted: Option<String>,
+}
+
+impl Restart {
+    /// Whether what is at hand is all that this peer knows of itself: not while its disk is replayed,
+    /// nor once it cannot go on.
+    pub fn knows_itself(&self) -> bool {
+        self.restoring.is_none() && !self.repair.is_going_on() && self.halted.is_none()
+    }
+
+    /// Whether this peer takes part in consensus now.
+    pub fn can_vote(&self, cx: &Context) -> bool {
+        cx.is_voter()
+            && self.recall.may_vote_at(cx.height() + 1)
+            && self.halted.is_none()
+            && self.restoring.is_none()
+            && !self.repair.is_going_on()
+            && !cx.is_complete()
+    }
+
+    /// Whether nothing forbids to sign a contribution to this slot, which may have been begun before
+    /// something did.
+    pub fn may_announce(&self, slot: Slot) -> bool {
+        self.recall.may_sign()
+            && self.recall.may_contribute_to(slot.ordinal)
+            && !self.repair.is_going_on()
+            && self.halted.is_none()
+    }
+
+    /// Whether there is a state on which blocks may be applied.
+    pub fn may_apply(&self) -> bool {
+        self.halted.is_none() && !self.repair.lacks_state()
+    }
+
+    /// What is on the disk comes first, unless it is of no use: a contribution that it needs is gone
+    /// everywhere, or it leads to no state.
+    pub fn may_ask(&self, catch_up: &CatchUp) -> bool {
+        let useless = catch_up.needs_snapshot() || self.repair.needs_others();
+        let replaying = self.restoring.is_some() || self.repair.lacks_state();
+        self.halted.is_none() && (!replaying || useless)
+    }
+
+    /// There is another head.
+    pub fn progressed(&mut self, now: Time, cx: &mut Context) {
+        self.recall.progressed(now);
+        self.compare_with_suspect(cx);
+    }
+
+    /// Stops this peer's chain for good: going on could only make it worse.
+    pub fn halt(&mut self, cx: &mut Context, training: &mut Training, reason: String) {
+        cx.warn(reason.clone());
+        training.stop(Waiting::Stopped);
+        self.halted = Some(reason);
+    }
+
+    /// Whether a block shows that others went on from a reset below this peer's head.
+    pub fn look_for_branch(&mut self, cx: &mut Context, training: &mut Training, certified: &CertifiedBlock) {
+        let block = &certified.block;
+        if block.height > cx.height() || block.generation <= cx.state.control.generation {
+            return;
+        }
+        let before = Sitting { since: 0, generation: cx.state.control.generation, seats: Vec::new() };
+        if block.reset().is_some() && before.certifies(&cx.charter, certified) {
+            let height = cx.height();
+            self.halt(cx, training, format!(
+                "the founder reset the committee at height {}, and others went on from there, without what \
+                 this peer holds up to height {height}. To follow them, move this session's folder away and \
+                 join again",
+                block.height - 1
+            ));
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! A state that does not lead to what was certified: a bit that changed in memory, or a computation
+//! that went wrong.
+//!
+//! This peer stops, and rebuilds the state from its disk as a restart would: the newest snapshot,
+//! then the blocks after it, their blobs from the disk or from others. Comparing the pages tells
+//! which were wrong. If the disk cannot help, the next snapshot of the others does. A block that
+//! fails on the rebuilt state as well halts this peer.
+
+use std::fmt::Write;
+
+use super::Restart;
+use crate::agreed::block::Height;
+use crate::agreed::state::{Array, PAGE_VALUES, Page, State};
+use crate::session::context::Context;
+use crate::session::contribute::training::Training;
+use crate::session::event::{Output, Recovered, Snapshot};
+use crate::session::follow::catch_up::CatchUp;
+
+/// Pages that a warning names.
+const NAMED: usize = 8;
+
+/// The repair of a state.
+#[derive(Debug, Default)]
+pub(in crate::session) struct Repair {
+    /// What did not fit, until it is compared with what is right.
+    suspect: Option<State>,
+    stage: Stage,
+    /// The block that a repair was for: it does not help twice.
+    tried: Option<Height>,
+}
+
+impl Repair {
+    pub fn is_going_on(&self) -> bool {
+        self.stage != Stage::Whole
+    }
+
+    /// Whether there is no state on which a block could be applied.
+    pub fn lacks_state(&self) -> bool {
+        matches!(self.stage, Stage::Reads | Stage::NeedsOthers)
+    }
+
+    pub fn needs_others(&self) -> bool {
+        self.stage == Stage::NeedsOthers
+    }
+}
+
+/// How far a repair is. Nothing is said before it is over.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// Nothing is to be repaired.
+    #[default]
+    Whole,
+    /// The disk is read.
+    Reads,
+    /// Blocks are replayed from it.
+    Replays,
+    /// Only a snapshot of others helps.
+    NeedsOthers,
+}
+
+impl Restart {
+    /// The state here does not lead to the certified block of `height`. Returns whether the disk is read for it.
+    pub fn begin_repair(
+        &mut self,
+        cx: &mut Context,
+        training: &mut Training,
+        height: Height,
+        found: &str,
+    ) -> bool {
+        if self.repair.lacks_state() {
+            return false;
+        }
+        if self.repair.tried == Some(height) {
+            self.halt(cx, training, format!("{found}, also after the state was rebuilt"));
+            return false;
+        }
+        cx.warn(format!("{found}: it is rebuilt, and nothing is said meanwhile"));
+        self.repair.tried = Some(height);
+        self.repair.suspect = Some(cx.state.clone());
+        self.repair.stage = Stage::Reads;
+        cx.outputs.push_back(Output::Reload);
+        true
+    }
+
+    /// Returns what the state is rebuilt from, if the disk can help.
+    pub fn disk_was_read(
+        &mut self,
+        cx: &mut Context,
+        catch_up: &mut CatchUp,
+        result: Result<Box<Recovered>, String>,
+    ) -> Option<(Snapshot, Box<Recovered>)> {
+        if self.repair.stage != Stage::Reads {
+            return None;
+        }
+        match result.map(|mut recovered| (recovered.snapshot.take(), recovered)) {
+            Ok((Some(snapshot), recovered)) => {
+                self.repair.stage = Stage::Replays;
+                return Some((snapshot, recovered));
+            }
+            Ok((None, _)) => self.ask_others(cx, catch_up, "it holds no snapshot"),
+            Err(error) => self.ask_others(cx, catch_up, &error),
+        }
+        None
+    }
+
+    fn ask_others(&mut self, cx: &mut Context, catch_up: &mut CatchUp, error: &str) {
+        cx.warn(format!(
+            "the state cannot be rebuilt from this disk ({error}): waiting for a snapshot of the others"
+        ));
+        self.repair.stage = Stage::NeedsOthers;
+        catch_up.only_snapshots(true);
+    }
+
+    /// Tells what was wrong once the right state of the same height is here.
+    pub fn compare_with_suspect(&mut self, cx: &mut Context) {
+        let height = cx.height();
+        if let Some(suspect) = self.repair.suspect.take_if(|suspect| suspect.control.height == height) {
+            cx.warn(difference(&suspect, &cx.state));
+        }
+    }
+
+    /// The state is rebuilt, or another one took its place.
+    pub fn end_repair(&mut self, cx: &mut Context, catch_up: &mut CatchUp) {
+        if std::mem::take(&mut self.repair.stage) == Stage::Whole {
+            return;
+        }
+        catch_up.only_snapshots(false);
+        if self.repair.suspect.take().is_some() {
+            cx.warn(format!("the state was replaced by that of height {}", cx.height()));
+        }
+    }
+}
+
+/// What was wrong with a state, in words.
+fn difference(wrong: &State, right: &State) -> String {
+    let height = right.control.height;
+    let mut names = Vec::new();
+    for (array, (wrong, right)) in wrong.arrays.iter().zip(&right.arrays).enumerate() {
+        for (fragment, (wrong, right)) in wrong.iter().zip(right).enumerate() {
+            for (page, (wrong, right)) in wrong.pages().iter().zip(right.pages()).enumerate() {
+                if !same(wrong, right) {
+                    let first = page * PAGE_VALUES;
+                    names.push(format!("array {array}, fragment {fragment}, from value {first}"));
+                }
+            }
+        }
+    }
+    for (key, right) in &right.estimates {
+        let wrong = wrong.estimates.get(key).into_iter().flat_map(Array::pages);
+        for (page, (wrong, right)) in wrong.zip(right.pages()).enumerate() {
+            if !same(wrong, right) {
+                let first = page * PAGE_VALUES;
+                names.push(format!("the estimate of {}, from value {first}", key.short()));
+            }
+        }
+    }
+    let control = wrong.control != right.control;
+    if names.is_empty() && !control {
+        return format!(
+            "the state of height {height} was right, so a computation went wrong: it is done again"
+        );
+    }
+    let mut text =
+        format!("the state of height {height} is whole again: {} of its pages were wrong", names.len());
+    for name in names.iter().take(NAMED) {
+        let _ = write!(text, "; {name}");
+    }
+    if names.len() > NAMED {
+        let _ = write!(text, "; and {} more", names.len() - NAMED);
+    }
+    if control {
+        text.push_str("; and the control page");
+    }
+    text + ". This machine's memory is not to be trusted: a memory test tells more"
+}
+
+fn same(a: &Page, b: &Page) -> bool {
+    a.hash() == b.hash() && a.bytes() == b.bytes()
+}

@@ -1,0 +1,122 @@
+//! What a driver may ask of a session. Nothing here changes it.
+
+use std::borrow::Cow;
+
+use super::Session;
+use super::collect::priorities::Priorities;
+use super::decide::resets::vouches_for_reset;
+use super::event::Waiting;
+use super::message::Message;
+use crate::agreed::block::Height;
+use crate::agreed::state::State;
+use crate::agreed::transition;
+use crate::basics::holdings::Tell;
+use crate::basics::identity::{Hash, PeerKey};
+
+/// A session at a glance.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Status {
+    /// Height of the head.
+    pub height: Height,
+    /// Hash of the head block.
+    pub head: Hash,
+    /// Digest of the state.
+    pub digest: Hash,
+    /// Tokens counted so far.
+    pub tokens: u64,
+    /// Members.
+    pub members: usize,
+    /// Whether this peer is one.
+    pub member: bool,
+    /// Whether this peer has a seat.
+    pub voter: bool,
+    /// Whether whoever joins with its invitations may train.
+    pub invites: bool,
+    /// Who votes on the next height.
+    pub seats: Vec<PeerKey>,
+    /// Whether nothing is decided while any one of them is away.
+    pub all_needed: bool,
+    /// Local inner steps.
+    pub step: u64,
+    /// Why training stands still.
+    pub waiting: Waiting,
+    /// Why the chain may not go on here.
+    pub halted: Option<String>,
+    /// Why this peer signs nothing.
+    pub barred: Option<String>,
+}
+
+impl Session {
+    /// The session at a glance.
+    pub fn status(&self) -> Status {
+        let Session { cx, contribute, restart, .. } = self;
+        Status {
+            height: cx.height(),
+            head: cx.head,
+            digest: cx.state.digest(),
+            tokens: cx.state.control.counted_tokens,
+            members: cx.state.control.members.len(),
+            member: cx.is_member(),
+            voter: cx.is_voter(),
+            invites: transition::may_invite(&cx.charter, &cx.state.control, &cx.me),
+            seats: cx.voters().to_vec(),
+            all_needed: cx.charter.quorum(cx.voters().len()) == cx.voters().len(),
+            step: contribute.training.step(),
+            waiting: contribute.waiting,
+            halted: restart.halted.clone(),
+            barred: restart.recall.bar().map(|bar| bar.reason.clone()),
+        }
+    }
+
+    /// Peers of this session that can be reached.
+    pub fn connected(&self) -> usize {
+        self.cx.connected.len()
+    }
+
+    /// The certified state.
+    pub fn state(&self) -> &State {
+        &self.cx.state
+    }
+
+    /// Where this peer's chain ends: the end of what is on its disk, while that is replayed.
+    pub fn chain_end(&self) -> Height {
+        self.restart.chain_end(&self.cx)
+    }
+
+    /// Whether gossip may travel on.
+    pub fn vouches_for(&self, message: &Message) -> bool {
+        match message {
+            Message::Block(certified) => self.follow.spreading.vouches_for_block(&self.cx, certified),
+            Message::Reset(reset) => vouches_for_reset(&self.cx, reset),
+            _ => false,
+        }
+    }
+
+    /// What is gossiped of a message.
+    pub fn encipher(&self, message: &Message) -> Vec<u8> {
+        self.follow.ciphers.encipher(&self.cx, message)
+    }
+
+    /// The message behind gossip, if it is for this peer.
+    pub fn decipher<'a>(&self, bytes: &'a [u8]) -> Option<Cow<'a, [u8]>> {
+        self.follow.ciphers.decipher(bytes)
+    }
+
+    /// The priorities of contributions that this peer knows of, its own included.
+    pub fn priorities(&self) -> Priorities {
+        self.collect.priorities(&self.cx, self.contribute.outgoing.blobs())
+    }
+
+    /// Tells how much is held of everything, and how much may be. Cheap: it looks at lengths only.
+    pub fn holdings(&self, to: Tell<'_>) {
+        let Session { cx, contribute, collect, decide, follow, restart, stepping, .. } = self;
+        cx.holdings(to);
+        contribute.holdings(cx, to);
+        collect.holdings(cx, to);
+        decide.holdings(to);
+        follow.holdings(cx, to);
+        restart.recall.holdings(to);
+        let drawn = usize::from(cx.charter.manifest.max_contributors);
+        stepping.holdings(cx.charter.manifest.method.one_byte(), drawn, to);
+    }
+}
