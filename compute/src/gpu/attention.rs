@@ -6,15 +6,9 @@
 //! Registers are what limits such kernels. For D = 64 Mesa's compiler for AMD cards needs 64 in the forward pass, 88 and 96 in
 //! the backward pass; up to D = 128 it spills none (80, 104 and 128).
 
-use super::{Dispatch, Gpu, Kernel, View};
+use driftless_shaders as shaders;
 
-const PRODUCTS: &str = include_str!("../../../shaders/attention_products.wgsl");
-const FORWARD: &str = include_str!("../../../shaders/attention_forward.wgsl");
-const BACKWARD: &str = include_str!("../../../shaders/attention_backward.wgsl");
-const BACKWARD_QUERIES: &str = include_str!("../../../shaders/attention_backward_queries.wgsl");
-const BACKWARD_KEYS: &str = include_str!("../../../shaders/attention_backward_keys.wgsl");
-const GRADIENTS: &str = include_str!("../../../shaders/attention_gradients.wgsl");
-const GRADIENTS_ROTARY: &str = include_str!("../../../shaders/attention_gradients_rotary.wgsl");
+use super::{Dispatch, Gpu, Kernel, View};
 
 /// A workgroup's tile has four times as many rows.
 const GROUPS: usize = 16;
@@ -71,7 +65,8 @@ impl Attention {
         outputs: View<'_>,
         logarithms: View<'_>,
     ) -> Dispatch {
-        let kernel = self.kernel("attention forward", &[PRODUCTS, FORWARD]);
+        let kernel =
+            self.kernel("attention forward", &[shaders::ATTENTION_PRODUCTS, shaders::ATTENTION_FORWARD]);
         let kernel = kernel.with_stored("qkv", qkv).with_stored("outputs", outputs);
         gpu.dispatch(&kernel, &[qkv, outputs, logarithms], self.groups(self.heads))
     }
@@ -90,15 +85,25 @@ impl Attention {
         let shared = [qkv, output_gradients, logarithms, qkv_gradients];
         let dispatch = |name, file, own: &[View<'_>], heads| {
             let buffers: Vec<_> = shared.iter().chain(own).copied().chain(angles).collect();
-            let gradients = if angles.is_some() { GRADIENTS_ROTARY } else { GRADIENTS };
-            let kernel =
-                self.kernel(name, &[PRODUCTS, BACKWARD, file, gradients]).with("ANGLES", buffers.len() - 1);
+            let gradients = if angles.is_some() {
+                shaders::ATTENTION_GRADIENTS_ROTARY
+            } else {
+                shaders::ATTENTION_GRADIENTS
+            };
+            let kernel = self
+                .kernel(name, &[shaders::ATTENTION_PRODUCTS, shaders::ATTENTION_BACKWARD, file, gradients])
+                .with("ANGLES", buffers.len() - 1);
             let kernel = kernel.with_stored("qkv", qkv).with_stored("outputs", outputs);
             gpu.dispatch(&kernel, &buffers, self.groups(heads))
         };
         [
-            dispatch("attention backward, queries", BACKWARD_QUERIES, &[outputs, means], self.heads),
-            dispatch("attention backward, keys", BACKWARD_KEYS, &[means], self.key_heads),
+            dispatch(
+                "attention backward, queries",
+                shaders::ATTENTION_BACKWARD_QUERIES,
+                &[outputs, means],
+                self.heads,
+            ),
+            dispatch("attention backward, keys", shaders::ATTENTION_BACKWARD_KEYS, &[means], self.key_heads),
         ]
     }
 

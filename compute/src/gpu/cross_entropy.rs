@@ -1,9 +1,10 @@
 //! Softmax cross-entropy with its gradient, in one dispatch over rows of logits.
 
+use driftless_shaders as shaders;
+
 use super::kernel::in_a_row;
-use super::lanes;
 use super::update::NUMBERS;
-use super::{Dispatch, Gpu, View};
+use super::{Dispatch, Gpu, View, lanes};
 
 /// A target that is none: its row costs nothing.
 pub(crate) const NO_TARGET: u32 = u32::MAX;
@@ -30,7 +31,7 @@ impl CrossEntropy {
     ) -> Dispatch {
         let vectors = self.vocabulary.div_ceil(4);
         let lanes = lanes::for_vectors(vectors);
-        let files = [NUMBERS, include_str!("../../../shaders/cross_entropy.wgsl")];
+        let files = [NUMBERS, shaders::CROSS_ENTROPY];
         let kernel = lanes::kernel(gpu, "cross_entropy", lanes, &files)
             .with("ROWS", self.rows)
             .with("COLUMNS", self.vocabulary)

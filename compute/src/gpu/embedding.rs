@@ -1,8 +1,11 @@
 //! Token and position embeddings, and the gradients of their tables.
 
+use std::ops::Range;
+
+use driftless_shaders as shaders;
+
 use super::kernel::in_a_row;
 use super::{Array, Dispatch, Gpu, Kernel, View};
-use std::ops::Range;
 
 /// Rows of so many sequences of `length` positions.
 #[derive(Clone, Copy, Debug)]
@@ -109,10 +112,10 @@ impl Embedding {
         residual: View<'_>,
     ) -> Dispatch {
         let file = match positions {
-            Some(_) => include_str!("../../../shaders/positions.wgsl"),
-            None => include_str!("../../../shaders/no_positions.wgsl"),
+            Some(_) => shaders::POSITIONS,
+            None => shaders::NO_POSITIONS,
         };
-        let kernel = self.of_slice("embed", &[file, include_str!("../../../shaders/embed.wgsl")], table);
+        let kernel = self.of_slice("embed", &[file, shaders::EMBED], table);
         let buffers: Vec<_> = [inputs.tokens(), table.rows, residual].into_iter().chain(positions).collect();
         let groups = in_a_row((self.rows() * self.width / 4).div_ceil(256));
         gpu.dispatch(&kernel, &buffers, groups)
@@ -126,7 +129,7 @@ impl Embedding {
         running: View<'_>,
         table_gradient: &Slice<'_>,
     ) -> Dispatch {
-        let file = include_str!("../../../shaders/embed_backward.wgsl");
+        let file = shaders::EMBED_BACKWARD;
         let kernel = self.of_slice("embed_backward", &[file], table_gradient);
         let buffers = [inputs.tokens(), inputs.order(), inputs.starts(), running, table_gradient.rows];
         gpu.dispatch(&kernel, &buffers, in_a_row(self.rows()))
@@ -135,8 +138,7 @@ impl Embedding {
     /// Zeros for a gradient that [`Embedding::backward`] adds to: that of a table which is not the head's, too.
     pub(crate) fn clear(gpu: &Gpu, table_gradient: View<'_>) -> Dispatch {
         let count = table_gradient.len / 4;
-        let kernel =
-            Kernel::new("clear", &[include_str!("../../../shaders/clear.wgsl")]).with("COUNT", count);
+        let kernel = Kernel::new("clear", &[shaders::CLEAR]).with("COUNT", count);
         gpu.dispatch(&kernel, &[table_gradient], in_a_row(count.div_ceil(256)))
     }
 
@@ -147,7 +149,7 @@ impl Embedding {
         running: View<'_>,
         position_gradient: View<'_>,
     ) -> Dispatch {
-        let file = include_str!("../../../shaders/positions_backward.wgsl");
+        let file = shaders::POSITIONS_BACKWARD;
         let groups = in_a_row((self.length * self.width / 4).div_ceil(64));
         gpu.dispatch(&self.kernel("positions_backward", &[file]), &[running, position_gradient], groups)
     }

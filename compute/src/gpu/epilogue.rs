@@ -1,13 +1,9 @@
 //! What becomes of a matrix product before it leaves its kernel.
 
+use driftless_shaders as shaders;
+
 use super::attention::Attention;
 use super::{Kernel, View};
-
-const GELU: &str = include_str!("../../../shaders/gelu.wgsl");
-const SWIGLU: &str = include_str!("../../../shaders/swiglu.wgsl");
-const REPLACE: &str = include_str!("../../../shaders/epilogue_replace.wgsl");
-const SUMS: &str = include_str!("../../../shaders/column_sums.wgsl");
-const NO_SUMS: &str = include_str!("../../../shaders/no_sums.wgsl");
 
 /// What becomes of a product.
 #[derive(Clone, Copy, Debug)]
@@ -48,34 +44,28 @@ impl<'a> Epilogue<'a> {
     /// Its text, which goes behind the product's.
     pub(super) fn files(self) -> &'static [&'static str] {
         match self {
-            Epilogue::Replace { .. } => &[REPLACE, NO_SUMS],
-            Epilogue::Add { .. } => &[include_str!("../../../shaders/epilogue_add.wgsl"), NO_SUMS],
-            Epilogue::WithSums { .. } | Epilogue::WithRowSums { .. } => &[REPLACE, SUMS],
-            Epilogue::Bias { .. } => &[include_str!("../../../shaders/epilogue_bias.wgsl"), NO_SUMS],
+            Epilogue::Replace { .. } => &[shaders::EPILOGUE_REPLACE, shaders::NO_SUMS],
+            Epilogue::Add { .. } => &[shaders::EPILOGUE_ADD, shaders::NO_SUMS],
+            Epilogue::WithSums { .. } | Epilogue::WithRowSums { .. } => {
+                &[shaders::EPILOGUE_REPLACE, shaders::COLUMN_SUMS]
+            }
+            Epilogue::Bias { .. } => &[shaders::EPILOGUE_BIAS, shaders::NO_SUMS],
             Epilogue::Residual { bias: None, .. } | Epilogue::Merge { .. } => {
-                &[include_str!("../../../shaders/epilogue_sum.wgsl"), NO_SUMS]
+                &[shaders::EPILOGUE_SUM, shaders::NO_SUMS]
             }
-            Epilogue::Residual { bias: Some(_), .. } => {
-                &[include_str!("../../../shaders/epilogue_residual.wgsl"), NO_SUMS]
-            }
-            Epilogue::Relu { .. } => &[include_str!("../../../shaders/epilogue_relu.wgsl"), NO_SUMS],
-            Epilogue::ReluBackward { .. } => {
-                &[include_str!("../../../shaders/epilogue_relu_backward.wgsl"), NO_SUMS]
-            }
-            Epilogue::Gelu { .. } => &[include_str!("../../../shaders/epilogue_gelu.wgsl"), GELU, NO_SUMS],
+            Epilogue::Residual { bias: Some(_), .. } => &[shaders::EPILOGUE_RESIDUAL, shaders::NO_SUMS],
+            Epilogue::Relu { .. } => &[shaders::EPILOGUE_RELU, shaders::NO_SUMS],
+            Epilogue::ReluBackward { .. } => &[shaders::EPILOGUE_RELU_BACKWARD, shaders::NO_SUMS],
+            Epilogue::Gelu { .. } => &[shaders::EPILOGUE_GELU, shaders::GELU, shaders::NO_SUMS],
             Epilogue::GeluBackward { .. } => {
-                &[include_str!("../../../shaders/epilogue_gelu_backward.wgsl"), GELU, NO_SUMS]
+                &[shaders::EPILOGUE_GELU_BACKWARD, shaders::GELU, shaders::NO_SUMS]
             }
-            Epilogue::Rotary { .. } => &[include_str!("../../../shaders/epilogue_rotary.wgsl"), NO_SUMS],
-            Epilogue::SwiGlu { .. } => {
-                &[include_str!("../../../shaders/epilogue_swiglu.wgsl"), SWIGLU, NO_SUMS]
-            }
+            Epilogue::Rotary { .. } => &[shaders::EPILOGUE_ROTARY, shaders::NO_SUMS],
+            Epilogue::SwiGlu { .. } => &[shaders::EPILOGUE_SWIGLU, shaders::SWIGLU, shaders::NO_SUMS],
             Epilogue::SwiGluBackward { .. } => {
-                &[include_str!("../../../shaders/epilogue_swiglu_backward.wgsl"), SWIGLU, NO_SUMS]
+                &[shaders::EPILOGUE_SWIGLU_BACKWARD, shaders::SWIGLU, shaders::NO_SUMS]
             }
-            Epilogue::Polynomial { .. } => {
-                &[include_str!("../../../shaders/epilogue_newton_schulz.wgsl"), NO_SUMS]
-            }
+            Epilogue::Polynomial { .. } => &[shaders::EPILOGUE_NEWTON_SCHULZ, shaders::NO_SUMS],
         }
     }
 

@@ -1,12 +1,12 @@
 //! What a card does of an exchange with other peers: it encodes what its parameters differ by from the outer ones, and takes new
 //! outer ones in. Parameters stay where they are: only encoded bytes come back.
 
-use super::lanes::{self, SUMS};
-use super::{Array, Gpu, GpuError, Kernel};
 use std::ops::Range;
 
-const DIFFERENCE: &str = include_str!("../../../shaders/difference.wgsl");
-const LARGEST: &str = include_str!("../../../shaders/largest.wgsl");
+use driftless_shaders as shaders;
+
+use super::lanes::{self, SUMS};
+use super::{Array, Gpu, GpuError, Kernel};
 
 /// Values of the largest chunk of an encoding.
 const CHUNK: usize = 4096;
@@ -51,17 +51,21 @@ impl Encoding {
     }
 
     fn kernel(self, gpu: &Gpu) -> Kernel {
-        const E3M0: &str = include_str!("../../../shaders/encode_e3m0.wgsl");
-        const UNIFORM: &str = include_str!("../../../shaders/encode_uniform.wgsl");
-        const STATISTICAL: &str = include_str!("../../../shaders/encode_statistical.wgsl");
         match self {
-            Encoding::E3M0 => Kernel::new("encode_e3m0", &[DIFFERENCE, LARGEST, E3M0]),
-            Encoding::Uniform { bits, .. } => {
-                Kernel::new("encode_uniform", &[DIFFERENCE, LARGEST, UNIFORM]).with("BITS", bits.into())
+            Encoding::E3M0 => {
+                Kernel::new("encode_e3m0", &[shaders::DIFFERENCE, shaders::LARGEST, shaders::ENCODE_E3M0])
             }
-            Encoding::Statistical => {
-                lanes::kernel(gpu, "encode_statistical", 256, &[SUMS, DIFFERENCE, STATISTICAL])
-            }
+            Encoding::Uniform { bits, .. } => Kernel::new(
+                "encode_uniform",
+                &[shaders::DIFFERENCE, shaders::LARGEST, shaders::ENCODE_UNIFORM],
+            )
+            .with("BITS", bits.into()),
+            Encoding::Statistical => lanes::kernel(
+                gpu,
+                "encode_statistical",
+                256,
+                &[SUMS, shaders::DIFFERENCE, shaders::ENCODE_STATISTICAL],
+            ),
         }
     }
 }
@@ -129,7 +133,7 @@ impl Exchange {
         outer: &[f32],
         alpha: f32,
     ) {
-        let kernel = Kernel::new("merge", &[include_str!("../../../shaders/merge.wgsl")]);
+        let kernel = Kernel::new("merge", &[shaders::MERGE]);
         let kernel = kernel.with_float("ALPHA", alpha);
         let buffers = [&self.outer, &self.theta].map(Array::all);
         let mut places = Places::new(places);

@@ -1,6 +1,8 @@
 //! Norms of each head of queries and keys, and rotary positions where the product of queries, keys and values has biases or norms
 //! behind it: else the product's own epilogue turns them.
 
+use driftless_shaders as shaders;
+
 use super::attention::Attention;
 use super::kernel::in_a_row;
 use super::{Dispatch, Gpu, Kernel, View};
@@ -47,7 +49,7 @@ impl Heads {
     /// `qkv` of what the product left.
     pub(crate) fn forward(&self, gpu: &Gpu, from: Unturned<'_>, angles: View<'_>, qkv: View<'_>) -> Dispatch {
         let kernel = self
-            .kernel("heads", include_str!("../../../shaders/heads.wgsl"))
+            .kernel("heads", shaders::HEADS)
             .with("NORMED", from.gains.is_some().into())
             .with_float("EPSILON", self.epsilon)
             .with_stored("into", qkv);
@@ -67,11 +69,11 @@ impl Heads {
     ) -> Vec<Dispatch> {
         let Some(gains) = from.gains else { return Vec::new() };
         let of_gains = into.map(|into| {
-            let kernel = self.kernel("heads' gains", include_str!("../../../shaders/heads_gains.wgsl"));
+            let kernel = self.kernel("heads' gains", shaders::HEADS_GAINS);
             let buffers = [from.values, from.inverses, gradients, into];
             gpu.dispatch(&kernel, &buffers, [(self.attention.depth / 2) as u32, 1, 1])
         });
-        let kernel = self.kernel("heads backward", include_str!("../../../shaders/heads_backward.wgsl"));
+        let kernel = self.kernel("heads backward", shaders::HEADS_BACKWARD);
         let buffers = [from.values, gains, from.inverses, gradients];
         of_gains.into_iter().chain([gpu.dispatch(&kernel, &buffers, self.groups())]).collect()
     }

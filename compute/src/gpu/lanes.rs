@@ -1,13 +1,12 @@
 //! Kernels whose invocations share rows and put together what they have found: by subgroup operations where the device has them,
 //! else through the workgroup's memory. Both go in the same order, so the choice changes no bit.
 
+use driftless_shaders as shaders;
+
 use super::{Gpu, Kernel};
 
-const THROUGH_MEMORY: &str = include_str!("../../../shaders/lanes.wgsl");
-const BY_SUBGROUPS: &str = include_str!("../../../shaders/lanes_subgroups.wgsl");
-
 /// For kernels whose lanes add up.
-pub(super) const SUMS: &str = include_str!("../../../shaders/lanes_sums.wgsl");
+pub(super) const SUMS: &str = shaders::LANES_SUMS;
 
 /// Invocations that share a row of `vectors` vectors: few rows' worth of values stay in each one's registers.
 pub(super) fn for_vectors(vectors: usize) -> usize {
@@ -16,7 +15,7 @@ pub(super) fn for_vectors(vectors: usize) -> usize {
 
 /// A kernel of these files, in which so many `lanes` share a row.
 pub(super) fn kernel(gpu: &Gpu, name: &'static str, lanes: usize, files: &[&str]) -> Kernel {
-    let text = if gpu.has_subgroups() { BY_SUBGROUPS } else { THROUGH_MEMORY };
+    let text = if gpu.has_subgroups() { shaders::LANES_SUBGROUPS } else { shaders::LANES };
     Kernel::new(name, &[&[text], files].concat()).with("LANES", lanes)
 }
 
@@ -44,13 +43,13 @@ mod tests {
                 gpu().run([&gpu().dispatch(&kernel, &[there.all()], [3, 1, 1])]);
                 values(&there, start.len())
             };
-            let found = sums(THROUGH_MEMORY);
+            let found = sums(shaders::LANES);
             for (row, found) in start.chunks(2 * lanes).zip(found.chunks(2 * lanes)) {
                 let sum = |part: usize| row.iter().skip(part).step_by(2).sum::<f32>();
                 assert_close(found, &[sum(0), sum(1)].repeat(lanes), TOLERANCE, "sums");
             }
             if gpu().has_subgroups() {
-                assert_eq!(sums(BY_SUBGROUPS), found, "{lanes} lanes");
+                assert_eq!(sums(shaders::LANES_SUBGROUPS), found, "{lanes} lanes");
             }
         }
     }

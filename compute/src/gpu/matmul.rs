@@ -1,11 +1,11 @@
 //! Matrix products: how their operands are stored, and which tiles are taken.
 
+use driftless_shaders as shaders;
+
 use super::epilogue::Epilogue;
 use super::pairs::Pairs;
 use super::tiles::SIDES;
 use super::{Dispatch, Gpu, Kernel, View};
-
-const PRODUCT: &str = include_str!("../../../shaders/matmul.wgsl");
 
 /// The sizes of a product (rows, columns) = a b, and how its operands are stored. What lies along a stored row has to be a
 /// multiple of four.
@@ -69,7 +69,7 @@ impl Product {
             64 => "matmul, tiles of 64",
             _ => "matmul, tiles of 32",
         };
-        Kernel::new(name, &[&[PRODUCT], files].concat())
+        Kernel::new(name, &[&[shaders::MATMUL], files].concat())
             .with("PAIRED", self.pairs.end)
             .with("SPAN", self.pairs.span)
             .with("M", self.rows)

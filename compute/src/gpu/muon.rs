@@ -1,5 +1,9 @@
 //! Muon for the matrices of the blocks: those of one shape are orthogonalised together, whatever the layer.
 
+use std::collections::BTreeMap;
+
+use driftless_shaders as shaders;
+
 use super::arrangement::Arrangement;
 use super::epilogue::Epilogue;
 use super::lanes::{self, SUMS};
@@ -7,7 +11,6 @@ use super::matmul::Product;
 use super::update::{NUMBERS, Outcomes};
 use super::{Array, Dispatch, Gpu, Kernel};
 use crate::optimizer::muon::{Block, COEFFICIENTS, ITERATIONS};
-use std::collections::BTreeMap;
 
 /// Matrices of one shape.
 struct Group<'a> {
@@ -91,10 +94,9 @@ impl<'a> Group<'a> {
         let summing = |name, file| {
             self.sized(lanes::kernel(gpu, name, 256, &[SUMS, file])).with("SHARES", self.shares())
         };
-        let begin = summing("muon_begin", include_str!("../../../shaders/muon_begin.wgsl"))
-            .with_float("MOMENTUM", momentum_of);
-        let scale = summing("muon_scale", include_str!("../../../shaders/muon_scale.wgsl"));
-        let end = Kernel::new("muon_end", &[NUMBERS, include_str!("../../../shaders/muon_end.wgsl")]);
+        let begin = summing("muon_begin", shaders::MUON_BEGIN).with_float("MOMENTUM", momentum_of);
+        let scale = summing("muon_scale", shaders::MUON_SCALE);
+        let end = Kernel::new("muon_end", &[NUMBERS, shaders::MUON_END]);
         let end = self.sized(end).with_float("LENGTH", (self.rows.max(self.columns) as f32).sqrt());
         let from = [places, gradients, momentum].map(Array::all);
         let begin_buffers = [&from[..], &[outcomes.outcomes(), x.all(), squares.all()]].concat();

@@ -1,5 +1,7 @@
 //! Layer norm and RMS norm with their backward passes.
 
+use driftless_shaders as shaders;
+
 use super::kernel::in_a_row;
 use super::lanes::{self, SUMS};
 use super::{Array, Dispatch, Gpu, Kernel, View};
@@ -74,7 +76,7 @@ impl Norm {
         moments: View<'_>,
     ) -> Dispatch {
         let kernel = self
-            .kernel(gpu, "norm", include_str!("../../../shaders/norm.wgsl"))
+            .kernel(gpu, "norm", shaders::NORM)
             .with_float("EPSILON", self.epsilon)
             .with_stored("out", out);
         gpu.dispatch(&kernel, &[x, gain_bias, out, moments], in_a_row(self.rows.div_ceil(self.at_once())))
@@ -84,7 +86,7 @@ impl Norm {
     pub(crate) fn backward(&self, gpu: &Gpu, views: Backward<'_>) -> Dispatch {
         let Backward { x, moments, gain_bias, out_gradient, running, first, shares } = views;
         let kernel = self
-            .kernel(gpu, "norm_backward", include_str!("../../../shaders/norm_backward.wgsl"))
+            .kernel(gpu, "norm_backward", shaders::NORM_BACKWARD)
             .with("STEPS", self.steps())
             .with("FIRST", first.into());
         let groups = [self.groups() as u32, 1, 1];
@@ -100,7 +102,7 @@ impl Norm {
         gradients: View<'_>,
         stride: usize,
     ) -> Dispatch {
-        let kernel = Kernel::new("norm_gradients", &[include_str!("../../../shaders/norm_gradients.wgsl")])
+        let kernel = Kernel::new("norm_gradients", &[shaders::NORM_GRADIENTS])
             .with("VECTORS", self.parameters() / 4)
             .with("GROUPS", self.groups())
             .with("SHARES", self.shares() / 4)

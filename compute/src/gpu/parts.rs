@@ -1,5 +1,7 @@
 //! A batch in parts, where a card has no room for the activations of all of it: gradients and losses are added up.
 
+use driftless_shaders as shaders;
+
 use super::kernel::in_a_row;
 use super::update::bindable;
 use super::{Array, Dispatch, Gpu, Kernel};
@@ -33,7 +35,7 @@ impl Parts {
 /// `sums` = or += `values`.
 pub(super) fn sum(gpu: &Gpu, values: &Array, sums: &Array, first: bool) -> Vec<Dispatch> {
     let dispatch = |part: std::ops::Range<usize>| {
-        let kernel = Kernel::new("accumulate", &[include_str!("../../../shaders/accumulate.wgsl")])
+        let kernel = Kernel::new("accumulate", &[shaders::ACCUMULATE])
             .with("VECTORS", part.len() / 4)
             .with("FIRST", first.into());
         let buffers = [values, sums].map(|array| array.part(part.start, part.len()));

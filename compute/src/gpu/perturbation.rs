@@ -1,10 +1,13 @@
 //! Parameters moved along a random direction for one measurement, as SPSA needs: the direction is made on the device from its key.
 
+use std::ops::Range;
+
+use driftless_shaders as shaders;
+
 use super::arrangement::Arrangement;
 use super::kernel::in_a_row;
 use super::update::bindable;
 use super::{Array, Dispatch, Gpu, Kernel};
-use std::ops::Range;
 
 /// A step of all parameters along a direction that follows from a key. Value i of the direction is that of parameter i of the flat
 /// buffer.
@@ -37,7 +40,7 @@ impl Perturbed {
         let parts_there = gpu.array("parts", 2 * parts.len());
         gpu.write(&parts_there, 0, &parts);
         let dispatch = |range: Range<usize>| {
-            let kernel = Kernel::new("perturb", &[include_str!("../../../shaders/perturb.wgsl")])
+            let kernel = Kernel::new("perturb", &[shaders::PERTURB])
                 .with("UNIT", unit / 4)
                 .with("FIRST", range.start / 4)
                 .with("VECTORS", range.len() / 4);

@@ -1,12 +1,15 @@
 //! From a gradient to new parameters: its norm, whether the step counts, and the optimizer's pass.
 
+use std::ops::Range;
+
+use driftless_shaders as shaders;
+
 use super::kernel::in_a_row;
 use super::lanes::{self, SUMS};
 use super::{Array, Dispatch, Gpu, GpuError, Kernel, View};
 use crate::optimizer::{Coefficients, SgdStep};
-use std::ops::Range;
 
-pub(super) const NUMBERS: &str = include_str!("../../../shaders/numbers.wgsl");
+pub(super) const NUMBERS: &str = shaders::NUMBERS;
 
 /// Steps whose outcomes are kept on the device until somebody reads them.
 pub(crate) const MOST_STEPS: usize = 512;
@@ -14,7 +17,7 @@ pub(crate) const MOST_STEPS: usize = 512;
 /// Workgroups that share the squares of as many values as can be bound.
 const SQUARE_GROUPS: usize = 256;
 
-/// The numbers of a pass, in the order of `shaders/numbers.wgsl`, which tells what they are.
+/// The numbers of a pass, in the order of `numbers.wgsl`, which tells what they are.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Numbers {
     pub share: f32,
@@ -126,7 +129,7 @@ impl Outcomes {
     pub(crate) fn measure(&self, gpu: &Gpu, gradients: &Array, nats: View<'_>, rows: usize) -> Vec<Dispatch> {
         let mut dispatches = Vec::new();
         for (index, part) in bindable(gpu, 0..gradients.len()).enumerate() {
-            let files = [SUMS, include_str!("../../../shaders/squares.wgsl")];
+            let files = [SUMS, shaders::SQUARES];
             let kernel = lanes::kernel(gpu, "squares", 256, &files)
                 .with("VECTORS", part.len() / 4)
                 .with("GROUPS", SQUARE_GROUPS);
@@ -134,7 +137,7 @@ impl Outcomes {
             let values = gradients.part(part.start, part.len());
             dispatches.push(gpu.dispatch(&kernel, &[values, shares], [SQUARE_GROUPS as u32, 1, 1]));
         }
-        let files = [SUMS, NUMBERS, include_str!("../../../shaders/outcome.wgsl")];
+        let files = [SUMS, NUMBERS, shaders::OUTCOME];
         let outcome =
             lanes::kernel(gpu, "outcome", 256, &files).with("ROWS", rows).with("SQUARES", self.squares.len());
         let buffers = [self.squares.all(), nats, self.numbers(), self.outcomes()];
@@ -151,7 +154,7 @@ impl Outcomes {
         range: Range<usize>,
         decayed: usize,
     ) -> Vec<Dispatch> {
-        self.optimizer(gpu, "adamw", include_str!("../../../shaders/adamw.wgsl"), &arrays, range, decayed)
+        self.optimizer(gpu, "adamw", shaders::ADAMW, &arrays, range, decayed)
     }
 
     /// Gradient descent over the values in `range` of parameters and gradients; those before `decayed` are matrices.
@@ -162,7 +165,7 @@ impl Outcomes {
         range: Range<usize>,
         decayed: usize,
     ) -> Vec<Dispatch> {
-        self.optimizer(gpu, "sgd", include_str!("../../../shaders/sgd.wgsl"), &arrays, range, decayed)
+        self.optimizer(gpu, "sgd", shaders::SGD, &arrays, range, decayed)
     }
 
     fn optimizer(
