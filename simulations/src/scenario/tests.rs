@@ -1,6 +1,9 @@
 use super::*;
+use crate::engine::EngineKind;
 use crate::faults::Fault;
 use crate::network::Reach;
+use crate::random::Random;
+use crate::setup::Setup;
 
 const SMALL: &str = r#"
 name = "small"

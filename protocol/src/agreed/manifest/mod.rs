@@ -8,6 +8,7 @@
 //! | file | idea |
 //! |---|---|
 //! | `mod.rs` | the fields |
+//! | `data.rs` | what is trained on, and who holds it |
 //! | `check.rs` | their bounds |
 //! | `origin.rs` | what the genesis state is made of; the session that this one was founded on |
 //! | `text.rs` | TOML, and errors that help whoever types it |
@@ -16,6 +17,7 @@
 //! | `schema.rs` | what the columns of tables mean |
 
 mod check;
+mod data;
 mod origin;
 mod preset;
 mod schema;
@@ -23,6 +25,8 @@ mod signed;
 #[cfg(test)]
 mod tests;
 pub mod text;
+
+pub use data::{Data, DataFile, Held};
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -214,97 +218,6 @@ pub enum Admission {
         /// Who signs tokens.
         issuer: PeerKey,
     },
-}
-
-/// What the session is trained on.
-#[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub enum Data {
-    /// Everybody has the same files; work is leased.
-    Public {
-        /// The files, in the order of the samples.
-        files: Vec<DataFile>,
-        /// Training samples of all files together.
-        samples_per_epoch: u64,
-    },
-    /// Everybody has files of their own; nothing is leased.
-    Private {
-        /// The most tokens that one contribution may claim.
-        max_tokens_per_slot: u64,
-    },
-    /// Tables whose columns mean the same everywhere.
-    Table {
-        /// The columns.
-        schema: Schema,
-        /// Where the rows are.
-        rows: Rows,
-    },
-}
-
-/// Who has what is trained on.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Held<'a> {
-    /// Everybody has the same files; work is leased.
-    ByAll {
-        /// The files, in the order of the samples.
-        files: &'a [DataFile],
-        /// Training samples of all files together.
-        samples_per_epoch: u64,
-    },
-    /// Each peer has its own; nothing is leased.
-    ByEach {
-        /// The most tokens that one contribution may claim.
-        max_tokens_per_slot: u64,
-    },
-}
-
-impl Data {
-    /// Who has it.
-    pub fn held(&self) -> Held<'_> {
-        match self {
-            Data::Public { files, samples_per_epoch }
-            | Data::Table { rows: Rows::Shared { files, samples_per_epoch }, .. } => {
-                Held::ByAll { files, samples_per_epoch: *samples_per_epoch }
-            }
-            Data::Private { max_tokens_per_slot } => {
-                Held::ByEach { max_tokens_per_slot: *max_tokens_per_slot }
-            }
-            Data::Table { rows: Rows::Houses(_), .. } => Held::ByEach { max_tokens_per_slot: u64::MAX },
-        }
-    }
-
-    /// Whether each peer has its own.
-    pub fn is_private(&self) -> bool {
-        matches!(self.held(), Held::ByEach { .. })
-    }
-
-    /// The columns, where they are described.
-    pub fn schema(&self) -> Option<&Schema> {
-        match self {
-            Data::Table { schema, .. } => Some(schema),
-            Data::Public { .. } | Data::Private { .. } => None,
-        }
-    }
-
-    /// How houses with rows of their own learn together.
-    pub fn houses(&self) -> Option<&Houses> {
-        match self {
-            Data::Table { rows: Rows::Houses(houses), .. } => Some(houses),
-            _ => None,
-        }
-    }
-}
-
-/// A public file.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct DataFile {
-    /// Its name, without a folder.
-    pub name: String,
-    /// Bytes.
-    pub length: u64,
-    /// Its BLAKE3 root.
-    pub root: Hash,
 }
 
 /// Between which bounds voters estimate a slot's deadline.

@@ -6,6 +6,7 @@ use crate::agreed::committee::{Committee, QuorumRule};
 use crate::agreed::manifest::{Data, DataFile, Manifest, Origin, Parent};
 use crate::basics::identity::{Hash, Signer};
 use crate::method::{Method, MethodName, Overrun};
+use crate::session::contribute::worker::Work;
 
 const STEP: Span = Span::millis(10);
 

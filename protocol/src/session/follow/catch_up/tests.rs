@@ -1,5 +1,6 @@
 use super::*;
-use crate::agreed::block::{Certificate, Item, Seating};
+use crate::agreed::block::{Block, Certificate, Item, Seating};
+use crate::agreed::charter::Charter;
 use crate::agreed::committee::Committee;
 use crate::agreed::manifest::{Data, Manifest};
 

@@ -6,11 +6,12 @@
 //!
 //! All times are seconds. The caller sees to it that time never goes back, and that what [`Schedule::due`] names comes first.
 
-use std::collections::BTreeMap;
+mod groups;
+mod merging;
 
 use bincode::{Decode, Encode};
 
-use super::{Compat, Rules};
+use super::Rules;
 use crate::basics::identity::PeerKey;
 use crate::method::payload::Payload;
 
@@ -332,142 +333,4 @@ impl Schedule {
             self.groups.remove(at);
         }
     }
-
-    fn keep_late(&mut self, rules: &Rules, update: Update) {
-        if rules.compat.is_some() {
-            self.counted += 1;
-            if let Some(earlier) = self.late.iter_mut().find(|earlier| earlier.client == update.client) {
-                *earlier = update;
-                return;
-            }
-        }
-        self.late.push(update);
-    }
-
-    /// A group's updates move the parameters, with those that came too late for others.
-    fn close(&mut self, rules: &Rules, now: f64, at: usize, branch: Branch) -> Outcome {
-        let group = &mut self.groups[at];
-        (group.expected, group.latest, group.timed_out) = (0.0, 0.0, true);
-        let updates = std::mem::take(&mut group.updates);
-        let mut arrived: Vec<PeerKey> = updates.iter().map(|update| update.client).collect();
-        let mut all = std::mem::take(&mut self.late);
-        for update in updates {
-            let same = all.iter_mut().find(|late| rules.compat.is_some() && late.client == update.client);
-            match same {
-                Some(late) => *late = update,
-                None => all.push(update),
-            }
-        }
-        let aggregated = self.aggregate(rules, all);
-        if self.groups[at].waiting.is_empty() {
-            self.groups.remove(at);
-        }
-        // Whoever left after it delivered is not given anything.
-        arrived.retain(|key| self.index_of(key).is_some());
-        arrived.sort_by(|one, other| self.pace(one).total_cmp(&self.pace(other)));
-        arrived.iter().for_each(|key| self.assign(rules, now, *key));
-        Outcome { branch, aggregated, dispatched: arrived }
-    }
-
-    fn pace(&self, key: &PeerKey) -> f64 {
-        self.client(key).map_or(0.0, |client| client.pace)
-    }
-
-    fn aggregate(&mut self, rules: &Rules, updates: Vec<Update>) -> Vec<Weighted> {
-        if updates.is_empty() {
-            return Vec::new();
-        }
-        let weigh = |update: Update| {
-            let staleness = self.version - update.base;
-            let rate = rules.alpha * rules.staleness.weight(staleness) * self.share(rules, &update.client);
-            Weighted { update, staleness, rate }
-        };
-        let mut weighted: Vec<Weighted> = updates.into_iter().map(weigh).collect();
-        // Shares that were taken before and after somebody left may be more than all; late updates are steps of their own.
-        let mut clients: BTreeMap<PeerKey, f64> = BTreeMap::new();
-        for Weighted { update, rate, .. } in &weighted {
-            let largest = clients.entry(update.client).or_default();
-            *largest = largest.max(*rate);
-        }
-        let sum: f64 = clients.values().sum();
-        if sum > 1.0 && rules.compat.is_none() {
-            weighted.iter_mut().for_each(|one| one.rate /= sum);
-        }
-        self.version += 1;
-        self.counted += weighted.len() as u64;
-        weighted
-    }
-
-    /// A client's share of what all weigh that take part. Those of whom that is not known yet count as the others do in
-    /// the mean.
-    fn share(&self, rules: &Rules, key: &PeerKey) -> f64 {
-        if let Some(Compat { clients }) = rules.compat {
-            return clients.map_or(1.0, |clients| 1.0 / f64::from(clients));
-        }
-        let active = || self.clients.iter().filter(|client| !client.lost || client.key == *key);
-        let known = active().filter(|client| client.weight > 0);
-        let (count, sum) =
-            known.fold((0, 0), |(count, sum), client| (count + 1, sum + u64::from(client.weight)));
-        let own = self.client(key).map_or(0, |client| client.weight);
-        match (own, count) {
-            // One that left after it delivered, or told nothing, counts as one of them.
-            (0, _) | (_, 0) => 1.0 / active().count().max(1) as f64,
-            _ => f64::from(own) / (sum as f64 / f64::from(count) * active().count() as f64),
-        }
-    }
-
-    /// Gives a client its next steps.
-    fn assign(&mut self, rules: &Rules, now: f64, key: PeerKey) {
-        let pace = self.pace(&key);
-        let least = rules.least_steps.of(rules.most_steps, &self.clients);
-        let joined = self.groups.iter().enumerate().filter_map(|(at, group)| {
-            let steps = steps_until(rules, group.expected - now, pace);
-            (i64::from(least)..=i64::from(rules.most_steps)).contains(&steps).then_some((steps, at))
-        });
-        let (at, steps) = match joined.max() {
-            Some((steps, at)) => (at, steps as u32),
-            None => self.open_group(rules, now, pace, least),
-        };
-        let group = &mut self.groups[at];
-        group.waiting.push(key);
-        let (group, latest) = (group.number, group.latest);
-        let version = self.version;
-        if let Some(client) = self.client_mut(&key) {
-            (client.steps, client.start, client.base, client.group) = (steps, now, version, Some(group));
-            client.patience = latest + PATIENCE * f64::from(steps) * pace * rules.latest;
-        }
-    }
-
-    /// Opens a group that meets the next generation of another one: the steps are those that a client of such a pace does
-    /// until the fastest of that group is back after its most steps.
-    fn open_group(&mut self, rules: &Rules, now: f64, pace: f64, least: u32) -> (usize, u32) {
-        let most = i64::from(rules.most_steps);
-        let meeting = self.groups.iter().filter(|group| now < group.latest).map(|group| {
-            let members = group.waiting.iter().chain(&group.arrived);
-            let fastest = members.map(|key| self.pace(key)).fold(f64::INFINITY, f64::min);
-            steps_until(rules, group.latest + fastest * f64::from(rules.most_steps) - now, pace)
-        });
-        let steps = match meeting.filter(|steps| *steps <= most).max() {
-            Some(steps) if steps >= 0 => steps.max(i64::from(least)) as u32,
-            _ => rules.most_steps,
-        };
-        let takes = f64::from(steps) * pace;
-        self.groups.push(Group {
-            number: self.next_group,
-            waiting: Vec::new(),
-            arrived: Vec::new(),
-            updates: Vec::new(),
-            expected: now + takes,
-            latest: now + takes * rules.latest,
-            timed_out: false,
-        });
-        self.next_group += 1;
-        (self.groups.len() - 1, steps)
-    }
-}
-
-/// Whole steps of such a pace in so many seconds.
-fn steps_until(rules: &Rules, seconds: f64, pace: f64) -> i64 {
-    let rounding = if rules.compat.is_some() { 0.0 } else { ROUNDING };
-    (seconds / pace + rounding).floor() as i64
 }

@@ -4,6 +4,10 @@
 //! next. [`World::run_until`] drives it; a broken promise ends it with a [`Violation`].
 //! `world.rs` is the loop, `effects.rs` what sessions' outputs do, `faults.rs` what goes wrong.
 
+mod dispatch;
+
+pub(crate) use dispatch::read;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -11,11 +15,10 @@ use driftless_protocol::Hash;
 use driftless_protocol::agreed::block::{CertifiedBlock, Height, Slot};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::Manifest;
-use driftless_protocol::agreed::state::{Array, State};
+use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::PeerKey;
 use driftless_protocol::basics::time::{Span, Time};
-use driftless_protocol::method::one_byte::Measurement;
-use driftless_protocol::session::contribute::worker::{EngineFailure, Evaluation, Work, WorkDone};
+use driftless_protocol::session::contribute::worker::Evaluation;
 use driftless_protocol::session::event::{Command, Input};
 use driftless_protocol::session::message::Message;
 
@@ -28,7 +31,7 @@ use crate::network::{Network, Reach};
 use crate::overdue::progress_terms;
 use crate::peer::{Peer, SetupError};
 use crate::random::Random;
-use crate::setup::{Lie, Setup};
+use crate::setup::Setup;
 use crate::topology::Topology;
 use crate::transfers::Transfers;
 
@@ -202,185 +205,6 @@ impl World {
         self.happen(happening)
     }
 
-    pub(crate) fn happen(&mut self, happening: Happening) -> Result<(), Violation> {
-        match happening {
-            Happening::Start(peer) => self.start(peer),
-            Happening::Fault(fault) => self.fault(fault),
-            Happening::Space(peer) => self.space(peer),
-            Happening::Wish { peer, command } => self.wish(peer, command),
-            Happening::Link { a, b } => {
-                self.meet(a, b)?;
-                self.meet(b, a)
-            }
-            Happening::Deliver { to, .. } | Happening::Gossip { to, .. } if self.peers[to].held.is_some() => {
-                if self.peers[to].waiting.len() < NET {
-                    self.peers[to].waiting.push_back(happening);
-                }
-                Ok(())
-            }
-            Happening::Deliver { from, to, bytes, reply } => self.deliver(from, to, &bytes, reply),
-            Happening::Gossip { from, to, name } => self.gossip_arrives(from, to, name),
-            Happening::Arrive { from, to, life, root, fetched } => self.arrive(from, to, life, root, fetched),
-            Happening::Flows { version } => self.flows_end(version),
-            Happening::Timer { peer, life, at } if self.lives(peer, life) => self.timer(peer, at),
-            Happening::Input { peer, life, input } if self.lives(peer, life) => self.input(peer, *input),
-            Happening::Work { peer, life, work } if self.lives(peer, life) => {
-                self.peers[peer].orders -= 1;
-                let done = self.work(peer, work);
-                self.input(peer, Input::WorkDone(done))
-            }
-            Happening::Compute { peer, life, job } if self.lives(peer, life) => {
-                let id = job.id;
-                let result = self.compute(peer, *job);
-                self.input(peer, Input::Candidate { id, result })
-            }
-            Happening::Assemble { peer, life, job } if self.lives(peer, life) => {
-                let disk = &self.peers[peer].disk;
-                let result = job.run(&mut |root| read(disk, root));
-                self.input(peer, Input::Assembled(result))
-            }
-            Happening::Push(push) => self.push_goes_on(push),
-            Happening::Pushed { push, to, late } => self.pushed(push, to, late),
-            // Of a life that is over.
-            _ => Ok(()),
-        }
-    }
-
-    /// Carries out an order. Replicas that are equal are evaluated once for all.
-    fn work(&mut self, peer: usize, work: Work) -> WorkDone {
-        let Peer { worker: Some(worker), session, setup, key, .. } = &mut self.peers[peer] else {
-            return WorkDone::Failed(EngineFailure::Other("switched off".into()));
-        };
-        let Work::Evaluate { outer } = &work else {
-            return match (setup.lie, worker.execute(work)) {
-                (Some(Lie::Invents), WorkDone::Measured { step, member, found }) if member == *key => {
-                    WorkDone::Measured { step, member, found: invented(found) }
-                }
-                (_, done) => done,
-            };
-        };
-        match &setup.engine {
-            EngineKind::Cpu | EngineKind::CpuOn(_) => {}
-            EngineKind::StandIn { .. } => return worker.execute(work),
-            EngineKind::Cost(model) => {
-                let tokens = session.as_ref().map_or(0, |session| session.state().control.counted_tokens);
-                return WorkDone::Evaluated(Evaluation { loss: model.losses.at(tokens), accuracy: None });
-            }
-        }
-        let digests: Vec<Hash> = outer.iter().map(Array::digest).collect();
-        if let Some(known) = self.evaluated.get(&digests) {
-            return WorkDone::Evaluated(*known);
-        }
-        let done = worker.execute(work);
-        if let WorkDone::Evaluated(evaluation) = done {
-            self.evaluated.insert(digests, evaluation);
-        }
-        done
-    }
-
-    pub(crate) fn lives(&self, peer: usize, life: u32) -> bool {
-        self.peers[peer].life == life && self.peers[peer].is_up()
-    }
-
-    fn start(&mut self, peer: usize) -> Result<(), Violation> {
-        if self.peers[peer].is_up() || self.peers[peer].ending().is_some() {
-            return Ok(());
-        }
-        let started = self.peers[peer].start(self.now, &self.charter, &self.genesis);
-        started.map_err(|error| self.violation(peer, Promise::Driver.broken(error.to_string())))?;
-        let Peer { key, session: Some(session), .. } = &self.peers[peer] else { return Ok(()) };
-        let begins = self.checkers.begins(*key, session);
-        begins.map_err(|broken| self.violation(peer, broken))?;
-        self.checkers.caps.begins(peer, self.now);
-        self.checkers.progress.disturbed(self.now);
-        self.look_around(peer);
-        self.drain(peer)?;
-        for command in std::mem::take(&mut self.peers[peer].wishes) {
-            self.wish(peer, command)?;
-        }
-        Ok(())
-    }
-
-    fn wish(&mut self, peer: usize, command: Command) -> Result<(), Violation> {
-        match self.peers[peer].is_up() {
-            true => self.input(peer, Input::Command(command)),
-            false => {
-                if self.peers[peer].ending().is_none() {
-                    self.peers[peer].wishes.push(command);
-                }
-                Ok(())
-            }
-        }
-    }
-
-    fn timer(&mut self, peer: usize, at: Time) -> Result<(), Violation> {
-        if self.peers[peer].timer != Some(at) {
-            return Ok(());
-        }
-        self.peers[peer].timer = None;
-        self.tell(peer)?;
-        let now = self.peers[peer].clock.local(self.now);
-        let Some(session) = self.peers[peer].session.as_mut() else { return Ok(()) };
-        session.handle_timeout(now);
-        self.drain(peer)?;
-        let next = self.peers[peer].session.as_ref().and_then(|session| session.next_timeout());
-        match next {
-            Some(next) if next <= now && self.peers[peer].held.is_none() => {
-                let what = "a timer that is due stays due: the driver would spin".into();
-                Err(self.violation(peer, Promise::Driver.broken(what)))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    pub(crate) fn input(&mut self, peer: usize, input: Input) -> Result<(), Violation> {
-        if self.peers[peer].held.is_some() {
-            let (life, input) = (self.peers[peer].life, Box::new(input));
-            self.peers[peer].waiting.push_back(Happening::Input { peer, life, input });
-            return Ok(());
-        }
-        self.tell(peer)?;
-        if let Input::Command(_) | Input::Reseat(_) | Input::Revoke(_) = &input {
-            self.checkers.progress.disturbed(self.now);
-        }
-        if let Input::Command(Command::Stop) = &input {
-            self.checkers.caps.stops(peer);
-        }
-        let now = self.peers[peer].clock.local(self.now);
-        let Some(session) = self.peers[peer].session.as_mut() else { return Ok(()) };
-        session.handle_input(now, input);
-        self.drain(peer)
-    }
-
-    /// A session is about to be told something.
-    fn tell(&mut self, peer: usize) -> Result<(), Violation> {
-        let now = self.peers[peer].clock.local(self.now);
-        let told = self.checkers.told(self.peers[peer].key, now);
-        told.map_err(|broken| self.violation(peer, broken))
-    }
-
-    fn deliver(&mut self, from: usize, to: usize, bytes: &[u8], reply: bool) -> Result<(), Violation> {
-        if !self.peers[to].is_up() || !self.network.joins(from, to) {
-            return Ok(());
-        }
-        self.peers[to].traffic.messages_received += bytes.len() as u64;
-        let message = if reply { Message::from_reply_bytes(bytes) } else { Message::from_bytes(bytes) };
-        let undecodable = |error| Promise::Driver.broken(format!("sent what does not decode: {error}"));
-        let message = message.map_err(|error| self.violation(from, undecodable(error)))?;
-        let answer = match &message {
-            Message::GetBlocks { from } => Message::Blocks(self.peers[to].disk.block_reply(*from)),
-            Message::GetSnapshot { since } => Message::Snapshot(self.peers[to].disk.snapshot_offer(*since)),
-            _ => {
-                let from = self.peers[from].key;
-                self.checkers.heard(from, &message);
-                return self.input(to, Input::Message { from, message });
-            }
-        };
-        let answer = self.twist(to, answer);
-        self.transmit(to, from, &answer, true);
-        Ok(())
-    }
-
     /// The peer of this key.
     pub(crate) fn index(&self, key: &PeerKey) -> Option<usize> {
         self.index.get(key).copied()
@@ -501,14 +325,4 @@ impl World {
     pub fn happened(&self) -> u64 {
         self.happened
     }
-}
-
-pub(crate) fn read(disk: &crate::disk::Disk, root: &Hash) -> Result<Vec<u8>, String> {
-    disk.blob(root).map(|bytes| bytes.to_vec()).ok_or_else(|| "not on this disk".into())
-}
-
-/// As large as what was measured, and uphill.
-fn invented(found: Measurement) -> Measurement {
-    let bytes = found.bytes.iter().map(|byte| byte ^ 0x80).collect();
-    Measurement { bytes, ..found }
 }

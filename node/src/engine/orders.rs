@@ -1,0 +1,144 @@
+//! The protocol's orders, carried out by the trainer.
+
+use std::ops::Range;
+
+use driftless_compute::{Engine, EngineError, Tensor, TrainError};
+use driftless_protocol::method::codec::Codec;
+use driftless_protocol::method::one_byte::Directions;
+use driftless_protocol::planner;
+use driftless_protocol::session::contribute::worker::{
+    self, EngineFailure, Evaluation, Perturbation, Samples,
+};
+
+use super::{TrainerEngine, encoding};
+
+impl worker::Engine for TrainerEngine {
+    fn tensors(&self) -> Vec<(String, usize, usize)> {
+        let tensor = |tensor: &Tensor| (tensor.name.clone(), tensor.offset, tensor.shape.iter().product());
+        self.trainer.tensors().iter().map(tensor).collect()
+    }
+
+    fn train(&mut self, samples: &Samples, progress: &[f32]) -> Result<Vec<f32>, EngineFailure> {
+        self.unchanged()?;
+        let samples = self.samples(samples, progress.len());
+        let rates: Vec<f32> =
+            progress.iter().map(|progress| self.schedule.learning_rate(f64::from(*progress))).collect();
+        let report = self.trainer.train(&samples, &rates).map_err(|error| match error {
+            TrainError::Step { error: EngineError::NonFinite(_), .. } => {
+                EngineFailure::NotFinite("the loss or its gradient".into())
+            }
+            TrainError::Step { error, .. } => self.failed(error),
+            other => EngineFailure::Other(other.to_string()),
+        })?;
+        self.card_stopped = false;
+        Ok(report.losses)
+    }
+
+    fn learning_rate(&self, progress: f32) -> Option<f32> {
+        Some(self.schedule.learning_rate(f64::from(progress)))
+    }
+
+    fn loss(&mut self, samples: &Samples) -> Result<f32, EngineFailure> {
+        self.unchanged()?;
+        let samples = self.samples(samples, 1);
+        let loss = self.trainer.loss(&samples);
+        self.worked(loss)
+    }
+
+    fn loss_along(&mut self, samples: &Samples, by: &Perturbation<'_>) -> Result<f32, EngineFailure> {
+        let all = 0..self.trainer.engine().parameter_count();
+        let engine = match self.trainer.engine_mut() {
+            // The card makes the direction itself, where it goes along the engine's own order and 32 bits number its values.
+            Engine::Gpu(engine) if all.end < 1 << 31 && *by.ranges == [all] => engine,
+            _ => return worker::perturbed_loss(self, samples, by),
+        };
+        let (key, normal) = (by.direction.key(), by.direction.from() == Directions::Gaussian);
+        let step = |size| driftless_compute::Perturbation { key, normal, size };
+        let moved = engine.perturb(&step(by.size));
+        let loss = moved.map_err(|error| self.failed(error)).and_then(|()| self.loss(samples));
+        if let Engine::Gpu(engine) = self.trainer.engine_mut() {
+            engine.perturb(&step(0.0)).map_err(|error| self.failed(error))?;
+        }
+        loss
+    }
+
+    fn gradient(&mut self, samples: &Samples, into: &mut [f32]) -> Result<f32, EngineFailure> {
+        self.unchanged()?;
+        self.check(&(0..into.len()), self.trainer.engine().parameter_count())?;
+        let samples = self.samples(samples, 1);
+        let loss = self.trainer.gradient(&samples, into);
+        self.worked(loss)
+    }
+
+    fn read(&mut self, range: Range<usize>, into: &mut [f32]) -> Result<(), EngineFailure> {
+        self.check(&range, into.len())?;
+        self.trainer.read(range, into).map_err(|error| self.failed(error))
+    }
+
+    fn write(&mut self, range: Range<usize>, values: &[f32]) -> Result<(), EngineFailure> {
+        self.check(&range, values.len())?;
+        self.trainer.write(range, values);
+        Ok(())
+    }
+
+    fn encode(
+        &mut self,
+        ranges: &[Range<usize>],
+        outer: Vec<f32>,
+        codec: Codec,
+        noise: u64,
+    ) -> Result<Vec<u8>, EngineFailure> {
+        if let Some(mut privacy) = self.privacy.take() {
+            let delta = worker::difference(self, ranges, outer);
+            let protected = delta.and_then(|mut delta| privacy.protect(&mut delta).map(|()| delta));
+            self.privacy = Some(privacy);
+            let mut bytes = Vec::new();
+            codec.encode(&protected?, noise, &mut bytes)?;
+            return Ok(bytes);
+        }
+        let (Engine::Gpu(engine), Some(encoding)) = (self.trainer.engine(), encoding::of(codec, noise))
+        else {
+            return worker::encoded_difference(self, ranges, outer, codec, noise);
+        };
+        let bytes = engine.encode(ranges, &outer, encoding).map_err(|error| self.failed(error.into()))?;
+        codec.check(&bytes, outer.len())?;
+        Ok(bytes)
+    }
+
+    fn merge(&mut self, ranges: &[Range<usize>], outer: &[f32], alpha: f32) -> Result<(), EngineFailure> {
+        match self.trainer.engine_mut() {
+            Engine::Gpu(engine) => engine.merge(ranges, outer, alpha),
+            Engine::Cpu(_) => worker::merged(self, ranges, outer, alpha)?,
+        }
+        Ok(())
+    }
+
+    fn evaluate(&mut self, windows: Option<u64>) -> Result<Evaluation, EngineFailure> {
+        self.unchanged()?;
+        let found = self.trainer.evaluate(windows.or_else(|| self.some_windows()));
+        let found = found.map_err(|error| self.failed(error))?;
+        Ok(Evaluation { loss: found.loss, accuracy: found.accuracy })
+    }
+
+    fn save(&mut self) -> Result<Vec<u8>, EngineFailure> {
+        let Some(files) = self
+            .files
+            .as_ref()
+            .filter(|_| self.trainer.engine().parameter_count() as u64 >= planner::CHECKPOINTS_IN_FILES)
+        else {
+            return self.trainer.save().map_err(|error| self.failed(error));
+        };
+        if let Engine::Cpu(engine) = self.trainer.engine() {
+            return Ok(files.write(|put| engine.save_to(put))?);
+        }
+        let files = files.clone();
+        let bytes = self.trainer.save().map_err(|error| self.failed(error))?;
+        Ok(files.write(|put| put(&bytes))?)
+    }
+
+    fn load(&mut self, bytes: &[u8]) -> Result<(), EngineFailure> {
+        let kept = self.files.as_ref().map(|files| files.read(bytes)).transpose()?.flatten();
+        let loaded = self.trainer.load(kept.as_deref().unwrap_or(bytes));
+        loaded.map_err(|error| EngineFailure::Other(error.to_string()))
+    }
+}

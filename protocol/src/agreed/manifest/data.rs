@@ -1,0 +1,98 @@
+//! What a session trains on, and who holds it.
+
+use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use super::schema::{Houses, Rows, Schema};
+use crate::basics::identity::Hash;
+
+/// What the session is trained on.
+#[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Data {
+    /// Everybody has the same files; work is leased.
+    Public {
+        /// The files, in the order of the samples.
+        files: Vec<DataFile>,
+        /// Training samples of all files together.
+        samples_per_epoch: u64,
+    },
+    /// Everybody has files of their own; nothing is leased.
+    Private {
+        /// The most tokens that one contribution may claim.
+        max_tokens_per_slot: u64,
+    },
+    /// Tables whose columns mean the same everywhere.
+    Table {
+        /// The columns.
+        schema: Schema,
+        /// Where the rows are.
+        rows: Rows,
+    },
+}
+
+/// Who has what is trained on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Held<'a> {
+    /// Everybody has the same files; work is leased.
+    ByAll {
+        /// The files, in the order of the samples.
+        files: &'a [DataFile],
+        /// Training samples of all files together.
+        samples_per_epoch: u64,
+    },
+    /// Each peer has its own; nothing is leased.
+    ByEach {
+        /// The most tokens that one contribution may claim.
+        max_tokens_per_slot: u64,
+    },
+}
+
+impl Data {
+    /// Who has it.
+    pub fn held(&self) -> Held<'_> {
+        match self {
+            Data::Public { files, samples_per_epoch }
+            | Data::Table { rows: Rows::Shared { files, samples_per_epoch }, .. } => {
+                Held::ByAll { files, samples_per_epoch: *samples_per_epoch }
+            }
+            Data::Private { max_tokens_per_slot } => {
+                Held::ByEach { max_tokens_per_slot: *max_tokens_per_slot }
+            }
+            Data::Table { rows: Rows::Houses(_), .. } => Held::ByEach { max_tokens_per_slot: u64::MAX },
+        }
+    }
+
+    /// Whether each peer has its own.
+    pub fn is_private(&self) -> bool {
+        matches!(self.held(), Held::ByEach { .. })
+    }
+
+    /// The columns, where they are described.
+    pub fn schema(&self) -> Option<&Schema> {
+        match self {
+            Data::Table { schema, .. } => Some(schema),
+            Data::Public { .. } | Data::Private { .. } => None,
+        }
+    }
+
+    /// How houses with rows of their own learn together.
+    pub fn houses(&self) -> Option<&Houses> {
+        match self {
+            Data::Table { rows: Rows::Houses(houses), .. } => Some(houses),
+            _ => None,
+        }
+    }
+}
+
+/// A public file.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DataFile {
+    /// Its name, without a folder.
+    pub name: String,
+    /// Bytes.
+    pub length: u64,
+    /// Its BLAKE3 root.
+    pub root: Hash,
+}

@@ -1,0 +1,154 @@
+//! Leases and draws over many slots.
+
+use super::draws::NEWCOMER_SLOTS;
+use super::leases::{Lease, LeaseRules, Pool};
+use super::{ControlPage, MISSED_LIMIT};
+use crate::basics::identity::{Hash, PeerKey};
+
+const RULES: LeaseRules = LeaseRules { target: 10, max_lag: 4, window: 1, batch: 1 };
+
+fn key(n: u16) -> PeerKey {
+    let mut bytes = [0; 32];
+    bytes[..2].copy_from_slice(&n.to_be_bytes());
+    PeerKey(bytes)
+}
+
+fn page(members: u16) -> ControlPage {
+    ControlPage::genesis(1, (0..members).map(key).collect(), RULES)
+}
+
+fn close(control: &mut ControlPage, counted: &[(PeerKey, u32)]) {
+    let ordinal = control.closed[0];
+    let drawn: Vec<PeerKey> = control.members.iter().map(|member| member.key).collect();
+    for (key, samples) in counted {
+        let index = control.index_of(key).unwrap();
+        let used = control.members[index].positions().first(u64::from(*samples));
+        control.book(index, &used, u64::from(*samples), 0);
+    }
+    control.closed[0] += 1;
+    let keys: Vec<PeerKey> = counted.iter().map(|(key, _)| *key).collect();
+    control.note_counted(0, &drawn, &keys);
+    control.turn_slot(ordinal, RULES);
+}
+
+/// Every position is with exactly one member, in the pool, or consumed.
+#[test]
+fn leases_never_overlap_and_nothing_is_lost() {
+    let mut control = page(3);
+    let mut used = 0;
+    for round in 0..20u32 {
+        let counted = if round % 3 == 0 { vec![(key(0), 5)] } else { vec![(key(0), 7), (key(1), 4)] };
+        used += counted.iter().map(|(_, samples)| u64::from(*samples)).sum::<u64>();
+        close(&mut control, &counted);
+        let mut held: Vec<(u64, u32)> = control.pool.returned.clone();
+        held.extend(control.members.iter().flat_map(|m| &m.leases).map(|l| (l.start, l.samples)));
+        held.sort_unstable();
+        assert!(held.windows(2).all(|pair| pair[0].0 + u64::from(pair[0].1) <= pair[1].0));
+        let held: u64 = held.iter().map(|(_, samples)| u64::from(*samples)).sum();
+        assert_eq!(held + used, control.pool.next);
+    }
+}
+
+#[test]
+fn a_member_that_is_never_counted_leaves_after_eight_drawn_slots_and_its_lease_returns() {
+    let mut control = page(2);
+    for _ in 0..7 {
+        close(&mut control, &[(key(0), 1)]);
+    }
+    assert!(control.member(&key(1)).is_some());
+    close(&mut control, &[(key(0), 1)]);
+    assert!(control.member(&key(1)).is_none());
+    assert!(control.member(&key(0)).is_some());
+    assert_eq!(control.counted_tokens, 8);
+}
+
+#[test]
+fn silence_on_one_stream_is_silence() {
+    let mut control = ControlPage::genesis(2, vec![key(0), key(1)], RULES);
+    let both = [key(0), key(1)];
+    for round in 0..u32::from(MISSED_LIMIT) {
+        assert!(control.member(&key(1)).is_some(), "after {round} slots");
+        control.note_counted(1, &both, &both[..1]);
+        control.note_counted(0, &both, &both);
+        control.closed[0] += 1;
+        control.turn_slot(round, RULES);
+    }
+    assert!(control.member(&key(1)).is_none() && control.member(&key(0)).is_some());
+}
+
+#[test]
+fn an_unused_lease_expires_after_max_lag_slots_and_goes_to_somebody_first() {
+    let mut control = page(2);
+    let first = control.member(&key(1)).unwrap().leases[0];
+    for _ in 0..RULES.max_lag - 1 {
+        close(&mut control, &[(key(0), 1)]);
+    }
+    assert_eq!(control.member(&key(1)).unwrap().leases[0], first);
+    close(&mut control, &[(key(0), 1)]);
+    let lease_of = |n| control.member(&key(n)).unwrap().leases.clone();
+    assert_ne!(lease_of(1)[0].granted, first.granted);
+    let regranted = [lease_of(0), lease_of(1)].concat();
+    let holds = |lease: &Lease| (lease.start..lease.start + u64::from(lease.samples)).contains(&first.start);
+    assert!(regranted.iter().any(holds));
+}
+
+#[test]
+fn returned_ranges_that_touch_become_one() {
+    let lease = |start, samples| Lease { start, samples, granted: 0 };
+    let mut pool = Pool { next: 100, returned: vec![(10, 5), (30, 1)] };
+    pool.give_back(&[lease(20, 3), lease(15, 5), lease(9, 1), lease(40, u32::MAX), lease(31, 9)]);
+    assert_eq!(pool.returned, [(9, 14), (30, 10), (40, u32::MAX)]);
+}
+
+/// A member that was given crumbs only, too few for a step, could contribute nothing, and so on for ever.
+#[test]
+fn crumbs_that_came_back_are_given_to_nobody() {
+    let rules = LeaseRules { batch: 4, ..RULES };
+    let mut pool = Pool { next: 100, returned: (0..40).map(|n| (10 * n, 1)).collect() };
+    pool.returned.push((500, 4));
+    assert_eq!(pool.take(rules.target, rules.batch), (500, 4));
+    assert_eq!(pool.take(rules.target, rules.batch), (100, 10));
+    assert!(pool.returned.is_empty());
+}
+
+#[test]
+fn draws_are_bounded_deterministic_and_give_newcomers_a_quarter() {
+    let mut control = page(200);
+    control.members.iter_mut().take(100).for_each(|member| member.counted = NEWCOMER_SLOTS);
+    let drawn = control.drawn(0, Hash::of(b"a"), 64);
+    assert_eq!(drawn.len(), 64);
+    assert!(drawn.windows(2).all(|pair| pair[0] < pair[1]));
+    let newcomers = drawn.iter().filter(|key| control.member(key).unwrap().counted == 0).count();
+    assert_eq!(newcomers, 16);
+    assert_eq!(drawn, control.drawn(0, Hash::of(b"a"), 64));
+    assert_ne!(drawn, control.drawn(0, Hash::of(b"b"), 64));
+    control.settle_draws(Hash::of(b"a"), 64);
+    assert_eq!(drawn, control.drawn(0, Hash::of(b"anything later"), 64));
+}
+
+#[test]
+fn whoever_left_and_came_back_has_no_place_in_what_was_open_then() {
+    let mut control = page(3);
+    control.settle_draws(Hash::of(b"a"), 64);
+    control.dismiss(&key(1));
+    assert_eq!(control.drawn(0, Hash::of(b"b"), 64), [key(0), key(2)]);
+    control.admit(key(1), RULES);
+    control.settle_draws(Hash::of(b"b"), 64);
+    assert_eq!(control.drawn(0, Hash::of(b"b"), 64), [key(0), key(2)]);
+    close(&mut control, &[]);
+    assert_eq!(control.drawn(1, Hash::of(b"c"), 64), [key(0), key(1), key(2)]);
+}
+
+/// A quarter of one, two or three places is none: newcomers would never become anything else.
+#[test]
+fn where_few_are_drawn_newcomers_have_a_quarter_of_the_places_in_the_long_run() {
+    let mut control = page(9);
+    control.members.iter_mut().take(4).for_each(|member| member.counted = NEWCOMER_SLOTS);
+    for places in [1, 2, 3] {
+        let drawn = (0..4_000_u32).flat_map(|slot| control.drawn(0, Hash::of(&slot.to_le_bytes()), places));
+        let newcomers = drawn.filter(|key| control.member(key).unwrap().counted == 0).count();
+        // The deviation of 4000 draws with a chance of 1/4 is 27, of 12,000 at most 47.
+        let expected = 1_000 * places;
+        assert!(newcomers.abs_diff(expected) < 150, "{newcomers} of {expected}");
+    }
+}

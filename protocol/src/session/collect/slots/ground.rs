@@ -1,0 +1,54 @@
+//! The certified head, as far as slots are judged by it.
+
+use crate::agreed::block::Slot;
+use crate::agreed::charter::Charter;
+use crate::agreed::membership::Member;
+use crate::agreed::state::State;
+use crate::basics::identity::{Hash, PeerKey, Scope};
+
+/// The certified ground on which slots are judged.
+#[derive(Clone, Copy)]
+pub struct Ground<'a> {
+    /// The charter.
+    pub charter: &'a Charter,
+    /// The state at the head.
+    pub state: &'a State,
+    /// The head block's hash.
+    pub head: Hash,
+}
+
+impl Ground<'_> {
+    /// The scope of statements made on this ground.
+    pub fn scope(&self) -> Scope {
+        Scope { session: self.charter.session, generation: self.state.control.generation }
+    }
+
+    /// Digest of the outer pages that contributions to an open slot are taken against.
+    pub fn base(&self, slot: Slot) -> Hash {
+        self.state.base(&self.charter.manifest.method, slot).digest()
+    }
+
+    /// Who is drawn for each of the open ordinals of all streams, stream 0 first.
+    pub fn draws(&self) -> Vec<(u32, Vec<PeerKey>)> {
+        let window = self.charter.manifest.method.window();
+        let open = self.state.control.closed.iter().flat_map(|next| *next..next.saturating_add(window));
+        open.map(|ordinal| (ordinal, self.drawn(ordinal))).collect()
+    }
+
+    /// Who is drawn for an ordinal.
+    pub fn drawn(&self, ordinal: u32) -> Vec<PeerKey> {
+        let maximum = usize::from(self.charter.manifest.max_contributors);
+        self.state.control.drawn(ordinal, self.head, maximum)
+    }
+
+    /// How many times as long as usual a contribution to a slot may be: a member's first may have another encoding.
+    pub(super) fn longest(&self, slot: Slot, drawn: &[PeerKey]) -> u64 {
+        let is_new = |member: &Member| member.counted == 0 && drawn.binary_search(&member.key).is_ok();
+        if !self.state.control.members.iter().any(is_new) {
+            return 1;
+        }
+        let (method, values) =
+            (&self.charter.manifest.method, self.charter.lengths[usize::from(slot.stream)]);
+        method.blob_bytes(values).div_ceil(method.usual_bytes(values).max(1))
+    }
+}

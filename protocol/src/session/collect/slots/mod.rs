@@ -1,0 +1,372 @@
+//! Open slots: who announced, whose blob is here, when to stop waiting.
+//!
+//! Slot k of a stream opens when slot k - w closed (w = the method's window); only the next of
+//! each stream can close. Decisions return the reason with the verdict.
+
+mod absences;
+mod announcements;
+mod closing;
+mod ground;
+
+pub use announcements::Verdict;
+pub use ground::Ground;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::deadlines::DeadlineEstimator;
+use super::grace::Grace;
+use crate::agreed::block::{Announcement, Counted, Slot};
+use crate::agreed::charter::Charter;
+use crate::agreed::manifest::Pacing;
+use crate::agreed::membership::MAX_MEMBERS;
+use crate::agreed::transition::blob_root;
+use crate::basics::holdings::{Tell, tell};
+use crate::basics::identity::{Hash, PeerKey, Signed};
+use crate::basics::time::{Span, Time};
+use closing::certified_slot_time;
+
+/// The most peers that are known to be away.
+const MAX_GONE: usize = MAX_MEMBERS;
+
+/// Peers that hold a blob before it is announced.
+pub(crate) const COPIES: usize = 2;
+
+/// A contribution as a voter sees it.
+#[derive(Debug, Clone)]
+struct Entry {
+    announcement: Signed<Announcement>,
+    counted: Counted,
+    held: bool,
+    /// When it was here with its blob.
+    arrived: Option<Time>,
+    /// Why this voter would not propose it.
+    rejected: Option<String>,
+}
+
+/// What this voter holds against a contribution, in others' proposals too where it is sure.
+#[derive(Debug, Clone)]
+struct Dispute {
+    reason: String,
+    sure: bool,
+}
+
+#[derive(Debug, Clone)]
+struct OpenSlot {
+    opened: Time,
+    /// Since when no slot is open that comes before it: until then its contributions are not given to anybody.
+    first: Option<Time>,
+    drawn: Vec<PeerKey>,
+    /// How many times as long as usual a contribution may be.
+    longest: u64,
+    entries: BTreeMap<PeerKey, Entry>,
+    /// Who was seen to go while it was open, or before: nobody waits for them, though they may be back
+    /// in time.
+    excused: BTreeSet<PeerKey>,
+    /// Whose announcement does not hold on this head. There is no second one, so nobody waits for it; it is sent again, in
+    /// case the next head knows more.
+    refused: BTreeSet<PeerKey>,
+    /// Who is always too late: nobody waits for it, nor for its blob.
+    late: BTreeSet<PeerKey>,
+    /// It was open before this peer came back: how long those drawn have had, others know better.
+    older: bool,
+    /// Whose contribution this voter found to be made up.
+    disputed: BTreeMap<PeerKey, Dispute>,
+    /// All who were drawn left, and others are there for the next: nobody is waited for.
+    vacated: bool,
+    complete: bool,
+    /// Since when nothing is waited for.
+    whole: Option<Time>,
+}
+
+/// A slot that closed without half or more of those whom this voter waited for.
+#[derive(Debug, Clone)]
+struct Missed {
+    ordinal: u32,
+    opened: Time,
+    /// Who is still to come.
+    missing: BTreeSet<PeerKey>,
+}
+
+/// All open slots of a session.
+#[derive(Debug)]
+pub struct Slots {
+    open: BTreeMap<Slot, OpenSlot>,
+    /// Announcements for the slot after the last open one, at most one per stream and key.
+    early: BTreeMap<(u16, PeerKey), Signed<Announcement>>,
+    /// Who was here and is not any more.
+    gone: BTreeSet<PeerKey>,
+    /// Who lost what it worked on, here or not, and announced nothing since.
+    behind: BTreeSet<PeerKey>,
+    /// Who came too late for several slots in a row and was not counted since, member or not: its line may be too thin.
+    late: BTreeSet<PeerKey>,
+    deadlines: Vec<DeadlineEstimator>,
+    /// The shortest deadline that the manifest allows.
+    minimum: Span,
+    /// The last such slot of each stream: when all came after all, it should have lasted so long.
+    missed: BTreeMap<u16, Missed>,
+    /// How long this peer works on a slot, if it knows.
+    own_slot_time: Option<Span>,
+    /// How long it takes to push a contribution of the usual length to [`COPIES`] others.
+    push_time: Span,
+    /// What the members' certified speeds say, for want of that: after a restart, or on a voter that
+    /// does not train, nothing else is known of how long a slot may take.
+    certified_slot_time: Option<Span>,
+    /// Slots of one stream that are open at a time.
+    window: u32,
+    /// By stream, where slots do not wait for the slow.
+    graces: Vec<Grace>,
+}
+
+impl Slots {
+    /// No slot is open before the first `refresh`.
+    pub fn new(charter: &Charter) -> Slots {
+        let bounds = charter.manifest.deadline;
+        let streams = usize::from(charter.manifest.method.streams());
+        Slots {
+            open: BTreeMap::new(),
+            early: BTreeMap::new(),
+            gone: BTreeSet::new(),
+            behind: BTreeSet::new(),
+            late: BTreeSet::new(),
+            deadlines: vec![DeadlineEstimator::new(bounds.minimum, bounds.maximum); streams],
+            minimum: bounds.minimum,
+            missed: BTreeMap::new(),
+            own_slot_time: None,
+            push_time: Span::ZERO,
+            certified_slot_time: None,
+            window: charter.manifest.method.window(),
+            graces: match charter.manifest.pacing {
+                Pacing::Decoupled { quorum_percent } => vec![Grace::new(quorum_percent); streams],
+                Pacing::Uniform | Pacing::Proportional { .. } => Vec::new(),
+            },
+        }
+    }
+
+    /// Tells how much is held.
+    pub fn holdings(&self, charter: &Charter, to: Tell<'_>) {
+        let method = &charter.manifest.method;
+        let (streams, contributors) =
+            (usize::from(method.streams()), usize::from(charter.manifest.max_contributors));
+        let fullest = |held: fn(&OpenSlot) -> usize| self.open.values().map(held).max().unwrap_or(0);
+        // Those of the head stay while a state is rebuilt from an older one.
+        tell(to, "open slots", self.open.len(), 2 * streams * method.window() as usize);
+        tell(to, "contributions to a slot", fullest(|open| open.entries.len()), contributors);
+        // Those who are away when it opens, or when this peer comes back, and then those who are drawn.
+        let excused = 2 * MAX_GONE + contributors;
+        tell(to, "members nobody waits for", fullest(|open| open.excused.len()), excused);
+        tell(to, "contributors that are refused", fullest(|open| open.refused.len()), contributors);
+        tell(to, "contributors that are always late", fullest(|open| open.late.len()), contributors);
+        tell(to, "contributors that are disputed", fullest(|open| open.disputed.len()), contributors);
+        tell(to, "early announcements", self.early.len(), streams * MAX_MEMBERS);
+        tell(to, "peers that are away", self.gone.len(), MAX_GONE);
+        tell(to, "peers that began anew", self.behind.len(), MAX_GONE);
+        tell(to, "peers that are always late", self.late.len(), MAX_GONE);
+        let times = self.deadlines.iter().map(DeadlineEstimator::observed).max().unwrap_or(0);
+        let missed = self.missed.values().map(|missed| missed.missing.len()).max().unwrap_or(0);
+        tell(to, "contributors that came too late", missed, contributors);
+        tell(to, "slot times", times, DeadlineEstimator::KEPT);
+    }
+
+    /// How long this peer itself works on a slot.
+    pub fn set_own_slot_time(&mut self, span: Span) {
+        self.own_slot_time = Some(span);
+    }
+
+    /// How long it takes after that until [`COPIES`] others hold a contribution of the usual length.
+    pub fn set_push_time(&mut self, span: Span) {
+        self.push_time = span;
+    }
+
+    /// Adopts a new head: closed slots go, new ones open. Returns early announcements that now
+    /// have their slot and must be received again.
+    pub fn refresh(&mut self, now: Time, ground: Ground<'_>) -> Vec<Signed<Announcement>> {
+        self.certified_slot_time = certified_slot_time(ground);
+        self.gone.retain(|key| ground.state.control.has_part(key));
+        self.behind.retain(|key| ground.state.control.index_of(key).is_some());
+        self.note_late(ground);
+        let closed = &ground.state.control.closed;
+        let over = self.open.extract_if(.., |slot, _| slot.ordinal < closed[usize::from(slot.stream)]);
+        let graces = &mut self.graces;
+        let missed = over.filter_map(|(slot, open)| {
+            if let Some(grace) = graces.get_mut(usize::from(slot.stream)) {
+                grace.observe(&open.arrivals(), open.drawn.len());
+            }
+            Some((slot.stream, open.missed(slot.ordinal)?))
+        });
+        self.missed.extend(missed);
+        let window = self.window;
+        for (stream, next) in closed.iter().enumerate() {
+            let late = self.excused_as_late(&ground.state.control, stream);
+            for ordinal in *next..next + window {
+                if !ground.state.control.has_draw(ordinal) || !ground.charter.has_begun(&ground.state.control)
+                {
+                    // No stream runs ahead of stream 0, which draws the contributors of all.
+                    continue;
+                }
+                let slot = Slot { stream: stream as u16, ordinal };
+                let drawn = ground.drawn(ordinal);
+                let open = self.open.entry(slot).or_insert_with(|| OpenSlot {
+                    opened: now,
+                    first: None,
+                    drawn: Vec::new(),
+                    longest: 1,
+                    entries: BTreeMap::new(),
+                    excused: self.gone.union(&self.behind).copied().collect(),
+                    refused: BTreeSet::new(),
+                    late: BTreeSet::new(),
+                    older: false,
+                    disputed: BTreeMap::new(),
+                    vacated: false,
+                    complete: false,
+                    whole: None,
+                });
+                open.vacated = drawn.is_empty() && !ground.state.control.members.is_empty();
+                // Who left is not drawn any more, even if it is back.
+                open.entries.retain(|key, _| drawn.binary_search(key).is_ok());
+                open.disputed.retain(|key, _| drawn.binary_search(key).is_ok());
+                open.refused.clear();
+                open.longest = ground.longest(slot, &drawn);
+                open.late = drawn.iter().filter(|key| late.contains(key)).copied().collect();
+                open.drawn = drawn;
+            }
+        }
+        self.note_first(now, ground);
+        self.reindex(ground);
+        self.judge_again(ground);
+        let open = &self.open;
+        let (ready, early) = std::mem::take(&mut self.early)
+            .into_iter()
+            .partition::<BTreeMap<_, _>, _>(|(_, signed)| open.contains_key(&signed.content.slot));
+        self.early = early;
+        self.early.retain(|(_, key), _| ground.state.control.index_of(key).is_some());
+        self.early.retain(|_, signed| {
+            closed.get(usize::from(signed.content.slot.stream)).is_some_and(|next| {
+                signed.content.slot.ordinal >= *next && signed.content.slot.ordinal <= next + window
+            })
+        });
+        ready.into_values().collect()
+    }
+
+    /// Notes whose turn it is: the streams' slots have one order for all peers.
+    fn note_first(&mut self, now: Time, ground: Ground<'_>) {
+        let schedule = ground.charter.manifest.method.schedule();
+        let due = |slot: &Slot| schedule.due(slot.stream, slot.ordinal);
+        let Some(first) = self.open.keys().map(due).min() else { return };
+        for (_, open) in self.open.iter_mut().filter(|(slot, _)| due(slot) == first) {
+            open.first.get_or_insert(now);
+        }
+    }
+
+    /// A blob arrived.
+    pub fn blob_stored(&mut self, now: Time, root: &Hash) {
+        for entry in self.open.values_mut().flat_map(|open| open.entries.values_mut()) {
+            if blob_root(&entry.counted.payload) == Some(*root) {
+                entry.held = true;
+                entry.arrived.get_or_insert(now);
+            }
+        }
+    }
+
+    /// A blob that was here cannot be read any more.
+    pub fn blob_lost(&mut self, root: &Hash) {
+        for entry in self.open.values_mut().flat_map(|open| open.entries.values_mut()) {
+            if blob_root(&entry.counted.payload) == Some(*root) {
+                entry.held = false;
+            }
+        }
+    }
+
+    /// Blobs announced and not here yet, with their authors.
+    pub fn missing(&self) -> Vec<(Hash, u64, PeerKey)> {
+        let entries = self.open.values().flat_map(|open| open.entries.values());
+        let missing = entries.filter(|entry| !entry.held && entry.rejected.is_none());
+        missing
+            .filter_map(|entry| {
+                entry.counted.payload.blob().map(|(root, length)| (root, length, entry.announcement.by))
+            })
+            .collect()
+    }
+
+    /// Notes for which slots nothing is waited for any more.
+    pub fn note_whole(&mut self, now: Time) {
+        for open in self.open.values_mut() {
+            open.whole = open.is_whole().then(|| open.whole.unwrap_or(now));
+        }
+    }
+
+    /// The blobs announced for open slots.
+    pub fn blobs(&self) -> impl Iterator<Item = (Slot, Hash)> {
+        let entries =
+            self.open.iter().flat_map(|(slot, open)| open.entries.values().map(|entry| (*slot, entry)));
+        entries.filter_map(|(slot, entry)| Some((slot, blob_root(&entry.counted.payload)?)))
+    }
+
+    /// All of them.
+    pub fn roots(&self) -> BTreeSet<Hash> {
+        self.blobs().map(|(_, root)| root).collect()
+    }
+
+    /// What a member announced for open slots, and before it for slots that are not open yet.
+    pub fn announcements_of(&self, member: &PeerKey) -> Vec<Signed<Announcement>> {
+        let early = self.early.values().filter(|signed| signed.by == *member);
+        let entries = self.open.values().filter_map(|open| open.entries.get(member));
+        early.chain(entries.map(|entry| &entry.announcement)).cloned().collect()
+    }
+
+    /// Those that are open.
+    pub fn open(&self) -> impl Iterator<Item = Slot> {
+        self.open.keys().copied()
+    }
+
+    /// Whether a slot is among the open ones.
+    pub fn is_open(&self, slot: Slot) -> bool {
+        self.open.contains_key(&slot)
+    }
+}
+
+impl OpenSlot {
+    fn is_announced(&self) -> bool {
+        let here = |key: &PeerKey| self.entries.contains_key(key) || self.is_excused(key);
+        let excused = self.excused.len() + self.refused.len() + self.late.len();
+        let enough = self.entries.len() + excused >= self.drawn.len();
+        self.vacated || (enough && !self.entries.is_empty() && self.drawn.iter().all(here))
+    }
+
+    /// Whether nobody waits for one that was drawn.
+    fn is_excused(&self, key: &PeerKey) -> bool {
+        [&self.excused, &self.refused, &self.late].iter().any(|excused| excused.contains(key))
+    }
+
+    fn is_whole(&self) -> bool {
+        let settled = |(key, entry): (&PeerKey, &Entry)| entry.is_settled() || self.late.contains(key);
+        self.is_announced() && self.entries.iter().all(settled)
+    }
+
+    /// Those who did not come while it was open, if they are at least half of those waited for.
+    fn missed(self, ordinal: u32) -> Option<Missed> {
+        let waited_for = self.drawn.into_iter().filter(|key| !self.excused.contains(key));
+        let (came, missing): (BTreeSet<PeerKey>, BTreeSet<PeerKey>) =
+            waited_for.partition(|key| self.entries.contains_key(key));
+        let wrong = !self.older && !missing.is_empty() && missing.len() >= came.len();
+        wrong.then_some(Missed { ordinal, opened: self.opened, missing })
+    }
+
+    /// When what can be proposed was here, ascending.
+    fn arrivals(&self) -> Vec<Time> {
+        let good = self.entries.values().filter(|entry| entry.held && entry.rejected.is_none());
+        let mut arrivals: Vec<Time> = good.filter_map(|entry| entry.arrived).collect();
+        arrivals.sort_unstable();
+        arrivals
+    }
+
+    fn proposable(&self) -> Vec<Counted> {
+        let good = self.entries.values().filter(|entry| entry.held && entry.rejected.is_none());
+        good.map(|entry| entry.counted.clone()).collect()
+    }
+}
+
+impl Entry {
+    fn is_settled(&self) -> bool {
+        self.held || self.rejected.is_some()
+    }
+}

@@ -1,0 +1,257 @@
+//! The engine's next order: a change of theta, an encoding, steps, or why there is none.
+//!
+//! Streams have one order for all peers, and a peer contributes to earlier open slots before it waits for a certificate:
+//! else peers out of step wait for each other in a circle.
+
+use super::{Change, Training};
+use crate::agreed::block::Slot;
+use crate::agreed::membership::{Lease, positions};
+use crate::agreed::state::State;
+use crate::basics::identity::Hash;
+use crate::basics::time::Span;
+use crate::session::contribute::worker::{Samples, Work};
+use crate::session::event::Waiting;
+use crate::session::one_byte::batch::Batch;
+
+/// One order trains about this long, so that a certificate is merged soon after it comes.
+const CHUNK: Span = Span::millis(100);
+
+/// What the engine should do next.
+#[derive(Debug)]
+pub enum Next {
+    /// This order.
+    Work(Work),
+    /// The batch of steps is over: nothing has to be computed for the contribution to its slot.
+    Contribute(Slot),
+    /// Nothing, because of this.
+    Wait(Waiting),
+}
+
+impl Training {
+    /// What theta still needs before it can be saved for good, however early it comes.
+    pub fn settle(&mut self, state: &State) -> Option<Work> {
+        if self.reset {
+            return Some(self.reset_to(state));
+        }
+        self.begin_rounds(state);
+        let changes = self.streams.iter_mut().enumerate();
+        let mut changes = changes.filter_map(|(fragment, s)| Some((fragment, s.changes.pop_front()?)));
+        let (fragment, change) = changes.next()?;
+        Some(self.carry_out(fragment, change))
+    }
+
+    /// What the engine should do now; nothing else is in progress.
+    pub fn next(&mut self, state: &State) -> Next {
+        if self.has_assignments() {
+            return self.next_assigned(state);
+        }
+        if self.reset {
+            return Next::Work(self.reset_to(state));
+        }
+        if self.has_batches() {
+            return self.next_in_batch(state);
+        }
+        self.begin_rounds(state);
+        if let Some(work) = self.due_change() {
+            return Next::Work(work);
+        }
+        if let Some(waiting) = self.why_wait() {
+            return Next::Wait(waiting);
+        }
+        let limit = self.overrun_limit(state);
+        let waiting = match self.due_stream(state) {
+            Some(due) if let Some(slot) = self.open_slot(due, state) => return self.contribute(slot, state),
+            due if (due.is_none() || self.trains_on()) && self.step < limit => match self.train(limit, state)
+            {
+                Some(work) => return Next::Work(work),
+                None => Waiting::Turn,
+            },
+            _ => Waiting::Certificate,
+        };
+        match self.owed_stream(state, waiting) {
+            Some(owed) => {
+                self.bring_forward(owed, self.step);
+                self.next(state)
+            }
+            None => Next::Wait(waiting),
+        }
+    }
+
+    /// A stream is contributed to at `step`, if it was to be later.
+    pub(super) fn bring_forward(&mut self, index: usize, step: u64) {
+        let due = self.streams[index].due;
+        self.streams[index].due = due.min(step);
+        if index == 0 && self.finish_at == Some(due) {
+            // That contribution was to be the last.
+            self.finish_at = Some(due.min(step));
+        }
+    }
+
+    /// The newest outer parameters: whatever waited for a fragment is in them.
+    pub(super) fn reset_to(&mut self, state: &State) -> Work {
+        (self.reset, self.given, self.follows) = (false, 0, false);
+        self.batch.iter_mut().for_each(Batch::was_reset);
+        self.streams.iter_mut().for_each(|stream| stream.changes.clear());
+        Work::Reset { outer: state.arrays[0].clone(), forget: std::mem::take(&mut self.forget) }
+    }
+
+    fn due_change(&mut self) -> Option<Work> {
+        for (fragment, stream) in self.streams.iter_mut().enumerate() {
+            let ready = match stream.changes.front() {
+                // A contribution that is due needs theta merged, however early.
+                Some(Change::Merge { not_before, .. }) => *not_before <= self.step || stream.due <= self.step,
+                Some(Change::Rebase { .. } | Change::Begin { .. } | Change::PutBack { .. }) => true,
+                None => false,
+            };
+            if ready && let Some(change) = stream.changes.pop_front() {
+                return Some(self.carry_out(fragment, change));
+            }
+        }
+        None
+    }
+
+    fn carry_out(&mut self, fragment: usize, change: Change) -> Work {
+        let alpha = self.charter.manifest.method.alpha();
+        match change {
+            Change::Merge { outer, .. } => {
+                self.follows = false;
+                Work::Merge { fragment, outer, alpha }
+            }
+            Change::Rebase { base, now } => Work::Rebase { fragment, base, now },
+            Change::Begin { outer } => Work::Begin { fragment, outer },
+            Change::PutBack { slot } => Work::PutBack { slot },
+        }
+    }
+
+    fn why_wait(&self) -> Option<Waiting> {
+        if self.stopped.is_some() {
+            return self.stopped;
+        }
+        if self.paused {
+            return Some(Waiting::Paused);
+        }
+        (!self.member || self.drawn.is_empty() || self.is_past_finish()).then_some(Waiting::Turn)
+    }
+
+    /// The local step at which training waits for a certificate.
+    fn overrun_limit(&self, state: &State) -> u64 {
+        if self.has_rounds() {
+            // The next slot's parameters come with the certificate.
+            let open = (0..self.streams.len()).any(|index| self.open_slot(index, state).is_some());
+            return if open { u64::MAX } else { self.step };
+        }
+        let method = &self.charter.manifest.method;
+        let slack = u64::from(method.tau()) + u64::from(method.overrun_steps());
+        let in_flight = self.streams.iter().flat_map(|stream| &stream.in_flight);
+        in_flight.map(|flight| flight.at + slack).min().unwrap_or(u64::MAX)
+    }
+
+    /// Of the streams that are due the one whose slot comes first; one that can be contributed to, if
+    /// there is any.
+    fn due_stream(&self, state: &State) -> Option<usize> {
+        let is_due = |index: &usize| {
+            let stream = &self.streams[*index];
+            stream.due <= self.step && stream.steps > 0 && !self.is_undrawn(*index, state)
+        };
+        let first = |index: &usize| (self.open_slot(*index, state).is_none(), self.turn(*index, state));
+        (0..self.streams.len()).filter(is_due).min_by_key(first)
+    }
+
+    /// What others may be waiting for while this peer waits: a slot before the one that it announced
+    /// and may not train past; any slot if it has no samples left to train on.
+    ///
+    /// Peers can be out of step, after a restart or a slot that closed without them. Then those who
+    /// wait for the first of two slots to close and those who wait for the second would wait in a
+    /// circle until the deadline, and in the same way at the next slots.
+    fn owed_stream(&self, state: &State, waiting: Waiting) -> Option<usize> {
+        let schedule = self.charter.manifest.method.schedule();
+        let streams = self.streams.iter().enumerate();
+        let flights = streams.flat_map(|(index, s)| s.in_flight.iter().map(move |flight| (index, flight)));
+        let last = match waiting {
+            Waiting::Turn => u64::MAX,
+            _ => flights.map(|(index, flight)| schedule.due(index as u16, flight.ordinal)).max()?,
+        };
+        let owed = |index: &usize| {
+            let open = self.open_slot(*index, state).is_some();
+            self.turn(*index, state) < last && self.streams[*index].steps > 0 && open
+        };
+        (0..self.streams.len()).filter(owed).min_by_key(|index| self.turn(*index, state))
+    }
+
+    /// Where a stream's open slot stands in the order that is the same for all peers.
+    fn turn(&self, index: usize, state: &State) -> u64 {
+        self.charter.manifest.method.schedule().due(index as u16, state.control.closed[index])
+    }
+
+    /// Changes of theta that came before are carried out: `due_change` does not let one wait here.
+    pub(super) fn contribute(&self, slot: Slot, state: &State) -> Next {
+        let outer = self.streams[usize::from(slot.stream)].base.clone();
+        let estimate = state.estimates.get(&self.me).cloned();
+        Next::Work(Work::Encode { slot, outer, estimate, noise: self.noise(slot) })
+    }
+
+    /// The same again whenever this peer encodes for this slot, and another for every other peer.
+    fn noise(&self, slot: Slot) -> u64 {
+        let mut place = self.me.0.to_vec();
+        place.extend_from_slice(&slot.stream.to_le_bytes());
+        place.extend_from_slice(&slot.ordinal.to_le_bytes());
+        Hash::of(&place).0.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
+    }
+
+    /// The next inner steps, up to local step `limit`; `None` if the leases are used up.
+    pub(super) fn train(&mut self, limit: u64, state: &State) -> Option<Work> {
+        let rates = self.charter.manifest.combine.follows().filter(|rates| rates.concerns_members());
+        if rates.is_some() && !std::mem::replace(&mut self.follows, true) {
+            return Some(Work::Follow { rounds: state.arrays[1].clone() });
+        }
+        let next_due = self.streams.iter().map(|stream| stream.due).filter(|due| *due > self.step).min();
+        let merges = self.streams.iter().filter_map(|stream| match stream.changes.front() {
+            Some(Change::Merge { not_before, .. }) => Some(*not_before),
+            _ => None,
+        });
+        let limit = merges.chain(next_due).min().unwrap_or(u64::MAX).min(limit);
+        let chunk = match self.step_time {
+            0 => 1,
+            micros => (CHUNK.0 / micros).clamp(1, 1024),
+        };
+        let steps = chunk.min(limit.saturating_sub(self.step)) as u32;
+        let samples = match self.charter.manifest.data.is_private() {
+            true => Samples::Own,
+            false => Samples::Leased(self.leased_samples(steps)?),
+        };
+        let steps = match &samples {
+            Samples::Own => steps,
+            Samples::Leased(samples) => samples.len() as u32 / self.charter.manifest.training.batch,
+        };
+        let progress = (0..steps).map(|ahead| self.progress(ahead)).collect();
+        Some(Work::Train { samples, progress })
+    }
+
+    /// Samples for up to `steps` steps from the unused part of the leases; at least one step's.
+    fn leased_samples(&mut self, steps: u32) -> Option<Vec<u64>> {
+        let batch = u64::from(self.charter.manifest.training.batch);
+        let flights = &self.streams[0].in_flight;
+        let free = |leases: &[Lease]| {
+            let unused = positions(leases).without(&self.used);
+            flights.iter().fold(unused, |unused, flight| unused.without(&flight.work.samples))
+        };
+        // Those first that last until the slot closes for which they are used: with others the work would be void.
+        let next = flights.back().map_or(0, |flight| flight.ordinal + 1).max(self.closed);
+        let lasts = |lease: &&Lease| lease.granted.saturating_add(self.charter.manifest.max_lag) > next;
+        let lasting: Vec<Lease> = self.leases.iter().filter(lasts).copied().collect();
+        let unused = Some(free(&lasting)).filter(|unused| unused.len() >= batch);
+        let unused = unused.unwrap_or_else(|| free(&self.leases));
+        let whole = (unused.len() / batch * batch).min(u64::from(steps) * batch);
+        self.in_use = unused.first(whole);
+        (whole > 0).then(|| self.in_use.iter().collect())
+    }
+
+    /// Share of the budget: counted tokens, and own ones since, times the contributors drawn.
+    fn progress(&self, ahead: u32) -> f32 {
+        let per_step = self.tokens_per_step();
+        let own = self.streams[0].uncounted_tokens() + u64::from(ahead) * per_step;
+        let counted = if self.charter.counts_rounds() { 1 } else { u64::from(self.contributors) };
+        let tokens = self.counted_tokens + own * counted;
+        (tokens as f64 / self.charter.manifest.training.budget_tokens.max(1) as f64).min(1.0) as f32
+    }
+}

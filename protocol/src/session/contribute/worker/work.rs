@@ -1,0 +1,129 @@
+//! What a session orders, and what it hears back.
+
+use super::engine::{EngineFailure, Evaluation, Samples};
+use crate::agreed::block::Slot;
+use crate::agreed::state::Array;
+use crate::basics::identity::PeerKey;
+use crate::method::one_byte::{Measurement, Opening};
+use crate::session::one_byte::batch::Step;
+
+/// An order to the engine.
+#[derive(Debug, Clone)]
+pub enum Work {
+    /// Inner steps, one per entry of `progress`; where theta stays at the outer parameters, the gradients of as
+    /// many batches are added to those before.
+    Train {
+        /// What to train on.
+        samples: Samples,
+        /// Share of the token budget at each step.
+        progress: Vec<f32>,
+    },
+    /// Take the pseudo-gradient of a fragment against `outer` and encode it; or the gradient, against what
+    /// the others know of it.
+    Encode {
+        /// For which slot.
+        slot: Slot,
+        /// The fragment's outer parameters.
+        outer: Array,
+        /// What is known of this peer's gradient, where the method keeps that and a contribution was counted.
+        estimate: Option<Array>,
+        /// What is random in the encoding follows from it.
+        noise: u64,
+    },
+    /// The fragment's last contribution is counted: theta <- alpha theta + (1 - alpha) outer, and the
+    /// residual is what that contribution left out.
+    Merge {
+        /// The fragment.
+        fragment: usize,
+        /// Its outer parameters.
+        outer: Array,
+        /// Share of the local parameters kept.
+        alpha: f32,
+    },
+    /// theta += now - base: carries uncounted work over to newer outer parameters.
+    Rebase {
+        /// The fragment.
+        fragment: usize,
+        /// Outer parameters that theta is relative to.
+        base: Array,
+        /// Outer parameters that it shall be relative to.
+        now: Array,
+    },
+    /// theta <- outer: a slot that starts at parameters of its own begins.
+    Begin {
+        /// The fragment.
+        fragment: usize,
+        /// Its outer parameters.
+        outer: Array,
+    },
+    /// Learning rates follow the last round, before the next one's steps.
+    Follow {
+        /// What is replicated of the rounds, by fragment.
+        rounds: Vec<Array>,
+    },
+    /// theta -= what was sent for a slot of the method's window that closed without it.
+    PutBack {
+        /// The slot.
+        slot: Slot,
+    },
+    /// theta <- outer, everywhere; the inner optimizer stays.
+    Reset {
+        /// Outer parameters by fragment.
+        outer: Vec<Array>,
+        /// Nor is anything left of the residual: a contribution was counted of which it knows nothing.
+        forget: bool,
+    },
+    /// Apply these lists to theta, then measure this step's samples at it.
+    Measure {
+        /// What the batch of steps opened with.
+        opening: Opening,
+        /// The step.
+        step: u32,
+        /// Whose samples.
+        member: PeerKey,
+        /// Lists of the steps that theta has not behind it yet.
+        lists: Vec<Step>,
+        /// What to measure on.
+        samples: Samples,
+    },
+    /// Validation loss of the outer parameters; theta is untouched.
+    Evaluate {
+        /// Outer parameters by fragment.
+        outer: Vec<Array>,
+    },
+    /// Save theta, the inner optimizer and the residual.
+    Save,
+    /// Restore what `Save` returned.
+    Restore(Vec<u8>),
+}
+
+/// What came of an order.
+#[derive(Debug, Clone)]
+pub enum WorkDone {
+    /// `Train`: the loss of each step.
+    Trained(Vec<f32>),
+    /// `Encode`: the payload.
+    Encoded {
+        /// The slot.
+        slot: Slot,
+        /// The codec's payload.
+        bytes: Vec<u8>,
+    },
+    /// `Measure`.
+    Measured {
+        /// The step.
+        step: u32,
+        /// Whose samples.
+        member: PeerKey,
+        /// What was found.
+        found: Measurement,
+    },
+    /// `Merge`, `Rebase`, `Begin`, `Follow`, `PutBack`, `Reset`, `Restore`.
+    Applied,
+    /// `Evaluate`.
+    Evaluated(Evaluation),
+    /// `Save`.
+    Saved(Vec<u8>),
+    /// It failed; theta is as it was, or as after the last good step.
+    Failed(EngineFailure),
+}

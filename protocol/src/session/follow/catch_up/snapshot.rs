@@ -1,0 +1,102 @@
+//! Checks the offer of a snapshot, and puts its pages together.
+
+use std::sync::Arc;
+
+use crate::agreed::block::{Block, Height};
+use crate::agreed::charter::Charter;
+use crate::agreed::election::Sitting;
+use crate::agreed::membership::ControlPage;
+use crate::agreed::state::{Page, State, state_digest};
+use crate::basics::identity::{Hash, PeerKey};
+use crate::session::message::SnapshotOffer;
+
+/// Why a snapshot offer is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum OfferError {
+    /// It is not newer than the state at hand.
+    #[error("the snapshot is of height {0}, not newer than ours")]
+    NotNewer(Height),
+    /// No quorum signed its block.
+    #[error("the snapshot's block is not certified")]
+    NotCertified,
+    /// Control page and pages do not hash to the block's digest.
+    #[error("the snapshot's pages do not have its block's digest")]
+    Digest,
+    /// The control page does not decode, or the number of pages is not the layout's.
+    #[error("the snapshot is malformed: {0}")]
+    Malformed(String),
+}
+
+/// Checks an offer against the charter; `head` is the height at hand. `sitting`, who votes as far as
+/// that is known, is led on by the blocks that come with the offer, also if they do not lead to it.
+pub fn check_offer(
+    charter: &Charter,
+    sitting: &mut Sitting,
+    head: Height,
+    offer: &SnapshotOffer,
+) -> Result<(), OfferError> {
+    let height = offer.block.block.height;
+    if height <= head {
+        return Err(OfferError::NotNewer(height));
+    }
+    let led = offer.seatings.iter().all(|block| sitting.advance(charter, block));
+    // The snapshot's own block may be the last that changed the seats.
+    let last = led && offer.seatings.last() == Some(&offer.block);
+    if !last && !sitting.certifies(charter, &offer.block) {
+        return Err(OfferError::NotCertified);
+    }
+    let control = ControlPage::from_bytes(&offer.control);
+    let control = control.map_err(|error| OfferError::Malformed(error.to_string()))?;
+    let expected = charter.shape().page_sizes(&control).len();
+    if offer.pages.len() != expected {
+        return Err(OfferError::Malformed(format!("{} pages instead of {expected}", offer.pages.len())));
+    }
+    if state_digest(&offer.control, offer.pages.iter().copied()) != offer.block.block.digest {
+        return Err(OfferError::Digest);
+    }
+    if control.height != height || control.closed.len() != usize::from(charter.manifest.method.streams()) {
+        return Err(OfferError::Malformed("the control page is of another height or method".into()));
+    }
+    Ok(())
+}
+
+/// Who signed the certificate of a checked offer's block: `seats` are those that led there.
+pub fn certifiers<'a>(offer: &'a SnapshotOffer, seats: &'a [PeerKey]) -> &'a [PeerKey] {
+    let height = offer.block.block.height;
+    let before =
+        offer.seatings.iter().map(|certified| &certified.block).filter(|block| block.height < height);
+    let seats = before.filter_map(Block::seating).next_back().map_or(seats, |seating| &seating.seats);
+    offer.block.block.reset().map_or(seats, |reset| &reset.content.seats)
+}
+
+/// Puts a snapshot's pages together, where it blocks nobody.
+#[derive(Debug, Clone)]
+pub struct AssembleJob {
+    charter: Arc<Charter>,
+    offer: SnapshotOffer,
+}
+
+impl AssembleJob {
+    /// A job for a checked offer.
+    pub fn new(charter: Arc<Charter>, offer: SnapshotOffer) -> AssembleJob {
+        AssembleJob { charter, offer }
+    }
+
+    /// Reads every page by root and builds the state.
+    pub fn run(&self, read: &mut dyn FnMut(&Hash) -> Result<Vec<u8>, String>) -> Result<Box<State>, String> {
+        let control = ControlPage::from_bytes(&self.offer.control).map_err(|error| error.to_string())?;
+        let mut failed = None;
+        let state = State::assemble(control, &self.charter.shape(), &self.offer.pages, |root, values| {
+            let bytes = read(&root).unwrap_or_else(|error| {
+                failed = Some(error);
+                Vec::new()
+            });
+            Page::from_bytes(root, &bytes, values)
+        });
+        match (state, failed) {
+            (_, Some(error)) => Err(error),
+            (Ok(state), None) => Ok(Box::new(state)),
+            (Err(error), None) => Err(error.to_string()),
+        }
+    }
+}

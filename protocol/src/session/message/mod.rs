@@ -1,0 +1,246 @@
+//! The messages peers exchange on the control plane, and their sizes.
+
+#[cfg(test)]
+mod tests;
+
+use bincode::{Decode, Encode};
+
+use crate::agreed::block::{
+    Admittance, Announcement, Block, CertifiedBlock, Height, HeldOut, Join, Leave, Presence, Proposal, Reset,
+    Revocation, Slot, Stand, Unmasking, Vote,
+};
+use crate::agreed::circle::Circle;
+use crate::agreed::committee::MAX_SEATS;
+use crate::agreed::limits::{self, check_block, check_certified, check_payload, is_possible};
+use crate::basics::identity::{Hash, PeerKey, Signed};
+use crate::basics::wire::{WireError, decode, encode};
+
+/// Everything a peer may say on the control plane.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub enum Message {
+    /// A contribution, with peers that hold its blob already.
+    Announce {
+        /// The signed announcement.
+        announcement: Signed<Announcement>,
+        /// Hints, not signed.
+        mirrors: Vec<PeerKey>,
+        /// The author does not reach every voter: pass it on to the others.
+        relay: bool,
+    },
+    /// A proposal with the block's body.
+    Propose {
+        /// The signed proposal.
+        proposal: Signed<Proposal>,
+        /// The block whose hash it names.
+        block: Block,
+    },
+    /// A prevote or precommit.
+    Vote(Signed<Vote>),
+    /// A certified block.
+    Block(CertifiedBlock),
+    /// A request to become a member.
+    Join(Signed<Join>),
+    /// A member's farewell.
+    Leave(Signed<Leave>),
+    /// Where the sender's data plane listens: sent on connecting, read by the driver.
+    Hello {
+        /// Socket addresses as text.
+        data: Vec<String>,
+        /// Whether the sender has the receiver's: if not, the receiver answers with its own. Either
+        /// side may open the session after the other greeted it in vain.
+        known: bool,
+    },
+    /// "My chain ends here": sent on connecting and now and then.
+    Head {
+        /// Height of the sender's last certified block.
+        height: Height,
+    },
+    /// Asks for certified blocks from a height on.
+    GetBlocks {
+        /// The first height wanted.
+        from: Height,
+    },
+    /// The answer to `GetBlocks`.
+    Blocks(BlockReply),
+    /// Asks for the newest snapshot, and for the blocks that led to its seats.
+    GetSnapshot {
+        /// The height up to which the asking peer knows who votes.
+        since: Height,
+    },
+    /// The answer to `GetSnapshot`.
+    Snapshot(Option<SnapshotOffer>),
+    /// Asks for the session's signed manifest.
+    GetManifest,
+    /// The answer to `GetManifest`: the bytes of a `SignedManifest`, checked by whoever asked.
+    Manifest(Vec<u8>),
+    /// Asks what the sender's key said that may still matter.
+    GetStatements,
+    /// The answer to `GetStatements`.
+    Statements(Box<Statements>),
+    /// A voter is there.
+    Presence(Signed<Presence>),
+    /// A member would take a seat, or would not any more.
+    Stand(Signed<Stand>),
+    /// The founder starts a committee anew.
+    Reset(Signed<Reset>),
+    /// Asks a member where other members listen.
+    GetPeers,
+    /// The answer to `GetPeers`, read by the driver.
+    Peers(Vec<Introduction>),
+    /// Asks a member to dial the sender, so that it knows whether others can; read by the driver.
+    DialBack,
+    /// The sender's samples of a step, for whoever orders the batch.
+    Samples {
+        /// The batch's slot.
+        slot: Slot,
+        /// The step.
+        step: u32,
+        /// A byte for each.
+        bytes: Vec<u8>,
+    },
+    /// The order of a step's samples.
+    List {
+        /// The batch's slot.
+        slot: Slot,
+        /// The step.
+        step: u32,
+        /// Bit i is 1 where the i-th of those drawn is listed.
+        listed: u64,
+        /// The bytes of their samples in that order; the receiver's own may be left out.
+        bytes: Vec<u8>,
+    },
+    /// Proof that the sender was invited: in a closed session nothing is said to anybody else. Also a question, whose
+    /// answer is a greeting.
+    Show(Admittance),
+    /// The answer to any question of somebody who is not in a closed session and showed no invitation to it.
+    Refused,
+    /// Who invites to a closed session takes a place back, or an invitation.
+    Revoke(Signed<Revocation>),
+    /// What a house knows of the masks that are left over in a sum.
+    Unmask(Signed<Unmasking>),
+    /// How a model does on rows that a house holds back.
+    HeldOut(Signed<HeldOut>),
+    /// The founder of a closed session has a new cipher for its gossip: for those alone who are left.
+    Circle(Signed<Circle>),
+}
+
+/// Where a peer listens on the control plane, as another one knows it.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Introduction {
+    /// The peer.
+    pub peer: PeerKey,
+    /// Its multiaddresses, as text.
+    pub addresses: Vec<String>,
+}
+
+/// What one key said beyond the end of a chain.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct Statements {
+    /// Height of the sender's last certified block.
+    pub head: Height,
+    /// Votes on the next height, the last first.
+    pub votes: Vec<Signed<Vote>>,
+    /// The last proposal for it.
+    pub proposal: Option<(Signed<Proposal>, Block)>,
+    /// Contributions to open slots.
+    pub announcements: Vec<Signed<Announcement>>,
+}
+
+/// Consecutive certified blocks.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct BlockReply {
+    /// At most 64, ascending.
+    pub blocks: Vec<CertifiedBlock>,
+    /// The replying peer's own height.
+    pub head: Height,
+}
+
+/// A snapshot as the hashes of its pages at a certified height.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct SnapshotOffer {
+    /// The block whose digest the pages have.
+    pub block: CertifiedBlock,
+    /// The canonical control page.
+    pub control: Vec<u8>,
+    /// Roots of the pages in digest order.
+    pub pages: Vec<Hash>,
+    /// Blocks that changed the seats after the height asked about, ascending: at most 64, so that
+    /// whoever is further behind asks again.
+    pub seatings: Vec<CertifiedBlock>,
+}
+
+impl Message {
+    /// The canonical bytes.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        encode(self)
+    }
+
+    /// Who says it, and of which height, if it is a vote or a proposal.
+    pub fn statement(&self) -> Option<(PeerKey, Height)> {
+        match self {
+            Message::Propose { proposal, .. } => Some((proposal.by, proposal.content.height)),
+            Message::Vote(vote) => Some((vote.by, vote.content.height)),
+            _ => None,
+        }
+    }
+
+    /// Decodes a message that came alone (`limits::MESSAGE` bytes at most).
+    pub fn from_bytes(bytes: &[u8]) -> Result<Message, WireError> {
+        Self::bounded("message", bytes, limits::MESSAGE)
+    }
+
+    /// Decodes a reply (`limits::REPLY` bytes at most).
+    pub fn from_reply_bytes(bytes: &[u8]) -> Result<Message, WireError> {
+        Self::bounded("reply", bytes, limits::REPLY)
+    }
+
+    fn bounded(what: &'static str, bytes: &[u8], limit: usize) -> Result<Message, WireError> {
+        let message: Message = decode(what, bytes, limit)?;
+        message.check_bounds(what)?;
+        Ok(message)
+    }
+
+    fn check_bounds(&self, what: &'static str) -> Result<(), WireError> {
+        let out = |field| Err(WireError::OutOfBounds { what, field });
+        match self {
+            Message::Announce { mirrors, .. } if mirrors.len() > limits::MIRRORS => out("mirrors"),
+            Message::Hello { data, .. } if data.len() > limits::ADDRESSES => out("addresses"),
+            Message::Announce { announcement, .. } => check_payload(what, &announcement.content.payload),
+            Message::Propose { block, .. } => check_block(what, block),
+            Message::Block(certified) => check_certified(what, certified),
+            Message::Blocks(reply) if reply.blocks.len() > limits::BLOCKS_PER_REPLY => out("blocks"),
+            Message::Blocks(reply) => reply.blocks.iter().try_for_each(|block| check_certified(what, block)),
+            Message::Snapshot(Some(offer)) if offer.seatings.len() > limits::BLOCKS_PER_REPLY => {
+                out("seatings")
+            }
+            Message::Snapshot(Some(offer)) => {
+                let mut blocks = std::iter::once(&offer.block).chain(&offer.seatings);
+                blocks.try_for_each(|block| check_certified(what, block))
+            }
+            Message::Samples { bytes, .. } | Message::List { bytes, .. } if bytes.len() > limits::SAMPLES => {
+                out("samples")
+            }
+            Message::Unmask(word) if !is_possible(word) => out("parts of masks"),
+            Message::Reset(reset) if reset.content.seats.len() > MAX_SEATS => out("seats"),
+            Message::Statements(statements) => check_statements(what, statements),
+            Message::Peers(peers) if peers.len() > limits::PEERS => out("peers"),
+            Message::Peers(peers) if peers.iter().any(|peer| peer.addresses.len() > limits::ADDRESSES) => {
+                out("addresses")
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn check_statements(what: &'static str, statements: &Statements) -> Result<(), WireError> {
+    let out = |field| Err(WireError::OutOfBounds { what, field });
+    if statements.votes.len() > limits::STATED_VOTES {
+        return out("votes");
+    }
+    if statements.announcements.len() > limits::STATED_ANNOUNCEMENTS {
+        return out("announcements");
+    }
+    let mut payloads = statements.announcements.iter().map(|announcement| &announcement.content.payload);
+    payloads.try_for_each(|payload| check_payload(what, payload))?;
+    statements.proposal.iter().try_for_each(|(_, block)| check_block(what, block))
+}

@@ -1,0 +1,93 @@
+//! The method of a random world.
+
+use driftless_protocol::agreed::manifest::Pacing;
+use driftless_protocol::method::codec::{Codec, Ternary, TopK};
+use driftless_protocol::method::one_byte::{Directions, Estimator};
+use driftless_protocol::method::{
+    Co2, Combine, Ef21, Method, OneByte, SparseLoCo, StreamingDiLoCo, TernLoCo,
+};
+
+use crate::random::Random;
+use crate::setup::{Lie, PeerSetup, Setup};
+
+/// Contributions may leave something out, which is sent later, be decided a round late, and be combined in another
+/// way; slots may not wait for the slow.
+pub(super) fn method(setup: &mut Setup) {
+    let mut random = Random::new(setup.seed, "method");
+    let top = Codec::TopK(TopK { keep: 8, of: 64, whole: false, statistical: random.chance(500) });
+    if random.chance(250) {
+        let (period, eta, beta) = (setup.method().period, 0.8, 0.95);
+        setup.manifest.method = Method::SparseLoCo(SparseLoCo { period, eta, beta, codec: top });
+    } else if random.chance(250) {
+        let (period, codec) = (setup.method().period, setup.method().codec);
+        let (eta, beta, phi, penalty) = (0.8, 0.2, 1.0, random.chance(500));
+        setup.manifest.method = Method::Co2(Co2 { period, eta, beta, phi, penalty, codec });
+        // Where two slots are open at a time, less is refused.
+        setup.manifest.max_lag = setup.manifest.max_lag.max(3);
+    } else if random.chance(150) {
+        setup.method().codec = [Codec::Sign, Codec::Statistical, top][random.below(3) as usize];
+        setup.method().feedback = Some(1.0);
+    } else if random.chance(150) && !setup.elected && setup.peers.iter().filter(|peer| peer.seat).count() > 1
+    {
+        let ways = [Combine::Median, Combine::TrimmedMean { trim: 0.2 }, Combine::RadialDirectional];
+        setup.manifest.combine = ways[random.below(3) as usize];
+    }
+    if random.chance(150) && setup.manifest.pacing == Pacing::Uniform && !setup.elected {
+        setup.manifest.pacing = Pacing::Decoupled { quorum_percent: 30 + random.below(60) as u8 };
+        setup.manifest.max_lag = setup.manifest.pacing.max_lag();
+    }
+}
+
+/// Peers may train on for several periods, and keep it all.
+pub(super) fn training_on(setup: &mut Setup) {
+    let mut random = Random::new(setup.seed, "training on");
+    let manifest = &mut setup.manifest;
+    let Method::StreamingDiLoCo(StreamingDiLoCo { period, .. }) = manifest.method else { return };
+    if !random.chance(300) || manifest.combine != Combine::Mean {
+        return;
+    }
+    let (fragments, overrun) = (1 + random.below(2) as u16, random.below(4) as u32);
+    let (eta, gamma, beta, codec) = (1.4, 0.7, 0.25, Codec::Ternary(Ternary { bytes: 336 }));
+    manifest.method = Method::TernLoCo(TernLoCo { fragments, period, eta, gamma, beta, codec, overrun });
+    (manifest.rules, manifest.max_lag) = (manifest.needed_rules(), manifest.max_lag + overrun);
+}
+
+/// Contributions may be gradients.
+pub(super) fn gradients(setup: &mut Setup) {
+    let mut random = Random::new(setup.seed, "gradients");
+    if !random.chance(150) || setup.manifest.combine != Combine::Mean {
+        return;
+    }
+    let codec = Codec::TopK(TopK { keep: 8, of: 64, whole: false, statistical: random.chance(300) });
+    let eta = if random.chance(500) { 1.0 } else { 0.5 };
+    let (batches, gamma) = (setup.manifest.method.period(), 0.2);
+    setup.manifest.method = Method::Ef21(Ef21 { batches, gamma, eta, members: 8, codec });
+}
+
+/// Slots may be batches of steps that all take together.
+pub(super) fn batches_of_steps(setup: &mut Setup) {
+    let mut random = Random::new(setup.seed, "batches of steps");
+    if !random.chance(150) {
+        return;
+    }
+    let estimator = [Estimator::Spsa, Estimator::Fzoo][random.below(2) as usize];
+    let (samples, batch_steps) = (2 + random.below(3) as u16, 1 + random.below(12) as u32);
+    let staleness = random.below(3) as u32;
+    let directions = [Directions::Rademacher, Directions::Gaussian][random.below(2) as usize];
+    let audit = [0.0, 1.0 / 32.0, 1.0 / 8.0][random.below(3) as usize];
+    setup.manifest.method = Method::OneByte(OneByte {
+        directions,
+        samples,
+        batch_steps,
+        staleness,
+        audit,
+        ..OneByte::of(estimator, 1e-2)
+    });
+    (setup.manifest.pacing, setup.manifest.combine) = (Pacing::Uniform, Combine::Mean);
+    let honest = |peer: &&mut PeerSetup| !peer.seat && peer.lie.is_none();
+    if let Some(peer) = setup.peers.iter_mut().find(honest).filter(|_| random.chance(300)) {
+        peer.lie = Some(Lie::Invents);
+        // It is shown out and comes back, time and again: two heights each.
+        setup.manifest.stop_at = setup.manifest.stop_at.map(|tokens| tokens / 2);
+    }
+}
