@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use driftless::args::Arguments;
-use driftless::{commands, memory};
+use driftless::cli::{self, Arguments};
+use driftless::engine::memory;
 use tracing_subscriber::EnvFilter;
 
 fn main() -> ExitCode {
@@ -18,7 +18,7 @@ fn main() -> ExitCode {
         // The main task stays on this thread: children that `demo` starts die with the thread that
         // started them.
         Ok(runtime) => {
-            let code = runtime.block_on(commands::run(arguments));
+            let code = runtime.block_on(cli::run(arguments));
             // Whatever still blocks a thread is of no use to anybody.
             runtime.shutdown_timeout(Duration::from_secs(2));
             code
@@ -33,7 +33,7 @@ fn main() -> ExitCode {
 /// Logs go to standard error: warnings, or more with `-v`.
 fn start_log(verbose: u8) {
     let filter = match verbose {
-        0 => "off,driftless=warn,driftless::device=info",
+        0 => "off,driftless=warn,driftless::engine::device=info",
         1 => "warn,driftless=info",
         2 => "info,driftless=debug",
         _ => "debug,driftless=trace",

@@ -110,9 +110,10 @@ impl World {
         let Transfer { from, to, life, root, .. } = transfer;
         self.transfers.coming.insert((to, life, root));
         if self.transfers.flows.are_limited(from, to) {
-            let turns = self.peers[from].session().map(Session::priorities).unwrap_or_default();
+            let priorities = self.peers[from].session().map(Session::priorities).unwrap_or_default();
             let offered = transfer.push.map(|_| self.now);
-            let route = Route { from, to, path: self.network.path(from, to), turn: turns.of(&root), offered };
+            let route =
+                Route { from, to, path: self.network.path(from, to), turn: priorities.of(&root), offered };
             let carried = Carried { transfer, began: self.now, length };
             self.transfers.flows.begin(self.now, route, length, carried);
             self.await_next_end();

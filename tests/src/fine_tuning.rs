@@ -20,7 +20,7 @@ fn trained() -> Vec<f32> {
         (Committee::Steward { key: Default::default() }, Texts::Private { max_tokens_per_slot: 1 });
     let manifest = preset.with_method(MethodName::Spsa).manifest(committee, data);
     let charter = Charter::new(Manifest { name: "plays".into(), ..manifest }).unwrap();
-    let start = driftless::parameters::from_state(&charter, &charter.genesis_state()).unwrap();
+    let start = driftless::engine::parameters::from_state(&charter, &charter.genesis_state()).unwrap();
     let options = EngineOptions { threads: 1, batch: 8, optimizer: Optimizer::AdamW(AdamW::default()) };
     let shape = Shape::Gpt(SHAPE);
     let engine = CpuEngine::new(SHAPE, options).unwrap();

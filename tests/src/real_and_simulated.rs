@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use driftless::demo::{Addresses, Order};
+use driftless::cli::demo::{Addresses, Order};
+use driftless::founding::terms::{self, Overrides, Terms};
 use driftless::store::Folder;
-use driftless::terms::{self, Overrides, Terms};
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::invitation::{Invitation, Ticket};
 use driftless_protocol::agreed::manifest::{Admission, DeadlineBounds, Manifest, Pacing};

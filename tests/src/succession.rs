@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use driftless::offline::{Offline, find};
+use driftless::store::offline::{Offline, find};
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::state::Page;
 use driftless_tests::peers::program::{Running, folder_with_text, run, text};

@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use driftless::store::verify::{Problem, verify};
 use driftless::store::{Folder, SessionFolder};
-use driftless::verify::{Problem, verify};
-use serde_json::Value;
-
 use driftless_tests::peers::program::{Running, folder_with_text, run, text};
+use serde_json::Value;
 
 /// Bytes that are flipped, one at a time, at least.
 const FLIPS: usize = 240;

@@ -34,8 +34,8 @@ impl Downlink {
     }
 
     /// A fetch begins.
-    pub(crate) fn begin(self: &Arc<Self>, turn: u64, partial: Arc<Partial>) -> Coming {
-        self.lock().push((turn, partial.clone()));
+    pub(crate) fn begin(self: &Arc<Self>, priority: u64, partial: Arc<Partial>) -> Coming {
+        self.lock().push((priority, partial.clone()));
         Coming { downlink: self.clone(), partial }
     }
 
@@ -47,22 +47,22 @@ impl Downlink {
     }
 
     /// Groups that are here of what has an earlier turn, if there is such.
-    fn earlier(&self, turn: u64) -> Option<u64> {
+    fn earlier(&self, priority: u64) -> Option<u64> {
         let coming = self.lock();
         coming
             .iter()
-            .filter(|(other, _)| *other < turn)
+            .filter(|(other, _)| *other < priority)
             .map(|(_, partial)| partial.held())
             .reduce(|a, b| a + b)
     }
 
     /// Waits until nothing moves that has an earlier turn, but not for ever.
-    pub(crate) async fn turn(&self, turn: u64) {
+    pub(crate) async fn turn(&self, priority: u64) {
         let waiting = async {
             loop {
                 let ended = self.ended.notified();
-                let Some(held) = self.earlier(turn) else { return };
-                if timeout(MOVES, ended).await.is_err() && self.earlier(turn) == Some(held) {
+                let Some(held) = self.earlier(priority) else { return };
+                if timeout(MOVES, ended).await.is_err() && self.earlier(priority) == Some(held) {
                     return;
                 }
             }

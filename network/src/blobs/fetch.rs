@@ -119,7 +119,7 @@ impl DataPlane {
         }
         let store = inner.store.clone();
         let partial = Arc::new(blocking(move || Partial::open(store, root, length)).await?);
-        let _coming = inner.downlink.begin(inner.uplink.turn_of(&root), partial.clone());
+        let _coming = inner.downlink.begin(inner.uplink.priority_of(&root), partial.clone());
         let missing = partial.missing(0..group_count(length));
         let job = Job {
             schedule: Mutex::new(Schedule::new(missing, sources.len())),

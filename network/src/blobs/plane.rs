@@ -197,9 +197,15 @@ impl DataPlane {
         self.inner.also.write().unwrap_or_else(PoisonError::into_inner).push(store);
     }
 
-    /// Tells the turns of contributions: the earliest leave and come first, pages leave last.
-    pub fn take_turns(&self, turns: Priorities) {
-        self.inner.uplink.order(turns);
+    /// The former name of [`set_priorities`](Self::set_priorities).
+    #[deprecated = "renamed to set_priorities"]
+    pub fn take_turns(&self, priorities: Priorities) {
+        self.set_priorities(priorities);
+    }
+
+    /// Tells the priorities of contributions: the earliest leave and come first, pages leave last.
+    pub fn set_priorities(&self, priorities: Priorities) {
+        self.inner.uplink.order(priorities);
     }
 
     /// Tells the slowest link that the session admits: whoever takes less than its share of one gives way to

@@ -57,7 +57,7 @@ impl DataPlane {
         if blob.is_empty() {
             return Err(PushError::Empty);
         }
-        let request = Push { root, len: blob.len(), turn: self.inner.uplink.turn_of(&root) }.encode();
+        let request = Push { root, len: blob.len(), priority: self.inner.uplink.priority_of(&root) }.encode();
         let Opened { connection, mut send, mut recv, reply } = self.inner.request(to, &request).await?;
         match reply {
             Reply::Ok => {}

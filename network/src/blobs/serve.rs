@@ -139,7 +139,7 @@ async fn answer_push(
     send: &mut SendStream,
     recv: &mut RecvStream,
 ) -> Result<(), SourceError> {
-    let Push { root, len, turn } = push;
+    let Push { root, len, priority } = push;
     let held = async || {
         let store = inner.store.clone();
         blocking(move || store.contains(&root)).await
@@ -150,7 +150,7 @@ async fn answer_push(
     if !(inner.hooks.accept)(peer, root, len) {
         return reply(send, Reply::Declined).await;
     }
-    inner.downlink.turn(turn).await;
+    inner.downlink.turn(priority).await;
     if held().await {
         return reply(send, Reply::Have).await;
     }

@@ -27,7 +27,7 @@ const BATCH: std::ops::RangeInclusive<u64> = 32 << 10..=256 << 10;
 
 /// When an upload's turn comes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Turn {
+pub(crate) enum Priority {
     /// A contribution ([`Priorities::of`]).
     Slot(u64),
     /// Pages, and what those want who are not in the session.
@@ -55,7 +55,7 @@ pub(crate) struct Uplink {
 
 #[derive(Default)]
 struct State {
-    turns: Priorities,
+    priorities: Priorities,
     running: BTreeMap<u64, Running>,
     next: u64,
 }
@@ -69,10 +69,10 @@ struct Running {
 }
 
 impl State {
-    fn turn(&self, of: &Running) -> Turn {
+    fn turn(&self, of: &Running) -> Priority {
         match of.kind {
-            Kind::Page => Turn::Last,
-            Kind::Contribution => Turn::Slot(self.turns.of(&of.root)),
+            Kind::Page => Priority::Last,
+            Kind::Contribution => Priority::Slot(self.priorities.of(&of.root)),
         }
     }
 
@@ -96,19 +96,19 @@ impl Uplink {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The turns from now on.
-    pub(crate) fn order(&self, turns: Priorities) {
+    /// The priorities from now on.
+    pub(crate) fn order(&self, priorities: Priorities) {
         let mut state = self.lock();
-        if state.turns != turns {
-            state.turns = turns;
+        if state.priorities != priorities {
+            state.priorities = priorities;
             drop(state);
             self.changed.notify_waiters();
         }
     }
 
     /// The turn of a contribution.
-    pub(crate) fn turn_of(&self, root: &Hash) -> u64 {
-        self.lock().turns.of(root)
+    pub(crate) fn priority_of(&self, root: &Hash) -> u64 {
+        self.lock().priorities.of(root)
     }
 
     /// An upload of `root` over a connection begins.
@@ -166,10 +166,10 @@ mod tests {
 
     fn state(now: Instant, running: &[(u8, Kind)]) -> State {
         let open = [(Hash([1; 32]), 100), (Hash([2; 32]), 150)].into();
-        let turns = Priorities::new([(Hash([3; 32]), 50)], open);
+        let priorities = Priorities::new([(Hash([3; 32]), 50)], open);
         let running =
             running.iter().map(|(root, kind)| Running { root: Hash([*root; 32]), kind: *kind, moved: now });
-        State { turns, running: (0..).zip(running).collect(), next: 0 }
+        State { priorities, running: (0..).zip(running).collect(), next: 0 }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! | stream | opener | acceptor |
 //! |---|---|---|
 //! | get | `1, root, length, first group, groups` | `OK`, slice; or a refusal |
-//! | push | `2, root, length, turn` | `OK`, first group wanted; or a refusal |
+//! | push | `2, root, length, priority` | `OK`, first group wanted; or a refusal |
 //! | push, accepted | slice from that group to the end | `STORED` when durable; or a refusal |
 //!
 //! Integers are little-endian 64 bit, a reply is one byte. The version is in the ALPN.
@@ -99,7 +99,7 @@ pub(crate) struct Push {
     pub(crate) root: Hash,
     pub(crate) len: u64,
     /// When its turn comes among what the other side fetches.
-    pub(crate) turn: u64,
+    pub(crate) priority: u64,
 }
 
 impl Push {
@@ -107,14 +107,18 @@ impl Push {
         let mut bytes = vec![PUSH];
         bytes.extend_from_slice(&self.root.0);
         bytes.extend_from_slice(&self.len.to_le_bytes());
-        bytes.extend_from_slice(&self.turn.to_le_bytes());
+        bytes.extend_from_slice(&self.priority.to_le_bytes());
         bytes
     }
 
     /// `None` if the length makes no sense.
     pub(crate) fn decode(body: &[u8; PUSH_BODY]) -> Option<Push> {
         let len = number_at(body, 32);
-        (len > 0 && len <= MAX_BLOB).then_some(Push { root: hash_at(body), len, turn: number_at(body, 40) })
+        (len > 0 && len <= MAX_BLOB).then_some(Push {
+            root: hash_at(body),
+            len,
+            priority: number_at(body, 40),
+        })
     }
 }
 
@@ -143,7 +147,7 @@ mod tests {
         golden.extend([0x40, 0x9c, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0]);
         assert_eq!(bytes, golden);
         assert_eq!(Get::decode(bytes[1..].try_into().unwrap()), Some(get));
-        let push = Push { root: Hash([9; 32]), len: 1, turn: 258 };
+        let push = Push { root: Hash([9; 32]), len: 1, priority: 258 };
         let bytes = push.encode();
         let mut golden = vec![2];
         golden.extend([9; 32]);

@@ -1,29 +1,33 @@
 //! The compute engine as a session drives it.
 
+pub mod device;
 mod encoding;
+pub mod memory;
 mod orders;
+pub mod parameters;
+pub mod predictor;
+pub(crate) mod privacy;
+pub mod quality;
+pub mod quality_page;
+pub mod thread;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use driftless_compute::huggingface::{self, HuggingFaceError};
 use driftless_compute::{
-    AdamW, Corpus, Data, DataError, Engine, EngineError, EngineOptions, GpuError, LanguageShape, Muon,
-    Optimizer, Schedule, Sgd, ShapeError, Tensor, TrainError, Trainer,
+    AdamW, Corpus, Data, DataError, EngineError, EngineOptions, GpuError, LanguageShape, Muon, Optimizer,
+    Schedule, Sgd, ShapeError, TrainError, Trainer,
 };
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{self, Held, Manifest};
-use driftless_protocol::method::codec::Codec;
-use driftless_protocol::method::one_byte::Directions;
 use driftless_protocol::planner;
-use driftless_protocol::session::contribute::worker::{
-    self, EngineFailure, Evaluation, Perturbation, Samples,
-};
+use driftless_protocol::session::contribute::worker::{EngineFailure, Samples};
 
-use crate::device::Compute;
-use crate::privacy::Privacy;
+use crate::founding::{tables, texts};
 use crate::store::{EngineFiles, StoreError};
-use crate::{memory, tables, texts};
+use device::Compute;
+use privacy::Privacy;
 
 pub use driftless_shapes::shape_of;
 
@@ -307,6 +311,7 @@ mod tests {
     use driftless_protocol::agreed::committee::Committee;
     use driftless_protocol::agreed::manifest::Data;
     use driftless_protocol::basics::identity::{Hash, PeerKey};
+    use driftless_protocol::method::one_byte::Directions;
     use driftless_protocol::method::one_byte::{Direction, Opening};
     use driftless_protocol::model::Model;
 

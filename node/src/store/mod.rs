@@ -47,18 +47,23 @@ mod engines;
 mod error;
 mod folder;
 mod frame;
+pub mod held_out;
 mod journal;
 mod lock;
+pub mod offline;
 mod peek;
 pub(crate) mod plain;
 mod recovery;
 mod reset;
 mod seatings;
 mod session;
+pub mod silos;
 mod snapshots;
 mod sweep;
 #[cfg(test)]
 mod tests;
+pub mod thread;
+pub mod verify;
 
 pub use chain::{ChainReader, ReadBlock, TornTail};
 pub use engines::EngineFiles;

@@ -8,12 +8,12 @@ use driftless_protocol::agreed::manifest::{DeadlineBounds, Manifest};
 use driftless_protocol::basics::identity::PeerKey;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::{Method, MethodName};
-use driftless_tests::peers::cast::{self, Cast, Part};
 use driftless_tests::peers::failure::Failure;
 use driftless_tests::peers::founding::{self, Wanted};
 use driftless_tests::peers::netns::{self, Network};
 
 use crate::args::Arguments;
+use driftless_tests::peers::processes::{self, Part, Processes};
 
 const MODEL: &str = "mlp:64-32-10";
 
@@ -36,7 +36,7 @@ pub struct Measured {
 
 /// Runs it in `place`.
 pub fn run(args: &Arguments, place: &Path) -> Result<Measured, Failure> {
-    let (peers, program) = (usize::from(args.peers), cast::program(args.program.as_deref())?);
+    let (peers, program) = (usize::from(args.peers), processes::program(args.program.as_deref())?);
     let network = Network::build(peers).map_err(|failure| {
         Failure::setup(format!("a network of its own needs root, and the program ip: {failure}"))
     })?;
@@ -54,21 +54,21 @@ pub fn run(args: &Arguments, place: &Path) -> Result<Measured, Failure> {
         .iter()
         .map(|folder| folder.identity_or_new().map(|signer| signer.key()).map_err(Failure::setup))
         .collect::<Result<_, _>>()?;
-    let mut cast = Cast::new(program, (0..peers).map(part).collect());
-    let all = cast.everybody();
-    all.iter().try_for_each(|peer| cast.start(*peer))?;
+    let mut processes = Processes::new(program, (0..peers).map(part).collect());
+    let all = processes.everybody();
+    all.iter().try_for_each(|peer| processes.start(*peer))?;
     let counts = Counts { network: &network, peers, seats: session.charter.founding_seats(), keys };
-    let measured = counts.batches(args, &mut cast)?;
+    let measured = counts.batches(args, &mut processes)?;
     // Pausing is the user's: each peer's own process hears it.
     for folder in &session.folders {
-        pause(&cast::program(args.program.as_deref())?, folder.path())?;
+        pause(&processes::program(args.program.as_deref())?, folder.path())?;
     }
-    cast.pass(Duration::from_secs(3))?;
+    processes.pass(Duration::from_secs(3))?;
     let before = counts.all()?;
-    cast.pass(Duration::from_secs(args.idle))?;
+    processes.pass(Duration::from_secs(args.idle))?;
     let after = counts.all()?;
     let idle = before.iter().zip(&after).map(|(before, after)| after - before).sum::<u64>() as f64;
-    cast.end(&all, libc::SIGINT)?;
+    processes.end(&all, libc::SIGINT)?;
     Ok(Measured { idle: idle / peers as f64 / args.idle.max(1) as f64, ..measured })
 }
 
@@ -88,25 +88,25 @@ impl Counts<'_> {
     }
 
     /// Counts from certificate to certificate.
-    fn batches(&self, args: &Arguments, cast: &mut Cast) -> Result<Measured, Failure> {
+    fn batches(&self, args: &Arguments, processes: &mut Processes) -> Result<Measured, Failure> {
         let begun = Instant::now();
         let per_step = u64::from(args.batch);
         let (mut heights, mut follows, mut orders) = (0u32, (0.0, 0.0), (0.0, 0.0));
         let (mut samples, mut steps, mut wall) = (0u64, 0.0, Duration::ZERO);
         let mut last: Option<(Vec<u64>, u64, Instant)> = None;
-        let mut seen = cast.ledger.highest();
+        let mut seen = processes.transcript.highest();
         while heights < args.skip + args.batches {
             if begun.elapsed() > Duration::from_secs(args.limit) {
                 return Failure::broken(format!("{heights} batches after {} s", args.limit));
             }
-            cast.pass(Duration::from_millis(20))?;
-            let height = cast.ledger.highest();
+            processes.pass(Duration::from_millis(20))?;
+            let height = processes.transcript.highest();
             if height == seen {
                 continue;
             }
             seen = height;
             heights += 1;
-            let (bytes, tokens, now) = (self.all()?, cast.ledger.tokens, Instant::now());
+            let (bytes, tokens, now) = (self.all()?, processes.transcript.tokens, Instant::now());
             if let Some((before, counted, since)) = last.filter(|_| heights > args.skip) {
                 // In a named session that nothing happens in, every height closes the next slot.
                 let ordinal = height as usize - 1;

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use driftless::blobs::BlobStore;
 use driftless::control::peer_of;
+use driftless::founding::terms::{self, Founding, Terms};
 use driftless::store::{Folder, Options as StoreOptions, SessionStore};
-use driftless::terms::{self, Founding, Terms};
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};

@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use driftless::report::Line;
-use driftless::terms::Overrides;
+use driftless::cli::report::Line;
+use driftless::founding::terms::Overrides;
 use driftless_protocol::agreed::manifest::{DeadlineBounds, Manifest};
 use driftless_protocol::method::MethodName;
-use driftless_tests::peers::cast::{self, Cast, Part};
 use driftless_tests::peers::failure::Failure;
 use driftless_tests::peers::founding::{self, Wanted};
 use driftless_tests::peers::netns::{self, Carried, Network};
 
 use crate::args::Arguments;
+use driftless_tests::peers::processes::{self, Part, Processes};
 
 /// Somebody pressed Ctrl-C.
 pub static INTERRUPTED: AtomicBool = AtomicBool::new(false);
@@ -37,7 +37,7 @@ pub fn run(
     period: Option<u32>,
     place: &Path,
 ) -> Result<Session, Failure> {
-    let (peers, program) = (usize::from(args.peers), cast::program(args.program.as_deref())?);
+    let (peers, program) = (usize::from(args.peers), processes::program(args.program.as_deref())?);
     let network = network(args)?;
     let homes: Vec<_> = (0..peers).map(netns::home).collect();
     let wanted = wanted(args, name, period, place)?;
@@ -49,33 +49,33 @@ pub fn run(
         records: records(place, peer),
         keep_history: false,
     };
-    let mut cast = Cast::new(program, (0..peers).map(part).collect());
+    let mut processes = Processes::new(program, (0..peers).map(part).collect());
     let manifest = session.charter.manifest.clone();
-    play(&mut cast, args.skip + args.slots, Duration::from_secs(args.limit))?;
+    play(&mut processes, args.skip + args.slots, Duration::from_secs(args.limit))?;
     let carried = (0..peers).map(|peer| network.carried(peer)).collect::<Result<_, _>>()?;
-    let all = cast.everybody();
-    cast.end(&all, libc::SIGINT)?;
+    let all = processes.everybody();
+    processes.end(&all, libc::SIGINT)?;
     let said = (0..peers).map(|peer| read(&records(place, peer))).collect::<Result<_, _>>()?;
     Ok(Session { manifest, said, carried })
 }
 
 /// Starts everybody and listens until all have seen `goal` slots of stream 0 closed.
-fn play(cast: &mut Cast, goal: u32, limit: Duration) -> Result<(), Failure> {
+fn play(processes: &mut Processes, goal: u32, limit: Duration) -> Result<(), Failure> {
     let begun = Instant::now();
-    let all = cast.everybody();
-    all.iter().try_for_each(|peer| cast.start(*peer))?;
-    while cast.ledger.peers.iter().any(|peer| peer.closed < goal) {
+    let all = processes.everybody();
+    all.iter().try_for_each(|peer| processes.start(*peer))?;
+    while processes.transcript.peers.iter().any(|peer| peer.closed < goal) {
         if INTERRUPTED.load(Ordering::Relaxed) {
-            cast.end(&all, libc::SIGINT)?;
+            processes.end(&all, libc::SIGINT)?;
             return Err(Failure::setup("interrupted"));
         }
         if begun.elapsed() > limit {
-            let closed: Vec<u32> = cast.ledger.peers.iter().map(|peer| peer.closed).collect();
+            let closed: Vec<u32> = processes.transcript.peers.iter().map(|peer| peer.closed).collect();
             return Failure::broken(format!(
                 "after {limit:?} {closed:?} of {goal} slots closed for the peers"
             ));
         }
-        cast.pass(Duration::from_millis(500))?;
+        processes.pass(Duration::from_millis(500))?;
     }
     Ok(())
 }

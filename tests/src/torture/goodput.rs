@@ -36,18 +36,18 @@ pub fn measure(stage: &mut Stage<'_>, args: &Arguments, minutes: u64) -> Result<
 
 /// Counted tokens a second, from one block that counts some to the first after `seconds`.
 fn real(stage: &mut Stage<'_>, kills: &[(u64, usize)], seconds: u64) -> Result<f64, Failure> {
-    stage.reach(stage.cast.ledger.tokens + 1)?;
-    let (begun, before) = (Instant::now(), stage.cast.ledger.tokens);
+    stage.reach(stage.processes.transcript.tokens + 1)?;
+    let (begun, before) = (Instant::now(), stage.processes.transcript.tokens);
     let until = |second| Duration::from_secs(second).saturating_sub(begun.elapsed());
     for (second, peer) in kills {
-        stage.cast.pass(until(*second))?;
-        stage.cast.end(&[*peer], libc::SIGKILL)?;
-        stage.cast.pass(until(second + DOWN))?;
-        stage.cast.start(*peer)?;
+        stage.processes.pass(until(*second))?;
+        stage.processes.end(&[*peer], libc::SIGKILL)?;
+        stage.processes.pass(until(second + DOWN))?;
+        stage.processes.start(*peer)?;
     }
-    stage.cast.pass(until(seconds))?;
-    stage.reach(stage.cast.ledger.tokens + 1)?;
-    Ok((stage.cast.ledger.tokens - before) as f64 / begun.elapsed().as_secs_f64())
+    stage.processes.pass(until(seconds))?;
+    stage.reach(stage.processes.transcript.tokens + 1)?;
+    Ok((stage.processes.transcript.tokens - before) as f64 / begun.elapsed().as_secs_f64())
 }
 
 /// The same in virtual time, with a stand-in for the model.

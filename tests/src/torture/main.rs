@@ -26,7 +26,9 @@ mod torture;
 use std::process::ExitCode;
 
 use clap::Parser;
-use driftless_tests::peers::{cast, failure, founding, ledger, netns, random};
+use driftless_tests::peers::{failure, founding, netns, random};
+
+use driftless_tests::peers::{processes, transcript};
 
 fn main() -> ExitCode {
     let args = args::Arguments::parse();

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use driftless::terms::Overrides;
+use driftless::founding::terms::Overrides;
 use driftless_protocol::agreed::manifest::{DeadlineBounds, Manifest};
 use driftless_protocol::basics::time::Span;
 

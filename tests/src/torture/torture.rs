@@ -9,7 +9,6 @@ use driftless::store::SessionFolder;
 use serde_json::Value;
 
 use crate::args::Arguments;
-use crate::cast::{self, Cast, Part};
 use crate::checks::{self, Findings, Loss};
 use crate::failure::Failure;
 use crate::faults;
@@ -17,6 +16,7 @@ use crate::founding::{self, Session};
 use crate::goodput;
 use crate::netns::{self, Network};
 use crate::plan::{self, Kind};
+use crate::processes::{self, Part, Processes};
 use crate::report::Report;
 use crate::terms;
 use crate::tmpfs;
@@ -29,7 +29,7 @@ pub struct Stage<'a> {
     /// Where it is written what happens.
     pub report: &'a mut Report,
     /// The processes.
-    pub cast: Cast,
+    pub processes: Processes,
     /// What they run.
     pub session: Session,
     /// The program.
@@ -42,7 +42,7 @@ pub struct Stage<'a> {
 
 /// Runs it all.
 pub fn run(args: &Arguments, report: &mut Report) -> Result<(), Failure> {
-    let program = cast::program(args.program.as_deref())?;
+    let program = processes::program(args.program.as_deref())?;
     let mut faults = plan::draw(args);
     let permitted = permissions(args, report);
     let place = Place::new(args)?;
@@ -71,12 +71,12 @@ pub fn run(args: &Arguments, report: &mut Report) -> Result<(), Failure> {
         records: place.path().join(format!("peer-{peer}")),
         keep_history: peer == 0,
     };
-    let mut cast = Cast::new(program.clone(), (0..peers).map(part).collect());
-    cast.least_step = args.goodput.map(|_| goodput::STEP);
+    let mut processes = Processes::new(program.clone(), (0..peers).map(part).collect());
+    processes.least_step = args.goodput.map(|_| goodput::STEP);
     report.note(&format!("session {} in {}", session.charter.session, place.path().display()));
-    let mut stage = Stage { report, cast, session, program, network, set_aside: Vec::new() };
+    let mut stage = Stage { report, processes, session, program, network, set_aside: Vec::new() };
     let result = stage.play(args, &faults);
-    drop(stage.cast);
+    drop(stage.processes);
     match result {
         Ok(findings) => {
             // Else the temporary folder could not be removed.
@@ -94,17 +94,18 @@ pub fn run(args: &Arguments, report: &mut Report) -> Result<(), Failure> {
 impl Stage<'_> {
     fn play(&mut self, args: &Arguments, faults: &[plan::Fault]) -> Result<Findings, Failure> {
         let begun = Instant::now();
-        let all = self.cast.everybody();
-        all.iter().try_for_each(|peer| self.cast.start(*peer))?;
-        self.cast.until("the first blocks", |ledger| ledger.are_at(&all, 3))?;
+        let all = self.processes.everybody();
+        all.iter().try_for_each(|peer| self.processes.start(*peer))?;
+        self.processes.until("the first blocks", |transcript| transcript.are_at(&all, 3))?;
         args.goodput.into_iter().try_for_each(|minutes| goodput::measure(self, args, minutes))?;
         for fault in faults {
             faults::inject(self, fault)?;
         }
-        let goal = self.cast.ledger.highest() + 2;
+        let goal = self.processes.transcript.highest() + 2;
         let standing = self.standing();
-        self.cast.until("everybody goes on in the end", |ledger| ledger.are_at(&standing, goal))?;
-        if self.cast.ledger.tokens < args.tokens {
+        self.processes
+            .until("everybody goes on in the end", |transcript| transcript.are_at(&standing, goal))?;
+        if self.processes.transcript.tokens < args.tokens {
             self.reach(args.tokens)?;
         }
         let seconds = begun.elapsed();
@@ -117,33 +118,34 @@ impl Stage<'_> {
 
     /// Lets it train on. The patience is for one block, not for all of them.
     pub fn reach(&mut self, tokens: u64) -> Result<(), Failure> {
-        while self.cast.ledger.tokens < tokens {
-            let next = self.cast.ledger.highest() + 1;
-            self.cast.until("the session goes on", |ledger| ledger.highest() >= next)?;
+        while self.processes.transcript.tokens < tokens {
+            let next = self.processes.transcript.highest() + 1;
+            self.processes.until("the session goes on", |transcript| transcript.highest() >= next)?;
         }
         Ok(())
     }
 
     /// Those who can be expected at every height.
     fn standing(&self) -> Vec<usize> {
-        let barred = |peer: &usize| self.cast.ledger.peers[*peer].barred.is_some();
-        self.cast.everybody().into_iter().filter(|peer| !barred(peer)).collect()
+        let barred = |peer: &usize| self.processes.transcript.peers[*peer].barred.is_some();
+        self.processes.everybody().into_iter().filter(|peer| !barred(peer)).collect()
     }
 
     /// Waits for the drawn instant: a share of the time that a block takes.
     pub fn moment(&mut self, phase: u32) -> Result<(), Failure> {
-        let pace = self.cast.pace().min(Duration::from_secs(10));
-        self.cast.pass(pace * phase / 1000)
+        let pace = self.processes.pace().min(Duration::from_secs(10));
+        self.processes.pass(pace * phase / 1000)
     }
 
     /// Everybody stops in order, at one height if they are fast.
     fn stop(&mut self) -> Result<(), Failure> {
-        let all = self.cast.everybody();
+        let all = self.processes.everybody();
         let standing = self.standing();
-        self.cast.until("all at one height", |ledger| ledger.are_at(&standing, ledger.highest()))?;
-        let statuses = self.cast.end(&all, libc::SIGINT)?;
+        self.processes
+            .until("all at one height", |transcript| transcript.are_at(&standing, transcript.highest()))?;
+        let statuses = self.processes.end(&all, libc::SIGINT)?;
         for (peer, status) in statuses.iter().enumerate() {
-            let ended = self.cast.ledger.peers[peer].ended.as_deref();
+            let ended = self.processes.transcript.peers[peer].ended.as_deref();
             if status.code() != Some(0) || ended != Some("stopped") {
                 return Failure::broken(format!(
                     "peer {peer} does not stop in order: {status}, the session ended as {ended:?}"
@@ -161,12 +163,12 @@ impl Stage<'_> {
         let (Some(loss), Some(height)) = (number("loss").as_f64(), number("height").as_u64()) else {
             return Failure::broken(format!("eval says {objects:?}"));
         };
-        Ok(Loss { loss, height, tokens: self.cast.ledger.tokens })
+        Ok(Loss { loss, height, tokens: self.processes.transcript.tokens })
     }
 
     /// Runs a command of the program on a peer's folder.
     pub fn ask(&self, peer: usize, words: &[&str]) -> Result<Vec<Value>, Failure> {
-        let dir = &self.cast.part(peer).dir;
+        let dir = &self.processes.part(peer).dir;
         let mut command = Command::new(&self.program);
         command.arg("--json").args(words).arg("--dir").arg(dir).stdin(Stdio::null());
         let said = command.output().map_err(Failure::system(self.program.display().to_string()))?;

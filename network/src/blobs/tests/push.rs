@@ -64,7 +64,7 @@ async fn a_push_of_wrong_bytes_is_dropped_and_told() {
     let connection = liar::dial(&endpoint, 8, &to.source()).await;
     let root = Hash::of(&noise(1000, 1));
     let (mut send, mut recv) = connection.open_bi().await.unwrap();
-    send.write_all(&Push { root, len: 1000, turn: 0 }.encode()).await.unwrap();
+    send.write_all(&Push { root, len: 1000, priority: 0 }.encode()).await.unwrap();
     let mut accepted = [0; 9];
     recv.read_exact(&mut accepted).await.unwrap();
     assert_eq!(accepted, [0; 9]);
@@ -82,7 +82,7 @@ async fn one_peer_cannot_hold_many_pushes_open() {
     let mut open = Vec::new();
     for number in 0..5 {
         let (mut send, mut recv) = connection.open_bi().await.unwrap();
-        send.write_all(&Push { root: Hash([number; 32]), len: 1000, turn: 0 }.encode()).await.unwrap();
+        send.write_all(&Push { root: Hash([number; 32]), len: 1000, priority: 0 }.encode()).await.unwrap();
         let mut reply = [0];
         recv.read_exact(&mut reply).await.unwrap();
         let expected = if number < 4 { Reply::Ok } else { Reply::Busy };
@@ -99,7 +99,7 @@ async fn a_fetch_overtakes_a_push_that_hangs() {
     let (endpoint, _) = liar::endpoint(8);
     let connection = liar::dial(&endpoint, 8, &to.source()).await;
     let (mut send, mut recv) = connection.open_bi().await.unwrap();
-    send.write_all(&Push { root, len: 100_000, turn: 0 }.encode()).await.unwrap();
+    send.write_all(&Push { root, len: 100_000, priority: 0 }.encode()).await.unwrap();
     let mut accepted = [0; 9];
     recv.read_exact(&mut accepted).await.unwrap();
     // The push sends nothing, and still:

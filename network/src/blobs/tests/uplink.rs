@@ -13,7 +13,7 @@ fn giver() -> (Peer, [Hash; 2]) {
     let caps = Caps { up: Rate::bytes_per_second(2_000_000), ..Caps::default() };
     let giver = Peer::capped(1, open_hooks(), caps);
     let roots = [1, 2].map(|seed| giver.store.insert(&noise(BLOB, seed)).unwrap());
-    giver.plane.take_turns(Priorities::new([], [(roots[0], 100), (roots[1], 150)].into()));
+    giver.plane.set_priorities(Priorities::new([], [(roots[0], 100), (roots[1], 150)].into()));
     (giver, roots)
 }
 
@@ -53,9 +53,9 @@ async fn a_push_waits_for_what_its_receiver_fetches_of_an_earlier_slot() {
     let (giver, [earlier, _]) = giver();
     let (receiver, author) = (Peer::new(2), Peer::new(3));
     let later = author.store.insert(&noise(BLOB, 3)).unwrap();
-    let turns = Priorities::new([(earlier, 100)], [(later, 150)].into());
-    author.plane.take_turns(turns.clone());
-    receiver.plane.take_turns(turns);
+    let priorities = Priorities::new([(earlier, 100)], [(later, 150)].into());
+    author.plane.set_priorities(priorities.clone());
+    receiver.plane.set_priorities(priorities);
     let (plane, source) = (receiver.plane.clone(), giver.source());
     let fetching = tokio::spawn(async move { plane.fetch(earlier, BLOB as u64, vec![source]).await });
     received_some(&receiver).await;

@@ -6,7 +6,7 @@ use driftless_protocol::PeerKey;
 use libp2p::Multiaddr;
 use libp2p::swarm::ConnectionId;
 
-use super::{Book, COURTESY, FIRST_WAIT, RECENT, RECENT_WAIT, STABLE, *};
+use super::{Book, COURTESY, FIRST_WAIT, RECENT, RECENT_WAIT, STABLE};
 use crate::control::key::peer_of;
 use crate::control::link::Link;
 

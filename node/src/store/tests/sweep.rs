@@ -14,8 +14,8 @@ use driftless_protocol::session::decide::consensus::WalRecord;
 use driftless_protocol::session::event::{Record, Snapshot};
 
 use super::fixture::*;
+use crate::store::thread::{StoreThread, Sweep};
 use crate::store::{Options, SessionStore};
-use crate::store_thread::{StoreThread, Sweep};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     /// What the reference did with four clients, every branch of it: two of its late updates are lost, one is overwritten.
-    const EXAMPLE: &[u8] = include_bytes!("../../traces/fedcompass.json");
+    const EXAMPLE: &[u8] = include_bytes!("../../../traces/fedcompass.json");
 
     /// F7 of the specification.
     #[test]

@@ -11,9 +11,9 @@ mod chains;
 mod replay;
 mod signed;
 
-use driftless::offline::Offline;
 use driftless::store::SessionFolder;
-use driftless::verify::verify;
+use driftless::store::offline::Offline;
+use driftless::store::verify::verify;
 use driftless_protocol::Hash;
 use serde_json::{Value, json};
 
@@ -85,14 +85,14 @@ pub fn check(stage: &Stage<'_>) -> Result<Findings, Failure> {
     let all = || chains.iter().chain(&aside);
     all().try_for_each(|chain| chain.is_certified(charter))?;
     chains::are_one(all())?;
-    chains::hold_all(&chains, &stage.cast.ledger.certificates)?;
+    chains::hold_all(&chains, &stage.processes.transcript.certificates)?;
     folders.iter().zip(&chains).try_for_each(|(folder, chain)| state(folder, chain))?;
     folders.iter().try_for_each(verified)?;
 
     let mut signed = Signed::new(charter.clone());
     all().try_for_each(|chain| signed.certificates(chain))?;
     let replayed = replay::run(charter, &folders, &chains, &mut signed)?;
-    signed.compare(&stage.session.folders, &stage.cast.ledger)?;
+    signed.compare(&stage.session.folders, &stage.processes.transcript)?;
     // Opening a store may tidy it up, so this is the last.
     folders.iter().chain(&stage.set_aside).try_for_each(|folder| signed.journal(folder))?;
 
@@ -100,8 +100,8 @@ pub fn check(stage: &Stage<'_>) -> Result<Findings, Failure> {
     let shortest = ends().min().unwrap_or(0);
     Ok(Findings {
         heights: (shortest, ends().max().unwrap_or(0)),
-        certificates: stage.cast.ledger.certificates.len(),
-        announced: stage.cast.ledger.peers.iter().map(|peer| peer.announced.len()).sum(),
+        certificates: stage.processes.transcript.certificates.len(),
+        announced: stage.processes.transcript.peers.iter().map(|peer| peer.announced.len()).sum(),
         counted: signed.counted(),
         statements: signed.statements(),
         jumped_over: chains.iter().map(Chain::missing).sum(),

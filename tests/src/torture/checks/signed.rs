@@ -16,7 +16,7 @@ use driftless_sim::checkers::SignedOnce;
 
 use super::chains::Chain;
 use crate::failure::Failure;
-use crate::ledger::Ledger;
+use crate::transcript::Transcript;
 
 /// Everything that was signed.
 pub struct Signed {
@@ -77,10 +77,10 @@ impl Signed {
     }
 
     /// What is counted is what its peer said that it announced.
-    pub fn compare(&self, folders: &[Folder], ledger: &Ledger) -> Result<(), Failure> {
+    pub fn compare(&self, folders: &[Folder], transcript: &Transcript) -> Result<(), Failure> {
         for (peer, folder) in folders.iter().enumerate() {
             let Some(signer) = folder.identity().map_err(Failure::setup)? else { continue };
-            for ((stream, ordinal), root) in &ledger.peers[peer].announced {
+            for ((stream, ordinal), root) in &transcript.peers[peer].announced {
                 let slot = Slot { stream: *stream, ordinal: *ordinal };
                 let counted = self.counted.get(&(signer.key(), slot)).copied().flatten();
                 if counted.is_some_and(|counted| counted != *root) {

@@ -8,10 +8,11 @@ use crate::torture::Stage;
 pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     let Some(network) = &stage.network else { return Ok(()) };
     network.cut(&fault.targets)?;
-    let before = stage.cast.ledger.highest();
-    let all = stage.cast.everybody();
-    let took =
-        stage.cast.until("both halves say that they have no quorum", |ledger| ledger.say_no_quorum(&all))?;
+    let before = stage.processes.transcript.highest();
+    let all = stage.processes.everybody();
+    let took = stage
+        .processes
+        .until("both halves say that they have no quorum", |transcript| transcript.say_no_quorum(&all))?;
     stage.nobody_decides(fault.lasts, "in half a network")?;
     stage.at_most_one_more(before, "in half a network")?;
     if let Some(network) = &stage.network {

@@ -2,44 +2,44 @@
 //! one and waits without two, and when there is space again the same processes go on.
 
 use crate::failure::Failure;
-use crate::ledger::Ledger;
 use crate::plan::{Fault, too_many};
 use crate::tmpfs::Filler;
 use crate::torture::Stage;
+use crate::transcript::Transcript;
 
 pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     let targets = &fault.targets;
     let mut fillers = Vec::new();
     for peer in targets {
-        stage.cast.ledger.peers[*peer].disk_full = false;
-        fillers.push(Filler::new(&stage.cast.part(*peer).dir)?);
+        stage.processes.transcript.peers[*peer].disk_full = false;
+        fillers.push(Filler::new(&stage.processes.part(*peer).dir)?);
     }
     let mut refused = Ok(());
-    let took = stage.cast.until("the log says that the disk is full", |ledger| {
+    let took = stage.processes.until("the log says that the disk is full", |transcript| {
         // What the peer deletes meanwhile is taken, too.
         let filled = fillers.iter_mut().try_for_each(Filler::fill);
         refused = std::mem::replace(&mut refused, Ok(())).and(filled);
-        refused.is_err() || targets.iter().all(|peer| ledger.peers[*peer].disk_full)
+        refused.is_err() || targets.iter().all(|peer| transcript.peers[*peer].disk_full)
     })?;
     refused?;
     targets.iter().try_for_each(|peer| says_so(stage, *peer))?;
-    if targets.len() < too_many(stage.cast.everybody().len()) {
+    if targets.len() < too_many(stage.processes.everybody().len()) {
         stage.others_go_on(targets)?;
-        stage.cast.pass(fault.lasts)?;
+        stage.processes.pass(fault.lasts)?;
     } else {
         // The height under way may still be decided with votes that were sent before.
-        let before = stage.cast.ledger.highest();
-        stage.cast.pass(fault.lasts)?;
+        let before = stage.processes.transcript.highest();
+        stage.processes.pass(fault.lasts)?;
         stage.at_most_one_more(before, "by peers whose disks are full")?;
     }
-    let announcements = |ledger: &Ledger| -> Vec<usize> {
-        targets.iter().map(|peer| ledger.peers[*peer].announcements).collect()
+    let announcements = |transcript: &Transcript| -> Vec<usize> {
+        targets.iter().map(|peer| transcript.peers[*peer].announcements).collect()
     };
-    let before = announcements(&stage.cast.ledger);
+    let before = announcements(&stage.processes.transcript);
     fillers.into_iter().try_for_each(Filler::remove)?;
     stage.all_go_on(&format!("they said so after {:.1} s; all go on", took.as_secs_f64()))?;
-    stage.cast.until("they announce again", |ledger| {
-        announcements(ledger).iter().zip(&before).all(|(now, before)| now > before)
+    stage.processes.until("they announce again", |transcript| {
+        announcements(transcript).iter().zip(&before).all(|(now, before)| now > before)
     })?;
     Ok(())
 }

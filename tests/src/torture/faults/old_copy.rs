@@ -19,41 +19,41 @@ pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     let (copy, newest) = (beside("copy"), beside("newest"));
     copy_of(stage, peer, session.path(), &copy)?;
 
-    let all = stage.cast.everybody();
-    let later = stage.cast.ledger.highest() + fault.lasts.as_secs();
-    stage.cast.until("some blocks after the copy", |ledger| ledger.are_at(&all, later))?;
+    let all = stage.processes.everybody();
+    let later = stage.processes.transcript.highest() + fault.lasts.as_secs();
+    stage.processes.until("some blocks after the copy", |transcript| transcript.are_at(&all, later))?;
     stage.moment(fault.phase)?;
-    stage.cast.end(&[peer], libc::SIGKILL)?;
+    stage.processes.end(&[peer], libc::SIGKILL)?;
     rename(session.path(), &newest)?;
     rename(&copy, session.path())?;
 
-    stage.cast.ledger.may_be_barred = Some(peer);
-    let goal = stage.cast.ledger.highest();
-    stage.cast.start(peer)?;
-    stage.cast.until("the copy finds out", |ledger| ledger.peers[peer].barred.is_some())?;
-    stage.cast.until("it follows", |ledger| ledger.are_at(&[peer], goal))?;
+    stage.processes.transcript.may_be_barred = Some(peer);
+    let goal = stage.processes.transcript.highest();
+    stage.processes.start(peer)?;
+    stage.processes.until("the copy finds out", |transcript| transcript.peers[peer].barred.is_some())?;
+    stage.processes.until("it follows", |transcript| transcript.are_at(&[peer], goal))?;
     stage.others_go_on(&[peer])?;
-    let of = &stage.cast.ledger.peers[peer];
+    let of = &stage.processes.transcript.peers[peer];
     let reason = of.barred.clone().unwrap_or_default();
     stage.report.barred();
     if of.announcements > 0 {
         return Failure::broken(format!("peer {peer} announced something before it found out: {reason}"));
     }
-    stage.cast.end(&[peer], libc::SIGINT)?;
+    stage.processes.end(&[peer], libc::SIGINT)?;
     let barred = beside("barred");
     rename(session.path(), &barred)?;
     rename(&newest, session.path())?;
     stage.set_aside.push(SessionFolder::at(barred));
-    stage.cast.ledger.may_be_barred = None;
-    stage.cast.start(peer)?;
+    stage.processes.transcript.may_be_barred = None;
+    stage.processes.start(peer)?;
     stage.catch_up(&[peer], &format!("it said: {reason}; its newest folder is back"))
 }
 
 /// What a crash at this instant would leave, the writes of the running process included.
 fn copy_of(stage: &mut Stage<'_>, peer: usize, from: &Path, to: &Path) -> Result<(), Failure> {
-    stage.cast.signal(peer, libc::SIGSTOP)?;
+    stage.processes.signal(peer, libc::SIGSTOP)?;
     let copied = Command::new("cp").arg("-a").arg(from).arg(to).status();
-    stage.cast.signal(peer, libc::SIGCONT)?;
+    stage.processes.signal(peer, libc::SIGCONT)?;
     match copied.map_err(Failure::system("cp"))?.success() {
         true => Ok(()),
         false => Err(Failure::setup(format!("{} cannot be copied", from.display()))),

@@ -8,10 +8,10 @@ use crate::torture::Stage;
 
 pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     let begun = Instant::now();
-    fault.targets.iter().try_for_each(|peer| stage.cast.signal(*peer, libc::SIGSTOP))?;
+    fault.targets.iter().try_for_each(|peer| stage.processes.signal(*peer, libc::SIGSTOP))?;
     let took = stage.others_go_on(&fault.targets)?;
-    stage.cast.pass(fault.lasts.saturating_sub(begun.elapsed()))?;
-    fault.targets.iter().try_for_each(|peer| stage.cast.signal(*peer, libc::SIGCONT))?;
+    stage.processes.pass(fault.lasts.saturating_sub(begun.elapsed()))?;
+    fault.targets.iter().try_for_each(|peer| stage.processes.signal(*peer, libc::SIGCONT))?;
     let stood = begun.elapsed().as_secs_f64();
     let how =
         format!("it stood still for {stood:.1} s, the others went on after {:.1} s", took.as_secs_f64());

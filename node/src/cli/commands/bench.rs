@@ -1,0 +1,250 @@
+//! `driftless bench`: the engine, the data plane, one slot.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use driftless_compute::gpu_bench::GpuBenchReport;
+use driftless_compute::{AdapterChoice, GpuOptions, Shape};
+use driftless_network::size::size;
+use serde_json::json;
+
+use crate::bandwidth::Rate;
+use crate::blobs::bench;
+use crate::cli::error::CommandError;
+use crate::cli::output::{Output, bytes};
+use crate::cli::settings::threads;
+use crate::engine::device::Device;
+use crate::founding::terms;
+
+/// Measure this machine.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Examples:\n  driftless bench --model gpt:tiny --threads 2 --json\n  \
+                        driftless bench --device gpu --model gpt:gpt2\n  \
+                        driftless bench blobs --size 1GiB\n  driftless bench slot")]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct BenchArguments {
+    /// What else to measure.
+    #[command(subcommand)]
+    pub what: Option<BenchCommand>,
+    /// What to compute on: cpu, gpu, or gpu:CARD as `driftless devices` lists them.
+    #[arg(long, value_name = "DEVICE", default_value_t = Device::Cpu)]
+    pub device: Device,
+    /// Keep activations in 16 bits on a graphics card.
+    #[arg(long)]
+    pub gpu_f16: bool,
+    /// The model.
+    #[arg(long, default_value = "gpt:tiny")]
+    pub model: String,
+    /// Compute threads.
+    #[arg(long, default_value = "1", value_parser = threads)]
+    pub threads: usize,
+    /// Sequences of a step [default: the model's].
+    #[arg(long)]
+    pub batch: Option<usize>,
+    /// How long to measure.
+    #[arg(long, default_value_t = 10.0)]
+    pub seconds: f64,
+}
+
+/// What else `bench` measures.
+#[derive(Debug, Clone, Subcommand)]
+pub enum BenchCommand {
+    /// The data plane beside bare quinn, between two processes on loopback.
+    #[command(after_help = "Example: driftless bench blobs --size 64MiB --cap 10Mbit")]
+    Blobs(BenchBlobsArguments),
+    /// One slot of a 1M-parameter f32 session among 4 peers, without training.
+    #[command(after_help = "Example: driftless bench slot --json")]
+    Slot(BenchSlotArguments),
+}
+
+/// Options of `bench blobs`.
+#[derive(Debug, Clone, Args)]
+pub struct BenchBlobsArguments {
+    /// Size of the file.
+    #[arg(long, default_value = "64MiB", value_parser = size)]
+    pub size: u64,
+    /// How often both are measured.
+    #[arg(long, default_value_t = 5)]
+    pub pairs: usize,
+    /// Measure under this cap instead.
+    #[arg(long)]
+    pub cap: Option<Rate>,
+}
+
+/// Options of `bench slot`.
+#[derive(Debug, Clone, Args)]
+pub struct BenchSlotArguments {
+    /// Peers.
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=16))]
+    pub peers: u16,
+    /// Slots to measure.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub slots: u32,
+}
+
+/// Options of the hidden server of `bench blobs`.
+#[derive(Debug, Clone, Args)]
+pub struct ServeBlobsArguments {
+    /// Its folder.
+    pub folder: PathBuf,
+    /// Size of the file.
+    pub size: u64,
+    /// Its cap.
+    pub cap: Rate,
+}
+
+/// Measures what was asked for.
+pub(crate) async fn run(options: &BenchArguments, output: Output) -> Result<(), CommandError> {
+    match &options.what {
+        None => engine(options, output),
+        Some(BenchCommand::Blobs(options)) => blobs(options, output).await,
+        Some(BenchCommand::Slot(options)) => crate::cli::demo::bench_slot(options, output).await,
+    }
+}
+
+fn engine(options: &BenchArguments, output: Output) -> Result<(), CommandError> {
+    if !(options.seconds > 0.0 && options.seconds <= 86_400.0) {
+        return Err(CommandError::Usage("--seconds is a number above 0".into()));
+    }
+    let wrong = |error: driftless_protocol::model::ModelError| CommandError::Usage(error.to_string());
+    let preset = driftless_protocol::agreed::manifest::Manifest::preset(&options.model).map_err(wrong)?;
+    let shape = terms::engine_shape(&options.model).map_err(wrong)?;
+    if shape.text().is_none() {
+        return Err(CommandError::Usage("--model is one of texts, such as gpt:tiny".into()));
+    }
+    let batch = options.batch.unwrap_or(preset.training.batch as usize);
+    match &options.device {
+        Device::Cpu => {}
+        Device::Gpu(adapter) => return card(options, shape, batch, adapter, output),
+        Device::Auto => {
+            let text = "bench measures one device: --device cpu, gpu or gpu:CARD";
+            return Err(CommandError::Usage(text.into()));
+        }
+    }
+    output.note(&format!(
+        "{} on {} threads, {batch} sequences a step, about {} s",
+        options.model, options.threads, options.seconds
+    ));
+    let report = driftless_compute::bench::run(shape, batch, options.threads, options.seconds)?;
+    let object = json!({
+        "tokens_per_second": report.tokens_per_second,
+        "tokens_per_cpu_second": report.tokens_per_cpu_second,
+        "ceiling_share": report.ceiling_share,
+        "ceiling_share_cpu": report.ceiling_share_cpu,
+        "ceiling_gflops": report.ceiling_gflops,
+        "threads": report.threads,
+        "model": options.model,
+        "device": "cpu",
+        "losses": report.losses.iter().take(20).collect::<Vec<_>>(),
+    });
+    output.result(&object, || {
+        format!(
+            "{:.0} tokens per second ({:.0} per CPU second), {:.2} of what the matrix products alone allow \
+             ({:.1} GFLOP/s)",
+            report.tokens_per_second,
+            report.tokens_per_cpu_second,
+            report.ceiling_share,
+            report.ceiling_gflops
+        )
+    });
+    Ok(())
+}
+
+/// A graphics card's steps, and its kernels one by one.
+fn card(
+    options: &BenchArguments,
+    shape: Shape,
+    batch: usize,
+    adapter: &AdapterChoice,
+    output: Output,
+) -> Result<(), CommandError> {
+    output.note(&format!("{}, {batch} sequences a step, about {} s", options.model, options.seconds));
+    let on = GpuOptions { adapter: adapter.clone(), f16: options.gpu_f16, ..GpuOptions::default() };
+    let report = driftless_compute::gpu_bench::run(shape, batch, &on, options.seconds)?;
+    let kernels = report.kernels.iter().map(|(name, kernel)| {
+        json!({ "name": name, "count": kernel.count, "seconds": kernel.seconds, "gflops": kernel.gflops })
+    });
+    let object = json!({
+        "tokens_per_second": report.tokens_per_second,
+        "ceiling_share": report.ceiling_share,
+        "ceiling_gflops": report.ceiling_gflops,
+        "copy_bandwidth": report.copy_bandwidth,
+        "dispatches": report.dispatches,
+        "dispatch_seconds": report.dispatch_seconds,
+        "submit_seconds": report.submit_seconds,
+        "allocated_bytes": report.allocated.1,
+        "model": options.model,
+        "device": report.adapter.name,
+        "software": report.adapter.software,
+        "kernels": kernels.collect::<Vec<_>>(),
+        "losses": report.losses.iter().take(20).collect::<Vec<_>>(),
+    });
+    output.result(&object, || card_text(&report));
+    Ok(())
+}
+
+fn card_text(report: &GpuBenchReport) -> String {
+    let mut text = format!(
+        "{}\n{:.0} tokens per second, {:.2} of the best matrix product ({:.1} GFLOP/s); copies {:.1} GB/s\n\
+         {} dispatches a step, {:.1} us each beside their work, submitted in {:.2} ms; {} of memory\n\
+         {:<28} {:>6} {:>10} {:>10}",
+        report.adapter,
+        report.tokens_per_second,
+        report.ceiling_share,
+        report.ceiling_gflops,
+        report.copy_bandwidth / 1e9,
+        report.dispatches,
+        report.dispatch_seconds * 1e6,
+        report.submit_seconds * 1e3,
+        bytes(report.allocated.1),
+        "kernel",
+        "count",
+        "ms a step",
+        "GFLOP/s",
+    );
+    for (name, kernel) in &report.kernels {
+        let speed = if kernel.gflops > 0.0 { format!("{:.1}", kernel.gflops) } else { String::new() };
+        text += &format!("\n{name:<28} {:>6} {:>10.3} {speed:>10}", kernel.count, kernel.seconds * 1e3);
+    }
+    text
+}
+
+async fn blobs(options: &BenchBlobsArguments, output: Output) -> Result<(), CommandError> {
+    let temporary = |source| CommandError::File { path: std::env::temp_dir(), source };
+    let folder = tempfile::Builder::new().prefix("driftless-bench-").tempdir().map_err(temporary)?;
+    let cap = options.cap.unwrap_or(Rate::UNLIMITED);
+    let size = options.size;
+    let measured =
+        bench::Options { folder: folder.path().to_owned(), size, pairs: options.pairs.max(1), cap };
+    let path = PathBuf::from("this program");
+    let program = std::env::current_exe().map_err(|source| CommandError::File { path, source })?;
+    let mut server = tokio::process::Command::new(program);
+    server.arg("__serve-blobs").arg(folder.path().join("server")).arg(size.to_string()).arg(rate_text(cap));
+    output.note(&format!("{} between two processes on loopback", bytes(size)));
+    bench::run(&measured, server, |report| output.result(&report, || text_of(&report))).await?;
+    Ok(())
+}
+
+/// The serving process of `bench blobs`.
+pub(crate) async fn serve(options: &ServeBlobsArguments) -> Result<(), CommandError> {
+    Ok(bench::serve(&options.folder, options.size, options.cap).await?)
+}
+
+/// A rate as it is read back exactly.
+fn rate_text(rate: Rate) -> String {
+    rate.limit().map_or("unlimited".into(), |limit| format!("{limit}B"))
+}
+
+fn text_of(report: &bench::Report) -> String {
+    match report {
+        bench::Report::Throughput { ours_rate, raw_rate, ratio, memory, wire, .. } => format!(
+            "{ours_rate:.0} MB/s verified, {raw_rate:.0} MB/s unchecked over bare quinn: {ratio:.2} of it; \
+             {} of memory above idle; {wire:.3} bytes on the wire per byte",
+            bytes(*memory)
+        ),
+        bench::Report::Cap { side, seconds, goodput, busiest_second, .. } => format!(
+            "under the cap ({side}): {seconds:.1} s, goodput {goodput:.3} of it, {busiest_second:.3} in the \
+             busiest second"
+        ),
+    }
+}

@@ -1,0 +1,23 @@
+//! `driftless devices`: the graphics cards.
+
+use driftless_compute::adapters;
+use serde_json::json;
+
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+
+/// Lists them, the fastest kind first.
+pub(crate) fn run(output: Output) -> Result<(), CommandError> {
+    let cards = adapters();
+    for card in &cards {
+        let object = json!({
+            "event": "device", "number": card.number, "name": card.name, "backend": card.backend,
+            "software": card.software,
+        });
+        output.result(&object, || card.to_string());
+    }
+    if cards.is_empty() {
+        output.note("no graphics card was found: sessions train on the processor");
+    }
+    Ok(())
+}

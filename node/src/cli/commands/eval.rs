@@ -1,0 +1,235 @@
+//! `driftless eval`: the validation loss of the newest outer parameters.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use driftless_compute::{Batch, Corpus, CpuEngine, Data, EngineOptions, Optimizer, Shape, evaluate};
+use driftless_protocol::agreed::manifest::Origin;
+use driftless_protocol::agreed::state::State;
+use serde_json::json;
+
+use super::StateArgument;
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+use crate::cli::settings::{cores, threads};
+use crate::engine::data_for;
+use crate::engine::predictor::Predictor;
+use crate::engine::quality::Quality;
+use crate::engine::quality_page::{Judged, page};
+use crate::founding::texts::{self, Reads};
+use crate::store::offline::{self, Offline};
+
+/// Measure the validation loss of a session's newest parameters.
+#[derive(Debug, Clone, Args)]
+#[command(
+    after_help = "Examples:\n  driftless eval\n  driftless eval D/peer-0 --json\n  driftless eval ward --data others.csv"
+)]
+pub struct EvalArguments {
+    /// Which state.
+    #[command(flatten)]
+    pub state: StateArgument,
+    /// Evaluate on the rows of these tables, or on these texts, which nobody trained on. Of texts it also says how the model did that a
+    /// session began with: what was forgotten.
+    #[arg(long, num_args = 1.., value_name = "FILE")]
+    pub data: Vec<PathBuf>,
+    /// Write a page with plots as well (tables).
+    #[arg(long, requires = "data", value_name = "FILE")]
+    pub page: Option<PathBuf>,
+    /// Evaluate at most so many windows of the text.
+    #[arg(long)]
+    pub windows: Option<u64>,
+    /// Compute threads.
+    #[arg(long, value_parser = threads)]
+    pub threads: Option<usize>,
+}
+
+/// Evaluates the state of a folder.
+pub(crate) fn run(options: &EvalArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+    let offline = load(dir, options.state.session.as_deref(), output)?;
+    if !options.data.is_empty() {
+        return match offline.charter.manifest.model.is_of_texts() {
+            true => read_others(&offline, options, output),
+            false => judge(&offline, options, output),
+        };
+    }
+    let manifest = &offline.charter.manifest;
+    let texts = offline.texts()?;
+    let data = data_for(&offline.charter, &texts, offline.tokenizer().as_deref(), &offline.token_cache())?;
+    // As many sequences at once as in training: evaluating needs no more.
+    let engine = engine_of(&offline, options.threads, manifest.training.batch as usize)?;
+    let all = data.validation_samples();
+    let windows = options.windows.map_or(all, |most| most.min(all));
+    let (what, unit) = match (&data, &manifest.tokenizer) {
+        (Data::Rows(_), _) => ("rows", "row"),
+        (Data::Texts(_), None) => ("windows", "byte"),
+        (Data::Texts(_), Some(_)) => ("windows", "token"),
+    };
+    output.note(&format!("evaluating {windows} {what} at height {}", offline.state.control.height));
+    let found = evaluate(&mut engine.into(), &data, options.windows)?;
+    let (loss, accuracy) = (found.loss, found.accuracy);
+    let (height, digest) = (offline.state.control.height, offline.state.digest());
+    let mut object = json!({
+        "event": "evaluated",
+        "height": height,
+        "digest": digest,
+        "loss": loss,
+        "windows": windows,
+    });
+    if let Some(share) = accuracy {
+        object["accuracy"] = share.into();
+    }
+    let quality = match manifest.data.schema() {
+        Some(_) => held_out(&data, &mut predictor(&offline, options.threads)?),
+        None => None,
+    };
+    if let Some(quality) = &quality {
+        object["quality"] = json!(quality);
+    }
+    let told = accuracy.map(|share| format!(", {:.2}% told right", 100.0 * share)).unwrap_or_default();
+    output.result(&object, || {
+        format!(
+            "validation loss {loss:.4} nats per {unit}{told} at height {height}, state {}",
+            digest.short()
+        )
+    });
+    quality.iter().flat_map(Quality::lines).for_each(|line| output.text(&line));
+    Ok(())
+}
+
+/// Evaluates on texts that were typed, and if the session began with a trained model that as well.
+fn read_others(offline: &Offline, options: &EvalArguments, output: Output) -> Result<(), CommandError> {
+    if options.page.is_some() {
+        return Err(CommandError::Usage("--page is for models of tables".into()));
+    }
+    let failed = |source| CommandError::File { path: std::env::temp_dir(), source };
+    let cache = tempfile::tempdir().map_err(failed)?;
+    let tokenizer = offline.tokenizer();
+    let companions = offline.companions();
+    let reads = Reads { tokenizer: tokenizer.as_deref(), companions: companions.as_deref() };
+    let texts = texts::plain(&options.data, &[], reads, cache.path())?;
+    let manifest = &offline.charter.manifest;
+    let read = |path| texts::tokenizer(path, companions.is_some(), move |text| output.note(text));
+    let tokenizer = tokenizer.as_deref().map(read).transpose()?;
+    let tokenizer = tokenizer.as_ref().map(|tokenizer| (tokenizer, cache.path()));
+    let data = Data::Texts(Corpus::unseen(&texts, tokenizer, manifest.model.context() as usize)?);
+    let windows =
+        options.windows.map_or(data.validation_samples(), |most| most.min(data.validation_samples()));
+    let (height, digest) = (offline.state.control.height, offline.state.digest());
+    output.note(&format!("evaluating {windows} windows at height {height}"));
+    let loss_of = |state: &State| {
+        let engine = engine_with(offline, state, options.threads, manifest.training.batch as usize)?;
+        Ok::<f64, CommandError>(evaluate(&mut engine.into(), &data, options.windows)?.loss)
+    };
+    let loss = loss_of(&offline.state)?;
+    let goes_on = manifest.origin != Origin::Seed && manifest.origin.parent().is_none();
+    let before = (goes_on && height > 0).then(|| loss_of(&offline.beginning()?)).transpose()?;
+    let unit = if manifest.tokenizer.is_some() { "token" } else { "byte" };
+    let object = json!({
+        "event": "evaluated", "height": height, "digest": digest, "loss": loss, "loss_before": before, "windows": windows,
+    });
+    output.result(&object, || {
+        let before = before.map(|before| format!(", {before:.4} before the session")).unwrap_or_default();
+        format!("loss {loss:.4} nats per {unit} at height {height}{before}")
+    });
+    Ok(())
+}
+
+/// Evaluates on tables that were typed.
+fn judge(offline: &Offline, options: &EvalArguments, output: Output) -> Result<(), CommandError> {
+    let mut predictor = predictor(offline, options.threads)?;
+    let rows = driftless_tables::read(&options.data, predictor.schema())?;
+    if rows.labels.is_empty() {
+        return Err(CommandError::Failed("there are no rows to evaluate on".into()));
+    }
+    let told = predictor.tell(&rows.features)?;
+    let quality = predictor.quality(&told, &rows.labels);
+    let (height, digest) = (offline.state.control.height, offline.state.digest());
+    let count = rows.labels.len();
+    if let Some(path) = &options.page {
+        let about =
+            format!("{count} rows that it was not trained on, at height {height}, state {}", digest.short());
+        let (schema, name) = (predictor.schema(), offline.charter.manifest.name.as_str());
+        let judged = Judged { name, about, schema, told: &told, labels: &rows.labels, quality: &quality };
+        std::fs::write(path, page(&judged))
+            .map_err(|source| CommandError::File { path: path.clone(), source })?;
+    }
+    let object = json!({ "event": "evaluated", "height": height, "digest": digest, "rows": count, "quality": quality });
+    output.result(&object, || {
+        let lines = quality.lines().join("\n");
+        format!("{count} rows at height {height}, state {}\n{lines}", digest.short())
+    });
+    Ok(())
+}
+
+/// The newest state of what `argument` names.
+pub(crate) fn load(dir: &Path, argument: Option<&str>, output: Output) -> Result<Offline, CommandError> {
+    let offline = Offline::load(offline::find(dir, argument)?)?;
+    if offline.missing > 0 {
+        output.note(&format!(
+            "note: {} later blocks are left out: their contributions are not in this folder",
+            offline.missing
+        ));
+    }
+    Ok(offline)
+}
+
+/// What only models of texts can be.
+pub(crate) fn no_text(shape: &Shape, what: &str) -> CommandError {
+    CommandError::Failed(format!(
+        "this session trains a {} model of tables, which cannot be {what}",
+        shape.name()
+    ))
+}
+
+/// Rows that a model of tables works on at a time.
+pub(crate) const ROWS: usize = 256;
+
+/// The state's model of a table whose columns are described.
+pub(crate) fn predictor(offline: &Offline, threads: Option<usize>) -> Result<Predictor, CommandError> {
+    let none = "this session does not say what the columns of a table are: it trains on texts, or was founded by an older release";
+    let schema = offline.charter.manifest.data.schema();
+    let schema = schema.ok_or_else(|| CommandError::Failed(none.into()))?;
+    Ok(Predictor::new(engine_of(offline, threads, ROWS)?, schema))
+}
+
+/// How it does on the rows that were held out of training.
+pub(crate) fn held_out(data: &Data, predictor: &mut Predictor) -> Option<Quality> {
+    let Data::Rows(table) = data else { return None };
+    let training = table.training_rows() as usize;
+    match table.rows(training..training + table.validation_rows() as usize) {
+        Batch::Rows { features, labels } => predictor.judge(features, labels).ok(),
+        Batch::Tokens(_) => None,
+    }
+}
+
+/// An engine that holds the state's outer parameters.
+pub(crate) fn engine_of(
+    offline: &Offline,
+    threads: Option<usize>,
+    batch: usize,
+) -> Result<CpuEngine, CommandError> {
+    engine_with(offline, &offline.state, threads, batch)
+}
+
+fn engine_with(
+    offline: &Offline,
+    state: &State,
+    threads: Option<usize>,
+    batch: usize,
+) -> Result<CpuEngine, CommandError> {
+    let threads = threads.unwrap_or_else(cores);
+    let (shape, parameters) = offline.model(state)?;
+    reader(shape, &parameters, threads, batch)
+}
+
+/// An engine that only reads its parameters.
+pub(crate) fn reader(
+    shape: Shape,
+    parameters: &[f32],
+    threads: usize,
+    batch: usize,
+) -> Result<CpuEngine, CommandError> {
+    let mut engine = CpuEngine::new(shape, EngineOptions { threads, batch, optimizer: Optimizer::None })?;
+    engine.write(0..parameters.len(), parameters);
+    Ok(engine)
+}

@@ -1,0 +1,118 @@
+//! `driftless export`: the newest outer parameters as a Hugging Face folder, or what `export_table` writes.
+
+mod model_card;
+mod table;
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueEnum};
+use driftless_compute::Tokenizer;
+use driftless_compute::huggingface::{self, Companions, ExportOptions, Precision};
+use serde_json::json;
+
+use super::StateArgument;
+use super::eval::{load, no_text};
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+use crate::engine::shape_of;
+use crate::founding::terms::TermsError;
+
+/// Write a session's newest parameters as other programs read them: a language model as a Hugging Face folder, one of
+/// tables as ONNX and safetensors.
+#[derive(Debug, Clone, Args)]
+#[command(
+    after_help = "Examples:\n  driftless export --out gpt-tiny\n  driftless export ward --out ward-model"
+)]
+pub struct ExportArguments {
+    /// Which state.
+    #[command(flatten)]
+    pub state: StateArgument,
+    /// The folder to write.
+    #[arg(long, value_name = "DIR")]
+    pub out: PathBuf,
+    /// How a language model's numbers are written: bf16 takes half the room [default: f32].
+    #[arg(long, value_enum, value_name = "TYPE")]
+    pub dtype: Option<NumberType>,
+    /// Write what `new --lora` trained by itself, as PEFT reads it, for those who have MODEL: its name on a hub, or its folder
+    /// [default: the model with it].
+    #[arg(long, value_name = "MODEL")]
+    pub adapters: Option<String>,
+}
+
+/// A type of numbers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum NumberType {
+    /// 32 bits.
+    F32,
+    /// 16 bits, of which 8 say how large a number is.
+    Bf16,
+}
+
+/// Writes the folder.
+pub(crate) fn run(options: &ExportArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+    check_empty(&options.out)?;
+    let offline = load(dir, options.state.session.as_deref(), output)?;
+    let shape = shape_of(&offline.charter.manifest.model);
+    if shape.text().is_none() && (options.dtype.is_some() || options.adapters.is_some()) {
+        let what = "--dtype and --adapters are for language models: a table's model is small";
+        return Err(CommandError::Usage(what.into()));
+    }
+    if shape.text().is_none() && offline.charter.manifest.data.schema().is_some() {
+        return table::run(&offline, &options.out, output);
+    }
+    if shape.text().is_none() {
+        return Err(no_text(&shape, "exported: it does not say what its columns are"));
+    }
+    let tokenizer = offline.tokenizer();
+    let carried = offline.companions().as_deref().map(Companions::load).transpose()?.unwrap_or_default();
+    let companions = match &tokenizer {
+        Some(path) => carried.with_end_of_text(&Tokenizer::load(path).map_err(TermsError::from)?),
+        None => carried,
+    };
+    let precision = match options.dtype {
+        None | Some(NumberType::F32) => Precision::F32,
+        Some(NumberType::Bf16) => Precision::Bf16,
+    };
+    let tokenizer = tokenizer.as_deref();
+    let how = ExportOptions { tokenizer, companions, precision, ..ExportOptions::default() };
+    let written = match &options.adapters {
+        Some(base) => {
+            huggingface::export_adapters(&options.out, &shape, &offline.parameters()?, base, &how)?;
+            "adapter_config.json and adapter_model.safetensors, as PEFT reads them"
+        }
+        None => {
+            let (shape, parameters) = offline.model(&offline.state)?;
+            huggingface::export_with(&options.out, &shape, &parameters, &how)?;
+            "config.json and model.safetensors, as transformers' AutoModelForCausalLM reads them"
+        }
+    };
+    model_card::write(&options.out, &offline)?;
+    let (height, digest) = (offline.state.control.height, offline.state.digest());
+    let object = json!({ "event": "exported", "out": options.out, "height": height, "digest": digest });
+    output.result(&object, || {
+        format!("wrote {} (height {height}, state {}): {written}", options.out.display(), digest.short())
+    });
+    Ok(())
+}
+
+/// An earlier export is replaced; what makes a folder one of a hub's stays what it is, and so do other files, by refusing them.
+fn check_empty(out: &Path) -> Result<(), CommandError> {
+    let failed = |source| CommandError::File { path: out.to_owned(), source };
+    let entries = match std::fs::read_dir(out) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        result => result.map_err(failed)?,
+    };
+    for entry in entries {
+        let name = entry.map_err(failed)?.file_name();
+        let name = name.to_string_lossy();
+        let of_hub = name.starts_with('.') || name == model_card::CARD || name.starts_with("LICENSE");
+        if !(of_hub || huggingface::is_exported(&name) || table::is_exported(&name)) {
+            return Err(CommandError::Failed(format!(
+                "{}: this folder holds {name} and is no earlier export: name a new or an empty one with --out",
+                out.display(),
+            )));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,86 @@
+//! What somebody should know who gets an exported model.
+
+use std::path::Path;
+
+use crate::cli::error::CommandError;
+use crate::store::offline::Offline;
+
+/// The file's name, by which hubs show it.
+pub(super) const CARD: &str = "README.md";
+/// A card without this line was written by somebody, and stays.
+const MARK: &str = "<!-- `driftless export` writes this file anew as long as this line is in it. -->";
+
+/// The model's name, and who trained it on what (`texts that all of them have`).
+pub(super) fn opening(offline: &Offline, data: &str) -> String {
+    let control = &offline.state.control;
+    format!(
+        "# {}\n\nTrained with [Driftless](https://github.com/driftless/driftless) by {} on {data}: {} tokens, state \
+         `{}` of height {} in session `{}`.\n",
+        plain(&offline.charter.manifest.name),
+        match control.members.len() {
+            1 => "one peer".to_owned(),
+            peers => format!("{peers} peers"),
+        },
+        control.counted_tokens,
+        offline.state.digest(),
+        control.height,
+        offline.charter.session,
+    )
+}
+
+/// Writes the card of a language model, unless somebody wrote another one.
+pub(super) fn write(out: &Path, offline: &Offline) -> Result<(), CommandError> {
+    let path = out.join(CARD);
+    if path.exists() && !std::fs::read_to_string(&path).is_ok_and(|text| text.contains(MARK)) {
+        return Ok(());
+    }
+    std::fs::write(&path, card(offline)?).map_err(|source| CommandError::File { path, source })
+}
+
+fn card(offline: &Offline) -> Result<String, CommandError> {
+    let manifest = &offline.charter.manifest;
+    let data = match manifest.data.is_private() {
+        true => "texts that stayed with each",
+        false => "texts that all of them have",
+    };
+    let beginning = match manifest.origin.pages() {
+        _ if manifest.origin.base().is_some() => {
+            "an imported model, beside whose matrices adapters were trained"
+        }
+        [] => "random parameters",
+        _ if manifest.origin.parent().is_some() => "another session's state",
+        _ => "an imported model",
+    };
+    let certificate = match offline.certified()? {
+        None => "nothing was decided yet".to_owned(),
+        Some(certified) => {
+            let (signed, block) = (certified.certificate.precommits.len(), certified.block.hash());
+            format!("block `{block}`, signed by {signed} of {} voters", offline.state.control.seats.len())
+        }
+    };
+    let training = &manifest.training;
+    Ok(format!(
+        "---\nlibrary_name: transformers\npipeline_tag: text-generation\n---\n{MARK}\n{}\n| | |\n|---|---|\n| Certificate | \
+         {certificate} |\n| Began with | {beginning} |\n| Parameters | {} |\n| Learning rate, at most | {} |\n| Samples of a step, of \
+         each peer | {}, of {} tokens |\n",
+        opening(offline, data),
+        manifest.model.parameters(),
+        training.learning_rate,
+        training.batch,
+        manifest.model.context(),
+    ))
+}
+
+/// Text as Markdown that shows it as it is.
+fn plain(text: &str) -> String {
+    let escaped = |sign: char| sign.is_ascii_punctuation().then_some('\\').into_iter().chain([sign]);
+    text.chars().flat_map(escaped).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_name_is_no_markup() {
+        assert_eq!(super::plain("<b>our* ward</b>"), r"\<b\>our\* ward\<\/b\>");
+    }
+}

@@ -1,0 +1,100 @@
+//! `driftless export` of a model of tables: for programs (ONNX), for people who go on with it (safetensors and JSON), and what to know of it.
+
+use std::path::Path;
+
+use driftless_tables::onnx;
+use safetensors::tensor::{Dtype, TensorView};
+use serde_json::json;
+
+use super::model_card::{self, CARD};
+use crate::cli::commands::eval::{held_out, predictor};
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+use crate::engine::quality::Quality;
+use crate::engine::shape_of;
+use crate::founding::tables;
+use crate::store::offline::Offline;
+
+const MODEL: &str = "model.onnx";
+const WEIGHTS: &str = "model.safetensors";
+const TERMS: &str = "model.json";
+
+/// Whether an earlier export may have left a file of this name.
+pub(super) fn is_exported(name: &str) -> bool {
+    [MODEL, WEIGHTS, TERMS, CARD].contains(&name)
+}
+
+/// Writes the folder.
+pub(super) fn run(offline: &Offline, out: &Path, output: Output) -> Result<(), CommandError> {
+    let mut predictor = predictor(offline, None)?;
+    let schema = predictor.schema().clone();
+    let (session, height) = (offline.charter.session, offline.state.control.height);
+    let digest = offline.state.digest();
+    // Whoever exports may not have the rows any more.
+    let rows = offline
+        .texts()
+        .ok()
+        .and_then(|files| tables::open(&files, &schema, offline.charter.manifest.seed).ok());
+    let quality = rows.and_then(|rows| held_out(&rows, &mut predictor));
+    std::fs::create_dir_all(out).map_err(|source| CommandError::File { path: out.to_owned(), source })?;
+    let put = |name: &str, bytes: &[u8]| {
+        let path = out.join(name);
+        std::fs::write(&path, bytes).map_err(|source| CommandError::File { path, source })
+    };
+    let about =
+        [("session", session.to_string()), ("height", height.to_string()), ("digest", digest.to_string())];
+    put(MODEL, &onnx(&schema, &predictor.layers(), &about))?;
+    put(WEIGHTS, &weights(offline)?)?;
+    let terms = json!({
+        "session": session, "height": height, "digest": digest,
+        "model": offline.charter.manifest.model, "schema": schema, "held_out": quality,
+    });
+    put(TERMS, format!("{terms:#}\n").as_bytes())?;
+    put(CARD, card(offline, quality.as_ref()).as_bytes())?;
+    let object = json!({ "event": "exported", "out": out, "height": height, "digest": digest });
+    output.result(&object, || {
+        format!(
+            "wrote {} (height {height}, state {}): {MODEL} takes a table's columns as they are, {CARD} says what it was \
+             trained on",
+            out.display(),
+            digest.short()
+        )
+    });
+    Ok(())
+}
+
+fn weights(offline: &Offline) -> Result<Vec<u8>, CommandError> {
+    let failed = |error: safetensors::SafeTensorError| CommandError::Failed(error.to_string());
+    let parameters: Vec<u8> = offline.parameters()?.iter().flat_map(|value| value.to_le_bytes()).collect();
+    let views = shape_of(&offline.charter.manifest.model).tensors().into_iter().map(|tensor| {
+        let range = tensor.range();
+        let bytes = &parameters[4 * range.start..4 * range.end];
+        Ok((tensor.name.clone(), TensorView::new(Dtype::F32, tensor.shape.clone(), bytes)?))
+    });
+    let views: Vec<(String, TensorView<'_>)> = views.collect::<Result<_, _>>().map_err(failed)?;
+    safetensors::serialize(views, None).map_err(failed)
+}
+
+/// What somebody should know who gets the folder.
+fn card(offline: &Offline, quality: Option<&Quality>) -> String {
+    let manifest = &offline.charter.manifest;
+    let schema = manifest.data.schema();
+    let rows = if manifest.data.is_private() {
+        "rows that stayed in each house"
+    } else {
+        "a table that all of them have"
+    };
+    let columns = schema.map(tables::lines).unwrap_or_default().join("\n");
+    let opening = model_card::opening(offline, rows);
+    let mut text = format!("{opening}\n## Columns\n\n```\n{columns}\n```\n");
+    if let Some(quality) = quality {
+        let lines = quality.lines().join("\n");
+        text.push_str(&format!("\n## On rows of one house that were not trained on\n\n```\n{lines}\n```\n"));
+    }
+    text.push_str(
+        "\n## Use\n\n`model.onnx` has one input for each column, of shape (rows, 1): numbers and dates (days since 1970) as \
+         float32, NaN where nothing stands, words as text. Its outputs are `class` and `probabilities`, or `value`.\n\
+         \nThe model knows what stood in these rows, no more: it is no advice on anybody's treatment.\n",
+    );
+    text
+}

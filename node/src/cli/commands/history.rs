@@ -1,0 +1,285 @@
+//! `driftless history`: what every height counted, by whom.
+
+use std::io::{BufWriter, Write};
+use std::path::Path;
+
+use clap::Args;
+use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::block::{Block, Counted, Evidence, Item, Merged, Payload};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::membership::ControlPage;
+use driftless_protocol::agreed::transition::Part;
+use serde::Serialize;
+
+use super::StateArgument;
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+use crate::store::offline;
+use crate::store::verify::{Followed, charter_of, follow};
+
+/// List what every height counted, by whom, with weights and bytes.
+#[derive(Debug, Clone, Args)]
+#[command(
+    after_help = "Examples:\n  driftless history plays --details\n  driftless history D/peer-0 --csv > run.csv"
+)]
+pub struct HistoryArguments {
+    /// Which state.
+    #[command(flatten)]
+    pub state: StateArgument,
+    /// The first height listed.
+    #[arg(long, value_name = "HEIGHT")]
+    pub from: Option<u64>,
+    /// The last height listed.
+    #[arg(long, value_name = "HEIGHT")]
+    pub to: Option<u64>,
+    /// A line for each contribution as well.
+    #[arg(long)]
+    pub details: bool,
+    /// Comma-separated values: a row for each contribution, and one for each height without any.
+    #[arg(long, conflicts_with = "details")]
+    pub csv: bool,
+}
+
+/// One height.
+#[derive(Debug, Serialize)]
+struct Row {
+    event: &'static str,
+    height: u64,
+    block: String,
+    digest: String,
+    attempt: u32,
+    precommits: usize,
+    closed: Vec<Closed>,
+    joined: Vec<String>,
+    left: Vec<String>,
+    convicted: Vec<String>,
+    /// Members that were shown out, and invitations that were taken back.
+    revoked: Vec<String>,
+    /// Members that left by rule: they were silent.
+    removed: Vec<String>,
+    members: Option<usize>,
+    tokens: Option<u64>,
+}
+
+/// One slot.
+#[derive(Debug, Serialize)]
+struct Closed {
+    stream: u16,
+    slot: u32,
+    counted: Vec<Contribution>,
+}
+
+/// One contribution.
+#[derive(Debug, Serialize)]
+struct Contribution {
+    /// The member's key, where the members of that height are known here.
+    member: Option<String>,
+    index: u16,
+    steps: u32,
+    /// Tokens claimed.
+    tokens: u64,
+    /// Tokens that it weighs.
+    weight: Option<u64>,
+    bytes: u64,
+    root: Option<String>,
+}
+
+/// Columns of `--csv`.
+const COLUMNS: &str =
+    "height,block,digest,attempt,precommits,stream,slot,member,steps,tokens,weight,bytes,root";
+
+/// Lists the heights of a folder.
+pub(crate) fn run(options: &HistoryArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+    if options.csv && output.is_json() {
+        return Err(CommandError::Usage("--csv and --json exclude each other".into()));
+    }
+    let folder = offline::find(dir, options.state.session.as_deref())?;
+    let charter = charter_of(&folder)?;
+    let mut out = BufWriter::new(std::io::stdout().lock());
+    if options.csv {
+        let _ = writeln!(out, "{COLUMNS}");
+    } else if !output.is_json() {
+        let _ = writeln!(out, "{:>7}  {:8}  {:8}  {:>3}  what", "height", "block", "state", "try");
+    }
+    let range = options.from.unwrap_or(0)..=options.to.unwrap_or(u64::MAX);
+    let mut problems = Vec::new();
+    follow(&folder, &charter, &mut problems, &mut |followed| {
+        if !range.contains(&followed.read.block.block.height) {
+            return;
+        }
+        let row = row_of(followed, &charter);
+        // Whoever reads may be gone: that ends nothing here.
+        let _ = match (options.csv, output.is_json()) {
+            (true, _) => write_csv(&mut out, &row),
+            (_, true) => serde_json::to_string(&row).map_or(Ok(()), |text| writeln!(out, "{text}")),
+            _ => write_text(&mut out, &row, options.details),
+        };
+    })?;
+    let _ = out.flush();
+    match problems.first() {
+        None => Ok(()),
+        Some(problem) => {
+            Err(CommandError::Failed(format!("{problem}; `driftless verify` lists all problems")))
+        }
+    }
+}
+
+fn row_of(followed: &Followed, charter: &Charter) -> Row {
+    let certified = &followed.read.block;
+    let block = &certified.block;
+    let parts = followed.plan.iter().flat_map(|plan| plan.aggregations.iter());
+    let parts: Vec<_> = parts.map(|aggregation| (aggregation.slot, &aggregation.parts)).collect();
+    let closings = block.closings().map(|closing| {
+        let weights = parts.iter().find(|(slot, _)| *slot == closing.slot).map(|(_, parts)| parts.as_slice());
+        let counted = closing.counted.iter().enumerate();
+        let counted = counted.map(|(index, counted)| {
+            contribution(followed, counted, weights.and_then(|parts| parts.get(index)))
+        });
+        Closed { stream: closing.slot.stream, slot: closing.slot.ordinal, counted: counted.collect() }
+    });
+    let merged = followed.plan.as_ref().and_then(|plan| merged(block, &plan.control, charter));
+    let by = |wanted: fn(&Item) -> Option<PeerKey>| -> Vec<String> {
+        block.items.iter().filter_map(wanted).map(|key| key.to_string()).collect()
+    };
+    let joined = by(|item| match item {
+        Item::Join(join) => Some(join.by),
+        _ => None,
+    });
+    let left = by(|item| match item {
+        Item::Leave(leave) => Some(leave.by),
+        _ => None,
+    });
+    let revoked = by(|item| match item {
+        Item::Convict(Evidence::Revoked(word)) => Some(word.content.key),
+        _ => None,
+    });
+    let (convicted, removed) = departures(followed, &left, &revoked);
+    let after = followed.plan.as_ref().map(|plan| &plan.control);
+    Row {
+        event: "height",
+        height: block.height,
+        block: followed.read.hash.to_string(),
+        digest: block.digest.to_string(),
+        attempt: certified.certificate.attempt,
+        precommits: certified.certificate.precommits.len(),
+        closed: closings.chain(merged).collect(),
+        joined,
+        left,
+        convicted,
+        revoked,
+        removed,
+        members: after.map(|control| control.members.len()),
+        tokens: after.map(|control| control.counted_tokens),
+    }
+}
+
+/// What a coordinator merged: an aggregation is what others call a slot.
+fn merged(block: &Block, after: &ControlPage, charter: &Charter) -> Option<Closed> {
+    let per_step = u64::from(charter.manifest.training.batch) * charter.tokens_per_sample();
+    let last = after.coordination()?.schedule.version.checked_sub(1)?;
+    let one = |merged: &Merged| {
+        let (bytes, root) = size(&merged.payload);
+        Contribution {
+            member: Some(merged.member.to_string()),
+            index: after.index_of(&merged.member).unwrap_or_default() as u16,
+            steps: merged.steps,
+            tokens: u64::from(merged.steps) * per_step,
+            weight: None,
+            bytes,
+            root,
+        }
+    };
+    let counted: Vec<Contribution> = block.merged().iter().map(one).collect();
+    (!counted.is_empty()).then_some(Closed { stream: 0, slot: last as u32, counted })
+}
+
+fn size(payload: &Payload) -> (u64, Option<String>) {
+    (payload.bytes(), payload.blob().map(|(root, _)| root.to_string()))
+}
+
+/// Who was convicted, and who else is no member any more.
+fn departures(followed: &Followed, left: &[String], revoked: &[String]) -> (Vec<String>, Vec<String>) {
+    let (Some(before), Some(plan)) = (&followed.before, &followed.plan) else { return Default::default() };
+    let new = plan.control.convicted.iter().filter(|key| !before.convicted.contains(key));
+    let convicted: Vec<String> = new.map(ToString::to_string).filter(|key| !revoked.contains(key)).collect();
+    let gone = before.members.iter().map(|member| member.key);
+    let gone = gone.filter(|key| plan.control.index_of(key).is_none()).map(|key| key.to_string());
+    let removed =
+        gone.filter(|key| ![left, &convicted, revoked].iter().any(|known| known.contains(key))).collect();
+    (convicted, removed)
+}
+
+fn contribution(followed: &Followed, counted: &Counted, part: Option<&Part>) -> Contribution {
+    let member =
+        followed.before.as_ref().and_then(|control| control.members.get(usize::from(counted.member)));
+    let (bytes, root) = size(&counted.payload);
+    Contribution {
+        member: member.map(|member| member.key.to_string()),
+        index: counted.member,
+        steps: counted.work.steps,
+        tokens: counted.work.tokens,
+        weight: part.map(|part| part.tokens),
+        bytes,
+        root,
+    }
+}
+
+fn write_csv(out: &mut impl Write, row: &Row) -> std::io::Result<()> {
+    let Row { height, block, digest, attempt, precommits, closed, .. } = row;
+    let head = format!("{height},{block},{digest},{attempt},{precommits}");
+    let mut none = true;
+    for Closed { stream, slot, counted } in closed {
+        for one in counted {
+            none = false;
+            let weight = one.weight.map_or(String::new(), |weight| weight.to_string());
+            let (member, root) = (name(one), one.root.as_deref().unwrap_or_default());
+            let (steps, tokens, bytes) = (one.steps, one.tokens, one.bytes);
+            writeln!(out, "{head},{stream},{slot},{member},{steps},{tokens},{weight},{bytes},{root}")?;
+        }
+    }
+    if none { writeln!(out, "{head},,,,,,,,") } else { Ok(()) }
+}
+
+fn name(contribution: &Contribution) -> String {
+    contribution.member.clone().unwrap_or_else(|| format!("#{}", contribution.index))
+}
+
+fn write_text(out: &mut impl Write, row: &Row, details: bool) -> std::io::Result<()> {
+    let mut what: Vec<String> = row.closed.iter().map(slot_text).collect();
+    for (verb, keys) in [
+        ("joined", &row.joined),
+        ("left", &row.left),
+        ("convicted", &row.convicted),
+        ("revoked", &row.revoked),
+        ("silent", &row.removed),
+    ] {
+        what.extend(keys.iter().map(|key| format!("{verb} {}", &key[..8])));
+    }
+    let what = if what.is_empty() { "nothing".into() } else { what.join("; ") };
+    let (block, digest) = (&row.block[..8], &row.digest[..8]);
+    writeln!(out, "{:>7}  {block}  {digest}  {:>3}  {what}", row.height, row.attempt + 1)?;
+    if !details {
+        return Ok(());
+    }
+    for one in row.closed.iter().flat_map(|closed| &closed.counted) {
+        let member = name(one);
+        let weight = one.weight.map_or("?".into(), |weight| weight.to_string());
+        writeln!(
+            out,
+            "{:28}{}  {} steps, {} tokens, weight {weight}, {} bytes",
+            "",
+            member.get(..8).unwrap_or(&member),
+            one.steps,
+            one.tokens,
+            one.bytes
+        )?;
+    }
+    Ok(())
+}
+
+fn slot_text(closed: &Closed) -> String {
+    let (stream, slot, counted) = (closed.stream, closed.slot, closed.counted.len());
+    let tokens: u64 = closed.counted.iter().map(|one| one.weight.unwrap_or(one.tokens)).sum();
+    let bytes: u64 = closed.counted.iter().map(|one| one.bytes).sum();
+    format!("slot {slot} of stream {stream}: {counted} counted, {tokens} tokens, {bytes} bytes")
+}

@@ -1,0 +1,89 @@
+//! `driftless identity`: the folder's key.
+
+use std::io::{BufRead, IsTerminal, Write};
+use std::path::Path;
+
+use clap::Args;
+use driftless_protocol::PeerKey;
+use driftless_protocol::basics::identity::Signer;
+use serde_json::json;
+
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+use crate::store::Folder;
+
+/// Print this folder's key, or replace it.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Example: driftless identity")]
+pub struct IdentityArguments {
+    /// Replace the key by a new one.
+    #[arg(long)]
+    pub new: bool,
+    /// Do not ask.
+    #[arg(long, requires = "new")]
+    pub yes: bool,
+    /// Replace it even though sessions know the old one.
+    #[arg(long, requires = "new")]
+    pub force: bool,
+}
+
+/// Prints the key, or replaces it.
+pub(crate) fn run(options: &IdentityArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+    let folder = Folder::create(dir)?;
+    if options.new {
+        return replace(&folder, options, output);
+    }
+    let key = own(&folder)?.key();
+    output.result(&json!({ "event": "identity", "key": key }), || key.to_string());
+    Ok(())
+}
+
+/// The identity of a folder, which gets one if it has none.
+pub(crate) fn own(folder: &Folder) -> Result<Signer, CommandError> {
+    if let Some(signer) = folder.identity()? {
+        return Ok(signer);
+    }
+    let _lock = folder.lock()?;
+    Ok(folder.identity_or_new()?)
+}
+
+fn replace(folder: &Folder, options: &IdentityArguments, output: Output) -> Result<(), CommandError> {
+    let _lock = folder.lock()?;
+    let sessions = folder.sessions()?.len();
+    if sessions > 0 && !options.force {
+        return Err(CommandError::Failed(format!(
+            "{} sessions in {} know the present key: seats and membership do not follow a new one. \
+             Leave them first, or insist with --force",
+            sessions,
+            folder.path().display()
+        )));
+    }
+    let path = folder.path().join("identity");
+    let old = folder.identity()?;
+    if old.is_some() && !options.yes && !confirmed(&path)? {
+        return Err(CommandError::Failed("nothing was changed".into()));
+    }
+    if old.is_some() {
+        std::fs::remove_file(&path).map_err(|source| CommandError::File { path: path.clone(), source })?;
+    }
+    let key = folder.identity_or_new()?.key();
+    output.result(&json!({ "event": "identity", "key": key }), || key.to_string());
+    Ok(())
+}
+
+fn confirmed(path: &Path) -> Result<bool, CommandError> {
+    if !std::io::stdin().is_terminal() {
+        return Err(CommandError::Usage("there is nobody to ask: confirm with --yes".into()));
+    }
+    let failed = |source| CommandError::File { path: path.to_owned(), source };
+    let question = "The present key is lost for good. Replace it? [y/N] ";
+    std::io::stderr().write_all(question.as_bytes()).map_err(failed)?;
+    let mut answer = String::new();
+    std::io::stdin().lock().read_line(&mut answer).map_err(failed)?;
+    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+}
+
+pub(crate) fn key(text: &str) -> Result<PeerKey, String> {
+    PeerKey::from_hex(text.trim())
+        .ok_or_else(|| "this is no key; `driftless identity` prints one (64 hex digits)".into())
+}

@@ -1,0 +1,167 @@
+//! `driftless join`: from an invitation to a training member.
+
+use std::io::{ErrorKind, Read};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use clap::builder::ArgPredicate;
+use driftless_protocol::agreed::invitation::{Invitation, InvitationError};
+use tokio::sync::watch;
+
+use super::open_sessions;
+use crate::cli::error::CommandError;
+use crate::cli::foreground::{Foreground, Opening};
+use crate::cli::kept::{self, PrivacyArguments};
+use crate::cli::output::{Output, bytes};
+use crate::cli::report::short;
+use crate::cli::settings::{self, NetworkArguments, Settings, session_options};
+use crate::session::node::{JoinProgress, SessionOptions};
+
+/// So much of a text is shown that is not understood: an invitation is a secret.
+const SHOWN: usize = 24;
+
+/// Join a session by its invitation and train.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Examples:\n  driftless join driftless1-abc... --up 5Mbit --down 20Mbit\n  \
+                        driftless join invitation.txt\n  cat invitation.txt | driftless join -\n  \
+                        driftless join --list boot.example.org")]
+pub struct JoinArguments {
+    /// The invitation: its text, a file that holds it, or - for standard input.
+    #[arg(
+        required = false,
+        required_unless_present = "list",
+        default_value_if("list", ArgPredicate::IsPresent, "")
+    )]
+    pub invitation: String,
+    /// Show the sessions that are open at an entry point of the network, each with an invitation.
+    #[arg(long, value_name = "HOST", conflicts_with = "invitation")]
+    pub list: Option<String>,
+    /// Own copies of the session's texts [default: fetched from its peers]; where every peer trains on data of its own,
+    /// those.
+    #[arg(long, num_args = 1.., value_name = "FILE")]
+    pub data: Vec<PathBuf>,
+    /// Only follow: apply every block, contribute nothing.
+    #[arg(long)]
+    pub follow: bool,
+    /// What leaves this house.
+    #[command(flatten)]
+    pub privacy: PrivacyArguments,
+    /// How this node runs.
+    #[command(flatten)]
+    pub network: NetworkArguments,
+}
+
+/// Joins and runs until the session ends or is stopped.
+pub(crate) async fn run(options: &JoinArguments, dir: PathBuf, output: Output) -> Result<(), CommandError> {
+    if let Some(host) = &options.list {
+        return open_sessions::run(host, output).await;
+    }
+    let invitation = Invitation::from_text(&read_invitation(&options.invitation)?)?;
+    let follow = Settings { contribute: options.follow.then_some(false), ..Settings::default() };
+    let typed = follow.or(settings::typed(&options.network)?);
+    let (typed, invitation) = kept::joined_before(&dir, typed, invitation)?;
+    let config = settings::resolve(dir, typed.clone())?;
+    if let Some(path) = options.data.iter().find(|path| !path.exists()) {
+        return Err(CommandError::Failed(format!("{}: no such file", path.display())));
+    }
+    let mut foreground = Foreground::start(&config, output).await?;
+    foreground.say_started();
+    output.note("asking the invitation's peers for the session");
+    let id = invitation.session;
+    let (tell, told) = watch::channel(Opening::new(id, &short(id), "asking the invitation's peers for it"));
+    let mut follows = false;
+    let mut progress = |progress| match progress {
+        JoinProgress::Manifest { name, parent } => {
+            output.note(&match parent {
+                None => format!("joining {name}"),
+                Some((session, height)) => {
+                    format!("joining {name}, which was founded on height {height} of session {session}")
+                }
+            });
+            tell.send_modify(|opening| opening.name = name);
+        }
+        JoinProgress::OnlyFollows { what, remedy } => {
+            output.note(&format!("note: {what}\n  - {remedy}"));
+            follows = true;
+        }
+        JoinProgress::FewRows { rows } => {
+            output.note(&format!("note: {rows} rows are few: what is learned from them weighs accordingly"));
+        }
+        JoinProgress::Fetching { name, length } => {
+            // Later ones show in the line of progress.
+            if tell.borrow().download.is_none() {
+                output.note(&format!("fetching {name}, {}", bytes(length)));
+            }
+            tell.send_modify(|opening| opening.what = format!("fetching {name}"));
+        }
+        JoinProgress::Arrived { bytes, length } => tell.send_modify(|opening| opening.arrived(bytes, length)),
+    };
+    let node = foreground.node().clone();
+    let joining = node.join(&invitation, options.data.clone(), config.caps, &mut progress);
+    let session = foreground.before(told, joining).await??;
+    foreground.told_to_follow(follows);
+    let own = node.folder().session(session);
+    kept::promise(&own, options.privacy.terms(), output)?;
+    kept::keep(&own, &typed, Some(&invitation.to_text()?))?;
+    kept::mark_left(node.folder(), session, false);
+    node.require_block_of(&invitation);
+    let options = with_invitation(session_options(&config), &invitation);
+    foreground.open(session, options).await?;
+    foreground.run(std::future::pending()).await
+}
+
+/// The options of a session that was joined with this invitation.
+pub(crate) fn with_invitation(options: SessionOptions, invitation: &Invitation) -> SessionOptions {
+    let addresses = invitation.addresses.iter().filter_map(|address| address.parse().ok());
+    let peers = addresses.map(|address| (None, address)).collect();
+    let invited = Some((invitation.height, invitation.seats.clone()));
+    SessionOptions { peers, ticket: invitation.ticket.clone(), invited, ..options }
+}
+
+/// The text itself, a file that holds it, or standard input; the command in front of it may be there.
+pub(crate) fn read_invitation(argument: &str) -> Result<String, CommandError> {
+    let text = read_text(argument)?;
+    let bare = text.trim_start().strip_prefix("driftless join ").map(str::to_owned);
+    Ok(bare.unwrap_or(text))
+}
+
+fn read_text(argument: &str) -> Result<String, CommandError> {
+    let limit = 4 * Invitation::MAX_TEXT as u64;
+    let mut text = String::new();
+    let read = |from: &mut dyn Read, text: &mut String| from.take(limit).read_to_string(text);
+    if argument == "-" {
+        let path = PathBuf::from("standard input");
+        let result = read(&mut std::io::stdin(), &mut text);
+        result.map_err(|source| CommandError::File { path, source })?;
+        return Ok(text);
+    }
+    // A text with a prefix of ours is an invitation, good or bad, whatever files there are.
+    let path = Path::new(argument);
+    let is_text = argument.trim_start().starts_with("driftless") && argument.contains('-') && !path.is_file();
+    if is_text {
+        return Ok(argument.to_owned());
+    }
+    match std::fs::File::open(path) {
+        Ok(mut file) => {
+            let result = read(&mut file, &mut text);
+            result.map_err(|source| CommandError::File { path: path.to_owned(), source })?;
+            Ok(text)
+        }
+        // What is too long for a path is a text that lost its beginning.
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidFilename) => {
+            Err(neither(argument))
+        }
+        Err(source) => Err(CommandError::File { path: path.to_owned(), source }),
+    }
+}
+
+fn neither(argument: &str) -> CommandError {
+    let mut shown: String = argument.chars().take(SHOWN).collect();
+    if shown.len() < argument.len() {
+        shown.push('…');
+    }
+    CommandError::Failed(format!(
+        "{shown:?} is neither an invitation nor a file: {}",
+        InvitationError::NotAnInvitation
+    ))
+}

@@ -1,0 +1,111 @@
+//! `driftless members`: who takes part in a session, and what became of each.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use driftless_protocol::PeerKey;
+use serde::Serialize;
+
+use super::StateArgument;
+use crate::cli::error::CommandError;
+use crate::cli::output::{Output, columns};
+use crate::engine::quality_page;
+use crate::store::held_out::{self, Figures};
+use crate::store::offline::{self, Offline};
+use crate::store::silos::{self, Silo};
+
+/// List who takes part in a session; in a federated one with steps, waits and weights of each.
+#[derive(Debug, Clone, Args)]
+#[command(
+    after_help = "Examples:\n  driftless members ward\n  driftless members D/peer-0 --json\n  driftless members ward --page ward.html"
+)]
+pub struct MembersArguments {
+    /// Which state.
+    #[command(flatten)]
+    pub state: StateArgument,
+    /// Write a page as well, to print or to keep.
+    #[arg(long, value_name = "FILE")]
+    pub page: Option<PathBuf>,
+}
+
+/// One member.
+#[derive(Debug, Serialize)]
+struct Row<'a> {
+    event: &'static str,
+    member: PeerKey,
+    /// The height that admitted it.
+    joined: u64,
+    /// Whether it votes.
+    voter: bool,
+    /// Slots in which it was counted; in a federated session updates that it delivered.
+    counted: u32,
+    /// In a federated session: what became of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    silo: Option<&'a Silo>,
+    /// How the model does on rows that it holds back, as it told.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    held_out: Option<&'a Figures>,
+}
+
+impl Row<'_> {
+    fn cells(&self) -> Vec<String> {
+        let mut cells = vec![self.member.short()];
+        match self.silo {
+            Some(silo) => cells.extend(silos::cells(silo)),
+            None => cells.extend([self.joined.to_string(), self.counted.to_string()]),
+        }
+        let told = |figures: &Figures| match figures.accuracy {
+            Some(share) => format!("{:.1}%", 100.0 * share),
+            None => format!("loss {:.3}", figures.loss),
+        };
+        cells.push(self.held_out.map(told).unwrap_or_default());
+        cells.push(match (self.voter, self.silo) {
+            (false, _) => String::new(),
+            (true, Some(_)) => "coordinates".into(),
+            (true, None) => "votes".into(),
+        });
+        cells
+    }
+}
+
+/// Lists them.
+pub(crate) fn run(options: &MembersArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+    let folder = offline::find(dir, options.state.session.as_deref())?;
+    let Offline { charter, state, folder, .. } = Offline::load(folder)?;
+    let federated = charter.manifest.method.fedcompass().is_some();
+    let silos = if federated { silos::silos(&folder, &charter)? } else { Default::default() };
+    let told = held_out::all(&folder);
+    let members = &state.control.members;
+    let rows = members.iter().map(|member| Row {
+        event: "member",
+        member: member.key,
+        joined: member.joined,
+        voter: state.control.seat_of(&member.key).is_some(),
+        counted: member.counted,
+        silo: silos.get(&member.key),
+        held_out: told.get(&member.key),
+    });
+    let rows: Vec<Row<'_>> = rows.collect();
+
+    let known: &[&str] = if federated { &silos::HEAD } else { &["joined at", "counted"] };
+    let head: Vec<&str> = ["member"].iter().chain(known).chain(&["held out", ""]).copied().collect();
+    output.text(&columns(&head));
+    rows.iter().for_each(|row| output.result(row, || columns(row.cells())));
+    let sum = held_out::sum(told.iter().filter(|(key, _)| state.control.index_of(key).is_some()));
+    sum.iter().for_each(|sum| output.text(sum));
+    if let Some(path) = &options.page {
+        let cells: Vec<Vec<String>> = rows.iter().map(Row::cells).collect();
+        let name = &charter.manifest.name;
+        let about = format!(
+            "Height {}, {} tokens. {}",
+            state.control.height,
+            state.control.counted_tokens,
+            sum.unwrap_or_default()
+        );
+        let page = quality_page::table(name, "who took part", &[&about], &head, &cells, "");
+        let failed = |source| CommandError::File { path: path.clone(), source };
+        std::fs::write(path, page).map_err(failed)?;
+        output.note(&format!("wrote {}", path.display()));
+    }
+    Ok(())
+}

@@ -1,0 +1,33 @@
+//! The commands, one file each: arguments, help, what it does, tests.
+
+pub mod audit;
+pub mod bench;
+pub(crate) mod devices;
+pub mod eval;
+pub mod export;
+pub mod guests;
+pub mod history;
+pub mod identity;
+pub mod import;
+pub mod join;
+pub mod members;
+pub mod new;
+mod open_sessions;
+pub mod peer;
+pub mod plan;
+pub mod predict;
+pub mod run;
+pub mod sample;
+pub mod sessions;
+pub mod verify;
+
+pub(crate) use sample::write_text;
+
+use clap::Args;
+
+/// Which session's state.
+#[derive(Debug, Clone, Args)]
+pub struct StateArgument {
+    /// The session (name or beginning of its id), or a data or session folder.
+    pub session: Option<String>,
+}

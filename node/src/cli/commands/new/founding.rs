@@ -1,0 +1,255 @@
+//! From what was typed to a manifest and its files.
+
+use std::path::Path;
+
+use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::committee::{Committee, QuorumRule};
+use driftless_protocol::agreed::manifest::{
+    Admission, Data, DeadlineBounds, Held, Manifest, ManifestError, Pacing, Preset,
+};
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::method::{Method, MethodName};
+use driftless_protocol::model::Model;
+use driftless_tables::TableError;
+
+use super::from::{self, Beginning, Source};
+use super::{NewArguments, PacingName};
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+use crate::founding::terms::{self, Founding, Overrides, Terms};
+use crate::founding::texts::{self, Reads};
+use crate::founding::{step_size, tables, tuning};
+use crate::session::node::FoundingFiles;
+use crate::store::Folder;
+
+/// The manifest and the files by what was typed; texts that have to be made plain go to `scratch`.
+pub(super) fn founding(
+    options: &NewArguments,
+    folder: &Folder,
+    signer: &Signer,
+    scratch: &Path,
+    output: Output,
+) -> Result<Founding, CommandError> {
+    if let Some(path) = &options.manifest {
+        return super::manifest_file::found(path, options, signer, scratch, output);
+    }
+    if let Some(method) = options.method.filter(|method| method.is_for_silos() && !options.table.private) {
+        return Err(CommandError::Usage(format!(
+            "--method {method} is for houses that each have data of their own: add --private"
+        )));
+    }
+    let imported =
+        match options.from.as_deref().map(|from| from::source(from, folder, scratch)).transpose()? {
+            Some(Source::Session(parent)) => {
+                refuse_epochs(options)?;
+                return from::found(&parent, options, signer, output);
+            }
+            Some(Source::Model(imported)) if options.model.is_none() => Some(imported),
+            Some(Source::Model(_)) => {
+                let reason = "the folder after --from says what is trained: leave --model out";
+                return Err(CommandError::Usage(reason.into()));
+            }
+            None => None,
+        };
+    if imported.is_none() && tables::are_described(&options.data, options.model.as_deref()) {
+        refuse_epochs(options)?;
+        match super::table::found(options, signer, output) {
+            // It has more columns than a manifest describes: it is read without a description, as ever.
+            Err(CommandError::Table(TableError::TooWide { .. })) => {}
+            done => return done,
+        }
+    }
+    super::table::refuse_options(options)?;
+    let beginning = options.from.as_deref().zip(imported);
+    let beginning =
+        beginning.map(|(from, model)| from::beginning(from, model, options, scratch, output)).transpose()?;
+    let preset = match &beginning {
+        Some(beginning) => tuning::preset(terms::preset_of(&beginning.shape)?),
+        None => Manifest::preset(options.model.as_deref().unwrap_or(Model::NAMES[0]))
+            .map_err(|error| CommandError::Usage(error.to_string()))?,
+    };
+    let is_tuned = beginning.is_some();
+    let wished = Overrides { method: Some(method(options, &preset.model)), ..overrides(options) };
+    let mut preset = if is_tuned { tuning::apply(wished, preset)? } else { wished.apply(preset)? };
+    if let (None, Method::Ef21(_)) = (options.gamma, &preset.method)
+        && let Some(gamma) = step_size::of_data(&preset, &options.data).map_err(terms::TermsError::from)?
+    {
+        let known = Overrides { gamma: Some(gamma), ..Overrides::default() };
+        preset = known.apply(preset)?;
+        output.note(&format!("note: by the rows' smoothness EF21 descends with gamma {gamma:e}"));
+    }
+    let (tokenizer, parameters, files) = match beginning {
+        Some(Beginning { tokenizer, parameters, files, .. }) => (tokenizer, parameters, files),
+        None => (options.tokenizer.clone(), None, FoundingFiles::default()),
+    };
+    let mut terms = Terms { tokenizer, parameters, ..terms_of(options, preset, signer)? };
+    if terms.preset.model.is_of_texts() {
+        let reads = Reads { tokenizer: terms.tokenizer.as_deref(), companions: files.companions.as_deref() };
+        terms.data = texts::plain(&terms.data, &[], reads, scratch).map_err(terms::TermsError::from)?;
+    } else {
+        refuse_epochs(options)?;
+    }
+    let seed = terms::draw_seed()?;
+    // What does not fit is refused now, even if nobody else gets it.
+    let tokenizer = terms.tokenizer.as_deref();
+    let read = |path| texts::tokenizer(path, files.companions.is_some(), move |text| output.note(text));
+    let tokenizer = tokenizer.map(read).transpose().map_err(terms::TermsError::from)?;
+    let mut data = terms::list_data_as(&terms.data, tokenizer.as_ref(), &terms.preset.model, seed)?;
+    let own = match data.held() {
+        Held::ByAll { samples_per_epoch, .. } => samples_per_epoch * u64::from(terms.preset.model.context()),
+        Held::ByEach { .. } => 0,
+    };
+    if options.table.private {
+        output.note("The texts stay here: whoever joins brings some of its own, with --data FILE");
+        data = Data::Private { max_tokens_per_slot: terms::MOST_TOKENS };
+    }
+    // Of others' texts it is not known how long they are.
+    let all = if options.table.private { own * u64::from(options.peers) } else { own };
+    plan_epochs(&mut terms, all, options, is_tuned, output);
+    Ok(terms::found_with(&terms, data, files, seed, signer)?)
+}
+
+/// The method that was typed, or the one that suits all else that was.
+pub(crate) fn method(options: &NewArguments, model: &Model) -> MethodName {
+    // Houses may add noise of their own, which error feedback does not bear.
+    let noisy = options.table.private || options.privacy.terms().is_some();
+    match options.method {
+        Some(typed) => typed,
+        None if options.from.is_some() => tuning::METHOD,
+        None if noisy || options.codec.is_some() || options.combine.is_some() => MethodName::DEFAULT,
+        None => MethodName::best_for(model),
+    }
+}
+
+/// Only of texts that a session begins with it is known how long they are.
+fn refuse_epochs(options: &NewArguments) -> Result<(), CommandError> {
+    match options.epochs {
+        None => Ok(()),
+        Some(_) => Err(CommandError::Usage(
+            "--epochs is for texts that a session begins with: --stop-at says how far any other one goes"
+                .into(),
+        )),
+    }
+}
+
+/// How long the learning rate's plan is, and with --epochs the session, where the texts say it.
+fn plan_epochs(terms: &mut Terms, tokens: u64, options: &NewArguments, is_tuned: bool, output: Output) {
+    let planned = options.tokens.or(options.stop_at);
+    let usual = Some(tuning::EPOCHS).filter(|_| is_tuned && planned.is_none());
+    if let Some(epochs) = options.epochs.or(usual) {
+        let all = tokens.saturating_mul(epochs.into());
+        terms.preset.training.budget_tokens = all;
+        terms.stop_at = options.epochs.map(|_| all);
+        let end = if options.epochs.is_some() { "ends" } else { "falls to its least" };
+        let what = if options.epochs.is_some() { "the session" } else { "the learning rate" };
+        let passes = if epochs == 1 { "once".into() } else { format!("{epochs} times") };
+        output.note(&format!("note: {what} {end} after {all} tokens, {passes} through the texts"));
+    }
+    if is_tuned && options.period.is_none() {
+        tuning::set_period(terms, terms.preset.training.budget_tokens, options.peers);
+    }
+}
+
+/// What was typed about any session.
+pub(super) fn terms_of(
+    options: &NewArguments,
+    preset: Preset,
+    signer: &Signer,
+) -> Result<Terms, CommandError> {
+    let committee = match (&preset.method, options.committee.as_str()) {
+        // Elected is what it is where nobody says otherwise.
+        (Method::FedCompass(_), "elected") => Committee::Steward { key: signer.key() },
+        (_, text) => committee(text, signer.key())?,
+    };
+    Ok(Terms {
+        name: options.name.clone(),
+        preset,
+        data: options.data.clone(),
+        tokenizer: None,
+        parameters: None,
+        committee,
+        admission: admission(options, signer),
+        combine: options.combine.unwrap_or_default(),
+        stop_at: options.stop_at,
+        deadline: terms::deadline_for(options.method, DeadlineBounds::default()),
+        pacing: pacing(options).unwrap_or(Pacing::Uniform),
+    })
+}
+
+/// How many steps a slot has and for whom it waits, if that was typed.
+pub(super) fn pacing(options: &NewArguments) -> Option<Pacing> {
+    options.pacing.map(|name| match name {
+        PacingName::Uniform => Pacing::Uniform,
+        PacingName::Decoupled => Pacing::DECOUPLED,
+    })
+}
+
+/// The numbers that were typed.
+pub(super) fn overrides(options: &NewArguments) -> Overrides {
+    Overrides {
+        method: options.method,
+        period: options.period,
+        codec: options.codec,
+        learning_rate: options.learning_rate,
+        batch: options.batch,
+        budget_tokens: options.tokens.or(options.stop_at),
+        gamma: options.gamma,
+        members: Some(options.peers),
+        proximal: options.proximal,
+        combine: options.combine,
+        ..Overrides::default()
+    }
+}
+
+/// By invitations of this key, unless anybody may join.
+pub(super) fn admission(options: &NewArguments, signer: &Signer) -> Admission {
+    match options.open {
+        true => Admission::Open,
+        false => Admission::Invitation { issuer: signer.key() },
+    }
+}
+
+/// `steward`, `named:KEY,...` or `elected`.
+pub(super) fn committee(text: &str, own: PeerKey) -> Result<Committee, CommandError> {
+    match text.split_once(':') {
+        None if text == "steward" => Ok(Committee::Steward { key: own }),
+        None if text == "elected" => Ok(Committee::Elected { founder: own }),
+        Some(("named", list)) => {
+            let key = |text: &str| {
+                PeerKey::from_hex(text.trim()).ok_or_else(|| {
+                    CommandError::Usage(format!(
+                        "--committee: {text:?} is no key; `driftless identity` prints one (64 hex digits)"
+                    ))
+                })
+            };
+            let mut keys = list.split(',').map(key).collect::<Result<Vec<_>, _>>()?;
+            keys.sort_unstable();
+            keys.dedup();
+            let committee = Committee::Named { keys, quorum: QuorumRule::TwoThirds };
+            committee.check().map_err(|error| CommandError::Usage(ManifestError::from(error).to_string()))?;
+            Ok(committee)
+        }
+        _ => Err(CommandError::Usage(format!(
+            "--committee is steward, named:KEY,KEY,... or elected, not {text:?}"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn committees_are_read_or_refused_in_words() {
+        let own = Signer::from_seed([1; 32]).key();
+        assert_eq!(committee("steward", own).unwrap(), Committee::Steward { key: own });
+        assert_eq!(committee("elected", own).unwrap(), Committee::Elected { founder: own });
+        let other = Signer::from_seed([2; 32]).key();
+        let Committee::Named { keys, .. } = committee(&format!("named:{own},{other}"), own).unwrap() else {
+            panic!("a named committee")
+        };
+        assert!(keys.len() == 2 && keys[0] < keys[1]);
+        assert!(committee("named:abc", own).unwrap_err().to_string().contains("64 hex digits"));
+        assert!(committee("chaos", own).is_err());
+    }
+}

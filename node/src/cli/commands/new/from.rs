@@ -1,0 +1,174 @@
+//! `new --from`: a folder with a model, or a session that the new one goes on from.
+
+use std::path::{Path, PathBuf};
+
+use driftless_compute::huggingface::{self, Companions, Imported};
+use driftless_compute::{Adapters, LanguageShape, Shape, Tokenizer};
+use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::model::Model;
+
+use super::NewArguments;
+use super::founding::{admission, committee, overrides, pacing};
+use crate::cli::commands::verify::with_progress;
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+use crate::cli::report::ParentState;
+use crate::founding::succession::{self, Wishes};
+use crate::founding::terms::{Founding, TermsError};
+use crate::session::node::FoundingFiles;
+use crate::store::{Folder, SessionFolder, offline};
+
+/// What a session starts from.
+pub(super) enum Source {
+    /// A model.
+    Model(Imported),
+    /// Another session's newest state.
+    Session(SessionFolder),
+}
+
+/// Finds out what was typed: a folder that is no session's or node's is a model's.
+pub(super) fn source(from: &Path, folder: &Folder, scratch: &Path) -> Result<Source, CommandError> {
+    let is_model = from.is_dir() && !from.join("chain").is_dir() && !from.join("sessions").is_dir();
+    match from.to_str() {
+        Some(text) if !is_model => match offline::find(folder.path(), Some(text)) {
+            Err(error) if !from.exists() => {
+                Err(CommandError::Failed(format!("--from {text:?}: there is no such folder, and {error}")))
+            }
+            found => Ok(Source::Session(found?)),
+        },
+        _ => Ok(Source::Model(huggingface::import(from)?.with_vocabulary(from, scratch)?)),
+    }
+}
+
+/// A model to go on with, and what goes to those who join.
+pub(super) struct Beginning {
+    /// What is trained.
+    pub shape: Shape,
+    /// Where that is the model itself.
+    pub parameters: Option<Vec<f32>>,
+    pub tokenizer: Option<PathBuf>,
+    pub files: FoundingFiles,
+}
+
+/// Makes room for the tokenizer's tokens, and puts into files what everybody needs.
+pub(super) fn beginning(
+    from: &Path,
+    model: Imported,
+    options: &NewArguments,
+    scratch: &Path,
+    output: Output,
+) -> Result<Beginning, CommandError> {
+    let tokenizer = options.tokenizer.clone().or_else(|| model.tokenizer.clone());
+    let model = match &tokenizer {
+        Some(tokenizer) => with_room_for(tokenizer, model, output)?,
+        None => model,
+    };
+    let Imported { shape, parameters, .. } = match options.context {
+        Some(context) => {
+            model.with_context(context).map_err(|error| CommandError::Usage(format!("--context: {error}")))?
+        }
+        None => model,
+    };
+    let companions = companions(from, options.tokenizer.as_deref(), scratch)?;
+    let files = FoundingFiles { companions, ..FoundingFiles::default() };
+    let (Some(rank), Some(language)) = (options.lora, shape.language()) else {
+        return Ok(Beginning { shape, parameters: Some(parameters), tokenizer, files });
+    };
+    let base = scratch.join("model.safetensors");
+    huggingface::save_weights(&base, &shape, &parameters)?;
+    let adapters = Some(Adapters { rank: rank.into(), alpha: 2 * usize::from(rank) });
+    let shape = Shape::from(LanguageShape { adapters, ..language });
+    Ok(Beginning { shape, parameters: None, tokenizer, files: FoundingFiles { base: Some(base), ..files } })
+}
+
+/// What the model's folder says of tokens and chats, and what is beside another tokenizer, as a file for those who join.
+fn companions(
+    from: &Path,
+    tokenizer: Option<&Path>,
+    scratch: &Path,
+) -> Result<Option<PathBuf>, CommandError> {
+    let known = Companions::of_folder(from)?;
+    let known = match tokenizer {
+        Some(tokenizer) => known.with_tokenizer(tokenizer)?,
+        None => known,
+    };
+    if known.is_empty() {
+        return Ok(None);
+    }
+    let path = scratch.join("model-settings.json");
+    known.save(&path)?;
+    Ok(Some(path))
+}
+
+/// Tokens may have been added to a tokenizer after its model was trained.
+fn with_room_for(tokenizer: &Path, model: Imported, output: Output) -> Result<Imported, CommandError> {
+    let tokens = Tokenizer::load(tokenizer).map_err(TermsError::from)?.vocabulary();
+    let known = model.shape.text().map_or(0, |text| text.vocabulary);
+    if tokens > known {
+        let added = tokens - known;
+        output.note(&format!(
+            "note: the tokenizer has {added} tokens more than the model, which learns them from here on"
+        ));
+    }
+    Ok(model.with_tokens(tokens))
+}
+
+/// Founds on a session, after its folder was verified.
+pub(super) fn found(
+    parent: &SessionFolder,
+    options: &NewArguments,
+    signer: &Signer,
+    output: Output,
+) -> Result<Founding, CommandError> {
+    let model_alone = options.lora.map(|_| "--lora").or(options.context.map(|_| "--context"));
+    if let Some(option) = options.method.map(|_| "--method").or(model_alone) {
+        let reason = format!("the session after --from says how its peers train: leave {option} out");
+        return Err(CommandError::Usage(reason));
+    }
+    let model = options.model.as_deref().map(Model::named).transpose();
+    let wishes = Wishes {
+        name: options.name.clone(),
+        model: model.map_err(|error| CommandError::Usage(error.to_string()))?,
+        data: options.data.clone(),
+        tokenizer: options.tokenizer.clone(),
+        overrides: overrides(options),
+        committee: committee(&options.committee, signer.key())?,
+        admission: admission(options, signer),
+        combine: options.combine,
+        pacing: pacing(options),
+        stop_at: options.stop_at,
+    };
+    let parent = with_progress(output, |told| succession::read_parent(parent, told))?;
+    if parent.missing > 0 {
+        output.note(&format!(
+            "note: {} later blocks are left out: their contributions are not in the folder",
+            parent.missing
+        ));
+    }
+    let founding = succession::found_on(&parent, &wishes, signer)?;
+    warn_of_budget(founding.manifest.manifest(), output);
+    Ok(founding)
+}
+
+/// The state of another session that a manifest names.
+pub(super) fn parent_of(manifest: &Manifest) -> Option<ParentState> {
+    let parent = manifest.origin.parent()?;
+    Some(ParentState {
+        session: parent.session,
+        height: parent.height,
+        digest: parent.digest,
+        tokens: parent.tokens,
+    })
+}
+
+/// The learning rate stays at its lowest once its budget is used up.
+fn warn_of_budget(manifest: &Manifest, output: Output) {
+    let (counted, budget) = (manifest.origin.progress().tokens, manifest.training.budget_tokens);
+    if counted >= budget {
+        output.note(&format!(
+            "note: {counted} tokens were counted and the learning rate was planned for {budget}: it stays at \
+             its lowest. --tokens plans for more"
+        ));
+    }
+}

@@ -1,0 +1,157 @@
+//! `new --manifest FILE.toml`: what the file leaves out is filled in.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::{Data, DataFile, Manifest, ManifestError, Origin};
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::model::Model;
+use driftless_tables::TableError;
+use toml::{Table, Value};
+
+use super::{NewArguments, table};
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+use crate::founding::tables;
+use crate::founding::terms::{self, Founding, TermsError};
+use crate::founding::texts::{self, Reads};
+use crate::session::node::FoundingFiles;
+
+/// Founds by a manifest file. `name`, `seed`, `data`, `committee` and `admission` may be missing.
+pub(super) fn found(
+    path: &Path,
+    options: &NewArguments,
+    signer: &Signer,
+    scratch: &Path,
+    output: Output,
+) -> Result<Founding, CommandError> {
+    let failed = |source| CommandError::File { path: path.to_owned(), source };
+    let mut bytes = Vec::new();
+    let file = std::fs::File::open(path).map_err(failed)?;
+    file.take(Manifest::MAX_BYTES as u64 + 1).read_to_end(&mut bytes).map_err(failed)?;
+    let wrong =
+        |reason: &dyn std::fmt::Display| CommandError::Failed(format!("{}: {reason}", path.display()));
+    if bytes.starts_with(b"DLMF") {
+        return Err(wrong(&"this is a signed manifest; `new` takes the TOML text that it was made from"));
+    }
+    let text = String::from_utf8(bytes).map_err(|error| wrong(&error.utf8_error()))?;
+    let mut table: Table = toml::from_str(&text).map_err(|error| wrong(&error.to_string().trim()))?;
+    let options = &NewArguments { data: data_of(&table, options, scratch)?, ..options.clone() };
+    let without_data = !table.contains_key("data");
+    let whole = ["name", "seed", "data", "committee", "admission"].iter().all(|key| table.contains_key(*key));
+    let manifest = if whole {
+        Manifest::from_toml(&text).map_err(|error| wrong(&error))?
+    } else {
+        complete(&mut table, options, signer)?;
+        let text = toml::to_string(&table).map_err(|error| wrong(&error))?;
+        // The line is that of the completed text, which nobody sees.
+        Manifest::from_toml(&text).map_err(|error| wrong(&without_line(&error)))?
+    };
+    // What is typed goes before what the file was printed for.
+    let mut manifest = Manifest { name: options.name.clone(), ..manifest };
+    check_founder(&manifest, signer).map_err(|reason| wrong(&reason))?;
+    let described = manifest.model.row().is_some() && tables::are_described(&options.data, Some("mlp"));
+    if described && (without_data || matches!(manifest.data, Data::Private { .. })) {
+        let private = !without_data || options.table.private;
+        manifest = match table::complete(manifest.clone(), options, private, output) {
+            // It has more columns than a manifest describes: it is read without a description, as ever.
+            Err(CommandError::Table(TableError::TooWide { .. })) if without_data => {
+                let data = terms::list_data(&options.data, None, &manifest.model, manifest.seed)?;
+                Manifest { data, ..manifest }
+            }
+            Err(CommandError::Table(TableError::TooWide { .. })) => manifest,
+            done => done?,
+        };
+    }
+    check_data(&manifest, options)?;
+    let (data, tokenizer) = (options.data.clone(), options.tokenizer.clone());
+    let files = FoundingFiles { data, tokenizer, ..FoundingFiles::default() };
+    if manifest.origin != Origin::Seed {
+        return Err(wrong(
+            &"a manifest file cannot name an imported model or another session; use `new --from`",
+        ));
+    }
+    // A printed manifest names the genesis state of what it said before somebody changed it.
+    terms::complete(manifest, None, files, signer).map_err(|error| wrong(&error))
+}
+
+/// The files that were typed, texts as plain ones unless the manifest lists them as they are.
+fn data_of(table: &Table, options: &NewArguments, scratch: &Path) -> Result<Vec<PathBuf>, CommandError> {
+    let model = table.get("model").and_then(|model| model.clone().try_into::<Model>().ok());
+    if !model.is_none_or(|model| model.is_of_texts()) {
+        return Ok(options.data.clone());
+    }
+    let public = table.get("data").and_then(|data| data.get("public")?.get("files"));
+    let listed: Vec<DataFile> = public.and_then(|files| files.clone().try_into().ok()).unwrap_or_default();
+    let reads = Reads { tokenizer: options.tokenizer.as_deref(), ..Reads::default() };
+    let plain = texts::plain(&options.data, &listed, reads, scratch);
+    Ok(plain.map_err(TermsError::from)?)
+}
+
+fn complete(table: &mut Table, options: &NewArguments, signer: &Signer) -> Result<(), CommandError> {
+    let key = Value::String(signer.key().to_string());
+    let one = |name: &str, value: Value| Value::Table(Table::from_iter([(name.to_owned(), value)]));
+    table.entry("name").or_insert_with(|| Value::String(options.name.clone()));
+    table.entry("committee").or_insert_with(|| one("elected", one("founder", key.clone())));
+    table.entry("admission").or_insert_with(|| one("invitation", one("issuer", key)));
+    let seed = match table.get("seed").and_then(Value::as_str).map(driftless_protocol::Hash::from_hex) {
+        Some(Some(seed)) => seed.0,
+        // Text that is no seed is explained where the manifest is read.
+        Some(None) => [0; 32],
+        None => {
+            let seed = terms::draw_seed()?;
+            table.insert("seed".into(), Value::String(driftless_protocol::Hash(seed).to_string()));
+            seed
+        }
+    };
+    if !table.contains_key("data") {
+        // One that is none is explained where the manifest is read.
+        let model = table.get("model").and_then(|model| model.clone().try_into::<Model>().ok());
+        let model = model.map_or_else(|| Model::named(Model::NAMES[0]).map_err(TermsError::from), Ok)?;
+        let data = match model.row().is_some() && tables::are_described(&options.data, Some("mlp")) {
+            // It takes the place of a table's description.
+            true => Data::Private { max_tokens_per_slot: 1 },
+            false => terms::list_data(&options.data, options.tokenizer.as_deref(), &model, seed)?,
+        };
+        let data = Value::try_from(&data).map_err(|error| CommandError::Failed(error.to_string()))?;
+        table.insert("data".into(), data);
+    }
+    Ok(())
+}
+
+/// The files given are those of the manifest, in its order.
+fn check_data(manifest: &Manifest, options: &NewArguments) -> Result<(), CommandError> {
+    let Data::Public { files, .. } = &manifest.data else { return Ok(()) };
+    if options.data.is_empty() {
+        return Err(TermsError::NoData.into());
+    }
+    let (tokenizer, model) = (options.tokenizer.as_deref(), &manifest.model);
+    let given = terms::list_data(&options.data, tokenizer, model, manifest.seed)?;
+    let Data::Public { files: given, .. } = &given else { return Ok(()) };
+    let same = files.len() == given.len() && files.iter().zip(given).all(|(a, b)| a.root == b.root);
+    if same { Ok(()) } else { Err(TermsError::OtherData.into()) }
+}
+
+/// A manifest that was printed under another key would wait for that one.
+fn check_founder(manifest: &Manifest, signer: &Signer) -> Result<(), String> {
+    let (Committee::Elected { founder } | Committee::Steward { key: founder }) = &manifest.committee else {
+        return Ok(());
+    };
+    match *founder == signer.key() {
+        true => Ok(()),
+        false => Err(format!(
+            "it seats {founder}, and this folder's key is {}: nobody would decide anything. Leave `committee` and \
+             `admission` out of the file, or found the session in that key's folder",
+            signer.key()
+        )),
+    }
+}
+
+fn without_line(error: &ManifestError) -> String {
+    let text = error.to_string();
+    match text.split_once("line ").and_then(|(before, rest)| Some((before, rest.split_once(": ")?.1))) {
+        Some((before, rest)) => format!("{before}{rest}"),
+        None => text,
+    }
+}

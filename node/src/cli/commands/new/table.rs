@@ -1,0 +1,184 @@
+//! `driftless new` on a table: its columns are described once, for every house that joins.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueEnum};
+use driftless_protocol::agreed::manifest::{Data, Gaps, Houses, Manifest, Rows, Schema, TABLE_RULES, Weight};
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::method::MethodName;
+use driftless_tables::{Described, Wishes, describe};
+
+use super::NewArguments;
+use super::founding::{overrides, terms_of};
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+use crate::founding::step_size;
+use crate::founding::tables::{self, Wanted};
+use crate::founding::terms::{self, Founding, Overrides};
+
+/// A house weighs at most as much as one with so many times the founder's rows.
+const MOST_TIMES: u64 = 10;
+
+/// Options of `new` for tables.
+#[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Tables")]
+pub struct TableArguments {
+    /// The column that is learned [default: one called label, target, class, y, diagnosis or outcome, or the last].
+    #[arg(long, value_name = "NAME")]
+    pub label: Option<String>,
+    /// Classes of the label that other houses have and this table lacks.
+    #[arg(long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
+    pub classes: Vec<String>,
+    /// What each column means, as TOML such as --print-manifest shows under data.table.schema [default: drawn from the rows].
+    #[arg(long, value_name = "FILE", conflicts_with = "label")]
+    pub schema: Option<PathBuf>,
+    /// Rows with gaps: refuse them, fill in the column's middle, or drop them.
+    #[arg(long, value_enum, value_name = "WHAT")]
+    pub gaps: Option<GapsName>,
+    /// Let all classes count the same, however frequent they are.
+    #[arg(long)]
+    pub balance: bool,
+    /// Keep the rows, or the texts, here: whoever joins brings its own.
+    #[arg(long)]
+    pub private: bool,
+    /// Let every house weigh the same, however many rows it has.
+    #[arg(long, requires = "private")]
+    pub equal: bool,
+    /// Begin when so many contribute.
+    #[arg(long, value_name = "N", requires = "private", value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub start_with: Option<u16>,
+}
+
+/// What becomes of rows with gaps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum GapsName {
+    /// They are refused, by line.
+    Refuse,
+    /// A missing number is the column's middle, a missing word none of the list.
+    Fill,
+    /// They are left out.
+    Drop,
+}
+
+/// Options that only tables have.
+pub(super) fn refuse_options(options: &NewArguments) -> Result<(), CommandError> {
+    let TableArguments { label, classes, schema, gaps, balance, equal, start_with, .. } = &options.table;
+    match label.is_some() || !classes.is_empty() || schema.is_some() || gaps.is_some() || *balance || *equal || start_with.is_some() {
+        true => Err(CommandError::Usage(
+            "--label, --classes, --schema, --gaps, --balance, --equal and --start-with are for tables: with other names than .csv, .xlsx \
+             and the like these need --model mlp or --model linear"
+                .into(),
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Founds a session on a table.
+pub(super) fn found(
+    options: &NewArguments,
+    signer: &Signer,
+    output: Output,
+) -> Result<Founding, CommandError> {
+    let usage = |error: &dyn std::fmt::Display| CommandError::Usage(error.to_string());
+    let wanted = Wanted::named(options.model.as_deref().unwrap_or("mlp"));
+    let wanted = wanted.transpose().map_err(|error| usage(&error))?.unwrap_or(Wanted::Linear);
+    let schema = schema(options, &wanted, output)?;
+    let model = wanted.for_table(&schema).map_err(|reason| usage(&reason))?;
+    let seed = terms::draw_seed()?;
+    let data = tables::open(&options.data, &schema, seed)?;
+    let method = Some(options.method.unwrap_or(MethodName::DEFAULT));
+    let mut preset = Overrides { method, ..overrides(options) }.apply(Manifest::preset_of_rows(model))?;
+    if let (None, Some(gamma)) = (options.gamma, step_size::of_rows(&preset, &data)) {
+        preset = Overrides { gamma: Some(gamma), ..Overrides::default() }.apply(preset)?;
+        output.note(&format!("note: by the rows' smoothness EF21 descends with gamma {gamma:e}"));
+    }
+    let rows = rows(options, options.table.private, data.samples(), output)?;
+    let terms = terms_of(options, preset, signer)?;
+    Ok(terms::found_on(&terms, Data::Table { schema, rows }, seed, signer)?)
+}
+
+/// Describes the columns of a manifest's table, which the file leaves to its founder.
+pub(super) fn complete(
+    manifest: Manifest,
+    options: &NewArguments,
+    private: bool,
+    output: Output,
+) -> Result<Manifest, CommandError> {
+    let wanted = Wanted::Whole(manifest.model);
+    let schema = schema(options, &wanted, output)?;
+    wanted.for_table(&schema).map_err(CommandError::Usage)?;
+    let samples = tables::open(&options.data, &schema, manifest.seed)?.samples();
+    let rows = rows(options, private, samples, output)?;
+    Ok(Manifest { data: Data::Table { schema, rows }, rules: TABLE_RULES, ..manifest })
+}
+
+/// What the columns mean: as a file says, or drawn from the rows.
+fn schema(options: &NewArguments, wanted: &Wanted, output: Output) -> Result<Schema, CommandError> {
+    if let Some(path) = &options.table.schema {
+        return read_schema(path);
+    }
+    let described = describe(&options.data, &wishes(options, wanted))?;
+    tell(&described, output);
+    Ok(described.schema)
+}
+
+/// Where the rows are, and who gets to see them.
+fn rows(options: &NewArguments, private: bool, samples: u64, output: Output) -> Result<Rows, CommandError> {
+    if private {
+        output.note("The rows stay here: whoever joins brings a table of its own, with --data FILE");
+        return Ok(Rows::Houses(houses(&options.table, samples)));
+    }
+    let files = terms::list_files(&options.data)?;
+    let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
+    output.note(&format!(
+        "note: whoever joins gets {} itself; with --private the rows stay here",
+        names.join(" and ")
+    ));
+    Ok(Rows::Shared { files, samples_per_epoch: samples })
+}
+
+/// What is wished of the table's description.
+fn wishes(options: &NewArguments, wanted: &Wanted) -> Wishes {
+    let gaps = match options.table.gaps {
+        None | Some(GapsName::Refuse) => Gaps::Refused,
+        Some(GapsName::Fill) => Gaps::Filled,
+        Some(GapsName::Drop) => Gaps::Dropped,
+    };
+    Wishes {
+        label: options.table.label.clone(),
+        classes: options.table.classes.clone(),
+        gaps,
+        outputs: wanted.outputs(),
+        scaling: wanted.scaling(),
+        balanced: options.table.balance,
+    }
+}
+
+/// How houses learn together, by what was typed and the founder's rows.
+fn houses(options: &TableArguments, rows: u64) -> Houses {
+    let at_most = u32::try_from(rows.saturating_mul(MOST_TIMES)).unwrap_or(u32::MAX);
+    let weight = if options.equal { Weight::Equal } else { Weight::Rows { at_most } };
+    Houses { weight, start_with: options.start_with.unwrap_or(1) }
+}
+
+fn read_schema(path: &Path) -> Result<Schema, CommandError> {
+    let text = std::fs::read_to_string(path);
+    let text = text.map_err(|source| CommandError::File { path: path.to_owned(), source })?;
+    let wrong =
+        |reason: &dyn std::fmt::Display| CommandError::Failed(format!("{}: {reason}", path.display()));
+    let schema: Schema = toml::from_str(&text).map_err(|error| wrong(&error.to_string().trim()))?;
+    schema.check().map_err(|error| wrong(&error))?;
+    Ok(schema)
+}
+
+/// Shows what everybody in the session will know of the rows.
+fn tell(described: &Described, output: Output) {
+    output.note(&format!(
+        "{} rows. What follows goes into the session's manifest, which everybody who joins gets:",
+        described.rows
+    ));
+    tables::lines(&described.schema).iter().for_each(|line| output.note(line));
+    for out in &described.left_out {
+        output.note(&format!("left out: {}, since {}", out.name, out.reason));
+    }
+}

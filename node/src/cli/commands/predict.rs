@@ -1,0 +1,150 @@
+//! `driftless predict`: a file's rows with what the model makes of them.
+
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use driftless_protocol::agreed::manifest::Target;
+use driftless_tables::{Cell, Encoder, Sheet};
+use serde_json::{Map, Value, json};
+
+use super::eval::{ROWS, load, predictor};
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+use crate::cli::settings::threads;
+use crate::engine::predictor::Predictor;
+use crate::engine::quality::likeliest;
+
+/// Write a table's rows with what a session's newest parameters make of them.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Example: driftless predict ward new.csv --out told.csv")]
+pub struct PredictArguments {
+    /// The session (name or beginning of its id), or a data or session folder.
+    pub session: String,
+    /// A table with the session's columns; that of the label may be missing.
+    pub file: PathBuf,
+    /// The file to write [default: standard output].
+    #[arg(long, value_name = "FILE")]
+    pub out: Option<PathBuf>,
+    /// Compute threads.
+    #[arg(long, value_parser = threads)]
+    pub threads: Option<usize>,
+}
+
+/// Writes every row of a file, and behind it the class and its probabilities, or the value.
+pub(crate) fn run(options: &PredictArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+    match predict(options, dir, output) {
+        // Whoever reads had enough.
+        Err(CommandError::File { source, .. }) if source.kind() == ErrorKind::BrokenPipe => Ok(()),
+        done => done,
+    }
+}
+
+fn predict(options: &PredictArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+    let offline = load(dir, Some(&options.session), output)?;
+    let predictor = predictor(&offline, options.threads)?;
+    let schema = predictor.schema().clone();
+    let sheet = Sheet::open(&options.file)?;
+    let encoder = Encoder::new(&sheet, &schema)?;
+    let name = &schema.label.name;
+    let mut names = sheet.names().to_vec();
+    names.push(format!("predicted {name}"));
+    if let Target::Classes(classes) = &schema.label.holds {
+        names.extend(classes.iter().map(|class| format!("probability of {class}")));
+    }
+    let writer = Writer::new(&options.out, output, names)?;
+    let mut group = Group { predictor, writer, rows: Vec::new(), features: Vec::new() };
+    sheet.rows(&mut |line, cells| {
+        let before = group.features.len();
+        let whole = encoder.features(line, cells, &mut group.features)?;
+        if !whole {
+            group.features.truncate(before);
+        }
+        group.rows.push((cells.iter().map(Cell::to_text).collect(), whole));
+        if group.rows.len() < ROWS { Ok(()) } else { group.tell() }
+    })?;
+    group.tell()?;
+    group.writer.finish()
+}
+
+/// Rows that are told together.
+struct Group {
+    predictor: Predictor,
+    writer: Writer,
+    /// Their cells, and whether they have no gap that leaves them out.
+    rows: Vec<(Vec<String>, bool)>,
+    /// Of those without.
+    features: Vec<f32>,
+}
+
+impl Group {
+    fn tell(&mut self) -> Result<(), CommandError> {
+        let told = self.predictor.tell(&self.features)?;
+        let holds = &self.predictor.schema().label.holds;
+        let mut told = told.chunks(self.predictor.schema().outputs());
+        for (mut row, whole) in self.rows.drain(..) {
+            let given = if whole { told.next().unwrap_or_default() } else { &[] };
+            match holds {
+                Target::Classes(names) if whole => row.push(names[likeliest(given)].clone()),
+                _ => {}
+            }
+            row.extend(given.iter().map(f32::to_string));
+            row.resize(self.writer.names.len(), String::new());
+            self.writer.row(row)?;
+        }
+        self.features.clear();
+        Ok(())
+    }
+}
+
+/// Rows as CSV, or as an object each.
+struct Writer {
+    names: Vec<String>,
+    csv: Option<csv::Writer<Box<dyn Write>>>,
+    output: Output,
+    path: std::path::PathBuf,
+}
+
+impl Writer {
+    fn new(
+        out: &Option<std::path::PathBuf>,
+        output: Output,
+        names: Vec<String>,
+    ) -> Result<Writer, CommandError> {
+        let path = out.clone().unwrap_or_else(|| "standard output".into());
+        let to: Option<Box<dyn Write>> = match out {
+            Some(path) => {
+                let file = std::fs::File::create(path);
+                Some(Box::new(file.map_err(|source| CommandError::File { path: path.clone(), source })?))
+            }
+            None if output.is_json() => None,
+            None => Some(Box::new(std::io::stdout())),
+        };
+        let mut writer = Writer { names, csv: to.map(csv::Writer::from_writer), output, path };
+        let names = writer.names.clone();
+        if writer.csv.is_some() {
+            writer.row(names)?;
+        }
+        Ok(writer)
+    }
+
+    fn row(&mut self, row: Vec<String>) -> Result<(), CommandError> {
+        match &mut self.csv {
+            Some(csv) => csv.write_record(&row).map_err(|error| match error.into_kind() {
+                csv::ErrorKind::Io(source) => CommandError::File { path: self.path.clone(), source },
+                other => CommandError::Failed(format!("{other:?}")),
+            }),
+            None => {
+                let object: Map<String, Value> =
+                    self.names.iter().cloned().zip(row.into_iter().map(Value::from)).collect();
+                self.output.object(&json!({ "event": "predicted", "row": object }));
+                Ok(())
+            }
+        }
+    }
+
+    fn finish(self) -> Result<(), CommandError> {
+        let Some(mut csv) = self.csv else { return Ok(()) };
+        csv.flush().map_err(|source| CommandError::File { path: self.path, source })
+    }
+}

@@ -1,0 +1,139 @@
+//! `driftless run`: resumes every session of a folder.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
+use super::join::with_invitation;
+use crate::cli::error::CommandError;
+use crate::cli::foreground::Foreground;
+use crate::cli::kept;
+use crate::cli::output::Output;
+use crate::cli::report::{Line, Report};
+use crate::cli::settings::{self, Config, NetworkArguments, Settings, session_options};
+use crate::cli::signals::Signals;
+use crate::control::ControlError;
+use crate::session::node::NodeError;
+use crate::store::{Folder, SessionFolder};
+
+/// How often it is looked whether this machine has the address to listen on.
+const LOOK_AGAIN: Duration = Duration::from_secs(2);
+
+/// Resume every session of this folder.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Example: driftless run --dir ~/driftless")]
+pub struct RunArguments {
+    /// How this node runs.
+    #[command(flatten)]
+    pub network: NetworkArguments,
+}
+
+/// Runs all sessions until they end or are stopped, each as it was founded or joined.
+pub(crate) async fn run(options: &RunArguments, dir: PathBuf, output: Output) -> Result<(), CommandError> {
+    let typed = settings::typed(&options.network)?;
+    let folder = Folder::open(dir)?;
+    let mut sessions = folder.sessions()?;
+    sessions.retain(|session| !kept::has_left(session));
+    if sessions.is_empty() {
+        return Err(CommandError::Failed(format!(
+            "there is no session to resume in {}: `driftless new` founds one, `driftless join` joins one",
+            folder.path().display()
+        )));
+    }
+    let addresses = typed.clone().or(kept_addresses(&sessions));
+    let config = settings::resolve(folder.path().to_owned(), addresses)?;
+    let mut foreground = start(&config, output).await?;
+    foreground.say_started();
+    let mut opened = 0;
+    let mut failed = None;
+    for session in sessions {
+        // One damaged session does not keep the others from running.
+        match open(&mut foreground, &session, &typed).await {
+            Ok(()) => opened += 1,
+            Err(error) => {
+                let text = error.to_string();
+                let prefix = session.prefix().map(str::to_owned);
+                foreground.say(Line { session: prefix, ..Line::new(Report::Error { text }) });
+                failed = failed.or(Some(error));
+            }
+        }
+    }
+    match (opened, failed) {
+        (0, Some(error)) => Err(error),
+        (_, failed) => {
+            foreground.run(std::future::pending()).await?;
+            failed.map_or(Ok(()), Err)
+        }
+    }
+}
+
+/// Starts the node, as soon as this machine has the address that it shall listen on: after a boot, the
+/// network may come later.
+async fn start(config: &Config, output: Output) -> Result<Foreground, CommandError> {
+    let mut signals = Signals::new()?;
+    let mut told = false;
+    loop {
+        let address = match Foreground::start(config, output).await {
+            Err(CommandError::Node(NodeError::Control(ControlError::Listen { address, source })))
+                if source.kind() == ErrorKind::AddrNotAvailable =>
+            {
+                address
+            }
+            started => return started,
+        };
+        if !std::mem::replace(&mut told, true) {
+            output.note(&format!(
+                "waiting until this machine has the address of {address}; if it has another one now, stop this \
+                 and give it with --listen"
+            ));
+        }
+        tokio::select! {
+            () = tokio::time::sleep(LOOK_AGAIN) => {}
+            () = signals.next() => return Err(CommandError::Failed("stopped".into())),
+        }
+    }
+}
+
+async fn open(
+    foreground: &mut Foreground,
+    session: &SessionFolder,
+    typed: &Settings,
+) -> Result<(), CommandError> {
+    let id = session.manifest()?.id();
+    let dir = foreground.node().folder().path().to_owned();
+    let config: Config = settings::resolve(dir, typed.clone().or(kept::settings(session)?))?;
+    let plain = session_options(&config);
+    let options = match kept::invitation(session) {
+        Some(invitation) => {
+            foreground.node().require_block_of(&invitation);
+            with_invitation(plain, &invitation)
+        }
+        None => plain,
+    };
+    let status = foreground.open(id, options).await?;
+    foreground.say_if_complete(&status);
+    Ok(())
+}
+
+/// Where the sessions were told to listen: one node listens for all of them.
+fn kept_addresses(sessions: &[SessionFolder]) -> Settings {
+    let mut all = Settings::default();
+    // A session whose settings are damaged says so when it is opened.
+    for kept in sessions.iter().filter_map(|session| kept::settings(session).ok()) {
+        let lists = [
+            (&mut all.listen, kept.listen),
+            (&mut all.advertise, kept.advertise),
+            (&mut all.bootstrap, kept.bootstrap),
+        ];
+        for (list, more) in lists {
+            more.into_iter().for_each(|text| {
+                if !list.contains(&text) {
+                    list.push(text);
+                }
+            });
+        }
+    }
+    all
+}

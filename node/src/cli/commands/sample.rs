@@ -1,0 +1,199 @@
+//! `driftless sample`: text from the newest outer parameters.
+
+use std::io::Write;
+use std::path::Path;
+
+use clap::Args;
+use driftless_compute::sample::{Sampling, generate};
+use driftless_compute::{CpuEngine, LanguageShape, Shape, Tokenizer};
+use serde_json::json;
+
+use super::StateArgument;
+use super::eval::{load, no_text, reader};
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+use crate::cli::settings::{cores, threads};
+use crate::engine::shape_of;
+use crate::store::offline::Offline;
+
+/// Let a session's newest parameters write text.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Example: driftless sample --prompt \"ROMEO:\" --length 200")]
+pub struct SampleArguments {
+    /// Which state.
+    #[command(flatten)]
+    pub state: StateArgument,
+    /// What the text begins with.
+    #[arg(long, default_value = "\n")]
+    pub prompt: String,
+    /// Tokens to write.
+    #[arg(long, default_value_t = 300)]
+    pub length: usize,
+    /// 0 always takes the likeliest token, 1 draws as the model says.
+    #[arg(long, default_value_t = 0.8)]
+    pub temperature: f32,
+    /// Draw from so many of the likeliest tokens only; 0 for all.
+    #[arg(long, default_value_t = 40)]
+    pub top_k: usize,
+    /// The same seed writes the same text.
+    #[arg(long, default_value_t = 0)]
+    pub seed: u64,
+    /// Compute threads.
+    #[arg(long, value_parser = threads)]
+    pub threads: Option<usize>,
+}
+
+/// Writes text.
+pub(crate) fn run(options: &SampleArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+    let offline = load(dir, options.state.session.as_deref(), output)?;
+    let shape = shape_of(&offline.charter.manifest.model);
+    if shape.text().is_none() {
+        return Err(no_text(&shape, "sampled: it writes no text"));
+    }
+    let sampling = Sampling {
+        temperature: options.temperature,
+        top_k: Some(options.top_k).filter(|kept| *kept > 0),
+        seed: options.seed,
+    };
+    let live = !output.is_json();
+    let text = write(&offline, &options.prompt, options.length, &sampling, options.threads, |piece| {
+        if live {
+            // Whoever reads may be gone.
+            let _ = std::io::stdout().write_all(piece.as_bytes()).and_then(|()| std::io::stdout().flush());
+        }
+    })?;
+    output.text("");
+    let height = offline.state.control.height;
+    output.object(&json!({ "event": "sample", "prompt": options.prompt, "text": text, "height": height }));
+    Ok(())
+}
+
+/// The text after `prompt`, all at once.
+pub(crate) fn write_text(
+    offline: &Offline,
+    prompt: &str,
+    length: usize,
+    sampling: &Sampling,
+) -> Result<String, CommandError> {
+    write(offline, prompt, length, sampling, None, |_| {})
+}
+
+/// The text after `prompt`; `each` is told every piece of it as it comes, the prompt first.
+fn write(
+    offline: &Offline,
+    prompt: &str,
+    length: usize,
+    sampling: &Sampling,
+    threads: Option<usize>,
+    mut each: impl FnMut(&str),
+) -> Result<String, CommandError> {
+    let tokenizer = offline.tokenizer().map(|path| Tokenizer::load(&path)).transpose()?;
+    let tokens: Vec<u32> = match &tokenizer {
+        None => prompt.bytes().map(u32::from).collect(),
+        Some(tokenizer) => tokenizer.encode(prompt)?,
+    };
+    let mut engine = writer(offline, threads)?;
+    let mut pieces = Pieces::after(tokenizer.as_ref(), &tokens);
+    each(prompt);
+    let written = generate(&mut engine, &tokens, length, sampling, |token| {
+        if let Some(piece) = pieces.push(token) {
+            each(&piece);
+        }
+    });
+    let written = written.map_err(|error| CommandError::Failed(error.to_string()))?;
+    Ok(Pieces::after(tokenizer.as_ref(), &tokens).rest(&written))
+}
+
+/// Positions that are seen while text is written, at most: each token is as slow as there are more of them.
+const MOST_SEEN: usize = 1024;
+
+/// An engine that sees more of the text than was trained on at once, where the model knows the positions.
+fn writer(offline: &Offline, threads: Option<usize>) -> Result<CpuEngine, CommandError> {
+    let (shape, parameters) = offline.model(&offline.state)?;
+    let seen = |language: LanguageShape| {
+        let window = language.family.longest_window().min(MOST_SEEN).max(language.window);
+        Shape::from(LanguageShape { window, ..language })
+    };
+    reader(shape.language().map_or(shape, seen), &parameters, threads.unwrap_or_else(cores), 1)
+}
+
+fn text_of(tokenizer: Option<&Tokenizer>, tokens: &[u32]) -> String {
+    match tokenizer {
+        // A token that no byte stands for is not text.
+        None => {
+            let bytes: Vec<u8> = tokens.iter().map(|token| u8::try_from(*token).unwrap_or(b'?')).collect();
+            String::from_utf8_lossy(&bytes).into_owned()
+        }
+        Some(tokenizer) => tokenizer.decode(tokens).unwrap_or_default(),
+    }
+}
+
+/// Tokens as text that appears whole characters at a time.
+struct Pieces<'a> {
+    tokenizer: Option<&'a Tokenizer>,
+    tokens: Vec<u32>,
+    told: usize,
+    /// Tokens that wait for the rest of a character.
+    waiting: usize,
+}
+
+impl<'a> Pieces<'a> {
+    /// Some tokenizers leave out the space in front of a text's first word: what follows a prompt is no first word.
+    fn after(tokenizer: Option<&'a Tokenizer>, prompt: &[u32]) -> Pieces<'a> {
+        let tokens = if tokenizer.is_some() { prompt.to_vec() } else { Vec::new() };
+        Pieces { told: text_of(tokenizer, &tokens).len(), tokenizer, tokens, waiting: 0 }
+    }
+
+    fn rest(mut self, tokens: &[u32]) -> String {
+        self.tokens.extend(tokens);
+        text_of(self.tokenizer, &self.tokens).get(self.told..).unwrap_or_default().to_owned()
+    }
+
+    fn push(&mut self, token: u32) -> Option<String> {
+        self.tokens.push(token);
+        let text = text_of(self.tokenizer, &self.tokens);
+        // A character that is not whole yet, or bytes that are none: wait a little.
+        self.waiting += 1;
+        if text.ends_with('\u{fffd}') && self.waiting < 4 {
+            return None;
+        }
+        self.waiting = 0;
+        let piece = text.get(self.told..).map(str::to_owned);
+        match self.tokenizer {
+            // Bytes stand for themselves.
+            None => self.tokens.clear(),
+            // A tokenizer may join what follows; keep the beginning.
+            Some(_) => self.told = text.len(),
+        }
+        piece
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// SentencePiece's way: a space is part of the word behind it, and a text begins with one that is left out.
+    #[test]
+    fn what_follows_a_prompt_begins_with_its_space() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("tokenizer.json");
+        let space =
+            json!({ "type": "Metaspace", "replacement": "▁", "prepend_scheme": "always", "split": true });
+        let tokenizer = json!({
+            "version": "1.0", "truncation": null, "padding": null, "added_tokens": [], "normalizer": null,
+            "pre_tokenizer": space, "post_processor": null, "decoder": space,
+            "model": { "type": "WordLevel", "vocab": { "▁To": 0, "▁be": 1, ",": 2 }, "unk_token": "," },
+        });
+        std::fs::write(&path, tokenizer.to_string()).unwrap();
+        let tokenizer = Tokenizer::load(&path).unwrap();
+        let prompt = tokenizer.encode("To").unwrap();
+        assert_eq!(prompt, [0]);
+        let mut pieces = Pieces::after(Some(&tokenizer), &prompt);
+        assert_eq!([1, 2].map(|token| pieces.push(token).unwrap()), [" be", ","]);
+        assert_eq!(Pieces::after(Some(&tokenizer), &prompt).rest(&[1, 2]), " be,");
+        // Bytes come as whole characters.
+        let mut pieces = Pieces::after(None, &[0x63]);
+        assert_eq!([0xc3, 0xa9].map(|byte| pieces.push(byte)), [None, Some("é".to_owned())]);
+    }
+}

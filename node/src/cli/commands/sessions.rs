@@ -1,0 +1,268 @@
+//! `status`, `pause`, `resume`, `finish`, `leave`: questions to a running node.
+
+use std::path::Path;
+use std::time::Duration;
+
+use clap::Args;
+use driftless_protocol::PeerKey;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::identity::key;
+use crate::cli::error::CommandError;
+use crate::cli::kept::{has_left, mark_left};
+use crate::cli::local_socket::{AskError, Question, Verb, ask};
+use crate::cli::output::{Output, bytes, duration};
+use crate::session::wait::Wait;
+use crate::store::offline::{self, Offline};
+use crate::store::{Folder, FolderLock, SessionFolder};
+
+/// Which session.
+#[derive(Debug, Clone, Args)]
+pub struct SessionArgument {
+    /// The session: its name, or the beginning of its id [default: the only one; of status, pause and resume all].
+    pub session: Option<String>,
+}
+
+/// Compute again.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Examples:\n  driftless resume\n  driftless resume plays --vote")]
+pub struct ResumeArguments {
+    /// Which session.
+    #[command(flatten)]
+    pub which: SessionArgument,
+    /// Sign again where this peer stopped because its folder seemed to be an older copy: only if the
+    /// newer folder is gone and no other process uses this key.
+    #[arg(long)]
+    pub vote: bool,
+}
+
+/// Options of `finish` and `leave`.
+#[derive(Debug, Clone, Args)]
+pub struct EndArguments {
+    /// Which session.
+    #[command(flatten)]
+    pub which: SessionArgument,
+    /// Do it even where others pay for it: the session cannot go on without this peer, or, after a reset, those out of
+    /// reach would have to join again.
+    #[arg(long)]
+    pub yes: bool,
+}
+
+/// Start the committee of an elected session anew, where too many of its voters are gone for good.
+///
+/// Only the founder can; where it is gone for good, `new --from` founds a session that goes on from
+/// this one. Those voters and candidates that can be reached now get the seats, or those that you name. Whoever
+/// holds a later block than this peer stops it: peers that cannot be reached may, and would have to
+/// join again then. Whether it was done shows in `status` and in the running node's output.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Example: driftless reset plays --yes")]
+pub struct ResetArguments {
+    /// Which session, and whether it is meant.
+    #[command(flatten)]
+    pub end: EndArguments,
+    /// Who gets the seats, where some can be reached and never vote: keys as `driftless identity` prints them.
+    #[arg(long, value_name = "KEY,...", value_delimiter = ',', value_parser = key)]
+    pub seats: Vec<PeerKey>,
+}
+
+/// Shows the running sessions.
+pub(crate) async fn status(dir: &Path, which: &SessionArgument, output: Output) -> Result<(), CommandError> {
+    let folder = Folder::open(dir)?;
+    let objects = match ask(&folder, about(Verb::Status, which)).await {
+        Err(AskError::NotRunning { .. }) => return Err(not_running(&folder)),
+        result => result?,
+    };
+    for object in &objects {
+        output.result(object, || status_text(object));
+    }
+    Ok(())
+}
+
+/// A question about what was typed.
+pub(crate) fn about(verb: Verb, which: &SessionArgument) -> Question {
+    Question::new(verb, which.session.clone())
+}
+
+/// Asks for something and says that it was asked.
+pub(crate) async fn tell(dir: &Path, question: Question, output: Output) -> Result<(), CommandError> {
+    let folder = Folder::open(dir)?;
+    let verb = question.command;
+    let objects = match ask(&folder, question).await {
+        Err(AskError::NotRunning { .. }) => return Err(not_running(&folder)),
+        result => result?,
+    };
+    let done = match verb {
+        Verb::Pause => "stops computing; it keeps following and voting",
+        Verb::Resume => "computes again",
+        Verb::Vote => "takes part again, from the next height on",
+        Verb::Finish => "completes the slot in flight, then leaves",
+        Verb::Leave => "leaves; its folder stays",
+        Verb::Reset => "asks for a new committee: `driftless status` tells what came of it",
+        Verb::Revoke => "has members told: from the next block on they answer nothing more there",
+        Verb::Status | Verb::Invite => "answered",
+    };
+    for object in &objects {
+        output.result(object, || format!("session {} {done}", text_of(object, "session")));
+    }
+    Ok(())
+}
+
+/// Asks a session's founder to start the committee anew.
+pub(crate) async fn reset(dir: &Path, options: &ResetArguments, output: Output) -> Result<(), CommandError> {
+    let ResetArguments { end, seats } = options;
+    if !end.yes {
+        return Err(CommandError::Usage(
+            "a reset gives the seats to those who can be reached now, or are named with --seats. Peers that are out of reach and hold \
+             later blocks would have to join again: wait for them, or say --yes"
+                .into(),
+        ));
+    }
+    let question = about(Verb::Reset, &end.which).meant(true).seating(seats.clone());
+    tell(dir, question, output).await
+}
+
+/// Asks a session to end here.
+pub(crate) async fn end(
+    dir: &Path,
+    verb: Verb,
+    options: &EndArguments,
+    output: Output,
+) -> Result<(), CommandError> {
+    tell(dir, about(verb, &options.which).meant(options.yes), output).await
+}
+
+/// Leaves, also without a running node: then nobody is told, and `run` does not resume the session.
+pub(crate) async fn leave(dir: &Path, options: &EndArguments, output: Output) -> Result<(), CommandError> {
+    let folder = Folder::open(dir)?;
+    match end(dir, Verb::Leave, options, output).await {
+        Err(CommandError::Failed(_)) => {}
+        result => return result,
+    }
+    let _lock: FolderLock = folder.lock()?;
+    let session = offline::pick(&folder, options.which.session.as_deref())?;
+    let manifest = session.manifest()?;
+    if has_left(&session) {
+        return Err(CommandError::Failed(format!("this peer left {} before", manifest.manifest().name)));
+    }
+    if !options.yes
+        && let Some(others) = needed_by(&folder, &session)?
+    {
+        return Err(CommandError::Failed(needs_yes(others)));
+    }
+    mark_left(&folder, manifest.id(), true);
+    let prefix = session.prefix().unwrap_or_default();
+    let object = serde_json::json!({ "session": prefix, "command": "leave", "told": false });
+    output.result(&object, || {
+        format!(
+            "left {} here. No node is running, so the others were not told: they notice when this peer \
+             missed 8 slots. `run` does not resume the session; `join` comes back. Its folder stays: {}",
+            manifest.manifest().name,
+            session.path().display()
+        )
+    });
+    Ok(())
+}
+
+/// The other members of a session that cannot go on without this folder's peer; as its files say.
+fn needed_by(folder: &Folder, session: &SessionFolder) -> Result<Option<usize>, CommandError> {
+    let Some(key) = folder.identity()?.map(|signer| signer.key()) else { return Ok(None) };
+    let failed = |error| {
+        CommandError::Failed(format!(
+            "whether the session can go on without this peer cannot be read ({error}): --yes leaves all the same"
+        ))
+    };
+    let offline = Offline::load(session.clone()).map_err(failed)?;
+    let (manifest, control) = (&offline.charter.manifest, &offline.state.control);
+    let over = manifest.stop_at.is_some_and(|stop_at| control.counted_tokens >= stop_at);
+    let seats = control.seats.len();
+    let all_needed = offline.charter.quorum(seats) == seats;
+    let needed = all_needed && control.seat_of(&key).is_some() && !over;
+    let others = control.members.iter().filter(|member| member.key != key).count();
+    Ok((needed && others > 0).then_some(others))
+}
+
+/// Why `finish` and `leave` ask for `--yes`.
+pub(crate) fn needs_yes(others: usize) -> String {
+    format!(
+        "without this peer's vote nothing is decided: the session ends for its {others} other members as well. \
+         --yes does it all the same; Ctrl-C only stops, and `driftless run` goes on"
+    )
+}
+
+/// What could be asked if a node were running.
+fn not_running(folder: &Folder) -> CommandError {
+    let sessions = folder.sessions().map_or(0, |sessions| sessions.len());
+    let what = match sessions {
+        0 => "`driftless new` or `driftless join` starts one".to_string(),
+        1 => "`driftless run` resumes its session".to_string(),
+        several => format!("`driftless run` resumes its {several} sessions"),
+    };
+    CommandError::Failed(format!("no node is running in {}: {what}", folder.path().display()))
+}
+
+pub(crate) fn text_of(object: &Map<String, Value>, field: &str) -> String {
+    match object.get(field) {
+        None | Some(Value::Null) => "-".into(),
+        Some(Value::String(text)) => text.clone(),
+        Some(other) => other.to_string(),
+    }
+}
+
+/// What a session is doing; where it waits, in full.
+fn state_lines(object: &Map<String, Value>, role: &str) -> Vec<String> {
+    let wait = object.get("wait").and_then(|wait| Wait::deserialize(wait).ok());
+    let state = text_of(object, "state");
+    match wait.filter(|_| state.starts_with("waiting") || state == "following") {
+        None => vec![format!("  state    {state} ({role})")],
+        Some(wait) => {
+            let lasts = duration(Duration::from_secs(wait.seconds));
+            let first = match wait.matter.only_follows() {
+                true => format!("  state    following: {}", wait.what),
+                false => format!("  state    waiting for {lasts}: {} ({role})", wait.what),
+            };
+            let advice = wait.advice.iter().map(|line| format!("           - {line}"));
+            std::iter::once(first).chain(advice).collect()
+        }
+    }
+}
+
+fn status_text(object: &Map<String, Value>) -> String {
+    let text = |field: &str| text_of(object, field);
+    if !object.contains_key("height") {
+        return format!("{}  {}\n  state    {}", text("name"), text("session"), text("state"));
+    }
+    let number = |field: &str| object.get(field).and_then(Value::as_f64).unwrap_or(0.0);
+    let is = |field: &str| object.get(field).and_then(Value::as_bool).unwrap_or(false);
+    let count = |field: &str| bytes(number(field) as u64);
+    let role = match (is("member"), is("voter")) {
+        (true, true) => "member and voter",
+        (true, false) => "member",
+        (false, true) => "voter",
+        (false, false) => "follower",
+    };
+    let goal =
+        object.get("stop_at").and_then(Value::as_u64).map_or(String::new(), |goal| format!(" of {goal}"));
+    let digest = text("digest");
+    let mut lines = vec![format!("{}  {}", text("name"), text("session"))];
+    lines.extend(state_lines(object, role));
+    lines.extend([
+        format!("  height   {}, digest {}", text("height"), digest.get(..8).unwrap_or(&digest)),
+        format!("  tokens   {}{goal}", text("tokens")),
+        format!("  members  {}, {} connected", text("members"), text("connected")),
+        format!(
+            "  training step {}, loss {:.3}, {:.1} steps/s, {:.0} tokens/s",
+            text("step"),
+            number("loss"),
+            number("steps_per_second"),
+            number("tokens_per_second")
+        ),
+        format!("  traffic  {} sent, {} received", count("bytes_sent"), count("bytes_received")),
+    ]);
+    for (field, label) in [("disk", "disk"), ("barred", "barred"), ("warning", "warning")] {
+        if object.get(field).is_some_and(Value::is_string) {
+            lines.push(format!("  {label:<8} {}", text(field)));
+        }
+    }
+    lines.join("\n")
+}

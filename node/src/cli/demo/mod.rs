@@ -1,0 +1,316 @@
+//! `driftless demo`: a real session of several peer processes on this machine.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `setup` | keys, texts, manifest, invitation |
+//! | `children` | processes that do not outlive this one |
+//! | `processes` | keeps them running until the session ends |
+//! | `totals` | what they reported, added up |
+//! | `table`, `summary` | what a person sees meanwhile, and in the end |
+//! | `silos` | private rows and machines of different speed, for federated methods |
+//! | `slot` | `bench slot`: the same with next to no training |
+
+mod children;
+mod processes;
+mod setup;
+mod silos;
+mod slot;
+mod summary;
+mod table;
+mod totals;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use driftless_compute::sample::Sampling;
+use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::manifest::{DeadlineBounds, Manifest};
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::method::MethodName;
+use driftless_protocol::method::codec::Codec;
+use processes::Processes;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use totals::Totals;
+
+use super::commands;
+use super::error::CommandError;
+use super::output::Output;
+use super::settings::{cores, threads};
+use crate::engine::device::Device;
+use crate::founding::terms::{Overrides, deadline_for, tokens_of_slots};
+use crate::store::offline::{self, Offline};
+use crate::store::silos::{Silo, silos as silos_of};
+use crate::store::verify;
+use setup::Plan;
+use summary::{Summary, losses_differ};
+use table::Table;
+
+pub use slot::run as bench_slot;
+
+/// Run a real session of several peer processes on this machine.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Examples:\n  driftless demo\n  driftless demo --peers 2 --tokens 200000\n  \
+                        driftless demo --json --dir D")]
+pub struct DemoArguments {
+    /// Peer processes; the first 16 vote [default: 4; with fedcompass and fedavg 5 silos, of which the first coordinates].
+    #[arg(
+        long,
+        default_value = "4",
+        default_value_ifs([("method", "fedcompass", "5"), ("method", "fedavg", "5")]),
+        hide_default_value = true,
+        value_parser = clap::value_parser!(u16).range(1..=64)
+    )]
+    pub peers: u16,
+    /// What is trained: gpt:tiny, gpt:small, llama:tiny, mlp:64-32-10, ... [default: gpt:tiny, or with spsa, fzoo,
+    /// fedcompass and fedavg mlp:64-32-10, handwritten digits].
+    #[arg(long)]
+    pub model: Option<String>,
+    /// Tokens (or rows) to count, all peers together, where the session ends [default: 1536000, or what the
+    /// model's learning rate is planned for if that is less].
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1 << 60))]
+    pub tokens: Option<u64>,
+    /// End after so many slots, all fragments together, instead of after --tokens.
+    #[arg(long, conflicts_with = "tokens", value_parser = clap::value_parser!(u64).range(1..=1 << 32))]
+    pub slots: Option<u64>,
+    /// How the peers train together: tern-loco, tern-loco-thin, streaming-diloco, sparse-loco, muloco, co2 or ef21; spsa or fzoo, a byte
+    /// a sample, for small models and for fine-tuning; fedcompass or fedavg: silos with rows of their own, on machines of
+    /// which the slowest takes 8 times as long as the fastest [default: tern-loco; muloco with --codec, for tables and gpt:small].
+    #[arg(long, value_name = "METHOD")]
+    pub method: Option<MethodName>,
+    /// What the peers compute on, in turn: cpu, gpu, gpu:CARD. With gpu alone every other peer does, and the processor
+    /// has the rest: one model on both.
+    #[arg(long, value_delimiter = ',', value_name = "DEVICE", default_value = "cpu")]
+    pub device: Vec<Device>,
+    /// Inner steps between two exchanges of a fragment (H); with ef21 batches of one gradient, with fedcompass the most that
+    /// a house is given.
+    #[arg(long, value_name = "H")]
+    pub period: Option<u32>,
+    /// Encoding of the exchanged updates: e3m0, f32, stat2, int2 to int8 (not with ef21); with tern-loco, sparse-loco and ef21 also
+    /// ternary-336, sign, top-64/4096-stat2 and the like, rand-1/64, which leave out what is sent later.
+    #[arg(long, value_name = "CODEC")]
+    pub codec: Option<Codec>,
+    /// Texts to train on [default: a part of Shakespeare's plays].
+    #[arg(long, num_args = 1.., value_name = "FILE")]
+    pub data: Vec<PathBuf>,
+    /// Compute threads of each peer [default: the machine's cores / peers].
+    #[arg(long, value_parser = threads)]
+    pub threads: Option<usize>,
+}
+
+/// Where a peer listens: what a peer writes to `DIR/addresses`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Addresses {
+    /// Its key.
+    pub key: PeerKey,
+    /// Its control plane.
+    pub addresses: Vec<String>,
+}
+
+/// What a peer is told on its standard input.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Order {
+    /// Everybody, the peer itself included.
+    pub peers: Vec<Addresses>,
+}
+
+/// Where a demo keeps its files.
+enum Place {
+    Kept(PathBuf),
+    Temporary(tempfile::TempDir),
+}
+
+impl Place {
+    fn new(dir: Option<&Path>) -> Result<Place, CommandError> {
+        match dir {
+            Some(dir) => {
+                std::fs::create_dir_all(dir)
+                    .map_err(|source| CommandError::File { path: dir.to_owned(), source })?;
+                // The peers are started from here, but their folders are told to people.
+                let path = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+                Ok(Place::Kept(path))
+            }
+            None => {
+                let made = tempfile::Builder::new().prefix("driftless-demo-").tempdir();
+                let path = std::env::temp_dir();
+                made.map(Place::Temporary).map_err(|source| CommandError::File { path, source })
+            }
+        }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        match self {
+            Place::Kept(path) => path,
+            Place::Temporary(folder) => folder.path(),
+        }
+    }
+}
+
+/// Runs a demo from the first key to the last line.
+///
+/// The peers say as much in their logs as `verbose` asks for.
+pub async fn run(
+    options: &DemoArguments,
+    dir: Option<&Path>,
+    verbose: u8,
+    output: Output,
+) -> Result<(), CommandError> {
+    let mut plan = plan(options)?;
+    plan.arguments.extend((0..verbose).map(|_| "--verbose".into()));
+    let place = Place::new(dir)?;
+    let stage = setup::prepare(&plan, place.path())?;
+    introduce(&plan, &place, output);
+    let dirs: Vec<PathBuf> = stage.children.iter().map(|child| child.dir.clone()).collect();
+    let table = Table::new(output, stage.facts);
+    let totals = Processes::new(stage, table, output)?.run().await?;
+    let summary = Summary::of(&totals, &dirs, &told_of_silos(&totals, &dirs)?);
+    if !totals.facts.silos && losses_differ(&totals) {
+        output.note("warning: peers computed different losses of one state; the first is shown");
+    }
+    let written = dirs.first().filter(|_| !summary.rows).map(|dir| first_words(dir));
+    if !output.is_json() {
+        output.text(&format!("\n{}", summary.text()));
+        match &written {
+            Some(Ok(text)) => output.text(&format!("\nThe model writes:\n\n{}\n", text.trim())),
+            Some(Err(error)) => output.note(&format!("no text could be written: {error}")),
+            None => {}
+        }
+        output.text(&format!("{}{}", if summary.rows { "\n" } else { "" }, what_next(&place, summary.rows)));
+    } else if let Some(Ok(text)) = &written {
+        output.object(&json!({ "event": "sample", "text": text }));
+    }
+    // Programs rely on it being the last line.
+    output.object(&summary);
+    match &summary.difference {
+        None => Ok(()),
+        Some(difference) => {
+            Err(CommandError::Failed(format!("the replicas are not identical: {difference}")))
+        }
+    }
+}
+
+/// Tokens of a demo, if its model's learning rate is not planned for less: minutes of gpt:tiny.
+const TOKENS: u64 = 1_536_000;
+
+pub(crate) fn plan(options: &DemoArguments) -> Result<Plan, CommandError> {
+    let wrong = |error: driftless_protocol::model::ModelError| CommandError::Usage(error.to_string());
+    // From nothing a byte a sample teaches a language model next to nothing.
+    let is_small = options.method.is_some_and(|method| method.is_fine_tuning() || method.is_for_silos());
+    let usual = if is_small { "mlp:64-32-10" } else { "gpt:tiny" };
+    let model = options.model.as_deref().unwrap_or(usual);
+    let preset = Manifest::preset(model).map_err(wrong)?;
+    if preset.model.vocabulary().is_some_and(|tokens| tokens > 256) {
+        return Err(CommandError::Usage(format!(
+            "{model} needs a tokenizer: the demo trains on bytes, with gpt:tiny, gpt:small or llama:tiny",
+        )));
+    }
+    let usual =
+        if options.codec.is_some() { MethodName::DEFAULT } else { MethodName::best_for(&preset.model) };
+    let method = options.method.unwrap_or(usual);
+    let silos = method.is_for_silos();
+    let peers = usize::from(options.peers);
+    let overrides = Overrides {
+        method: Some(method),
+        period: options.period,
+        codec: options.codec,
+        members: Some(peers as u32),
+        // The peers share this machine: who waits for a certificate leaves its cores to the others,
+        // so that the paper's rule costs no time, and a merge at tau is what the reference measured.
+        strict: true,
+        ..Overrides::default()
+    };
+    let mut preset = overrides.apply(preset)?;
+    let stop_at = match options.slots {
+        Some(slots) => tokens_of_slots(&preset, peers as u64, slots),
+        None => options.tokens.unwrap_or_else(|| preset.training.budget_tokens.min(TOKENS)),
+    };
+    preset.training.budget_tokens = stop_at;
+    // What is small ends slots in seconds.
+    let longest = if preset.model.parameters() < 1_000_000 { Span::seconds(15) } else { Span::seconds(600) };
+    Ok(Plan {
+        peers,
+        silos,
+        preset,
+        stop_at,
+        data: driftless_compute::with_labels(&options.data),
+        deadline: deadline_for(Some(method), DeadlineBounds { minimum: Span::seconds(1), maximum: longest }),
+        threads: options.threads.unwrap_or_else(|| (cores() / peers).max(1)),
+        devices: match &options.device[..] {
+            [card @ Device::Gpu(_)] => vec![Device::Cpu, card.clone()],
+            devices => devices.to_vec(),
+        },
+        arguments: vec!["--keep-history".into()],
+    })
+}
+
+fn introduce(plan: &Plan, place: &Place, output: Output) {
+    let model = plan.preset.model.parameters();
+    output.note(&format!(
+        "{} peers, each a process of its own, train {model} parameters on {} tokens in {}",
+        plan.peers,
+        plan.stop_at,
+        place.path().display()
+    ));
+    if plan.silos {
+        let times: Vec<String> =
+            silos::step_times(plan.peers).map(|time| format!("{:.0}", time.as_secs_f64() * 1e3)).collect();
+        output.note(&format!(
+            "Each is a silo with rows of its own; a step takes them {} ms, and peer 0 coordinates",
+            times.join(", ")
+        ));
+        return;
+    }
+    if (2..4).contains(&plan.peers) {
+        output.note(&format!(
+            "note: with {} voters all are needed: while one is away, nothing is decided",
+            plan.peers
+        ));
+    }
+}
+
+/// A few lines from the final model of a peer's folder.
+fn first_words(dir: &Path) -> Result<String, CommandError> {
+    let offline = Offline::load(offline::find(dir, None)?)?;
+    let sampling = Sampling { temperature: 0.8, top_k: Some(40), seed: 1 };
+    let written = commands::write_text(&offline, "\n", 160, &sampling)?;
+    // The last line may be cut anywhere.
+    Ok(written.trim_end().to_owned())
+}
+
+/// What the first peer's chain tells of silos.
+fn told_of_silos(totals: &Totals, dirs: &[PathBuf]) -> Result<BTreeMap<PeerKey, Silo>, CommandError> {
+    let Some(dir) = dirs.first().filter(|_| totals.facts.silos) else { return Ok(BTreeMap::new()) };
+    let folder = offline::find(dir, None)?;
+    let charter = verify::charter_of(&folder)?;
+    Ok(silos_of(&folder, &charter)?)
+}
+
+fn what_next(place: &Place, rows: bool) -> String {
+    match place {
+        Place::Temporary(_) => {
+            "What to try next:\n  driftless demo --dir D                 keep the peers' folders\n  \
+             driftless new NAME --data FILE...      found a session that others can join"
+                .into()
+        }
+        Place::Kept(path) if rows => {
+            let path = path.display();
+            format!(
+                "What to try next:\n  driftless members --dir {path}/peer-0\n  \
+                 driftless eval --dir {path}/peer-1\n  \
+                 driftless export --dir {path}/peer-0 --out model\n  \
+                 driftless new NAME --data TABLE --private   then, elsewhere:  driftless join INVITATION --data TABLE"
+            )
+        }
+        Place::Kept(path) => {
+            let path = path.display();
+            format!(
+                "What to try next:\n  driftless sample --dir {path}/peer-0 --prompt \"ROMEO:\"\n  \
+                 driftless eval --dir {path}/peer-1\n  \
+                 driftless export --dir {path}/peer-0 --out model\n  \
+                 driftless new NAME --data FILE...   then, elsewhere:  driftless join INVITATION\n  \
+                 (while a demo runs, `driftless join {path}/invitation` takes part in it)"
+            )
+        }
+    }
+}

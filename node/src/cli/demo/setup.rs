@@ -1,0 +1,172 @@
+//! What a demo needs before its peers start: keys, texts, the manifest, the invitation.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use driftless_compute::Example;
+use driftless_protocol::agreed::committee::{Committee, MAX_SEATS, QuorumRule};
+use driftless_protocol::agreed::invitation::{Invitation, Ticket};
+use driftless_protocol::agreed::manifest::{Admission, Data, DeadlineBounds, Pacing, Preset};
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::method::Combine;
+
+use super::children::ChildSpec;
+use super::silos;
+use super::totals::Facts;
+use crate::cli::error::CommandError;
+use crate::engine::device::Device;
+use crate::engine::shape_of;
+use crate::founding::terms::{self, MOST_TOKENS, Terms};
+use crate::founding::texts::{self, Reads};
+use crate::store::Folder;
+
+/// What a demo runs.
+#[derive(Debug, Clone)]
+pub struct Plan {
+    /// Peers.
+    pub peers: usize,
+    /// Each has data of its own, and the first one coordinates.
+    pub silos: bool,
+    /// Model, method, training.
+    pub preset: Preset,
+    /// Counted tokens at which it ends.
+    pub stop_at: u64,
+    /// Texts; the embedded one if there are none.
+    pub data: Vec<PathBuf>,
+    /// Bounds of slot deadlines.
+    pub deadline: DeadlineBounds,
+    /// Compute threads of a peer.
+    pub threads: usize,
+    /// What the peers compute on, in turn; at least one.
+    pub devices: Vec<Device>,
+    /// Further arguments of each peer.
+    pub arguments: Vec<OsString>,
+}
+
+/// Everything ready to start.
+#[derive(Debug)]
+pub struct Stage {
+    /// How each peer is started.
+    pub children: Vec<ChildSpec>,
+    /// The invitation; addresses come later.
+    pub invitation: Invitation,
+    /// Where it is written.
+    pub invitation_path: PathBuf,
+    /// For the totals.
+    pub facts: Facts,
+}
+
+/// Makes folders, keys, manifest and invitation in `dir`.
+pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
+    if dir.join("peer-0").exists() {
+        return Err(CommandError::Failed(format!(
+            "{} holds an earlier demo: choose another --dir or remove it. \
+             `driftless sample --dir {}` looks at what it trained",
+            dir.display(),
+            dir.join("peer-0").display()
+        )));
+    }
+    let dirs: Vec<PathBuf> = (0..plan.peers).map(|index| dir.join(format!("peer-{index}"))).collect();
+    let signers = dirs.iter().map(|dir| Folder::create(dir)?.identity_or_new());
+    let signers = signers.collect::<Result<Vec<Signer>, _>>()?;
+    let data = data(plan, dir)?;
+    let founder = signers.first().ok_or_else(|| CommandError::Usage("a demo has at least 1 peer".into()))?;
+    let mut seats: Vec<_> = signers.iter().take(MAX_SEATS).map(Signer::key).collect();
+    seats.sort_unstable();
+    let committee = match plan.silos {
+        true => Committee::Steward { key: founder.key() },
+        false => Committee::Named { keys: seats.clone(), quorum: QuorumRule::TwoThirds },
+    };
+    let seats = committee.founding_seats();
+    let terms = Terms {
+        pacing: Pacing::Uniform,
+        name: "demo".into(),
+        preset: plan.preset.clone(),
+        data: data.clone(),
+        tokenizer: None,
+        parameters: None,
+        committee,
+        admission: Admission::Invitation { issuer: founder.key() },
+        combine: Combine::Mean,
+        stop_at: Some(plan.stop_at),
+        deadline: plan.deadline,
+    };
+    let (founding, parts) = if plan.silos {
+        let private = Data::Private { max_tokens_per_slot: MOST_TOKENS };
+        let founding = terms::found_on(&terms, private, terms::draw_seed()?, founder)?;
+        (founding, silos::parts(plan, &data, dir)?.into_iter().map(|part| vec![part]).collect())
+    } else {
+        (terms::found(&terms, founder)?, vec![data; plan.peers])
+    };
+    let session = founding.manifest.id();
+    let manifest = dir.join("manifest");
+    write(&manifest, &founding.manifest.to_bytes())?;
+    let ticket = Some(Ticket::issue(founder, session, 0));
+    let invitation = Invitation { session, height: 0, block: session, seats, addresses: Vec::new(), ticket };
+    let invitation_path = dir.join("invitation");
+    write(&invitation_path, invitation.to_text()?.as_bytes())?;
+    let path = PathBuf::from("this program");
+    let program = std::env::current_exe().map_err(|source| CommandError::File { path, source })?;
+    let steps: Vec<Duration> = match plan.silos {
+        true => silos::step_times(plan.peers).collect(),
+        false => vec![Duration::ZERO; plan.peers],
+    };
+    let child = |(((dir, data), step), device): (((&PathBuf, &Vec<PathBuf>), &Duration), &Device)| {
+        let mut arguments = arguments(plan, dir, &manifest, &invitation_path, data);
+        arguments.extend(["--device".into(), device.to_string().into()]);
+        arguments.extend(["--least-step".into(), step.as_micros().to_string().into()]);
+        ChildSpec { program: program.clone(), dir: dir.clone(), arguments }
+    };
+    let facts = Facts {
+        peers: plan.peers,
+        tokens_per_step: u64::from(plan.preset.training.batch) * u64::from(plan.preset.model.context()),
+        parameters: plan.preset.model.parameters(),
+        stop_at: plan.stop_at,
+        rows: plan.preset.model.vocabulary().is_none(),
+        silos: plan.silos,
+    };
+    Ok(Stage {
+        children: dirs.iter().zip(&parts).zip(&steps).zip(plan.devices.iter().cycle()).map(child).collect(),
+        invitation,
+        invitation_path,
+        facts,
+    })
+}
+
+fn arguments(plan: &Plan, dir: &Path, manifest: &Path, invitation: &Path, data: &[PathBuf]) -> Vec<OsString> {
+    let mut all: Vec<OsString> = vec!["--json".into(), "--dir".into(), dir.into(), "__peer".into()];
+    all.extend(["--manifest".into(), manifest.into(), "--invitation".into(), invitation.into()]);
+    all.extend(["--threads".into(), plan.threads.to_string().into()]);
+    all.extend(plan.arguments.iter().cloned());
+    all.push("--data".into());
+    all.extend(data.iter().map(OsString::from));
+    all
+}
+
+/// The files given, or the one that the program carries for such a model.
+fn data(plan: &Plan, dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
+    if !plan.data.is_empty() && plan.preset.model.is_of_texts() {
+        return Ok(texts::plain(&plan.data, &[], Reads::default(), dir).map_err(terms::TermsError::from)?);
+    }
+    if !plan.data.is_empty() {
+        return Ok(plan.data.clone());
+    }
+    let example = Example::of(&shape_of(&plan.preset.model)).ok_or_else(|| {
+        CommandError::Usage(
+            "this program carries no data for such a model: give some with --data, or take mlp:64-32-10, \
+             cnn:8x1-8-10 or logistic:14"
+                .into(),
+        )
+    })?;
+    let path = dir.join(example.name);
+    write(&path, example.bytes)?;
+    Ok(vec![path])
+}
+
+/// Writes a file as a whole.
+pub fn write(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
+    let temporary = path.with_extension("tmp");
+    let done = std::fs::write(&temporary, bytes).and_then(|()| std::fs::rename(&temporary, path));
+    done.map_err(|source| CommandError::File { path: path.to_owned(), source })
+}

@@ -1,0 +1,58 @@
+//! A demo of silos: each has rows that no other has, and one machine is slower than the next.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::setup::{Plan, write};
+use crate::cli::error::CommandError;
+
+/// What a step takes on the fastest machine.
+const FASTEST: Duration = Duration::from_millis(5);
+/// How many times as long it takes on the slowest.
+const SPREAD: u32 = 8;
+
+/// What a step takes in each silo, the fastest first.
+pub fn step_times(silos: usize) -> impl Iterator<Item = Duration> {
+    let last = silos.saturating_sub(1).max(1) as f64;
+    // Each is slower than the one before by the same factor.
+    (0..silos).map(move |silo| FASTEST.mul_f64(f64::from(SPREAD).powf(silo as f64 / last)))
+}
+
+/// A file for each silo: those given, or the rows of the one that the program carries, dealt out.
+pub fn parts(plan: &Plan, whole: &[PathBuf], dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
+    if !plan.data.is_empty() {
+        return match plan.data.len() == plan.peers {
+            true => Ok(plan.data.clone()),
+            false => Err(CommandError::Usage(format!(
+                "{} silos need a file each: {} were given",
+                plan.peers,
+                plan.data.len()
+            ))),
+        };
+    }
+    let path = whole.first().ok_or_else(|| CommandError::Usage("there is nothing to share out".into()))?;
+    let text = std::fs::read_to_string(path);
+    let text = text.map_err(|source| CommandError::File { path: path.clone(), source })?;
+    // A header is a line with anything but numbers.
+    let (header, rows): (Vec<&str>, Vec<&str>) =
+        text.lines().partition(|line| line.chars().any(char::is_alphabetic));
+    let part = |silo: usize| {
+        let rows = rows.iter().skip(silo).step_by(plan.peers);
+        let lines: Vec<&str> = header.iter().chain(rows).copied().collect();
+        let path = dir.join(format!("silo-{silo}.csv"));
+        write(&path, (lines.join("\n") + "\n").as_bytes()).map(|()| path)
+    };
+    (0..plan.peers).map(part).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_slowest_silo_takes_eight_times_as_long_as_the_fastest() {
+        let times: Vec<u128> = step_times(5).map(|time| time.as_micros()).collect();
+        assert_eq!(times, [5_000, 8_408, 14_142, 23_784, 40_000]);
+        assert_eq!(step_times(1).collect::<Vec<_>>(), [FASTEST]);
+    }
+}

@@ -1,0 +1,122 @@
+//! A session in words.
+
+use driftless_protocol::session::event::Waiting;
+
+use crate::cli::output::bytes;
+use crate::cli::report::{ending_word, reason};
+use crate::session::node::SessionStatus;
+use crate::session::wait::{Matter, Wait};
+
+/// Training waits now and then, in every slot: a person is told only of what takes long or needs them, and
+/// of the end of what they were told of.
+#[derive(Debug, Default)]
+pub(super) struct Waits {
+    told: Option<Matter>,
+    /// It is known why this peer only follows.
+    follows: bool,
+}
+
+impl Waits {
+    /// Nothing was told yet, unless why this peer only follows.
+    pub fn new(follows: bool) -> Waits {
+        Waits { told: None, follows }
+    }
+
+    /// What there is to tell, if anything, now that a session waits for this, or trains.
+    pub fn news(&mut self, wait: Option<&Wait>) -> Option<String> {
+        let matter = wait.map(|wait| wait.matter);
+        if matter == self.told && matter.is_some() {
+            return None;
+        }
+        let follows = matter.is_some_and(Matter::only_follows);
+        let patience = matter.and_then(Matter::patience).filter(|_| !(follows && self.follows));
+        match (wait, patience) {
+            (Some(wait), Some(_)) if follows => {
+                (self.told, self.follows) = (None, true);
+                Some(wait.text())
+            }
+            (Some(wait), Some(patience)) => (wait.seconds >= patience.as_secs()).then(|| {
+                self.told = matter;
+                format!("training waits: {}", wait.text())
+            }),
+            // What is as it should be ends what was not.
+            _ => self.told.take().map(|_| match follows {
+                true => "the session goes on".into(),
+                false => "training goes on".into(),
+            }),
+        }
+    }
+}
+
+/// What a session is doing, in a word or a few.
+pub(super) fn state_word(status: &SessionStatus) -> String {
+    state(status).unwrap_or_else(|wait| match wait.matter {
+        matter if matter.only_follows() => "following".into(),
+        Matter::Connecting => wait.what.clone(),
+        _ => format!("waiting: {}", reason(status.status.waiting, wait)),
+    })
+}
+
+/// What a session is doing, or what it waits for.
+fn state(status: &SessionStatus) -> Result<String, &Wait> {
+    let core = &status.status;
+    Ok(match (&core.halted, status.ended, &status.wait) {
+        (_, Some(ending), _) => ending_word(ending).into(),
+        (Some(reason), ..) => format!("halted: {reason}"),
+        _ if status.disk.is_some() => "not voting: the disk cannot be written".into(),
+        (.., Some(wait)) => return Err(wait),
+        _ if core.waiting == Waiting::No => "training".into(),
+        // A session that is over waits for nobody.
+        _ => "complete, and served for a moment to those who miss its end".into(),
+    })
+}
+
+/// The line of progress.
+pub(super) fn summary_of(status: &SessionStatus) -> String {
+    let loss = status.loss.map_or(String::new(), |loss| format!("loss {loss:.3}, "));
+    format!(
+        "{loss}{:.1} steps/s, {:.0} tokens/s, height {}, {} peers, {} sent, {} received, {}",
+        status.steps_per_second,
+        status.tokens_per_second,
+        status.status.height,
+        status.connected,
+        bytes(status.bytes_sent),
+        bytes(status.bytes_received),
+        state(status).unwrap_or_else(|wait| wait.what.clone()),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn wait(matter: Matter, seconds: u64) -> Wait {
+        let what = format!("{matter:?}");
+        Wait { matter, what, seconds, mends_itself: true, advice: Vec::new(), missing: Vec::new() }
+    }
+
+    #[test]
+    fn a_person_is_told_of_what_lasts_once_and_of_its_end() {
+        let mut waits = Waits::default();
+        let mut news = |matter, seconds| waits.news(Some(&wait(matter, seconds)));
+        assert_eq!(news(Matter::Connecting, 9), None);
+        assert_eq!(news(Matter::Round, 500), None, "every slot ends with it");
+        assert_eq!(news(Matter::Voters, 1), None, "a connection may come back at once");
+        assert_eq!(news(Matter::Voters, 4).unwrap(), "training waits: Voters");
+        assert_eq!(news(Matter::Voters, 5), None);
+        assert_eq!(news(Matter::Behind, 3).unwrap(), "training waits: Behind");
+        assert_eq!(waits.news(None).unwrap(), "training goes on");
+        assert_eq!(waits.news(None), None);
+    }
+
+    #[test]
+    fn who_only_follows_is_told_that_the_session_goes_on() {
+        let mut waits = Waits::default();
+        assert!(waits.news(Some(&wait(Matter::Voters, 4))).is_some());
+        assert_eq!(waits.news(Some(&wait(Matter::Follows, 0))).unwrap(), "the session goes on");
+        assert_eq!(waits.news(Some(&wait(Matter::Follows, 900))), None);
+        assert_eq!(waits.news(Some(&wait(Matter::SlowLine, 0))).unwrap(), "SlowLine", "it may not know");
+        assert_eq!(waits.news(Some(&wait(Matter::SlowLine, 0))), None);
+        assert_eq!(Waits::new(true).news(Some(&wait(Matter::Uninvited, 0))), None, "it was told before");
+    }
+}

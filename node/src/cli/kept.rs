@@ -1,0 +1,153 @@
+//! What the commands keep in a session's folder for the next `run`.
+
+use std::path::Path;
+
+use clap::Args;
+use driftless_protocol::Hash;
+use driftless_protocol::agreed::invitation::Invitation;
+
+use super::error::CommandError;
+use super::output::Output;
+use super::settings::{ConfigError, Settings};
+use crate::engine::privacy::{self, Privacy, PrivacyError, Terms};
+use crate::store::{Folder, SessionFolder, StoreError};
+
+/// The invitation that the session was joined with.
+const INVITATION: &str = "invitation";
+/// What was typed when the session was founded or joined.
+const OPTIONS: &str = "options.toml";
+/// This peer left: `run` does not resume the session.
+const LEFT: &str = "left";
+
+/// What leaves a house, where noise shall hide each of its updates.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Args)]
+#[command(next_help_heading = "Privacy")]
+pub struct PrivacyArguments {
+    /// Clip each update of this house and add noise to it, and stop before all of them together tell more than this
+    /// epsilon (at delta 1e-5).
+    #[arg(long, value_name = "EPSILON")]
+    pub privacy_budget: Option<f64>,
+    /// The noise's deviation, in clips: more of it allows for more updates.
+    #[arg(long, value_name = "CLIPS", requires = "privacy_budget", default_value_t = 4.0)]
+    pub privacy_noise: f64,
+    /// The longest that an update may be.
+    #[arg(long, value_name = "LENGTH", requires = "privacy_budget", default_value_t = 1.0)]
+    pub privacy_clip: f64,
+}
+
+impl PrivacyArguments {
+    /// What was asked for.
+    pub fn terms(&self) -> Option<privacy::Terms> {
+        let PrivacyArguments { privacy_noise: noise, privacy_clip: clip, .. } = *self;
+        self.privacy_budget.map(|budget| privacy::Terms { noise, clip, budget, delta: 1e-5 })
+    }
+}
+
+/// Keeps how a session was founded or joined.
+pub(super) fn keep(
+    folder: &SessionFolder,
+    typed: &Settings,
+    invitation: Option<&str>,
+) -> Result<(), CommandError> {
+    if let Some(text) = invitation {
+        folder.put(INVITATION, text.trim().as_bytes())?;
+    }
+    let text = toml::to_string(typed).map_err(|error| CommandError::Failed(error.to_string()))?;
+    Ok(folder.put(OPTIONS, text.as_bytes())?)
+}
+
+/// Promises that updates leave under these terms, before the first of them does.
+pub(super) fn promise(
+    folder: &SessionFolder,
+    terms: Option<Terms>,
+    output: Output,
+) -> Result<(), CommandError> {
+    let Some(terms) = terms else { return Ok(()) };
+    // Nothing was sent before the options were kept.
+    let fresh = !folder.path().join(OPTIONS).exists();
+    let manifest = folder.manifest()?;
+    let privacy = Privacy::promise(folder.path(), terms, manifest.manifest(), fresh).map_err(no_privacy)?;
+    output.note(&format!("note: {privacy}"));
+    Ok(())
+}
+
+/// What was typed gives no privacy.
+pub(super) fn no_privacy(error: PrivacyError) -> CommandError {
+    CommandError::Usage(error.to_string())
+}
+
+/// Whoever joins a session again, because the others moved, need not type again what was typed before, and
+/// stays invited if the new invitation is of somebody who cannot let others in.
+pub(super) fn joined_before(
+    dir: &Path,
+    typed: Settings,
+    invitation: Invitation,
+) -> Result<(Settings, Invitation), CommandError> {
+    let Ok(folder) = Folder::open(dir.to_owned()) else { return Ok((typed, invitation)) };
+    let folder = folder.session(invitation.session);
+    if !folder.exists() {
+        return Ok((typed, invitation));
+    }
+    let before = Settings { contribute: None, ..settings(&folder)? };
+    let ticket = || self::invitation(&folder).and_then(|before| before.ticket);
+    let ticket = invitation.ticket.clone().or_else(ticket);
+    Ok((typed.or(before), Invitation { ticket, ..invitation }.shortened()))
+}
+
+/// What was typed when a session was founded or joined.
+pub(super) fn settings(folder: &SessionFolder) -> Result<Settings, ConfigError> {
+    Settings::read(&folder.path().join(OPTIONS))
+}
+
+/// The invitation that a session was joined with.
+pub(super) fn invitation(folder: &SessionFolder) -> Option<Invitation> {
+    let text = std::fs::read_to_string(folder.path().join(INVITATION)).ok()?;
+    match Invitation::from_text(&text) {
+        Ok(invitation) => Some(invitation),
+        Err(error) => {
+            tracing::warn!(%error, "the invitation that this session was joined with is not used");
+            None
+        }
+    }
+}
+
+/// Remembers that this peer left a session, or forgets it.
+pub(super) fn mark_left(folder: &Folder, session: Hash, left: bool) {
+    let folder = folder.session(session);
+    let path = folder.path().join(LEFT);
+    let result = match left {
+        true => folder.put(LEFT, b""),
+        false => match std::fs::remove_file(&path) {
+            Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
+                Err(StoreError::Io { path: path.clone(), source })
+            }
+            _ => Ok(()),
+        },
+    };
+    if let Err(error) = result {
+        tracing::warn!(path = %path.display(), %error, "it is not remembered whether this peer left");
+    }
+}
+
+/// Whether this peer left a session.
+pub(super) fn has_left(folder: &SessionFolder) -> bool {
+    folder.path().join(LEFT).exists()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_comes_back_as_it_was_joined() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = SessionFolder::at(dir.path());
+        assert_eq!(settings(&folder).unwrap(), Settings::default());
+        let typed = Settings { contribute: Some(false), up: "5Mbit".parse().ok(), ..Settings::default() };
+        keep(&folder, &typed, Some("driftless1-x\n")).unwrap();
+        assert_eq!(settings(&folder).unwrap(), typed);
+        std::fs::write(dir.path().join(OPTIONS), "follow = true").unwrap();
+        let error = settings(&folder).unwrap_err().to_string();
+        assert!(error.contains("options.toml: line 1") && error.contains("follow"), "{error}");
+    }
+}

@@ -1,0 +1,195 @@
+//! The command line: which commands there are. Each has its arguments and help in its file of `commands/`.
+
+mod addresses;
+pub mod commands;
+pub mod demo;
+pub mod error;
+mod foreground;
+pub mod kept;
+pub mod local_socket;
+pub mod output;
+pub mod report;
+pub mod settings;
+mod signals;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Parser, Subcommand};
+use driftless_network::size::size;
+
+use crate::engine::thread::slow_down;
+use commands::audit::{self, AuditArguments};
+use commands::bench::{self, BenchArguments, ServeBlobsArguments};
+use commands::devices;
+use commands::eval::{self, EvalArguments};
+use commands::export::{self, ExportArguments};
+use commands::guests::{self, InviteArguments, RevokeArguments};
+use commands::history::{self, HistoryArguments};
+use commands::identity::{self, IdentityArguments};
+use commands::import::{self, ImportArguments};
+use commands::join::{self, JoinArguments};
+use commands::members::{self, MembersArguments};
+use commands::new::{self, NewArguments};
+use commands::peer::{self, PeerArguments};
+use commands::plan::{self, PlanArguments};
+use commands::predict::{self, PredictArguments};
+use commands::run::RunArguments;
+use commands::sample::{self, SampleArguments};
+use commands::sessions::{self, EndArguments, ResetArguments, ResumeArguments, SessionArgument};
+use commands::verify::{self, VerifyArguments};
+use demo::DemoArguments;
+use error::CommandError;
+use output::Output;
+
+/// Driftless trains one model over ordinary internet links.
+///
+/// Peers train locally and exchange a few bits per parameter now and then; at one height all of them
+/// hold the same parameters, bit for bit.
+#[derive(Debug, Parser)]
+#[command(name = "driftless", version, arg_required_else_help = true, subcommand_required = true)]
+#[command(after_help = "Example: driftless demo")]
+pub struct Arguments {
+    /// The data folder [default: the platform's, e.g. ~/.local/share/driftless; with demo one that is removed
+    /// afterwards].
+    #[arg(long, global = true, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+    /// Write one JSON object per line on standard output, and everything else on standard error.
+    #[arg(long, global = true)]
+    pub json: bool,
+    /// Say more on standard error; twice for everything.
+    #[arg(short, long, global = true, action = clap::ArgAction::Count)]
+    pub verbose: u8,
+    /// What to do.
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+/// What to do.
+#[derive(Debug, Subcommand)]
+#[allow(missing_docs, reason = "the help of a command stands at its arguments")]
+pub enum Command {
+    Demo(DemoArguments),
+    New(Box<NewArguments>),
+    Join(JoinArguments),
+    Run(RunArguments),
+    /// Show the running sessions.
+    #[command(after_help = "Example: driftless status --json")]
+    Status(SessionArgument),
+    /// Stop computing; keep following and voting.
+    #[command(after_help = "Example: driftless pause")]
+    Pause(SessionArgument),
+    Resume(ResumeArguments),
+    /// Complete the slot in flight, leave the session, end.
+    #[command(after_help = "Example: driftless finish 1f3a")]
+    Finish(EndArguments),
+    /// Leave the session now; its folder stays.
+    #[command(after_help = "Example: driftless leave 1f3a")]
+    Leave(EndArguments),
+    Reset(ResetArguments),
+    Verify(VerifyArguments),
+    History(HistoryArguments),
+    Members(MembersArguments),
+    Audit(AuditArguments),
+    Invite(InviteArguments),
+    Revoke(RevokeArguments),
+    Eval(EvalArguments),
+    Predict(PredictArguments),
+    Sample(SampleArguments),
+    Export(ExportArguments),
+    Import(ImportArguments),
+    Plan(PlanArguments),
+    Bench(BenchArguments),
+    /// List the graphics cards that `--device gpu:CARD` can choose.
+    #[command(after_help = "Example: driftless devices --json")]
+    Devices,
+    Identity(IdentityArguments),
+    /// A peer of `demo`.
+    #[command(name = "__peer", hide = true)]
+    Peer(PeerArguments),
+    /// The serving process of `bench blobs`.
+    #[command(name = "__serve-blobs", hide = true)]
+    ServeBlobs(ServeBlobsArguments),
+}
+
+/// Runs what was typed and returns the process's exit code.
+pub async fn run(arguments: Arguments) -> ExitCode {
+    let output = Output::new(arguments.json);
+    match dispatch(arguments, output).await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            let text = error.to_string();
+            output.object(&crate::cli::report::Line::new(crate::cli::report::Report::Error {
+                text: text.clone(),
+            }));
+            output.note(&format!("error: {text}"));
+            error.code()
+        }
+    }
+}
+
+async fn dispatch(arguments: Arguments, output: Output) -> Result<(), CommandError> {
+    use local_socket::Verb;
+    use sessions::about;
+    let dir = || settings::data_folder(arguments.dir.as_deref());
+    let network = match &arguments.command {
+        Command::New(options) => Some(&options.network),
+        Command::Join(options) => Some(&options.network),
+        Command::Run(options) => Some(&options.network),
+        _ => None,
+    };
+    if let Some(network) = network {
+        slow_down(Duration::from_micros(network.least_step));
+    }
+    match &arguments.command {
+        Command::Demo(options) => {
+            crate::cli::demo::run(options, arguments.dir.as_deref(), arguments.verbose, output).await
+        }
+        Command::New(options) => new::run(options, dir()?, output).await,
+        Command::Join(options) => join::run(options, dir()?, output).await,
+        Command::Run(options) => commands::run::run(options, dir()?, output).await,
+        Command::Status(which) => sessions::status(&dir()?, which, output).await,
+        Command::Reset(options) => sessions::reset(&dir()?, options, output).await,
+        Command::Pause(which) => sessions::tell(&dir()?, about(Verb::Pause, which), output).await,
+        Command::Resume(options) => {
+            let verb = if options.vote { Verb::Vote } else { Verb::Resume };
+            sessions::tell(&dir()?, about(verb, &options.which), output).await
+        }
+        Command::Finish(end) => sessions::end(&dir()?, Verb::Finish, end, output).await,
+        Command::Leave(end) => sessions::leave(&dir()?, end, output).await,
+        Command::Invite(options) => guests::invite(&dir()?, options, output).await,
+        Command::Revoke(options) => guests::revoke(&dir()?, options, output).await,
+        Command::Verify(options) => verify::run(options, &dir()?, output),
+        Command::History(options) => history::run(options, &dir()?, output),
+        Command::Members(options) => members::run(options, &dir()?, output),
+        Command::Audit(options) => audit::run(options, &dir()?, output),
+        Command::Eval(options) => eval::run(options, &dir()?, output),
+        Command::Predict(options) => predict::run(options, &dir()?, output),
+        Command::Sample(options) => sample::run(options, &dir()?, output),
+        Command::Export(options) => export::run(options, &dir()?, output),
+        Command::Import(options) => import::run(options, &dir()?, output),
+        Command::Plan(options) => plan::run(options, output),
+        Command::Bench(options) => bench::run(options, output).await,
+        Command::Devices => devices::run(output),
+        Command::Identity(options) => identity::run(options, &dir()?, output),
+        Command::Peer(options) => peer::run(options, dir()?, output).await,
+        Command::ServeBlobs(options) => bench::serve(options).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::CommandFactory;
+
+    #[test]
+    fn the_definition_holds_and_every_command_shows_an_example() {
+        let mut command = Arguments::command();
+        command.clone().debug_assert();
+        for subcommand in command.get_subcommands_mut().filter(|command| !command.is_hide_set()) {
+            let help = subcommand.render_long_help().to_string();
+            assert!(help.contains("Example"), "{} has no example", subcommand.get_name());
+        }
+    }
+}

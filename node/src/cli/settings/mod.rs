@@ -1,0 +1,343 @@
+//! The flags of `new`, `join` and `run`: as typed (`NetworkArguments`), as kept in a file (`Settings`), resolved (`Config`).
+//!
+//! An argument beats what a session's folder keeps, that beats `DIR/config.toml`, the file beats the default.
+//! Nothing is read from the environment but where the platform keeps data.
+
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use driftless_compute::GpuError;
+use driftless_network::size::size;
+use driftless_protocol::session::WRITES_PER_DAY;
+use libp2p::Multiaddr;
+use serde::{Deserialize, Serialize};
+
+use super::addresses::{addresses, entrance, listen_addresses};
+use crate::bandwidth::{Caps, Rate};
+use crate::engine::device::{Compute, Device, Share};
+use crate::session::node::{Listen, NodeOptions, SessionOptions};
+
+/// How a node reaches others and what it may use.
+#[derive(Debug, Clone, Default, Args)]
+pub struct NetworkArguments {
+    /// Where to listen: a port, IP:PORT, or a multiaddress; the data plane of the first session takes the next UDP port,
+    /// those of others any [default: any port of every interface].
+    #[arg(long, value_name = "ADDRESS")]
+    pub listen: Vec<String>,
+    /// Addresses that others shall dial: IP:PORT or a multiaddress.
+    #[arg(long, value_name = "ADDRESS")]
+    pub advertise: Vec<String>,
+    /// Entry points of the network: HOST:PORT or a multiaddress. Others reach this peer through them where a
+    /// router keeps them out.
+    #[arg(long, value_name = "ADDRESS")]
+    pub bootstrap: Vec<String>,
+    /// Do not ask a home router to forward this peer's ports (UPnP, PCP or NAT-PMP).
+    #[arg(long)]
+    pub no_upnp: bool,
+    /// Cap on the updates and files that each session sends, such as 5Mbit. Messages come on top;
+    /// with spsa and fzoo they are all there is. Below what the session can wait for (1Mbit, unless its founder
+    /// chose another `slowest_link`) this peer only follows; the same holds for --down.
+    #[arg(long, value_name = "RATE")]
+    pub up: Option<Rate>,
+    /// Cap on the updates and files that each session receives, such as 20Mbit.
+    #[arg(long, value_name = "RATE")]
+    pub down: Option<Rate>,
+    /// What to compute on: auto, cpu, gpu, or gpu:CARD as `driftless devices` lists them [default: auto].
+    #[arg(long, value_name = "DEVICE")]
+    pub device: Option<Device>,
+    /// Share of a graphics card's time, such as 50%, so that the rest is left to whoever uses its screen.
+    #[arg(long, value_name = "SHARE")]
+    pub gpu_share: Option<Share>,
+    /// Keep activations in 16 bits on a graphics card, or no longer: less memory and traffic, slightly other losses.
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub gpu_f16: Option<bool>,
+    /// Compute threads [default: all cores but one].
+    #[arg(long, value_parser = threads)]
+    pub threads: Option<usize>,
+    /// Keep every contribution, so that the whole run can be verified back to its genesis.
+    #[arg(long)]
+    pub keep_history: bool,
+    /// Take a seat among the voters if this peer is elected: others have to be able to dial it (a
+    /// forwarded port, or an address of its own), and it should stay up.
+    #[arg(long)]
+    pub stand: bool,
+    /// Bytes that may be written in a day, such as 50GB. Contributions are written in any case;
+    /// snapshots and checkpoints get as rare as it takes, down to a fifth of it [default: 20GB].
+    #[arg(long, value_name = "BYTES", value_parser = size)]
+    pub writes_per_day: Option<u64>,
+    /// What a step takes at least, in microseconds: a slow machine for trials.
+    #[arg(long, hide = true, default_value_t = 0)]
+    pub least_step: u64,
+    /// Not available yet: a monthly volume.
+    #[arg(long, hide = true, value_name = "BYTES")]
+    pub monthly: Option<String>,
+    /// Not available yet: hours of the day.
+    #[arg(long, hide = true, value_name = "FROM-TO")]
+    pub hours: Option<String>,
+}
+
+/// Settings that were written down; what was not is `None` or empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+pub struct Settings {
+    /// Where to listen.
+    pub listen: Vec<String>,
+    /// Addresses that others shall dial.
+    pub advertise: Vec<String>,
+    /// Entry points of the network.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub bootstrap: Vec<String>,
+    /// Ask a home router to forward this peer's ports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upnp: Option<bool>,
+    /// Cap on what is sent.
+    pub up: Option<Rate>,
+    /// Cap on what is received.
+    pub down: Option<Rate>,
+    /// What to compute on.
+    pub device: Option<Device>,
+    /// Share of a graphics card's time.
+    pub gpu_share: Option<Share>,
+    /// Keep activations in 16 bits on a graphics card.
+    pub gpu_f16: Option<bool>,
+    /// Compute threads.
+    pub threads: Option<usize>,
+    /// Keep every blob.
+    pub keep_history: Option<bool>,
+    /// Bytes that may be written in a day.
+    pub writes_per_day: Option<u64>,
+    /// Take part in training; else only follow.
+    pub contribute: Option<bool>,
+    /// Take a seat among the voters if elected.
+    pub stand: Option<bool>,
+}
+
+impl From<&NetworkArguments> for Settings {
+    fn from(arguments: &NetworkArguments) -> Settings {
+        Settings {
+            listen: arguments.listen.clone(),
+            advertise: arguments.advertise.clone(),
+            bootstrap: arguments.bootstrap.clone(),
+            upnp: arguments.no_upnp.then_some(false),
+            up: arguments.up,
+            down: arguments.down,
+            device: arguments.device.clone(),
+            gpu_share: arguments.gpu_share,
+            gpu_f16: arguments.gpu_f16,
+            threads: arguments.threads,
+            keep_history: arguments.keep_history.then_some(true),
+            writes_per_day: arguments.writes_per_day,
+            contribute: None,
+            stand: arguments.stand.then_some(true),
+        }
+    }
+}
+
+impl Settings {
+    /// These settings, and those of `other` where these say nothing.
+    pub fn or(self, other: Settings) -> Settings {
+        let list = |own: Vec<String>, other: Vec<String>| if own.is_empty() { other } else { own };
+        Settings {
+            listen: list(self.listen, other.listen),
+            advertise: list(self.advertise, other.advertise),
+            bootstrap: list(self.bootstrap, other.bootstrap),
+            upnp: self.upnp.or(other.upnp),
+            up: self.up.or(other.up),
+            down: self.down.or(other.down),
+            device: self.device.or(other.device),
+            gpu_share: self.gpu_share.or(other.gpu_share),
+            gpu_f16: self.gpu_f16.or(other.gpu_f16),
+            threads: self.threads.or(other.threads),
+            keep_history: self.keep_history.or(other.keep_history),
+            writes_per_day: self.writes_per_day.or(other.writes_per_day),
+            contribute: self.contribute.or(other.contribute),
+            stand: self.stand.or(other.stand),
+        }
+    }
+
+    /// Reads a TOML file; one that is not there says nothing.
+    pub fn read(path: &Path) -> Result<Settings, ConfigError> {
+        let text = match std::fs::read_to_string(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Settings::default()),
+            result => result.map_err(|source| ConfigError::Read { path: path.to_owned(), source })?,
+        };
+        toml::from_str(&text).map_err(|error: toml::de::Error| {
+            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or("");
+            let line = before.matches('\n').count() + 1;
+            ConfigError::File { path: path.to_owned(), reason: format!("line {line}: {}", error.message()) }
+        })
+    }
+}
+
+pub(crate) fn threads(text: &str) -> Result<usize, String> {
+    match text.parse::<usize>() {
+        Ok(threads @ 1..=1024) => Ok(threads),
+        _ => Err("a number of threads is 1 to 1024".into()),
+    }
+}
+
+/// How a node runs.
+#[derive(Debug, Clone)]
+pub struct Config {
+    /// Folder and addresses.
+    pub node: NodeOptions,
+    /// Entry points of the network, each with its addresses.
+    pub bootstrap: Vec<Vec<Multiaddr>>,
+    /// Ask a home router to forward this peer's ports.
+    pub upnp: bool,
+    /// Caps on a session's data plane.
+    pub caps: Caps,
+    /// What its engine may use.
+    pub compute: Compute,
+    /// Keep every blob.
+    pub keep_history: bool,
+    /// Bytes that may be written in a day.
+    pub writes_per_day: u64,
+    /// Take part in training; else only follow.
+    pub contribute: bool,
+    /// Take a seat among the voters if elected.
+    pub stand: bool,
+}
+
+/// Why settings cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// The file cannot be read.
+    #[error("{}: {source}", path.display())]
+    Read {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        source: io::Error,
+    },
+    /// The file's text is wrong.
+    #[error("{}: {reason}", path.display())]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// What and where.
+        reason: String,
+    },
+    /// An address is none.
+    #[error(
+        "{text:?} is no address to {purpose}: write a port, IP:PORT, or a multiaddress such as /ip4/0.0.0.0/udp/4001/quic-v1"
+    )]
+    Address {
+        /// What was written.
+        text: String,
+        /// `listen on` or `advertise`.
+        purpose: &'static str,
+    },
+    /// Something that this release cannot do yet.
+    #[error("{0} is not available yet")]
+    NotYet(&'static str),
+    /// There is no such graphics card.
+    #[error(transparent)]
+    Device(#[from] GpuError),
+    /// No folder was given and the platform names none.
+    #[error("there is no home folder to keep data in: give one with --dir")]
+    NoFolder,
+}
+
+/// The data folder: `--dir`, or the platform's.
+pub fn data_folder(dir: Option<&Path>) -> Result<PathBuf, ConfigError> {
+    let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    if let Some(dir) = dir {
+        return Ok(dir.to_owned());
+    }
+    let folder = if cfg!(target_os = "macos") {
+        variable("HOME").map(|home| home.join("Library/Application Support"))
+    } else if cfg!(windows) {
+        variable("LOCALAPPDATA")
+    } else {
+        variable("XDG_DATA_HOME").or_else(|| variable("HOME").map(|home| home.join(".local/share")))
+    };
+    folder.map(|folder| folder.join("driftless")).ok_or(ConfigError::NoFolder)
+}
+
+/// Resolves what was typed (and kept, below it) for the node of `dir`.
+pub fn resolve(dir: PathBuf, written: Settings) -> Result<Config, ConfigError> {
+    let settings = written.or(Settings::read(&dir.join("config.toml"))?);
+    if let Some(Device::Gpu(adapter)) = &settings.device {
+        adapter.find()?;
+    }
+    let listen = listen_addresses(&settings.listen)?;
+    let mut advertise = Vec::new();
+    for text in &settings.advertise {
+        advertise.extend(addresses(text, "advertise")?.0);
+    }
+    let mut bootstrap = Vec::new();
+    for text in &settings.bootstrap {
+        bootstrap.push(entrance(text)?);
+    }
+    let rate = |rate: Option<Rate>| rate.unwrap_or(Rate::UNLIMITED);
+    Ok(Config {
+        compute: Compute {
+            device: settings.device.unwrap_or_default(),
+            threads: settings.threads.unwrap_or_else(|| (cores() - 1).max(1)),
+            gpu_share: settings.gpu_share.unwrap_or(Share::WHOLE),
+            gpu_f16: settings.gpu_f16.unwrap_or(false),
+            tiles: Some(dir.join("tiles.json")),
+        },
+        keep_history: settings.keep_history.unwrap_or(false),
+        writes_per_day: settings.writes_per_day.unwrap_or(WRITES_PER_DAY),
+        contribute: settings.contribute.unwrap_or(true),
+        stand: settings.stand.unwrap_or(false),
+        caps: Caps { up: rate(settings.up), down: rate(settings.down) },
+        node: NodeOptions { dir, listen, advertise },
+        bootstrap,
+        upnp: settings.upnp.unwrap_or(true),
+    })
+}
+
+/// What was typed, unless this release cannot do it.
+pub fn typed(arguments: &NetworkArguments) -> Result<Settings, ConfigError> {
+    match (&arguments.monthly, &arguments.hours) {
+        (Some(_), _) => Err(ConfigError::NotYet("--monthly")),
+        (_, Some(_)) => Err(ConfigError::NotYet("--hours")),
+        _ => Ok(arguments.into()),
+    }
+}
+
+/// The machine's cores; at least 1.
+pub fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Settings of a peer of `demo`: this machine only, on a port that `run` finds again.
+pub fn loopback(dir: PathBuf, compute: Compute) -> Config {
+    let listen = Listen::Kept(Ipv4Addr::LOCALHOST.into());
+    let node = NodeOptions { dir, listen, advertise: Vec::new() };
+    Config {
+        node,
+        bootstrap: Vec::new(),
+        upnp: false,
+        caps: Caps::default(),
+        compute,
+        keep_history: false,
+        writes_per_day: WRITES_PER_DAY,
+        contribute: true,
+        stand: false,
+    }
+}
+
+/// How a session runs that needs no ticket and knows no peers yet.
+pub(crate) fn session_options(config: &Config) -> SessionOptions {
+    SessionOptions {
+        contribute: config.contribute,
+        stand: config.stand,
+        invited: None,
+        ticket: None,
+        keep_history: config.keep_history,
+        checkpoint_every: 4,
+        writes_per_day: config.writes_per_day,
+        peers: Vec::new(),
+        compute: config.compute.clone(),
+        caps: config.caps,
+    }
+}

@@ -1,0 +1,68 @@
+//! Settings are kept, read again, and give way to what is typed.
+
+use super::{NetworkArguments, Settings, resolve, typed};
+use crate::bandwidth::Rate;
+
+#[test]
+fn what_is_written_is_read_and_gives_way_to_what_was_said_before() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("options.toml");
+    assert_eq!(Settings::read(&path).unwrap(), Settings::default());
+    let kept = Settings {
+        listen: vec!["4001".into()],
+        up: "3333B".parse().ok(),
+        down: Some(Rate::UNLIMITED),
+        device: "gpu:1".parse().ok(),
+        gpu_share: "50%".parse().ok(),
+        gpu_f16: Some(true),
+        threads: Some(2),
+        keep_history: Some(true),
+        writes_per_day: Some(50_000_000_000),
+        contribute: Some(false),
+        stand: Some(true),
+        ..Settings::default()
+    };
+    std::fs::write(&path, toml::to_string(&kept).unwrap()).unwrap();
+    assert_eq!(Settings::read(&path).unwrap(), kept);
+    let typed = Settings { threads: Some(5), ..Settings::default() };
+    assert_eq!(typed.or(kept.clone()), Settings { threads: Some(5), ..kept });
+}
+
+#[test]
+fn unknown_and_wrong_settings_name_the_file_and_the_line() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("options.toml");
+    for (text, word) in [("threads = 3\nupp = 1", "upp"), ("\nup = \"fast\"", "fast"), ("\n= 1", "key")] {
+        std::fs::write(&path, text).unwrap();
+        let error = Settings::read(&path).unwrap_err().to_string();
+        assert!(error.contains("options.toml: line 2") && error.contains(word), "{error}");
+    }
+}
+
+#[test]
+fn arguments_beat_the_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("config.toml");
+    std::fs::write(&path, "up = \"1Mbit\"\ndown = \"2Mbit\"\nthreads = 3\n").unwrap();
+    let typed = Settings { up: "5Mbit".parse().ok(), ..Settings::default() };
+    let config = resolve(folder.path().to_owned(), typed).unwrap();
+    assert_eq!((config.caps.up.to_string(), config.caps.down.to_string()), ("5Mbit".into(), "2Mbit".into()));
+    assert_eq!(config.compute.threads, 3);
+}
+
+#[test]
+fn what_is_not_there_yet_is_refused() {
+    let refused = |arguments: NetworkArguments| {
+        let settings = typed(&arguments);
+        settings.and_then(|typed| resolve("/nowhere".into(), typed)).unwrap_err().to_string()
+    };
+    let none = NetworkArguments::default;
+    assert_eq!(
+        refused(NetworkArguments { monthly: Some("50GB".into()), ..none() }),
+        "--monthly is not available yet"
+    );
+    assert_eq!(
+        refused(NetworkArguments { hours: Some("22-7".into()), ..none() }),
+        "--hours is not available yet"
+    );
+}

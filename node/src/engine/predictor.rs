@@ -1,0 +1,88 @@
+//! A session's model of tables, ready to tell rows apart.
+
+use driftless_compute::{CpuEngine, EngineError, Shape, Tensor};
+use driftless_protocol::agreed::manifest::{Schema, Target};
+use driftless_tables::Layer;
+
+use super::quality::{Classes, Quality, Values};
+
+/// The newest outer parameters of a session whose columns are described.
+pub struct Predictor {
+    engine: CpuEngine,
+    schema: Schema,
+}
+
+impl Predictor {
+    /// With an engine that holds the parameters.
+    pub fn new(engine: CpuEngine, schema: &Schema) -> Predictor {
+        Predictor { engine, schema: schema.clone() }
+    }
+
+    /// What the columns are.
+    pub fn schema(&self) -> &Schema {
+        &self.schema
+    }
+
+    /// What the model gives for each row: a probability for each class, or a value.
+    pub fn tell(&mut self, features: &[f32]) -> Result<Vec<f32>, EngineError> {
+        let mut given = self.engine.predict(features)?;
+        match &self.schema.label.holds {
+            Target::Classes(names) => given.chunks_mut(names.len()).for_each(softmax),
+            Target::Value(scale) => given.iter_mut().for_each(|value| *value = scale.undo(*value)),
+        }
+        Ok(given)
+    }
+
+    /// How well it does on rows whose labels are as engines take them.
+    pub fn judge(&mut self, features: &[f32], labels: &[u32]) -> Result<Quality, EngineError> {
+        let told = self.tell(features)?;
+        Ok(self.quality(&told, labels))
+    }
+
+    /// How well what it told fits the labels.
+    pub fn quality(&self, told: &[f32], labels: &[u32]) -> Quality {
+        match &self.schema.label.holds {
+            Target::Classes(names) => Quality::Classes(Classes::of(names, told, labels)),
+            Target::Value(scale) => {
+                let truth: Vec<f32> = labels.iter().map(|bits| scale.undo(f32::from_bits(*bits))).collect();
+                Quality::Values(Values::of(told, &truth))
+            }
+        }
+    }
+
+    /// The model's steps, for other programs.
+    pub fn layers(&self) -> Vec<Layer> {
+        let tensors = self.engine.tensors();
+        let values = |tensor: &Tensor| self.engine.parameters()[tensor.range()].to_vec();
+        let pair = |pair: &[Tensor]| (values(&pair[0]), values(&pair[1]));
+        match self.engine.shape() {
+            Shape::Logistic(_) => {
+                let weight = values(&tensors[0]);
+                let halves = [-0.5, 0.5].iter().flat_map(|half| weight.iter().map(move |value| half * value));
+                vec![Layer::Dense { weight: halves.collect(), bias: vec![0.0; 2] }]
+            }
+            Shape::Cnn(shape) => {
+                let [first, second, last] = [0, 2, 4].map(|at| pair(&tensors[at..at + 2]));
+                let convolution =
+                    |(weight, bias)| [Layer::Convolution { weight, bias }, Layer::Relu, Layer::Pool];
+                let mut layers = vec![Layer::Image { channels: shape.channels, side: shape.side }];
+                layers.extend([first, second].into_iter().flat_map(convolution));
+                layers.extend([Layer::Flat, Layer::Dense { weight: last.0, bias: last.1 }]);
+                layers
+            }
+            _ => {
+                let dense = tensors.chunks(2).map(pair).map(|(weight, bias)| Layer::Dense { weight, bias });
+                let mut layers: Vec<Layer> = dense.flat_map(|layer| [layer, Layer::Relu]).collect();
+                layers.pop();
+                layers
+            }
+        }
+    }
+}
+
+fn softmax(row: &mut [f32]) {
+    let largest = row.iter().copied().fold(f32::NEG_INFINITY, f32::max);
+    row.iter_mut().for_each(|logit| *logit = (*logit - largest).exp());
+    let sum: f32 = row.iter().sum();
+    row.iter_mut().for_each(|value| *value /= sum);
+}

@@ -1,0 +1,124 @@
+//! The numbers that a session begins with: those that suit its model, and what its founder says otherwise.
+
+use driftless_compute::Shape;
+use driftless_compute::huggingface::Imported;
+use driftless_protocol::agreed::manifest::{Manifest, Optimizer, Preset};
+use driftless_protocol::method::codec::Codec;
+use driftless_protocol::method::fedhyper::Follows;
+use driftless_protocol::method::{Combine, Method, MethodName};
+use driftless_protocol::model::{Model, ModelError};
+use driftless_shapes::model_of;
+
+use super::terms::TermsError;
+
+/// Overrides of a preset.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Overrides {
+    /// The method.
+    pub method: Option<MethodName>,
+    /// H.
+    pub period: Option<u32>,
+    /// The codec.
+    pub codec: Option<Codec>,
+    /// Nobody trains on without the certificate that it waits for.
+    pub strict: bool,
+    /// The learning rate's peak.
+    pub learning_rate: Option<f32>,
+    /// Samples of a step.
+    pub batch: Option<u32>,
+    /// Tokens that the learning rate is planned for.
+    pub budget_tokens: Option<u64>,
+    /// EF21's step size.
+    pub gamma: Option<f32>,
+    /// Members that there has to be room for.
+    pub members: Option<u32>,
+    /// FedProx's mu.
+    pub proximal: Option<f32>,
+    /// What becomes of updates: it may need another optimizer.
+    pub combine: Option<Combine>,
+}
+
+impl Overrides {
+    /// The preset with these numbers; those that its method does not have are refused.
+    pub fn apply(&self, mut preset: Preset) -> Result<Preset, TermsError> {
+        if let Some(name) = self.method {
+            preset = preset.with_method(name);
+        }
+        preset = self.with_optimizer(preset)?;
+        let method = &mut preset.method;
+        if self.codec.is_some() && method.codec().is_none() {
+            let reason = "has no meaning with spsa and fzoo, which send a byte for each sample";
+            return Err(TermsError::Unused { option: "--codec", reason });
+        }
+        if self.gamma.is_some() && !matches!(method, Method::Ef21(_)) {
+            return Err(TermsError::Unused { option: "--gamma", reason: "is the step size of ef21 alone" });
+        }
+        self.period.into_iter().for_each(|steps| method.set_period(steps));
+        self.codec.into_iter().for_each(|codec| method.set_codec(codec));
+        if self.strict {
+            method.set_strict();
+        }
+        if let Method::Ef21(method) = method {
+            method.gamma = self.gamma.unwrap_or(method.gamma);
+            let members = self.members.map_or(0, |members| u16::try_from(members).unwrap_or(u16::MAX));
+            method.members = method.members.max(members);
+        }
+        let training = &mut preset.training;
+        training.learning_rate = self.learning_rate.unwrap_or(training.learning_rate);
+        if let (Method::OneByte(method), Some(rate)) = (&mut preset.method, self.learning_rate) {
+            method.rate = rate;
+        }
+        training.batch = self.batch.unwrap_or(training.batch);
+        training.budget_tokens = self.budget_tokens.unwrap_or(training.budget_tokens);
+        Ok(preset)
+    }
+
+    /// The preset with the optimizer that FedProx and FedHyper need.
+    fn with_optimizer(&self, preset: Preset) -> Result<Preset, TermsError> {
+        let follows = self.combine.and_then(Combine::follows);
+        let unused = |option, reason| Err(TermsError::Unused { option, reason });
+        let of_houses = self.method.is_some_and(MethodName::is_for_silos);
+        let has_own_rates = follows.is_some_and(Follows::has_own_rates);
+        match self.proximal {
+            _ if follows.is_some() && !of_houses => unused(
+                "--combine fedhyper",
+                "follows rounds of houses: it goes with --method fedavg or fedcompass",
+            ),
+            Some(_) if !of_houses => unused(
+                "--proximal",
+                "is a term of rounds of houses: it goes with --method fedavg or fedcompass",
+            ),
+            Some(_) if has_own_rates => {
+                unused("--proximal", "does not go with rates that follow single steps")
+            }
+            Some(mu) => Ok(preset.with_optimizer(Optimizer::FedProx { mu })),
+            None if !has_own_rates => Ok(preset),
+            None if preset.model.is_of_texts() => unused(
+                "--combine fedhyper-cl",
+                "takes plain gradient descent, by which models of texts hardly learn",
+            ),
+            None => Ok(preset.with_optimizer(Optimizer::Sgd)),
+        }
+    }
+}
+
+/// The preset for an imported model: the numbers of the smallest named model of its form at least as large.
+pub fn preset_for(imported: &Imported) -> Result<Preset, TermsError> {
+    preset_of(&imported.shape)
+}
+
+/// The same for a language model's shape.
+pub fn preset_of(shape: &Shape) -> Result<Preset, TermsError> {
+    let model = model_of(shape).ok_or_else(|| ModelError::Unknown(shape.name().into()))?;
+    model.check()?;
+    let size = model.language().map_or(0, |language| language.family.parameters());
+    let named = Model::NAMES.iter().map(|name| Ok((*name, Model::named(name)?)));
+    let named = named.collect::<Result<Vec<_>, ModelError>>()?;
+    let alike: Vec<_> = named.iter().filter(|(_, named)| named.is_like(&model)).collect();
+    let fitting = alike.iter().find(|(_, named)| named.parameters() >= size);
+    let mut preset = Manifest::preset(fitting.or(alike.last()).map_or(Model::NAMES[0], |(name, _)| name))?;
+    if let Method::StreamingDiLoCo(method) = &mut preset.method {
+        method.fragments = model.layers().div_ceil(3);
+    }
+    Ok(Preset { model, ..preset })
+}

@@ -1,0 +1,332 @@
+//! From what a founder says to a manifest: terms, files and the genesis digest.
+
+mod files;
+
+pub use files::list_data;
+pub(crate) use files::{list_data_as, list_file, list_files};
+
+use std::path::PathBuf;
+
+use driftless_compute::DataError;
+use driftless_compute::huggingface::HuggingFaceError;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::{
+    Admission, Data, DeadlineBounds, Manifest, ManifestError, Origin, Pacing, Preset, SignedManifest,
+    TABLE_RULES,
+};
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::method::codec::Codec;
+use driftless_protocol::method::{Clip, Combine, Method, MethodName};
+use driftless_protocol::model::layout::LayoutError;
+use driftless_protocol::model::{Model, ModelError};
+use rand::TryRng;
+use rand::rngs::SysRng;
+
+use crate::engine::{parameters, shape_of};
+use crate::session::node::FoundingFiles;
+
+pub use super::presets::{Overrides, preset_for, preset_of};
+
+/// Tokens that a contribution from data of one's own may claim: its steps are a bound already.
+pub const MOST_TOKENS: u64 = 1 << 40;
+
+/// How long slots wait: with FedAvg for all who are there, however slow they are.
+pub fn deadline_for(method: Option<MethodName>, usual: DeadlineBounds) -> DeadlineBounds {
+    match method {
+        Some(MethodName::FedAvg) => DeadlineBounds { minimum: usual.maximum, ..usual },
+        _ => usual,
+    }
+}
+
+/// What a founder decides; everything else follows from the model's preset.
+#[derive(Debug, Clone)]
+pub struct Terms {
+    /// The session's name.
+    pub name: String,
+    /// Model, method, training.
+    pub preset: Preset,
+    /// The texts.
+    pub data: Vec<PathBuf>,
+    /// Their tokenizer; bytes if there is none.
+    pub tokenizer: Option<PathBuf>,
+    /// Parameters to start from, in the engine's order.
+    pub parameters: Option<Vec<f32>>,
+    /// Who votes.
+    pub committee: Committee,
+    /// Who may join.
+    pub admission: Admission,
+    /// What becomes of the updates of a slot.
+    pub combine: Combine,
+    /// Counted tokens at which the session ends.
+    pub stop_at: Option<u64>,
+    /// Bounds of slot deadlines.
+    pub deadline: DeadlineBounds,
+    /// For whom a slot waits.
+    pub pacing: Pacing,
+}
+
+/// A manifest, signed, with the files it names.
+#[derive(Debug, Clone)]
+pub struct Founding {
+    /// The manifest.
+    pub manifest: SignedManifest,
+    /// What becomes blobs.
+    pub files: FoundingFiles,
+}
+
+/// Why no session can be founded so.
+#[derive(Debug, thiserror::Error)]
+pub enum TermsError {
+    /// No text was given.
+    #[error("there is nothing to train on: give texts with --data FILE...")]
+    NoData,
+    /// A text or tokenizer.
+    #[error(transparent)]
+    Data(#[from] DataError),
+    /// The tokenizer is another model's.
+    #[error(
+        "{}: it has {tokens} tokens and the model {vocabulary}: take the tokenizer that belongs to the model", path.display()
+    )]
+    Tokenizer {
+        /// The tokenizer.
+        path: PathBuf,
+        /// Its tokens.
+        tokens: usize,
+        /// The model's.
+        vocabulary: usize,
+    },
+    /// The data are not what the model takes.
+    #[error("{0}")]
+    Mismatch(#[from] driftless_compute::Mismatch),
+    /// The model to start from.
+    #[error(transparent)]
+    Import(#[from] HuggingFaceError),
+    /// A model that does not exist, or is not possible.
+    #[error(transparent)]
+    Model(#[from] ModelError),
+    /// The manifest is not valid.
+    #[error(transparent)]
+    Manifest(#[from] ManifestError),
+    /// The model's parameters do not fit its layout.
+    #[error("the model's parameters do not fit: {0}")]
+    Layout(#[from] LayoutError),
+    /// A file's name cannot be passed on.
+    #[error("{}: this file's name cannot be used in a manifest", .0.display())]
+    FileName(PathBuf),
+    /// A given file is not the one that the manifest file names.
+    #[error("the manifest file's data section does not list the files given with --data")]
+    OtherData,
+    /// An option that the method has no use for.
+    #[error("{option} {reason}: leave it out")]
+    Unused {
+        /// The option.
+        option: &'static str,
+        /// Why nothing comes of it.
+        reason: &'static str,
+    },
+    /// The operating system gave no randomness.
+    #[error("no randomness: {0}")]
+    Randomness(String),
+    /// A file cannot be read.
+    #[error("{}: {source}", path.display())]
+    Read {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        source: std::io::Error,
+    },
+}
+
+/// 32 bytes of the operating system's randomness.
+pub fn draw_seed() -> Result<[u8; 32], TermsError> {
+    let mut seed = [0; 32];
+    SysRng.try_fill_bytes(&mut seed).map_err(|error| TermsError::Randomness(error.to_string()))?;
+    Ok(seed)
+}
+
+/// Writes a manifest by `terms` and signs it.
+pub fn found(terms: &Terms, founder: &Signer) -> Result<Founding, TermsError> {
+    let seed = draw_seed()?;
+    let data = list_data(&terms.data, terms.tokenizer.as_deref(), &terms.preset.model, seed)?;
+    found_on(terms, data, seed, founder)
+}
+
+/// The same with a data section that is known already.
+pub fn found_on(terms: &Terms, data: Data, seed: [u8; 32], founder: &Signer) -> Result<Founding, TermsError> {
+    found_with(terms, data, FoundingFiles::default(), seed, founder)
+}
+
+/// The same with files of the model that it goes on with.
+pub fn found_with(
+    terms: &Terms,
+    data: Data,
+    files: FoundingFiles,
+    seed: [u8; 32],
+    founder: &Signer,
+) -> Result<Founding, TermsError> {
+    let tokenizer = terms.tokenizer.as_deref().map(list_file).transpose()?;
+    let manifest = Manifest {
+        name: terms.name.clone(),
+        tokenizer,
+        seed,
+        admission: terms.admission,
+        stop_at: terms.stop_at,
+        deadline: terms.deadline,
+        clip: clip_for(&terms.committee, terms.admission, &terms.preset.method),
+        combine: terms.combine,
+        pacing: terms.pacing,
+        ..terms.preset.clone().manifest(terms.committee.clone(), data)
+    };
+    refuse_strangers(&manifest)?;
+    let manifest = Manifest { rules: rules_for(&manifest), max_lag: manifest.usual_max_lag(), ..manifest };
+    let (data, tokenizer) = (terms.data.clone(), terms.tokenizer.clone());
+    let files = FoundingFiles { data, tokenizer, ..files };
+    complete(manifest, terms.parameters.as_deref(), files, founder)
+}
+
+/// With these nobody but members hears anything, where the terms are for that.
+pub(crate) fn rules_for(manifest: &Manifest) -> u32 {
+    match manifest.data.is_private() || manifest.is_for_members() {
+        true => TABLE_RULES,
+        false => manifest.needed_rules(),
+    }
+}
+
+/// Whoever has many keys has many votes in a median.
+pub(crate) fn refuse_strangers(manifest: &Manifest) -> Result<(), TermsError> {
+    let counts_heads = matches!(manifest.combine, Combine::Median | Combine::TrimmedMean { .. });
+    match counts_heads && manifest.admission == Admission::Open {
+        true => Err(TermsError::Unused {
+            option: "--open",
+            reason: "lets anybody in, and a median or a trimmed mean is for members that are known",
+        }),
+        false => Ok(()),
+    }
+}
+
+/// Named members are trusted; one update among strangers' must not ruin the model. Bytes of samples are clipped by their
+/// method, and of masked updates nobody knows the length.
+pub(crate) fn clip_for(committee: &Committee, admission: Admission, method: &Method) -> Option<Clip> {
+    let strangers = !matches!(committee, Committee::Named { .. }) || admission == Admission::Open;
+    let masked = method.codec() == Some(Codec::Masked);
+    let clipped = method.one_byte().is_none() && method.fedcompass().is_none() && !masked;
+    (strangers && clipped).then_some(Clip { factor: 2.0 })
+}
+
+/// Fills in the genesis digest (and an imported model's pages) and signs.
+pub fn complete(
+    mut manifest: Manifest,
+    imported: Option<&[f32]>,
+    mut files: FoundingFiles,
+    founder: &Signer,
+) -> Result<Founding, TermsError> {
+    let companions = files.companions.as_deref().map(list_file).transpose()?;
+    let base = files.base.as_deref().map(list_file).transpose()?;
+    let state = match imported {
+        None => {
+            manifest.origin = manifest.origin.with_files(companions, base);
+            manifest.rules = manifest.rules.max(manifest.needed_rules());
+            Charter::new(manifest.clone())?.genesis_state()
+        }
+        Some(parameters) => {
+            let charter = Charter::new(manifest.clone())?;
+            let state = charter.genesis_with(parameters::to_fragments(&charter, parameters)?);
+            let arrays = state.arrays.first().into_iter().flatten();
+            files.pages = arrays.flat_map(|array| array.pages().to_vec()).collect();
+            let pages = files.pages.iter().map(|page| page.hash()).collect();
+            manifest.origin = Origin::Imported(pages).with_files(companions, base);
+            manifest.rules = manifest.rules.max(manifest.needed_rules());
+            state
+        }
+    };
+    manifest.genesis = state.digest();
+    Ok(Founding { manifest: SignedManifest::seal(manifest, founder)?, files })
+}
+
+/// The number of tokens that `slots` closed slots count, all streams together.
+pub fn tokens_of_slots(preset: &Preset, peers: u64, slots: u64) -> u64 {
+    let rounds = slots.div_ceil(u64::from(preset.method.streams()));
+    let steps = rounds.saturating_mul(u64::from(preset.method.period()));
+    let per_step = u64::from(preset.training.batch) * u64::from(preset.model.context());
+    steps.saturating_mul(per_step).saturating_mul(peers).max(1)
+}
+
+/// The named model's shape as the engine has it; for benchmarks.
+pub fn engine_shape(name: &str) -> Result<driftless_compute::Shape, ModelError> {
+    Ok(shape_of(&Model::named(name)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::Path;
+
+    fn terms(data: Vec<PathBuf>) -> Terms {
+        let key = Signer::from_seed([1; 32]).key();
+        Terms {
+            pacing: Pacing::Uniform,
+            name: "test".into(),
+            preset: Manifest::preset("gpt:tiny").unwrap(),
+            data,
+            tokenizer: None,
+            parameters: None,
+            committee: Committee::Steward { key },
+            admission: Admission::Invitation { issuer: key },
+            combine: Combine::Mean,
+            stop_at: None,
+            deadline: DeadlineBounds::default(),
+        }
+    }
+
+    #[test]
+    fn a_founding_names_its_files_and_its_genesis() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("text.txt");
+        std::fs::write(&path, "some text ".repeat(500)).unwrap();
+        let founding = found(&terms(vec![path]), &Signer::from_seed([1; 32])).unwrap();
+        let manifest = founding.manifest.manifest();
+        let Data::Public { files, samples_per_epoch } = &manifest.data else { panic!("public data") };
+        assert_eq!((files[0].name.as_str(), files[0].length, *samples_per_epoch), ("text.txt", 5000, 69));
+        let charter = Charter::new(manifest.clone()).unwrap();
+        assert_eq!(charter.genesis_state().digest(), manifest.genesis);
+    }
+
+    #[test]
+    fn an_imported_model_becomes_pages() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("text.txt");
+        std::fs::write(&path, "some text ".repeat(500)).unwrap();
+        let count = Model::named("gpt:tiny").unwrap().parameters() as usize;
+        let parameters: Vec<f32> = (0..count).map(|index| index as f32).collect();
+        let terms = Terms { parameters: Some(parameters.clone()), ..terms(vec![path]) };
+        let founding = found(&terms, &Signer::from_seed([1; 32])).unwrap();
+        assert_eq!(founding.files.pages.len(), founding.manifest.manifest().origin.pages().len());
+        let charter = Charter::new(founding.manifest.manifest().clone()).unwrap();
+        let state = charter.genesis_with(parameters::to_fragments(&charter, &parameters).unwrap());
+        assert_eq!(state.digest(), charter.manifest.genesis);
+        assert_eq!(parameters::from_state(&charter, &state).unwrap(), parameters);
+    }
+
+    #[test]
+    fn missing_empty_and_short_files_are_named() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("text.txt");
+        let error = |path: &Path| {
+            found(&terms(vec![path.to_owned()]), &Signer::from_seed([1; 32])).unwrap_err().to_string()
+        };
+        assert!(error(&path).ends_with("text.txt: no such file"), "{}", error(&path));
+        std::fs::write(&path, "").unwrap();
+        assert!(error(&path).ends_with("text.txt: the file is empty"));
+        std::fs::write(&path, "short").unwrap();
+        assert!(error(&path).contains("text.txt: too short"));
+        assert!(matches!(found(&terms(Vec::new()), &Signer::from_seed([1; 32])), Err(TermsError::NoData)));
+    }
+
+    #[test]
+    fn slots_are_counted_over_all_streams() {
+        let preset = Manifest::preset("gpt:small").unwrap();
+        // 40 slots of 2 streams: 20 rounds of 30 steps of 8 x 256 tokens by 4 peers.
+        assert_eq!(tokens_of_slots(&preset, 4, 40), 20 * 30 * 8 * 256 * 4);
+    }
+}

@@ -1,0 +1,83 @@
+//! Texts as people have them become plain ones before a session lists them.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use driftless_compute::huggingface::{ChatTemplate, Companions};
+use driftless_compute::{CHATS, DataError, Progress, Tokenizer};
+use driftless_protocol::agreed::manifest::DataFile;
+use driftless_tables::texts::{self, Forms};
+
+use super::terms;
+
+/// How often somebody is told how far the reading is.
+const TOLD_EVERY: Duration = Duration::from_secs(5);
+
+/// A session's tokenizer, which tells of long files how far it is, and of each how many tokens it has. Where the session `goes_on` with
+/// a model, pieces of a text are read as that model saw texts.
+pub fn tokenizer(
+    path: &Path,
+    goes_on: bool,
+    tell: impl Fn(&str) + Send + Sync + 'static,
+) -> Result<Tokenizer, DataError> {
+    let tokenizer = Tokenizer::load(path)?;
+    let tokenizer = if goes_on { tokenizer.joining() } else { tokenizer };
+    let told = Mutex::new(Instant::now());
+    Ok(tokenizer.telling(move |Progress { path, read, bytes, tokens }| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
+        if read == bytes {
+            tell(&format!("{name} has {tokens} tokens"));
+        } else if told.elapsed() >= TOLD_EVERY {
+            *told = Instant::now();
+            tell(&format!("reading {name}: {}%, {tokens} tokens so far", 100 * read / bytes));
+        }
+    }))
+}
+
+/// What stands between texts where a model sees bytes.
+const BETWEEN: &str = "\n\n";
+
+/// What a model says of the texts that it is trained on.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Reads<'a> {
+    /// Its tokenizer: its mark is between texts that stood apart.
+    pub tokenizer: Option<&'a Path>,
+    /// What came with it, which may say how chats are written.
+    pub companions: Option<&'a Path>,
+}
+
+/// These files as plain texts, in `folder` where they are not. What a manifest has `listed` as it is stays so.
+pub fn plain(
+    paths: &[PathBuf],
+    listed: &[DataFile],
+    reads: Reads<'_>,
+    folder: &Path,
+) -> Result<Vec<PathBuf>, DataError> {
+    let other = |error: String| DataError::Other(error.into());
+    let tokenizer = reads.tokenizer.map(Tokenizer::load).transpose()?;
+    let companions =
+        reads.companions.map(Companions::load).transpose().map_err(|error| other(error.to_string()))?;
+    let template = companions.as_ref().map_or(Ok(None), ChatTemplate::of);
+    let chat = |chat: &_| match &template {
+        Ok(Some(template)) => template.write(chat),
+        Ok(None) => Err(
+            "a chat, and this model does not say how it reads them (it has no chat_template): take one that \
+                         does, or write each as a text, {\"text\": \"...\"}"
+                .into(),
+        ),
+        Err(error) => Err(error.clone()),
+    };
+    let between = tokenizer.as_ref().and_then(Tokenizer::end_of_text).unwrap_or(BETWEEN);
+    let forms = Forms { between, chats: CHATS, chat: &chat };
+    let is_listed = |path: &Path| {
+        let file = if listed.is_empty() { None } else { terms::list_file(path).ok() };
+        file.is_some_and(|file| listed.iter().any(|listed| listed.root == file.root))
+    };
+    let plain = |path: &PathBuf| match is_listed(path) {
+        true => Ok(path.clone()),
+        false => texts::plain(path, &forms, folder),
+    };
+    paths.iter().map(plain).collect::<Result<_, _>>().map_err(|error| DataError::Other(Box::new(error)))
+}

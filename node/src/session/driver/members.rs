@@ -1,0 +1,246 @@
+//! Whose pushed blobs are taken, and how many: members and voters may push what is as long as a contribution, a
+//! handful at a time. Those who are drawn have room for theirs; the others, who may know of a block that is on its way
+//! here, share a quarter of it. What they pushed and no block names is swept up later.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use driftless_protocol::agreed::block::{Admittance, Guest, Height};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::control::Control;
+use driftless_protocol::agreed::state::State;
+use driftless_protocol::agreed::transition::{check_guest, check_ticket};
+use driftless_protocol::{Hash, PeerKey};
+
+/// Shared between the driver, which knows the state, and the data plane, which asks.
+#[derive(Debug)]
+pub(crate) struct Members {
+    /// Lengths of the session's contributions.
+    lengths: BTreeSet<u64>,
+    streams: usize,
+    /// How many are drawn at a time.
+    contributors: usize,
+    /// Where nobody hears anything who was not invited: what invitations mean.
+    closed: Option<Arc<Charter>>,
+    inner: Mutex<Inner>,
+}
+
+/// Invited keys that are remembered, whether they join or only follow.
+const MAX_INVITED: usize = 4096;
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// Who showed which ticket since this process runs.
+    invited: BTreeMap<PeerKey, PeerKey>,
+    /// Which of them were used or revoked.
+    control: Option<Control>,
+    height: Height,
+    /// Members and seats at that height.
+    known: BTreeSet<PeerKey>,
+    voters: BTreeSet<PeerKey>,
+    /// Who contributes to the slots that are open.
+    drawn: BTreeSet<PeerKey>,
+    /// What was let in lately. At most [`Members::most`] per known key.
+    taken: BTreeMap<PeerKey, Vec<Taken>>,
+}
+
+#[derive(Debug)]
+struct Taken {
+    root: Hash,
+    /// Our height then.
+    at: Height,
+    /// Whether its sender was drawn.
+    drawn: bool,
+}
+
+impl Members {
+    /// Nobody but the members and seats of `state`, which the block `head` led to.
+    pub fn new(charter: &Arc<Charter>, state: &State, head: Hash) -> Members {
+        let method = &charter.manifest.method;
+        // A method may have two lengths: of a member's first contribution, and of those after it.
+        let codecs = [method.codec(), method.codec_after(0)].into_iter().flatten();
+        let lengths = charter.lengths.iter();
+        let lengths = lengths.flat_map(|values| codecs.clone().map(|codec| codec.encoded_len(*values)));
+        let lengths = lengths.collect();
+        let contributors = usize::from(charter.manifest.max_contributors);
+        let drawn = drawn(state, head, contributors);
+        let closed = charter.is_closed().then(|| charter.clone());
+        let control = closed.as_ref().map(|_| state.control.clone());
+        let inner = Inner { known: known(state), voters: voters(state), drawn, control, ..Inner::default() };
+        Members { lengths, streams: charter.lengths.len(), contributors, closed, inner: Mutex::new(inner) }
+    }
+
+    /// Blobs of one key that may come while `streams` blocks pass: in that time an honest one makes
+    /// a contribution for each slot that was open and each that opened.
+    fn most(&self) -> usize {
+        2 * self.streams + 2
+    }
+
+    /// Whether a blob is taken from this peer now; if so, it counts.
+    pub fn take(&self, from: &PeerKey, root: &Hash, length: u64) -> bool {
+        let mut inner = self.lock();
+        if !self.lengths.contains(&length) || !inner.known.contains(from) {
+            return false;
+        }
+        let (at, drawn) = (inner.height, inner.drawn.contains(from));
+        let others = inner.taken.values().flatten().filter(|taken| !taken.drawn).count();
+        let taken = inner.taken.entry(*from).or_default();
+        if taken.iter().any(|known| known.root == *root) {
+            return true;
+        }
+        let room = drawn || others < (self.contributors * self.most()).div_ceil(4);
+        let room = room && taken.len() < self.most();
+        if room {
+            taken.push(Taken { root: *root, at, drawn });
+        }
+        room
+    }
+
+    /// Whether this peer may hear and see what the session has.
+    pub fn hears(&self, peer: &PeerKey) -> bool {
+        let Some(charter) = &self.closed else { return true };
+        let inner = self.lock();
+        charter.token_issuer() == Some(*peer)
+            || inner.known.contains(peer)
+            || inner.invited.contains_key(peer)
+    }
+
+    /// Whether strangers are told nothing.
+    pub fn is_closed(&self) -> bool {
+        self.closed.is_some()
+    }
+
+    /// A peer shows its invitation. Returns whether it holds.
+    pub fn invite(&self, peer: PeerKey, shown: &Admittance) -> bool {
+        let Some(charter) = &self.closed else { return true };
+        let mut inner = self.lock();
+        let grant = inner.control.as_ref().map(|control| check_guest(charter, control, shown, peer));
+        let Some(Ok(grant)) = grant else { return false };
+        // Whoever only follows uses it up as well.
+        let by_others = |(other, ticket): (&PeerKey, &PeerKey)| *other != peer && *ticket == shown.ticket;
+        if grant.guest == Guest::One && inner.invited.iter().any(by_others) {
+            return false;
+        }
+        if inner.invited.len() < MAX_INVITED {
+            inner.invited.insert(peer, shown.ticket);
+        }
+        true
+    }
+
+    /// Whether this peer is a member or has a seat.
+    pub fn knows(&self, peer: &PeerKey) -> bool {
+        self.lock().known.contains(peer)
+    }
+
+    /// Everybody who is in the session, and who of them votes.
+    pub fn members_and_voters(&self) -> (BTreeSet<PeerKey>, BTreeSet<PeerKey>) {
+        let inner = self.lock();
+        (inner.known.clone(), inner.voters.clone())
+    }
+
+    /// The head may have moved.
+    pub fn follow(&self, state: &State, head: impl FnOnce() -> Hash) {
+        let height = state.control.height;
+        let mut inner = self.lock();
+        if inner.height == height {
+            return;
+        }
+        (inner.height, inner.known, inner.voters) = (height, known(state), voters(state));
+        inner.drawn = drawn(state, head(), self.contributors);
+        if self.is_closed() {
+            let control = &state.control;
+            inner.invited.retain(|peer, ticket| check_ticket(control, ticket, *peer).is_ok());
+            inner.control = Some(control.clone());
+        }
+        let Inner { known, taken, .. } = &mut *inner;
+        taken.retain(|peer, blobs| {
+            blobs.retain(|taken| taken.at + self.streams as u64 > height);
+            known.contains(peer) && !blobs.is_empty()
+        });
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn voters(state: &State) -> BTreeSet<PeerKey> {
+    state.control.seats.iter().copied().collect()
+}
+
+fn drawn(state: &State, head: Hash, maximum: usize) -> BTreeSet<PeerKey> {
+    let control = &state.control;
+    control.draws.iter().flat_map(|draw| control.drawn(draw.ordinal, head, maximum)).collect()
+}
+
+fn known(state: &State) -> BTreeSet<PeerKey> {
+    let members = state.control.members.iter().map(|member| member.key);
+    members.chain(state.control.seats.iter().copied()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use driftless_protocol::agreed::membership::{ControlPage, LeaseRules};
+    use driftless_protocol::basics::identity::Signer;
+
+    fn state(height: Height, seats: Vec<PeerKey>) -> State {
+        let mut control =
+            ControlPage::genesis(2, seats, LeaseRules { target: 0, max_lag: 4, window: 1, batch: 1 });
+        control.height = height;
+        State { control: control.into(), arrays: Vec::new(), estimates: Default::default() }
+    }
+
+    const HEAD: Hash = Hash([0; 32]);
+
+    fn keys<const N: usize>() -> [PeerKey; N] {
+        std::array::from_fn(|seed| Signer::from_seed([seed as u8 + 1; 32]).key())
+    }
+
+    fn members_of(contributors: usize, drawn: &[PeerKey], state: &State) -> Members {
+        let drawn = drawn.iter().copied().collect();
+        let inner = Inner { known: known(state), drawn, ..Inner::default() };
+        Members {
+            closed: None,
+            lengths: [100, 40].into(),
+            streams: 2,
+            contributors,
+            inner: Mutex::new(inner),
+        }
+    }
+
+    fn root(number: u8) -> Hash {
+        Hash([number; 32])
+    }
+
+    #[test]
+    fn only_known_keys_push_only_contributions_and_only_a_handful() {
+        let [voter, stranger] = keys();
+        let members = members_of(4, &[voter], &state(0, vec![voter]));
+        assert!(!members.take(&stranger, &root(0), 100));
+        assert!(!members.take(&voter, &root(0), 101));
+        for number in 0..6 {
+            assert!(members.take(&voter, &root(number), 100), "{number}");
+        }
+        assert!(!members.take(&voter, &root(6), 40), "the seventh is too much");
+        assert!(members.take(&voter, &root(3), 100), "another try of one that was let in");
+        members.follow(&state(1, vec![voter]), || HEAD);
+        assert!(!members.take(&voter, &root(6), 40));
+        members.follow(&state(2, vec![voter]), || HEAD);
+        assert!(members.take(&voter, &root(6), 40), "two blocks later there is room again");
+        members.follow(&state(3, vec![stranger]), || HEAD);
+        assert!(!members.take(&voter, &root(7), 40) && members.take(&stranger, &root(7), 40));
+        assert_eq!(members.lock().taken.len(), 1, "who is gone is forgotten");
+    }
+
+    #[test]
+    fn those_who_are_not_drawn_share_a_quarter_and_take_nothing_from_the_others() {
+        let members: [PeerKey; 5] = keys();
+        let [drawn, others @ ..] = members;
+        // Two contributors make twelve blobs at most in that time.
+        let members = members_of(2, &[drawn], &state(0, members.to_vec()));
+        let taken = others.iter().zip(0..).filter(|(key, number)| members.take(key, &root(*number), 100));
+        assert_eq!(taken.count(), 3);
+        assert!(members.take(&drawn, &root(9), 100));
+    }
+}

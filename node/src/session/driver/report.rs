@@ -1,0 +1,258 @@
+//! What a driver tells of its session: events for logs, a status for whoever looks.
+
+use std::time::{Duration, Instant};
+
+use driftless_protocol::Hash;
+use driftless_protocol::basics::time::Time;
+use driftless_protocol::session::event::{Ending, Event, Waiting};
+use driftless_protocol::session::{Obstacle, Status};
+use tokio::sync::{mpsc, watch};
+
+use super::Driver;
+use crate::disk_use::DiskUse;
+use crate::session::wait::{Matter, Scene, Wait};
+use crate::store::held_out::{self, Figures};
+
+/// The status is computed at most this often.
+const STATUS_EVERY: Duration = Duration::from_millis(250);
+
+/// Something that happened in a session, with the traffic so far.
+#[derive(Debug, Clone)]
+pub struct SessionEvent {
+    /// What happened.
+    pub event: Event,
+    /// Bytes sent on both planes since the process started.
+    pub bytes_sent: u64,
+    /// Bytes received on both planes since the process started.
+    pub bytes_received: u64,
+    /// What writing cost since the session was opened.
+    pub disk_use: DiskUse,
+    /// Time since the session was opened.
+    pub at: Duration,
+    /// What keeps this peer from training, with an event that says so.
+    pub wait: Option<Wait>,
+}
+
+/// A session as its user sees it.
+#[derive(Debug, Clone)]
+pub struct SessionStatus {
+    /// The session.
+    pub session: Hash,
+    /// Its name.
+    pub name: String,
+    /// The core's view.
+    pub status: Status,
+    /// Mean training loss of the last steps, in nats per token.
+    pub loss: Option<f32>,
+    /// Inner steps per second.
+    pub steps_per_second: f32,
+    /// Training tokens per second.
+    pub tokens_per_second: f32,
+    /// Bytes sent on both planes since the process started.
+    pub bytes_sent: u64,
+    /// Bytes received on both planes since the process started.
+    pub bytes_received: u64,
+    /// What writing cost since the session was opened.
+    pub disk_use: DiskUse,
+    /// Peers of this session that are connected.
+    pub connected: usize,
+    /// What keeps this peer from training.
+    pub wait: Option<Wait>,
+    /// The last warning.
+    pub warning: Option<String>,
+    /// Why the disk cannot be written, if so: nothing is said meanwhile.
+    pub disk: Option<String>,
+    /// How the session ended, if it did.
+    pub ended: Option<Ending>,
+}
+
+/// Keeps what events tell and passes them on.
+pub(super) struct Reporter {
+    events: mpsc::Sender<SessionEvent>,
+    status: watch::Sender<SessionStatus>,
+    origin: Instant,
+    loss: Option<f32>,
+    speed: u32,
+    warning: Option<String>,
+    disk: Option<String>,
+    scene: Scene,
+    /// What keeps this peer from training, since when, and what was told of it.
+    obstacle: Option<(Obstacle, Time)>,
+    told: Option<Matter>,
+    last: Option<Instant>,
+    stale: bool,
+}
+
+impl Reporter {
+    pub fn new(
+        events: mpsc::Sender<SessionEvent>,
+        status: watch::Sender<SessionStatus>,
+        origin: Instant,
+        scene: Scene,
+    ) -> Reporter {
+        Reporter {
+            events,
+            status,
+            origin,
+            loss: None,
+            speed: 0,
+            warning: None,
+            disk: None,
+            scene,
+            obstacle: None,
+            told: None,
+            last: None,
+            stale: true,
+        }
+    }
+}
+
+impl Driver {
+    /// Bytes sent and received on both planes.
+    fn traffic(&self) -> (u64, u64) {
+        let (control, plane) = (self.parts.control.traffic(), self.parts.plane.traffic());
+        (control.sent + plane.sent(), control.received + plane.received())
+    }
+
+    /// What keeps this peer from training, in words.
+    fn present_wait(&mut self) -> Option<Wait> {
+        let now = self.now();
+        let before = self.reporter.obstacle.take();
+        let obstacle = self.session.obstacle(now)?;
+        let before = before.filter(|(before, _)| is_same(before, &obstacle));
+        let began = before.map_or(now, |(_, began)| began);
+        let (connected, files) = (self.session.connected(), !self.parts.plane.connected().is_empty());
+        let wait = self.reporter.scene.explain(&obstacle, began, now, connected, files);
+        self.reporter.obstacle = Some((obstacle, began));
+        Some(wait)
+    }
+
+    /// Tells what a wait turned out to be: the session says only that there is one.
+    pub(super) async fn report_wait(&mut self) {
+        let matter = self.present_wait().map(|wait| wait.matter);
+        // It lasts, though nothing happens.
+        self.reporter.stale |= matter.is_some();
+        if matter.is_some() && matter != self.reporter.told {
+            let waiting = match self.session.status().waiting {
+                Waiting::No => Waiting::Turn,
+                waiting => waiting,
+            };
+            self.report(Event::Waiting(waiting)).await;
+        }
+    }
+
+    /// The store cannot write, or can again.
+    pub(super) fn store_trouble(&mut self) {
+        let trouble = self.trouble.borrow_and_update().clone();
+        let text = match &trouble {
+            Some(error) => format!("not voting: {error}; trying again every second"),
+            None => "the disk can be written again: going on".to_owned(),
+        };
+        tracing::warn!("{text}");
+        let (bytes_sent, bytes_received) = self.traffic();
+        let (event, at) = (Event::Warning(text), self.reporter.origin.elapsed());
+        let disk_use = self.parts.reader.disk_use();
+        // The driver waits for the disk and must not wait for whoever reads this as well.
+        let event = SessionEvent { event, bytes_sent, bytes_received, disk_use, at, wait: None };
+        let _ = self.reporter.events.try_send(event);
+        self.reporter.disk = trouble;
+        // At once: this driver waits for the disk, and nothing else may come that would renew it.
+        self.reporter.last = None;
+        self.reporter.stale = true;
+        self.report_status();
+    }
+
+    /// Passes an event on. Frequent ones are dropped while nobody takes them; the others wait.
+    pub(super) async fn report(&mut self, event: Event) {
+        self.reporter.stale = true;
+        let lasting = self.reporter.told.is_some_and(Matter::outlasts_work);
+        if event == Event::Waiting(Waiting::No) && lasting && self.present_wait().is_some() {
+            return;
+        }
+        let frequent = matches!(event, Event::Trained { .. });
+        if !frequent {
+            tracing::debug!(?event);
+        }
+        match &event {
+            Event::Trained { loss, speed, .. } => {
+                (self.reporter.loss, self.reporter.speed) = (Some(*loss), *speed);
+            }
+            // Between two slots the last speed still tells something.
+            Event::Waiting(waiting) if !matches!(waiting, Waiting::No | Waiting::Certificate) => {
+                self.reporter.speed = 0;
+            }
+            Event::HeldOut { member, height, loss, accuracy } => {
+                let figures = Figures { height: *height, loss: *loss, accuracy: *accuracy };
+                if let Err(error) = held_out::keep(&self.parts.folder, *member, figures) {
+                    tracing::warn!("a house's figures are not kept: {error}");
+                }
+            }
+            Event::Warning(text) => {
+                tracing::warn!("{text}");
+                self.reporter.warning = Some(text.clone());
+            }
+            _ => {}
+        }
+        let (bytes_sent, bytes_received) = self.traffic();
+        let at = self.reporter.origin.elapsed();
+        let disk_use = self.parts.reader.disk_use();
+        let wait = match event {
+            Event::Waiting(waiting) => self.present_wait().filter(|_| waiting != Waiting::No),
+            _ => None,
+        };
+        if let Event::Waiting(_) = event {
+            self.reporter.told = wait.as_ref().map(|wait| wait.matter);
+        }
+        if let Event::Joined { .. } = event {
+            // Whoever hears of it may ask at once for what a member may do.
+            (self.reporter.last, self.reporter.stale) = (None, true);
+            self.report_status();
+        }
+        let event = SessionEvent { event, bytes_sent, bytes_received, disk_use, at, wait };
+        if frequent {
+            let _ = self.reporter.events.try_send(event);
+        } else {
+            let _ = self.reporter.events.send(event).await;
+        }
+    }
+
+    /// Renews the status, if something changed and the last one is old enough.
+    pub(super) fn report_status(&mut self) {
+        let fresh = self.reporter.last.is_some_and(|last| last.elapsed() < STATUS_EVERY);
+        if self.ended.is_none() && (fresh || !self.reporter.stale) {
+            return;
+        }
+        let (bytes_sent, bytes_received) = self.traffic();
+        let wait = self.present_wait();
+        let manifest = &self.parts.charter.manifest;
+        let steps_per_second = self.reporter.speed as f32 / 1000.0;
+        let per_step = u64::from(manifest.training.batch) * self.parts.charter.tokens_per_sample();
+        let status = SessionStatus {
+            session: self.session_id(),
+            name: manifest.name.clone(),
+            status: self.session.status(),
+            loss: self.reporter.loss,
+            steps_per_second,
+            tokens_per_second: steps_per_second * per_step as f32,
+            bytes_sent,
+            bytes_received,
+            disk_use: self.parts.reader.disk_use(),
+            connected: self.session.connected(),
+            wait,
+            warning: self.reporter.warning.clone(),
+            disk: self.reporter.disk.clone(),
+            ended: self.ended,
+        };
+        self.reporter.status.send_replace(status);
+        self.reporter.last = Some(Instant::now());
+        self.reporter.stale = false;
+    }
+}
+
+/// Whether it is one obstacle, whatever its numbers are.
+fn is_same(one: &Obstacle, other: &Obstacle) -> bool {
+    match (one, other) {
+        (Obstacle::Plain(one), Obstacle::Plain(other)) => one == other,
+        _ => std::mem::discriminant(one) == std::mem::discriminant(other),
+    }
+}

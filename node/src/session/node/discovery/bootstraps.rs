@@ -1,0 +1,40 @@
+//! Entry points of the network: peers that anybody can dial, who pass on messages to those whom nobody can.
+
+use std::time::Duration;
+
+use driftless_protocol::PeerKey;
+
+use super::entrances::Entrances;
+use crate::session::node::router::Router;
+
+/// An entry point where nobody answered is tried again after this long, at first and later.
+const SOON: Duration = Duration::from_secs(5);
+const LATER: Duration = Duration::from_secs(60);
+const TRIES: u32 = 64;
+
+/// One entry point, whose key is not known yet.
+pub(crate) struct Bootstrap {
+    pub entrances: Entrances,
+    pub router: Router,
+}
+
+impl Bootstrap {
+    /// Dials it until it answers, and stays connected from then on.
+    pub async fn keep(self) {
+        let mut connected = self.router.connected();
+        for tries in 0.. {
+            self.entrances.knock(|| self.peer().is_some()).await;
+            let pause = if tries < TRIES { SOON } else { LATER };
+            let answered = connected.wait_for(|_| self.peer().is_some());
+            let _ = tokio::time::timeout(pause, answered).await;
+            if let Some(peer) = self.peer() {
+                return self.entrances.control.keep(peer, self.entrances.addresses.clone());
+            }
+        }
+    }
+
+    /// Who is connected there.
+    fn peer(&self) -> Option<PeerKey> {
+        self.entrances.addresses.iter().find_map(|address| self.router.found_at(address))
+    }
+}

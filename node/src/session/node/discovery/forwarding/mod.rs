@@ -1,0 +1,119 @@
+//! Asks a home router to forward this peer's ports, once others see it at an address that is not its own.
+
+mod pcp;
+mod upnp;
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::time::Duration;
+
+use igd_next::PortMappingProtocol;
+use libp2p::Multiaddr;
+use libp2p::multiaddr::Protocol;
+use tokio::sync::watch;
+
+use crate::control::{Control, ip_of};
+use crate::session::node::Reach;
+use crate::session::node::router::Router;
+
+/// For how long the router is asked; it is asked again after half of that.
+const LEASE: Duration = Duration::from_secs(3600);
+/// It is asked again after this long if it does not do it.
+const AGAIN: Duration = Duration::from_secs(600);
+/// How often it is looked whether there is a router.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// What is forwarded, from the same number outside.
+type Port = (PortMappingProtocol, u16);
+
+/// Who wants to be dialled, and where.
+pub(crate) struct Forwarding {
+    pub control: Control,
+    pub router: Router,
+    /// Where the data planes listen.
+    pub data: watch::Receiver<BTreeSet<u16>>,
+}
+
+/// Why a router forwards nothing.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("no router answers: {0}")]
+    Search(#[from] igd_next::SearchError),
+    #[error("there is no router: {0}")]
+    NoGateway(String),
+    #[error("it does not tell its address: {0}")]
+    Address(String),
+    #[error("there is another router in front of it: it has {has} and others see {seen}")]
+    Another { has: IpAddr, seen: IpAddr },
+    #[error("it does not forward port {port}: {reason}")]
+    Port { port: u16, reason: String },
+    #[error("by UPnP {upnp}; by PCP {pcp}")]
+    Both { upnp: igd_next::SearchError, pcp: Box<Refusal> },
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+}
+
+impl Forwarding {
+    /// Keeps the ports forwarded until it is dropped.
+    pub async fn keep(mut self) {
+        loop {
+            let pause = match self.forward(self.seen().await).await {
+                Ok(()) => LEASE / 2,
+                Err(reason) => {
+                    tracing::info!("the router lets nobody in by itself: {reason}");
+                    AGAIN
+                }
+            };
+            tokio::select! {
+                () = tokio::time::sleep(pause) => {}
+                Ok(()) = self.data.changed() => {}
+            }
+        }
+    }
+
+    /// Where others see this peer, as soon as that is not one of its own addresses.
+    async fn seen(&self) -> IpAddr {
+        let mut look = tokio::time::interval(LOOK);
+        loop {
+            look.tick().await;
+            let own: BTreeSet<IpAddr> = self.control.listen_addresses().iter().filter_map(ip_of).collect();
+            let far = |ip: &IpAddr| ip.is_ipv4() && Reach::of(&Multiaddr::from(*ip)) == Reach::World;
+            if let Some(ip) = self.router.observed().into_iter().find(|ip| far(ip) && !own.contains(ip)) {
+                return ip;
+            }
+        }
+    }
+
+    /// Has all ports forwarded, and tells the control plane.
+    async fn forward(&mut self, seen: IpAddr) -> Result<(), Refusal> {
+        // This machine's address on the way there; nothing is sent.
+        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
+        socket.connect((seen, 1))?;
+        let own = socket.local_addr()?.ip();
+        let listening = self.control.listen_addresses();
+        let here = listening.iter().filter(|address| ip_of(address) == Some(own));
+        let outside: Vec<Multiaddr> =
+            here.filter_map(|address| address.replace(0, |_| Some(Protocol::from(seen)))).collect();
+        let data: Vec<u16> = self.data.borrow_and_update().iter().copied().collect();
+        let data = data.into_iter().map(|port| (PortMappingProtocol::UDP, port));
+        let ports: Vec<Port> = outside.iter().filter_map(port_of).chain(data).collect();
+        match upnp::forward(own, seen, &ports).await {
+            Err(Refusal::Search(upnp)) => {
+                let forwarded = pcp::forward(own, seen, &ports).await;
+                forwarded.map_err(|pcp| Refusal::Both { upnp, pcp: Box::new(pcp) })?;
+            }
+            other => other?,
+        }
+        tracing::info!("the router forwards this peer's ports: others can dial it at {seen}");
+        outside.into_iter().for_each(|address| self.control.reached_at(address));
+        Ok(())
+    }
+}
+
+fn port_of(address: &Multiaddr) -> Option<Port> {
+    address.iter().find_map(|part| match part {
+        Protocol::Tcp(port) => Some((PortMappingProtocol::TCP, port)),
+        Protocol::Udp(port) => Some((PortMappingProtocol::UDP, port)),
+        _ => None,
+    })
+}

@@ -1,0 +1,161 @@
+//! Addresses where nobody of a session was found, and what came of each, for whoever has the invitation.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use libp2p::Multiaddr;
+use libp2p::multiaddr::Protocol;
+
+use crate::control::{ip_of, is_relayed, to_relay};
+
+/// Addresses that are remembered.
+const MAX: usize = 16;
+
+/// What came of an address, what tells most first: it may be tried in several ways.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    /// Somebody answers who is not in the session.
+    Elsewhere,
+    /// A machine, and nobody who listens.
+    Refused,
+    Other(String),
+    Silent,
+    NoWay,
+}
+
+impl Outcome {
+    /// What most failures mean; the transports wrap them in layers of their own types.
+    fn of(reason: &str) -> Outcome {
+        let lower = reason.to_lowercase();
+        let known = [
+            ("refused", Outcome::Refused),
+            ("timed out", Outcome::Silent),
+            ("timeout", Outcome::Silent),
+            ("unreachable", Outcome::NoWay),
+            ("no route", Outcome::NoWay),
+        ];
+        let known = known.into_iter().find(|(sign, _)| lower.contains(sign));
+        known.map_or_else(|| Outcome::Other(reason.to_owned()), |(_, outcome)| outcome)
+    }
+
+    fn words(&self) -> &str {
+        match self {
+            Outcome::Elsewhere => "Driftless answers, but does not run this session",
+            Outcome::Refused => "a machine answers, but Driftless does not run there",
+            Outcome::Other(reason) => reason,
+            Outcome::Silent => "no answer",
+            Outcome::NoWay => "there is no way to it from here",
+        }
+    }
+}
+
+/// What was tried.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Tried(BTreeMap<String, Outcome>);
+
+impl Tried {
+    /// Nobody was reached there.
+    pub fn failed(&mut self, addresses: &[Multiaddr], reason: &str) {
+        for address in addresses {
+            let outcome = match Outcome::of(reason) {
+                // A relay's errors are about streams.
+                Outcome::Other(_) if is_relayed(address) => Outcome::Silent,
+                outcome => outcome,
+            };
+            self.note(place(address), outcome);
+        }
+    }
+
+    /// Somebody was reached who does not run the session.
+    pub fn elsewhere(&mut self, ip: Option<IpAddr>) {
+        self.note(ip.map_or_else(|| "another peer".into(), |ip| ip.to_string()), Outcome::Elsewhere);
+    }
+
+    fn note(&mut self, place: String, outcome: Outcome) {
+        let room = self.0.len() < MAX;
+        match self.0.get_mut(&place) {
+            Some(known) => *known = outcome.min(known.clone()),
+            None if room => {
+                self.0.insert(place, outcome);
+            }
+            None => {}
+        }
+    }
+
+    /// A line for each address, then what it means.
+    pub fn text(&self) -> String {
+        let mut lines: Vec<String> =
+            self.0.iter().map(|(place, outcome)| format!("  {place}: {}", outcome.words())).collect();
+        if !self.0.is_empty() && self.0.values().all(|outcome| *outcome == Outcome::NoWay) {
+            lines.push("is this machine online?".into());
+            return lines.join("\n");
+        }
+        let found = |wanted: &[Outcome]| self.0.values().any(|outcome| wanted.contains(outcome));
+        if found(&[Outcome::Elsewhere, Outcome::Refused]) {
+            lines.push("the session is over, or stopped for a while, or has another address now".into());
+        } else {
+            lines.push(
+                "the machine there is off, or has another address now, or its router lets nobody in".into(),
+            );
+        }
+        lines.push(
+            "ask whoever invited you whether the session still runs, and for a new invitation (`driftless invite`)"
+                .into(),
+        );
+        lines.join("\n")
+    }
+}
+
+/// An address as people write it; QUIC and TCP have the same port.
+fn place(address: &Multiaddr) -> String {
+    let port = address.iter().find_map(|part| match part {
+        Protocol::Tcp(port) | Protocol::Udp(port) => Some(port),
+        _ => None,
+    });
+    match (ip_of(&to_relay(address)), port) {
+        (Some(ip), Some(port)) if is_relayed(address) => format!("through {ip}, port {port}"),
+        (Some(ip), Some(port)) => format!("{ip}, port {port}"),
+        _ => address.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(text: &str) -> [Multiaddr; 1] {
+        [text.parse().unwrap()]
+    }
+
+    #[test]
+    fn each_address_has_a_line_that_tells_most() {
+        let mut tried = Tried::default();
+        tried.failed(&address("/ip4/5.1.1.1/udp/4001/quic-v1"), "Handshake with the remote timed out.");
+        assert!(tried.text().contains("5.1.1.1, port 4001: no answer\nthe machine there is off"));
+        tried.failed(&address("/ip4/5.1.1.1/tcp/4001"), "Connection refused (os error 111)");
+        tried.failed(&address("/ip4/5.1.1.1/udp/4001/quic-v1"), "Handshake with the remote timed out.");
+        let text = tried.text();
+        let (first, advice) = text.split_once('\n').unwrap();
+        assert_eq!(first, "  5.1.1.1, port 4001: a machine answers, but Driftless does not run there");
+        assert!(advice.starts_with("the session is over") && advice.contains("new invitation"), "{text}");
+    }
+
+    #[test]
+    fn a_relay_is_named_by_its_address() {
+        let mut tried = Tried::default();
+        let relayed = format!("/ip4/5.1.1.2/tcp/4001/p2p/{}/p2p-circuit", libp2p::PeerId::random());
+        tried.failed(&address(&relayed), "Response from behaviour was canceled: oneshot canceled");
+        assert!(tried.text().starts_with("  through 5.1.1.2, port 4001: no answer\n"), "{}", tried.text());
+    }
+
+    #[test]
+    fn whoever_is_offline_learns_that_and_nothing_else() {
+        let mut tried = Tried::default();
+        tried.failed(&address("/ip4/5.1.1.1/tcp/4001"), "No route to host (os error 113)");
+        tried.failed(&address("/ip4/5.1.1.1/udp/4001/quic-v1"), "Network is unreachable (os error 101)");
+        assert_eq!(
+            tried.text(),
+            "  5.1.1.1, port 4001: there is no way to it from here\nis this machine online?"
+        );
+    }
+}

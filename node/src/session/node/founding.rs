@@ -1,0 +1,194 @@
+//! Founding: a session's folder with its files, and its genesis state.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use driftless_protocol::Hash;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::{Held, SignedManifest};
+use driftless_protocol::agreed::state::{PAGE_VALUES, Page, State};
+
+use super::{Node, NodeError};
+use crate::blobs::BlobStore;
+use crate::founding::terms::Founding;
+use crate::store::{Options as StoreOptions, SessionStore, StoreError, StoreReader};
+
+/// What a founder brings beside the manifest. Everything becomes blobs, so that joiners can fetch it.
+#[derive(Debug, Clone, Default)]
+pub struct FoundingFiles {
+    /// The texts, in the manifest's order.
+    pub data: Vec<PathBuf>,
+    /// The tokenizer.
+    pub tokenizer: Option<PathBuf>,
+    /// The pages that the manifest's origin names: an imported model's, or another session's.
+    pub pages: Vec<Page>,
+    /// What came with the model: settings of its tokens and chats.
+    pub companions: Option<PathBuf>,
+    /// The model whose adapters are trained.
+    pub base: Option<PathBuf>,
+}
+
+impl Node {
+    /// Makes the folder of a session that is founded or joined here.
+    pub fn found(&self, manifest: &SignedManifest, files: &FoundingFiles) -> Result<Hash, NodeError> {
+        let charter = Charter::new(manifest.manifest().clone())?;
+        let folder = self.inner.folder.session(charter.session);
+        let blobs = BlobStore::open(folder.blobs())?;
+        insert_data(&charter, &blobs, &files.data)?;
+        let origin = &charter.manifest.origin;
+        let named = [charter.manifest.tokenizer.as_ref(), origin.companions(), origin.base()];
+        for (file, path) in named.into_iter().zip([&files.tokenizer, &files.companions, &files.base]) {
+            if let (Some(file), Some(path)) = (file, path) {
+                insert(&blobs, path, &file.name, file.root)?;
+            }
+        }
+        for page in &files.pages {
+            blobs.insert(page.bytes())?;
+        }
+        drop(blobs);
+        let store = SessionStore::create(&self.inner.folder, manifest, &charter, StoreOptions::default())?;
+        store.close()?;
+        Ok(charter.session)
+    }
+}
+
+/// Where a session keeps texts of one's own that had to be made plain.
+pub(super) const OWN_TEXTS: &str = "own-texts";
+
+impl Node {
+    /// Private texts that were made plain in `scratch` go into their session's folder.
+    pub fn adopt_texts(&self, founding: &Founding, scratch: &Path) -> Result<(), NodeError> {
+        let (manifest, data) = (founding.manifest.manifest(), &founding.files.data);
+        if !manifest.data.is_private() || !data.iter().any(|path| path.starts_with(scratch)) {
+            return Ok(());
+        }
+        let folder = self.inner.folder.session(manifest.id());
+        let own = folder.path().join(OWN_TEXTS);
+        std::fs::rename(scratch, &own).map_err(|source| StoreError::Io { path: own.clone(), source })?;
+        let moved =
+            |path: &PathBuf| path.strip_prefix(scratch).map_or_else(|_| path.clone(), |name| own.join(name));
+        let data: Vec<PathBuf> = data.iter().map(moved).collect();
+        keep_private_list(&BlobStore::open(folder.blobs())?, &data)
+    }
+}
+
+fn insert_data(charter: &Charter, blobs: &BlobStore, paths: &[PathBuf]) -> Result<(), NodeError> {
+    match charter.manifest.data.held() {
+        Held::ByAll { files, .. } => {
+            if files.len() != paths.len() {
+                return Err(NodeError::FileCount { expected: files.len(), found: paths.len() });
+            }
+            files.iter().zip(paths).try_for_each(|(file, path)| insert(blobs, path, &file.name, file.root))
+        }
+        Held::ByEach { .. } if paths.is_empty() => Err(NodeError::PrivateData),
+        Held::ByEach { .. } => keep_private_list(blobs, paths),
+    }
+}
+
+/// Private data is only remembered by name: it never becomes a blob. `run` may be typed in another folder.
+pub(super) fn keep_private_list(blobs: &BlobStore, paths: &[PathBuf]) -> Result<(), NodeError> {
+    let absolute = |path: &PathBuf| Ok(std::path::absolute(path)?.display().to_string());
+    let list: Result<Vec<String>, std::io::Error> = paths.iter().map(absolute).collect();
+    let file = private_list(blobs);
+    list.and_then(|list| std::fs::write(&file, list.join("\n")))
+        .map_err(|source| NodeError::Store(crate::store::StoreError::Io { path: file, source }))
+}
+
+/// Where the names of private texts are kept: beside the blobs, never among them.
+fn private_list(blobs: &BlobStore) -> PathBuf {
+    blobs.folder().parent().unwrap_or(Path::new(".")).join("private-data")
+}
+
+fn insert(blobs: &BlobStore, path: &Path, name: &str, expected: Hash) -> Result<(), NodeError> {
+    let found = blobs.insert_file(path)?;
+    if found == expected {
+        return Ok(());
+    }
+    blobs.remove(&found)?;
+    Err(NodeError::WrongFile { path: path.to_owned(), name: name.to_owned(), expected, found })
+}
+
+/// The files that a session trains on, as they lie in its folder.
+pub(super) fn data_paths(charter: &Charter, reader: &StoreReader) -> Result<Vec<PathBuf>, NodeError> {
+    match charter.manifest.data.held() {
+        Held::ByEach { .. } => {
+            let list = std::fs::read_to_string(private_list(reader.blobs()));
+            let list = list.map_err(|_| NodeError::PrivateData)?;
+            let paths: Vec<PathBuf> = list.lines().map(PathBuf::from).collect();
+            match paths.iter().find(|path| !path.exists()) {
+                Some(gone) => Err(NodeError::Moved(gone.clone())),
+                None => Ok(paths),
+            }
+        }
+        Held::ByAll { files, .. } => files
+            .iter()
+            .map(|file| match reader.has_blob(&file.root) {
+                true => Ok(reader.blobs().path(&file.root)),
+                false => Err(NodeError::MissingData { name: file.name.clone(), root: file.root }),
+            })
+            .collect(),
+    }
+}
+
+/// The blobs that a session's manifest names: joiners will ask for them as long as it lives.
+pub(super) fn named_blobs(charter: &Charter) -> BTreeSet<Hash> {
+    charter.texts().iter().chain(&charter.beginnings()).map(|file| file.root).collect()
+}
+
+/// The genesis state, checked against the manifest's digest.
+pub fn genesis_state(
+    charter: &Charter,
+    read: impl FnMut(&Hash) -> Result<Vec<u8>, String>,
+) -> Result<State, NodeError> {
+    let origin = &charter.manifest.origin;
+    let state = match (origin.parent(), origin.pages()) {
+        (Some(parent), _) => inherited(charter, &parent.pages, read)?,
+        (None, []) => charter.genesis_state(),
+        (None, roots) => charter.genesis_with(imported_outer(charter, roots, read)?),
+    };
+    let (expected, found) = (charter.manifest.genesis, state.digest());
+    if found == expected { Ok(state) } else { Err(NodeError::Genesis { expected, found }) }
+}
+
+/// The genesis state with another session's arrays, from their pages.
+fn inherited(
+    charter: &Charter,
+    roots: &[Hash],
+    mut read: impl FnMut(&Hash) -> Result<Vec<u8>, String>,
+) -> Result<State, NodeError> {
+    let mut failed = None;
+    let page = |root: Hash, values: usize| {
+        let bytes = read(&root).unwrap_or_else(|reason| {
+            failed = Some(reason);
+            Vec::new()
+        });
+        Page::from_bytes(root, &bytes, values)
+    };
+    let state = charter.genesis_of_pages(roots, page).map_err(|error| error.to_string());
+    failed.map_or(state, Err).map_err(NodeError::Inherited)
+}
+
+/// An imported model's outer parameters from its pages, fragment by fragment.
+fn imported_outer(
+    charter: &Charter,
+    roots: &[Hash],
+    mut read: impl FnMut(&Hash) -> Result<Vec<u8>, String>,
+) -> Result<Vec<Vec<f32>>, NodeError> {
+    let mut roots = roots.iter();
+    let mut outer = Vec::with_capacity(charter.lengths.len());
+    for length in &charter.lengths {
+        let mut values = Vec::with_capacity(*length);
+        while values.len() < *length {
+            let root = roots.next().ok_or_else(|| NodeError::Imported("pages are missing".into()))?;
+            let bytes = read(root).map_err(NodeError::Imported)?;
+            let page = Page::from_bytes(*root, &bytes, (length - values.len()).min(PAGE_VALUES))
+                .map_err(|error| NodeError::Imported(error.to_string()))?;
+            values.extend_from_slice(page.values());
+        }
+        outer.push(values);
+    }
+    match roots.next() {
+        None => Ok(outer),
+        Some(_) => Err(NodeError::Imported("there are more pages than the model has".into())),
+    }
+}

@@ -1,0 +1,79 @@
+//! Invitations that this node makes.
+
+use driftless_protocol::Hash;
+use driftless_protocol::agreed::block::Role;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::invitation::{Invitation, Ticket};
+use libp2p::Multiaddr;
+use rand::TryRng;
+use rand::rngs::SysRng;
+
+use super::guests::{self, Wish};
+use super::{Node, NodeError};
+use crate::bandwidth::Caps;
+use crate::session::driver::SessionStatus;
+use crate::session::wait::Scene;
+
+impl Node {
+    /// An invitation to a session of this folder, with a ticket if this peer issues them.
+    pub fn invitation(&self, session: Hash, status: &SessionStatus) -> Result<Invitation, NodeError> {
+        let ticket = Ticket::issue(&self.inner.signer, session, status.status.height);
+        Ok(self.invitation_with(Some(ticket).filter(|_| status.status.invites), session, status))
+    }
+
+    /// An invitation that lets in one guest alone, or for some time.
+    pub fn invitation_for(
+        &self,
+        wish: Wish,
+        session: Hash,
+        status: &SessionStatus,
+    ) -> Result<Invitation, NodeError> {
+        self.may_revoke(session, status)?;
+        if wish.role == Role::Invite && self.charter(session)?.token_issuer() != Some(self.key()) {
+            return Err(NodeError::NotFounder);
+        }
+        // No two of them are the same.
+        let mut serial = [0; 8];
+        SysRng
+            .try_fill_bytes(&mut serial)
+            .map_err(|error| NodeError::Thread(std::io::Error::other(error)))?;
+        let serial = u64::from_le_bytes(serial);
+        let ticket = Ticket::granting(wish.grant(), &self.inner.signer, session, serial);
+        if let Some(until) = wish.until {
+            guests::ends(&self.inner.folder.session(session), ticket.key(), until)?;
+        }
+        Ok(self.invitation_with(Some(ticket), session, status))
+    }
+
+    /// Whether this peer can limit invitations to a session, and take them back.
+    pub fn may_revoke(&self, session: Hash, status: &SessionStatus) -> Result<(), NodeError> {
+        match (self.charter(session)?.is_closed(), status.status.invites) {
+            (true, true) => Ok(()),
+            (true, false) => Err(NodeError::NotInviting),
+            (false, _) => Err(NodeError::NotClosed),
+        }
+    }
+
+    fn invitation_with(&self, ticket: Option<Ticket>, session: Hash, status: &SessionStatus) -> Invitation {
+        let invitation = Invitation {
+            session,
+            height: status.status.height,
+            block: status.status.head,
+            seats: status.status.seats.clone(),
+            addresses: self.addresses_for_others().iter().map(Multiaddr::to_string).collect(),
+            ticket,
+        };
+        invitation.shortened()
+    }
+
+    /// Why nobody can train by this peer's invitations to a session, if so.
+    pub fn cannot_invite(&self, session: Hash, status: &SessionStatus) -> Result<Option<String>, NodeError> {
+        let charter = self.charter(session)?;
+        let cannot = || Scene::new(&charter, self.key(), Caps::default()).cannot_invite(&charter);
+        Ok(if status.status.invites { None } else { cannot() })
+    }
+
+    fn charter(&self, session: Hash) -> Result<Charter, NodeError> {
+        Ok(Charter::new(self.inner.folder.session(session).manifest()?.manifest().clone())?)
+    }
+}

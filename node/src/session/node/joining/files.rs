@@ -1,0 +1,143 @@
+//! Fetches a session's texts, tokenizer and first parameters.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::DataFile;
+use driftless_protocol::session::message::Message;
+use driftless_protocol::{Hash, PeerKey};
+use tokio::time::{Instant, Interval};
+
+use super::JoinProgress;
+use crate::bandwidth::Caps;
+use crate::blobs::{BlobStore, DataPlane, FetchError, Hooks, Source, SourceError, Welcome};
+use crate::session::driver;
+use crate::session::node::{FoundingFiles, Neighbourhood, Node, NodeError};
+
+/// How often it is told how far a download is.
+const TELL: Duration = Duration::from_secs(1);
+
+/// Peers that the session's files are fetched from at most.
+const SOURCES: usize = 8;
+
+impl Node {
+    /// Files by their roots from the session's peers, or from the user's own copies.
+    pub(super) async fn fetch_files(
+        &self,
+        charter: &Charter,
+        peer: PeerKey,
+        data: Vec<PathBuf>,
+        caps: Caps,
+        progress: &mut (dyn FnMut(JoinProgress) + Send),
+    ) -> Result<FoundingFiles, NodeError> {
+        let texts = if data.is_empty() { charter.texts() } else { &[] };
+        let wanted: Vec<DataFile> = texts.iter().cloned().chain(charter.beginnings()).collect();
+        let folder = self.inner.folder.session(charter.session);
+        let store = Arc::new(BlobStore::open(folder.blobs())?);
+        if !wanted.is_empty() {
+            self.fetch_blobs(charter.session, peer, store.clone(), caps, wanted, progress).await?;
+        }
+        let fetched = texts.iter().map(|file| store.path(&file.root));
+        let data = fetched.chain(data).collect();
+        let tokenizer = charter.manifest.tokenizer.as_ref().map(|file| store.path(&file.root));
+        Ok(FoundingFiles { data, tokenizer, ..FoundingFiles::default() })
+    }
+
+    async fn fetch_blobs(
+        &self,
+        session: Hash,
+        peer: PeerKey,
+        store: Arc<BlobStore>,
+        caps: Caps,
+        wanted: Vec<DataFile>,
+        progress: &mut (dyn FnMut(JoinProgress) + Send),
+    ) -> Result<(), NodeError> {
+        // Whoever has the files may have to open the connection: its router may let nobody in.
+        let connected = self.inner.router.connected();
+        let welcome = move |peer| match connected.borrow().contains_key(&peer) {
+            true => Welcome::Stranger,
+            false => Welcome::No,
+        };
+        let hooks = Hooks { welcome: Arc::new(welcome), accept: Arc::new(|_, _, _| false) };
+        let any = self.inner.data_ports.any();
+        let (plane, _events) = DataPlane::bind(any, self.inner.seed, store, caps, hooks)?;
+        let own = self.data_addresses(&plane)();
+        let mut sources = self.sources(session, peer, &own).await?;
+        let all = wanted.iter().map(|file| file.length).sum();
+        let mut before = 0;
+        let mut last = None;
+        let mut tick = tokio::time::interval_at(Instant::now() + TELL, TELL);
+        for DataFile { name, root, length } in &wanted {
+            if last.replace(name) != Some(name) {
+                let of_name = wanted.iter().filter(|other| other.name == *name);
+                let length = of_name.map(|file| file.length).sum();
+                progress(JoinProgress::Fetching { name: name.clone(), length });
+            }
+            let mut tell = |arrived| progress(JoinProgress::Arrived { bytes: before + arrived, length: all });
+            loop {
+                let fetching = plane.fetch(*root, *length, sources.clone());
+                let told = tell_meanwhile(fetching, &mut tick, || tell(plane.arrived(root).unwrap_or(0)));
+                let Err(error) = told.await else { break };
+                // Others may have come since.
+                let now = self.sources(session, peer, &own).await?;
+                if now.len() <= sources.len() {
+                    return Err(not_fetched(name, &error));
+                }
+                sources = now;
+            }
+            before += length;
+        }
+        plane.close().await;
+        Ok(())
+    }
+
+    /// Everybody connected who is in the session, the one that had the manifest first.
+    async fn sources(&self, session: Hash, first: PeerKey, own: &[String]) -> Result<Vec<Source>, NodeError> {
+        let others: Vec<PeerKey> = self.inner.router.connected().borrow().keys().copied().collect();
+        let others = others.into_iter().filter(|peer| *peer != first);
+        let asked = std::iter::once(first).chain(others).take(SOURCES);
+        let answers = futures::future::join_all(asked.map(|peer| self.source(session, peer, own))).await;
+        let (sources, errors): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
+        match (sources.is_empty(), errors.into_iter().find_map(Result::err)) {
+            (true, Some(reason)) => Err(NodeError::Fetch { what: "the data".into(), reason }),
+            _ => Ok(sources.into_iter().flatten().collect()),
+        }
+    }
+
+    /// Where a peer's data plane listens: it says so when it is greeted, and is told where this one does.
+    async fn source(&self, session: Hash, peer: PeerKey, own: &[String]) -> Result<Source, String> {
+        let question = Message::Hello { data: own.to_vec(), known: false }.to_bytes();
+        let reply = self.inner.control.request(session, peer, question).await;
+        let reply = reply.map_err(|error| error.to_string())?;
+        let Ok(Message::Hello { data, .. }) = Message::from_reply_bytes(&reply) else {
+            return Err("the peer does not say where its data plane listens".into());
+        };
+        let told: Vec<SocketAddr> = data.iter().filter_map(|text| text.parse().ok()).collect();
+        let seen = self.inner.router.seen(&peer);
+        Ok(driver::source(peer, seen, &told, &Neighbourhood::new(&self.inner.control, seen)))
+    }
+}
+
+/// Tells at every tick how far something is.
+async fn tell_meanwhile<T>(doing: impl Future<Output = T>, tick: &mut Interval, mut tell: impl FnMut()) -> T {
+    tokio::pin!(doing);
+    loop {
+        tokio::select! {
+            done = &mut doing => return done,
+            _ = tick.tick() => tell(),
+        }
+    }
+}
+
+fn not_fetched(name: &str, error: &FetchError) -> NodeError {
+    let unreachable = |(_, reason): &(_, SourceError)| matches!(reason, SourceError::Unreachable(_));
+    match error {
+        FetchError::NoSource { failures, .. } if failures.iter().all(unreachable) => {
+            NodeError::OutOfReach { what: name.to_owned() }
+        }
+        other => NodeError::Fetch { what: name.to_owned(), reason: other.to_string() },
+    }
+}

@@ -1,0 +1,279 @@
+//! Joining: from an invitation to a session's folder.
+
+mod files;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use driftless_protocol::agreed::block::Height;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::invitation::{Invitation, Ticket};
+use driftless_protocol::agreed::manifest::{DataFile, Held, Manifest, Schema, SignedManifest};
+use driftless_protocol::session::message::Message;
+use driftless_protocol::{Hash, PeerKey};
+use libp2p::Multiaddr;
+use tokio::time::Instant;
+
+use super::founding::{self, OWN_TEXTS};
+use super::{Node, NodeError};
+use crate::bandwidth::Caps;
+use crate::blobs::BlobStore;
+use crate::control::RequestError;
+use crate::engine::check_size;
+use crate::founding::texts::{self, Reads};
+use crate::session::wait::Scene;
+
+/// How long an invitation's addresses may take to answer.
+const ANSWER: Duration = Duration::from_secs(30);
+
+/// Whom one member turned away others may still let in: it may be behind.
+const OTHERS: Duration = Duration::from_secs(3);
+
+/// Whoever does not run the session is asked again after this long.
+const ASK_AGAIN: Duration = Duration::from_secs(5);
+
+/// Why a peer that answers gives no manifest.
+#[derive(Debug, thiserror::Error)]
+enum Wrong {
+    /// It tells this key nothing.
+    #[error(
+        "its members answer those alone who were invited. This invitation is for another key, was used by one, or was taken \
+         back: ask its founder for one"
+    )]
+    TurnedAway,
+    /// What it said is of no use.
+    #[error("{0}")]
+    Answer(String),
+}
+
+/// What joining is doing, for whoever waits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum JoinProgress {
+    /// The manifest is here and checked.
+    Manifest {
+        /// The session's name.
+        name: String,
+        /// The session and height that it was founded on.
+        parent: Option<(Hash, Height)>,
+    },
+    /// A file is being fetched.
+    Fetching {
+        /// Its name.
+        name: String,
+        /// Its length in bytes.
+        length: u64,
+    },
+    /// So much is here of all that is fetched.
+    Arrived {
+        /// Bytes that are here.
+        bytes: u64,
+        /// How many there are.
+        length: u64,
+    },
+    /// What this house brings is little.
+    FewRows {
+        /// Its rows.
+        rows: usize,
+    },
+    /// This peer will only follow.
+    OnlyFollows {
+        /// Why.
+        what: String,
+        /// What lets it train.
+        remedy: String,
+    },
+}
+
+/// Fewer rows than this say little, and weigh accordingly.
+const FEW_ROWS: usize = 30;
+
+/// How many rows some files have that fit the session's columns.
+async fn count_rows(files: Vec<PathBuf>, schema: Schema) -> Result<usize, NodeError> {
+    if files.is_empty() {
+        return Err(NodeError::PrivateData);
+    }
+    let read = tokio::task::spawn_blocking(move || driftless_tables::read(&files, &schema));
+    Ok(read.await.map_err(|error| NodeError::Crashed(error.to_string()))??.labels.len())
+}
+
+impl Node {
+    /// Fetches the manifest and the files of the invitation's session (or takes `data`, whose
+    /// hashes must match) and makes its folder.
+    pub async fn join(
+        &self,
+        invitation: &Invitation,
+        data: Vec<PathBuf>,
+        caps: Caps,
+        progress: &mut (dyn FnMut(JoinProgress) + Send),
+    ) -> Result<Hash, NodeError> {
+        let session = invitation.session;
+        if self.inner.folder.session(session).exists() {
+            self.take_moved(session, data).await?;
+            return Ok(session);
+        }
+        let (manifest, peer) = self.fetch_manifest(invitation).await?;
+        let charter = Charter::new(manifest.manifest().clone())?;
+        let mut seats = invitation.seats.clone();
+        seats.sort_unstable();
+        let mut founding = charter.founding_seats();
+        founding.sort_unstable();
+        // Who was elected since is compared with the chain.
+        let grows = matches!(charter.manifest.committee, Committee::Elected { .. }) && invitation.height > 0;
+        if seats != founding && !grows {
+            return Err(NodeError::Committee);
+        }
+        check_size(&charter.manifest)?;
+        let parent = charter.manifest.origin.parent().map(|parent| (parent.session, parent.height));
+        progress(JoinProgress::Manifest { name: charter.manifest.name.clone(), parent });
+        let scene = Scene::new(&charter, self.key(), caps);
+        let issuer = charter.token_issuer().unwrap_or_default();
+        let contributes = |ticket: &Ticket| ticket.lets_contribute(charter.session, issuer, self.key());
+        if let Some((what, remedy)) =
+            scene.only_follows(&charter, invitation.ticket.as_ref().is_some_and(contributes))
+        {
+            progress(JoinProgress::OnlyFollows { what, remedy });
+        }
+        let are_own = !data.is_empty();
+        let mut files = self.fetch_files(&charter, peer, data, caps, progress).await?;
+        if are_own {
+            files.data = self.own_texts(&charter.manifest, files.data).await?;
+        }
+        if let (true, Some(schema)) = (charter.manifest.data.is_private(), charter.manifest.data.schema()) {
+            // Before anything is made: another file may fit.
+            let rows = count_rows(files.data.clone(), schema.clone()).await?;
+            if rows < FEW_ROWS {
+                progress(JoinProgress::FewRows { rows });
+            }
+        }
+        let this = self.clone();
+        let is_public = !charter.manifest.data.is_private();
+        let made = tokio::task::spawn_blocking(move || this.found(&manifest, &files)).await;
+        if is_public {
+            // They are blobs now, as everybody has them.
+            let _ = std::fs::remove_dir_all(self.inner.folder.session(session).path().join(OWN_TEXTS));
+        }
+        made.map_err(|error| NodeError::Crashed(error.to_string()))?
+    }
+
+    /// Files of one's own that lie elsewhere now.
+    async fn take_moved(&self, session: Hash, data: Vec<PathBuf>) -> Result<(), NodeError> {
+        let folder = self.inner.folder.session(session);
+        let manifest = folder.manifest()?;
+        if !manifest.manifest().data.is_private() || data.is_empty() {
+            return Ok(());
+        }
+        let data = self.own_texts(manifest.manifest(), data).await?;
+        founding::keep_private_list(&BlobStore::open(folder.blobs())?, &data)?;
+        // Those that took the place of others before.
+        let old = std::fs::read_dir(folder.path().join(OWN_TEXTS)).into_iter().flatten().flatten();
+        old.map(|entry| entry.path()).filter(|path| !data.contains(path)).for_each(|path| {
+            let _ = std::fs::remove_file(path);
+        });
+        Ok(())
+    }
+
+    /// Texts of one's own as plain ones, in the session's folder where they are not.
+    async fn own_texts(&self, manifest: &Manifest, data: Vec<PathBuf>) -> Result<Vec<PathBuf>, NodeError> {
+        if !manifest.model.is_of_texts() || data.is_empty() {
+            return Ok(data);
+        }
+        let folder = self.inner.folder.session(manifest.id());
+        let blob = |file: &DataFile| folder.blobs().join(file.root.to_string());
+        let (tokenizer, companions) =
+            (manifest.tokenizer.as_ref().map(blob), manifest.origin.companions().map(blob));
+        let own = folder.path().join(OWN_TEXTS);
+        let listed = match manifest.data.held() {
+            Held::ByAll { files, .. } => files.to_vec(),
+            Held::ByEach { .. } => Vec::new(),
+        };
+        let made = tokio::task::spawn_blocking(move || {
+            let reads = Reads { tokenizer: tokenizer.as_deref(), companions: companions.as_deref() };
+            texts::plain(&data, &listed, reads, &own)
+        });
+        Ok(made.await.map_err(|error| NodeError::Crashed(error.to_string()))??)
+    }
+
+    async fn fetch_manifest(&self, invitation: &Invitation) -> Result<(SignedManifest, PeerKey), NodeError> {
+        let addresses = invitation.addresses.iter().filter_map(|address| address.parse().ok());
+        let peers: Vec<(Option<PeerKey>, Multiaddr)> = addresses.map(|address| (None, address)).collect();
+        let entrances = self.keep(&peers);
+        tokio::select! {
+            answer = self.ask_around(invitation) => answer,
+            () = entrances.keep_knocking() => unreachable!("it knocks until somebody has the manifest"),
+        }
+    }
+
+    /// Asks whoever is connected, now and later, for the session's manifest.
+    async fn ask_around(&self, invitation: &Invitation) -> Result<(SignedManifest, PeerKey), NodeError> {
+        let mut wrong: Option<Wrong> = None;
+        let mut elsewhere: BTreeMap<PeerKey, Option<IpAddr>> = BTreeMap::new();
+        let mut connected = self.inner.router.connected();
+        let mut deadline = Instant::now() + ANSWER;
+        loop {
+            let peers = connected.borrow_and_update().clone();
+            for (peer, seen) in peers {
+                match self.ask_manifest(invitation, peer).await {
+                    Ok(Some(manifest)) => return Ok((manifest, peer)),
+                    // It may only just have been started.
+                    Ok(None) => {
+                        elsewhere.insert(peer, seen.address);
+                    }
+                    Err(reason) => {
+                        if matches!(reason, Wrong::TurnedAway) {
+                            deadline = deadline.min(Instant::now() + OTHERS);
+                        }
+                        wrong = Some(reason);
+                    }
+                }
+            }
+            let now = Instant::now();
+            if now >= deadline {
+                let mut tried = self.inner.router.tried();
+                elsewhere.into_values().for_each(|ip| tried.elsewhere(ip));
+                return Err(match wrong {
+                    Some(reason) => {
+                        NodeError::Fetch { what: "the manifest".into(), reason: reason.to_string() }
+                    }
+                    None => NodeError::Unreachable(tried.text()),
+                });
+            }
+            let _ = tokio::time::timeout_at(deadline.min(now + ASK_AGAIN), connected.changed()).await;
+        }
+    }
+
+    /// The manifest, if the peer runs the session.
+    async fn ask_manifest(
+        &self,
+        invitation: &Invitation,
+        peer: PeerKey,
+    ) -> Result<Option<SignedManifest>, Wrong> {
+        let session = invitation.session;
+        let mut question = Message::GetManifest;
+        loop {
+            let reply = match self.inner.control.request(session, peer, question.to_bytes()).await {
+                Ok(reply) => reply,
+                Err(RequestError::BadReply(reason)) => return Err(Wrong::Answer(reason)),
+                Err(_) => return Ok(None),
+            };
+            let answer =
+                Message::from_reply_bytes(&reply).map_err(|error| Wrong::Answer(error.to_string()))?;
+            question = match (answer, question, &invitation.ticket) {
+                (Message::Manifest(bytes), ..) => {
+                    return SignedManifest::open(&bytes, session)
+                        .map(Some)
+                        .map_err(|error| Wrong::Answer(error.to_string()));
+                }
+                // Only those who were invited are told anything: it shows that, and asks again.
+                (Message::Refused, Message::GetManifest, Some(ticket)) => {
+                    Message::Show(ticket.admit(session, self.key()))
+                }
+                (Message::Hello { .. }, Message::Show(_), _) => Message::GetManifest,
+                (Message::Refused, ..) => return Err(Wrong::TurnedAway),
+                _ => return Err(Wrong::Answer("it answered something else".into())),
+            };
+        }
+    }
+}

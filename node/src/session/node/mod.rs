@@ -1,0 +1,351 @@
+//! A running node: one identity, one control plane, any number of sessions.
+
+mod discovery;
+mod error;
+mod founding;
+mod guests;
+mod inviting;
+mod joining;
+mod prepared;
+mod router;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use driftless_protocol::agreed::block::Height;
+use driftless_protocol::agreed::invitation::{Invitation, Ticket};
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::session::event::{Command, Ending, Input};
+use driftless_protocol::{Hash, PeerKey};
+use libp2p::Multiaddr;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+
+use super::driver::{self, Channels, Driver, DriverError, Members, Parts};
+use super::wait::Scene;
+use crate::bandwidth::Caps;
+use crate::blobs::{DataPlane, Hooks, Welcome};
+use crate::control::{Control, ControlConfig, Limits};
+use crate::engine::device::Compute;
+use crate::engine::thread::ComputeWorker;
+use crate::store::thread::StoreThread;
+use crate::store::{Folder, FolderLock};
+use discovery::acquaintances::Acquaintances;
+use discovery::data_ports::DataPorts;
+use discovery::met;
+use prepared::Prepared;
+use router::Router;
+
+pub use super::driver::{SessionEvent, SessionStatus};
+pub use discovery::listen::{EVERYWHERE, Listen, Reach};
+pub(crate) use discovery::neighbourhood::Neighbourhood;
+pub use error::NodeError;
+pub use founding::{FoundingFiles, genesis_state};
+pub use guests::Wish;
+pub use joining::JoinProgress;
+
+/// Events that wait for whoever shows a session.
+const EVENTS: usize = 4096;
+
+/// How a node runs.
+#[derive(Debug, Clone)]
+pub struct NodeOptions {
+    /// The data folder.
+    pub dir: PathBuf,
+    /// Where it listens.
+    pub listen: Listen,
+    /// Addresses that others should dial, where the sockets' own are not those.
+    pub advertise: Vec<Multiaddr>,
+}
+
+/// How one session runs.
+#[derive(Debug, Clone)]
+pub struct SessionOptions {
+    /// Contribute, or only follow.
+    pub contribute: bool,
+    /// Take a seat if elected, once others dialled this peer.
+    pub stand: bool,
+    /// The invitation's height, and who voted then.
+    pub invited: Option<(Height, Vec<PeerKey>)>,
+    /// The invitation's ticket.
+    pub ticket: Option<Ticket>,
+    /// Keep every blob.
+    pub keep_history: bool,
+    /// Stream-0 slots between two checkpoints.
+    pub checkpoint_every: u32,
+    /// Bytes that may be written in a day; snapshots and checkpoints are rarer where it takes that.
+    pub writes_per_day: u64,
+    /// Peers to dial and keep.
+    pub peers: Vec<(Option<PeerKey>, Multiaddr)>,
+    /// What its engine may use.
+    pub compute: Compute,
+    /// Caps on its data plane.
+    pub caps: Caps,
+}
+
+/// A running node; cheap to clone.
+#[derive(Clone)]
+pub struct Node {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    advertise: Vec<Multiaddr>,
+    data_ports: DataPorts,
+    folder: Folder,
+    /// Held as long as the node lives.
+    _lock: FolderLock,
+    signer: Signer,
+    seed: [u8; 32],
+    control: Control,
+    router: Router,
+    /// What invitations name, by session.
+    invited: Mutex<BTreeMap<Hash, (Height, Hash)>>,
+}
+
+/// A running session.
+pub struct SessionHandle {
+    /// Its id.
+    pub session: Hash,
+    /// What happens; drain it.
+    pub events: mpsc::Receiver<SessionEvent>,
+    /// The session at a glance.
+    pub status: watch::Receiver<SessionStatus>,
+    commands: mpsc::Sender<Input>,
+    task: JoinHandle<Result<Ending, DriverError>>,
+}
+
+/// Sends commands to a running session; cheap to clone.
+#[derive(Clone)]
+pub struct SessionControl(mpsc::Sender<Input>);
+
+impl SessionControl {
+    /// Asks the session for something. False if it ended.
+    pub async fn command(&self, command: Command) -> bool {
+        self.0.send(Input::Command(command)).await.is_ok()
+    }
+
+    /// Asks for a new committee of these voters; the founder alone can. False if the session ended.
+    pub async fn reseat(&self, seats: Vec<PeerKey>) -> bool {
+        self.0.send(Input::Reseat(seats)).await.is_ok()
+    }
+
+    /// Takes back a peer's place, or an invitation by its ticket's key. False if the session ended.
+    pub async fn revoke(&self, key: PeerKey) -> bool {
+        self.0.send(Input::Revoke(key)).await.is_ok()
+    }
+}
+
+impl SessionHandle {
+    /// A handle for commands alone.
+    pub fn control(&self) -> SessionControl {
+        SessionControl(self.commands.clone())
+    }
+
+    /// Asks the session for something. False if it ended.
+    pub async fn command(&self, command: Command) -> bool {
+        self.control().command(command).await
+    }
+
+    /// Waits for the end; events that nobody took are dropped.
+    pub async fn wait(self) -> Result<Ending, NodeError> {
+        drop(self.events);
+        Ok(self.task.await.map_err(|error| NodeError::Crashed(error.to_string()))??)
+    }
+}
+
+impl Node {
+    /// Takes the folder's lock and identity and starts the control plane.
+    pub async fn start(options: NodeOptions) -> Result<Node, NodeError> {
+        let folder = Folder::create(&options.dir)?;
+        let _lock = folder.lock()?;
+        let signer = folder.identity_or_new()?;
+        let seed = signer.seed();
+        let NodeOptions { listen, advertise, .. } = options;
+        let (listen, data_listen) = listen.resolve(&folder)?;
+        let config = ControlConfig {
+            seed,
+            listen,
+            external: advertise.clone(),
+            agent: concat!("driftless/", env!("CARGO_PKG_VERSION")).to_string(),
+            limits: Limits::default(),
+        };
+        let (control, events) = Control::start(config).await?;
+        let router = Router::start(control.clone(), events);
+        let invited = Mutex::default();
+        let data_ports = DataPorts::from(data_listen);
+        let inner = Inner { advertise, data_ports, folder, _lock, signer, seed, control, router, invited };
+        Ok(Node { inner: Arc::new(inner) })
+    }
+
+    /// This peer's key.
+    pub fn key(&self) -> PeerKey {
+        self.inner.signer.key()
+    }
+
+    /// This peer's signer.
+    pub fn signer(&self) -> &Signer {
+        &self.inner.signer
+    }
+
+    /// The data folder.
+    pub fn folder(&self) -> &Folder {
+        &self.inner.folder
+    }
+
+    /// From the next `open` on, a session ends with an error if its chain has another block at the invitation's
+    /// height.
+    pub fn require_block_of(&self, invitation: &Invitation) {
+        // The genesis state is the manifest's.
+        if invitation.height > 0 {
+            let mut invited = self.inner.invited.lock().unwrap_or_else(PoisonError::into_inner);
+            invited.insert(invitation.session, (invitation.height, invitation.block));
+        }
+    }
+
+    /// Starts a session of this folder.
+    pub async fn open(&self, session: Hash, options: SessionOptions) -> Result<SessionHandle, NodeError> {
+        let this = self.clone();
+        let prepared = tokio::task::spawn_blocking({
+            let options = options.clone();
+            move || Prepared::load(&this.inner, session, &options)
+        });
+        let prepared = prepared.await.map_err(|error| NodeError::Crashed(error.to_string()))??;
+        self.run(prepared, options).await
+    }
+
+    async fn run(&self, prepared: Prepared, mut options: SessionOptions) -> Result<SessionHandle, NodeError> {
+        let Prepared { charter, manifest, store, sweep, session: make_session, engine } = prepared;
+        let inner = &self.inner;
+        let scene = Scene::new(&charter, self.key(), options.caps);
+        options.contribute &= scene.slow.is_none();
+        if charter.token_issuer() == Some(self.key()) {
+            // It may have been away for so long that it has to come back like anybody.
+            options.ticket.get_or_insert_with(|| Ticket::issue(&inner.signer, charter.session, 0));
+        }
+        let origin = Instant::now();
+        let mut session = make_session.make(&inner.signer, &options);
+        session.declare_rows(u32::try_from(engine.held_rows()).unwrap_or(u32::MAX));
+        if !engine.is_private() {
+            // A budget is for updates: what the model says of rows that are held back would come on top.
+            session.tell_others_of_held_out();
+        }
+        let id = charter.session;
+        let reader = store.reader();
+        let members = Arc::new(Members::new(&charter, session.state(), session.status().head));
+        // Whoever joins has to fetch before anybody knows it; pushing is for those who are in.
+        let hooks = Hooks { welcome: welcome(members.clone()), accept: acceptance(members.clone()) };
+        let (plane, blobs) = inner.data_ports.bind(|listen| {
+            DataPlane::bind(listen, inner.seed, reader.blobs().clone(), options.caps, hooks.clone())
+        })?;
+        let data_port = plane.local_addr().map_or(0, |at| at.port());
+        plane.also_serve(reader.pages().clone());
+        plane.admit_links(charter.manifest.slowest_link);
+        let (answers, inputs) = mpsc::channel(driver::INPUTS);
+        let worker = ComputeWorker::start(engine, &charter, answers.clone())?;
+        let parts = Parts {
+            folder: inner.folder.session(id),
+            hello: self.data_addresses(&plane),
+            admittance: options.ticket.as_ref().map(|ticket| ticket.admit(id, self.key())),
+            stand: options.stand,
+            neighbours: {
+                let router = inner.router.clone();
+                Arc::new(move || router.addresses())
+            },
+            control: inner.control.clone(),
+            plane,
+            store: StoreThread::start(store, sweep).map_err(NodeError::Thread)?,
+            members: members.clone(),
+            reader,
+            worker: Some(worker),
+            manifest: Arc::new(manifest),
+            charter,
+            invited: inner.invited.lock().unwrap_or_else(PoisonError::into_inner).get(&id).copied(),
+            scene,
+        };
+        let (event_sender, events) = mpsc::channel(EVENTS);
+        let (commands, command_receiver) = mpsc::channel(16);
+        let first = parts.first_status(session.status());
+        let (status_sender, status) = watch::channel(first);
+        let net = inner.router.attach(id).await;
+        let known = members.clone();
+        inner.control.recognise(id, Arc::new(move |peer| known.knows(peer)));
+        inner.control.join_session(id).await;
+        let driver = Driver::new(session, parts, answers, event_sender, status_sender, origin);
+        let channels = Channels { inputs, net, blobs, commands: command_receiver };
+        let entrances = self.keep(&options.peers);
+        let folder = inner.folder.session(id);
+        for (peer, addresses) in met::read(&folder) {
+            inner.control.keep(peer, addresses);
+        }
+        let router = inner.router.clone();
+        let control = inner.control.clone();
+        let data_ports = inner.data_ports.clone();
+        let acquaintances = Acquaintances {
+            own: self.key(),
+            session: id,
+            control: control.clone(),
+            router: router.clone(),
+            members: members.clone(),
+            entrances,
+        };
+        let in_time = guests::revoke_in_time(folder.clone(), commands.downgrade());
+        let keeper = met::Keeper { folder, router: router.clone(), control: control.clone(), members };
+        let task = tokio::spawn(async move {
+            let outcome = tokio::select! {
+                outcome = driver.run(channels) => outcome,
+                () = in_time => unreachable!("it looks as long as the session runs"),
+                () = keeper.run() => unreachable!("it keeps the list as long as the session runs"),
+                () = acquaintances.run() => unreachable!("it looks as long as the session runs"),
+            };
+            keeper.finish().await;
+            data_ports.release(data_port);
+            router.detach(id).await;
+            control.leave_session(id).await;
+            outcome
+        });
+        Ok(SessionHandle { session: id, events, status, commands, task })
+    }
+
+    /// Stops the control plane; sessions should have ended before.
+    pub async fn shutdown(self) {
+        self.inner.control.clone().shutdown().await;
+    }
+}
+
+fn welcome(members: Arc<Members>) -> Arc<dyn Fn(PeerKey) -> Welcome + Send + Sync> {
+    Arc::new(move |peer| match members.hears(&peer) {
+        true if members.knows(&peer) => Welcome::Member,
+        true => Welcome::Stranger,
+        false => Welcome::No,
+    })
+}
+
+fn acceptance(members: Arc<Members>) -> Arc<dyn Fn(PeerKey, Hash, u64) -> bool + Send + Sync> {
+    Arc::new(move |from, root, length| members.take(&from, &root, length))
+}
+
+impl Parts {
+    fn first_status(&self, status: driftless_protocol::session::Status) -> SessionStatus {
+        SessionStatus {
+            session: self.charter.session,
+            name: self.charter.manifest.name.clone(),
+            status,
+            loss: None,
+            steps_per_second: 0.0,
+            tokens_per_second: 0.0,
+            bytes_sent: 0,
+            bytes_received: 0,
+            disk_use: Default::default(),
+            connected: 0,
+            wait: None,
+            warning: None,
+            disk: None,
+            ended: None,
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Everything of a session that is read from disk before it runs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use driftless_protocol::Hash;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::state::State;
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::session::{Options, Session};
+
+use super::{Inner, NodeError, SessionOptions, founding, genesis_state};
+use crate::engine::privacy::Privacy;
+use crate::engine::{RAMP, TrainerEngine, check_size, data_for};
+use crate::store::thread::Sweep;
+use crate::store::{Options as StoreOptions, SessionStore};
+
+/// A download that was broken off is gone on with for so long; then its pages are swept up.
+const BROKEN_OFF: Duration = Duration::from_secs(24 * 3600);
+
+/// A session that can begin.
+pub(super) struct Prepared {
+    pub charter: Arc<Charter>,
+    pub manifest: Vec<u8>,
+    pub store: SessionStore,
+    pub sweep: Sweep,
+    pub session: SessionSeed,
+    pub engine: TrainerEngine,
+}
+
+pub(super) struct SessionSeed {
+    charter: Arc<Charter>,
+    genesis: State,
+    recovered: driftless_protocol::session::event::Recovered,
+}
+
+impl SessionSeed {
+    pub fn make(self, signer: &Signer, options: &SessionOptions) -> Session {
+        let options = Options {
+            contribute: options.contribute,
+            // A candidate can be dialled: that is known once somebody did.
+            stand: if options.stand { None } else { Some(false) },
+            invited: options.invited.clone(),
+            ticket: options.ticket.clone(),
+            keep_history: options.keep_history,
+            checkpoint_every: options.checkpoint_every,
+            writes_per_day: options.writes_per_day,
+        };
+        let now = driftless_protocol::basics::time::Time(0);
+        let genesis = self.genesis;
+        Session::restore(now, self.charter, signer.clone(), options, || genesis, self.recovered)
+    }
+}
+
+impl Prepared {
+    pub fn load(inner: &Inner, session: Hash, options: &SessionOptions) -> Result<Prepared, NodeError> {
+        let folder = inner.folder.session(session);
+        let manifest = folder.manifest()?;
+        let charter = Arc::new(Charter::new(manifest.manifest().clone())?);
+        let store_options = StoreOptions { keep_history: options.keep_history, ..StoreOptions::default() };
+        let cache = folder.path().join("tokens");
+        let privacy = Privacy::open(folder.path())?;
+        let (store, recovered) = SessionStore::open(folder, &charter, store_options)?;
+        if let Some(block) = recovered.snapshot.as_ref().and_then(|snapshot| snapshot.block.as_ref())
+            && !store.committees(&charter).certifies(&charter, block)
+        {
+            return Err(NodeError::Uncertified { height: block.block.height });
+        }
+        for warning in store.warnings() {
+            tracing::warn!("{warning}");
+        }
+        let sweep = sweep_of(&charter);
+        match store.sweep(&sweep.pinned, BROKEN_OFF) {
+            Ok(0) => {}
+            Ok(gone) => tracing::info!(gone, "blobs that nobody needs were deleted"),
+            Err(error) => tracing::warn!(%error, "blobs that nobody needs could not be deleted"),
+        }
+        check_size(&charter.manifest)?;
+        let reader = store.reader();
+        let read = |root: &Hash| reader.page(root).map_err(|error| error.to_string());
+        let genesis = genesis_state(&charter, read)?;
+        let files = founding::data_paths(&charter, &reader)?;
+        let tokenizer = charter.manifest.tokenizer.as_ref().map(|file| reader.blobs().path(&file.root));
+        let data = data_for(&charter, &files, tokenizer.as_deref(), &cache)?;
+        let mut engine = TrainerEngine::new(&charter, data, &options.compute)?;
+        if let Some(base) = charter.manifest.origin.base() {
+            engine.set_base(&reader.blobs().path(&base.root))?;
+        }
+        engine.save_in(store.engine_files());
+        engine.keep_private(privacy);
+        if charter.manifest.data.is_private() && charter.manifest.model.is_of_texts() {
+            engine.watch(&files);
+        }
+        let at_genesis = recovered.blocks.is_empty()
+            && recovered.snapshot.as_ref().is_none_or(|snapshot| snapshot.height() == 0);
+        // Where the learning rate does not warm up, a fresh optimizer has to.
+        let warms_up = charter.manifest.origin.parent().is_none();
+        let begins = at_genesis && warms_up && charter.founding_seats().contains(&inner.signer.key());
+        if !begins && recovered.checkpoint.is_none() {
+            engine.ramp(RAMP);
+        }
+        let seed = SessionSeed { charter: charter.clone(), genesis, recovered };
+        Ok(Prepared { charter, manifest: manifest.to_bytes(), store, sweep, session: seed, engine })
+    }
+}
+
+/// What stays when the session's blobs are swept up. A slot is decided soon after its deadline, so
+/// what is much older than the longest belongs to none that is open.
+fn sweep_of(charter: &Charter) -> Sweep {
+    let longest = Duration::from_micros(charter.manifest.deadline.maximum.0);
+    Sweep { pinned: founding::named_blobs(charter), grace: 2 * longest + Duration::from_secs(300) }
+}

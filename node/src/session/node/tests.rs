@@ -1,0 +1,276 @@
+//! Four nodes in one process, over real sockets and disks.
+
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use driftless_protocol::agreed::block::Guest;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::circle::Cipher;
+use driftless_protocol::agreed::committee::{Committee, QuorumRule};
+use driftless_protocol::agreed::invitation::Ticket;
+use driftless_protocol::agreed::manifest::{
+    Admission, Data, DataFile, DeadlineBounds, Manifest, SignedManifest, TABLE_RULES, Training,
+};
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::method::Method;
+use driftless_protocol::model::{GptShape, Model};
+use driftless_protocol::session::event::{Ending, Event};
+use driftless_protocol::session::message::Message;
+use driftless_protocol::{Hash, PeerKey};
+use libp2p::Multiaddr;
+
+use super::{FoundingFiles, Listen, Node, NodeOptions, SessionHandle, SessionOptions};
+use crate::bandwidth::Caps;
+use crate::blobs::{BlobStore, DataPlane, Hooks, Source, Welcome};
+use crate::engine::device::Compute;
+use crate::session::driver::NetEvent;
+use crate::store::Folder;
+
+const TEXT: &[u8] = driftless_compute::TINY_SHAKESPEARE;
+
+fn manifest(keys: Vec<PeerKey>, stop_at: u64) -> Manifest {
+    let corpus = driftless_compute::Corpus::embedded(TEXT, 32, [7; 32]).unwrap();
+    let file = DataFile { name: "text".into(), length: TEXT.len() as u64, root: Hash::of(TEXT) };
+    let data = Data::Public { files: vec![file], samples_per_epoch: corpus.samples() };
+    let mut preset = Manifest::preset("gpt:tiny").unwrap();
+    preset.model = Model::Gpt(GptShape { layers: 2, heads: 2, width: 32, context: 32, vocabulary: 256 });
+    let Method::StreamingDiLoCo(method) = &mut preset.method else { unreachable!() };
+    (method.fragments, method.period) = (2, 4);
+    preset.training =
+        Training { batch: 4, learning_rate: 3e-3, warmup: 0.05, budget_tokens: stop_at, ..preset.training };
+    let mut manifest = Manifest {
+        name: "test".into(),
+        seed: [7; 32],
+        stop_at: Some(stop_at),
+        deadline: DeadlineBounds { minimum: Span::seconds(5), maximum: Span::seconds(15) },
+        ..preset.manifest(Committee::Named { keys, quorum: QuorumRule::TwoThirds }, data)
+    };
+    let genesis = Charter::new(manifest.clone()).unwrap().genesis_state().digest();
+    manifest.genesis = genesis;
+    manifest
+}
+
+struct Peer {
+    node: Node,
+    address: Multiaddr,
+}
+
+async fn start(dir: PathBuf) -> Peer {
+    let control = vec!["/ip4/127.0.0.1/udp/0/quic-v1".parse().unwrap()];
+    let listen = Listen::At { control, data: "127.0.0.1:0".parse().unwrap() };
+    let options = NodeOptions { dir, listen, advertise: Vec::new() };
+    let node = Node::start(options).await.unwrap();
+    let address = node.listen_addresses()[0].clone();
+    Peer { node, address }
+}
+
+fn options(peers: Vec<(Option<PeerKey>, Multiaddr)>) -> SessionOptions {
+    SessionOptions {
+        contribute: true,
+        stand: false,
+        invited: None,
+        ticket: None,
+        keep_history: true,
+        checkpoint_every: 4,
+        writes_per_day: driftless_protocol::session::WRITES_PER_DAY,
+        peers,
+        compute: Compute::cpu(1),
+        caps: Caps::default(),
+    }
+}
+
+/// Every (height, digest) that a session certified until it ended, and its validation loss.
+async fn watch(mut handle: SessionHandle) -> (Vec<(u64, Hash)>, Option<f64>, Ending) {
+    let (mut blocks, mut loss) = (Vec::new(), None);
+    while let Some(event) = handle.events.recv().await {
+        match event.event {
+            Event::Block { height, digest, .. } => blocks.push((height, digest)),
+            Event::Evaluated { loss: found, .. } => loss = Some(found),
+            Event::Warning(text) => eprintln!("warning: {text}"),
+            _ => {}
+        }
+    }
+    (blocks, loss, handle.wait().await.unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn four_nodes_train_a_text_and_end_with_the_same_bits() {
+    let folder = tempfile::tempdir().unwrap();
+    let text = folder.path().join("text");
+    std::fs::write(&text, TEXT).unwrap();
+    let dirs: Vec<PathBuf> = (0..4).map(|i| folder.path().join(format!("peer-{i}"))).collect();
+    let signers: Vec<Signer> =
+        dirs.iter().map(|dir| Folder::create(dir).unwrap().identity_or_new().unwrap()).collect();
+    let mut keys: Vec<PeerKey> = signers.iter().map(Signer::key).collect();
+    keys.sort_unstable();
+    // 6 stream-0 slots of 4 peers x 4 steps x 4 samples x 32 tokens.
+    let manifest = SignedManifest::seal(manifest(keys, 6 * 4 * 4 * 4 * 32), &signers[0]).unwrap();
+    let mut peers = Vec::new();
+    for dir in dirs {
+        peers.push(start(dir).await);
+    }
+    let files = FoundingFiles { data: vec![text], ..FoundingFiles::default() };
+    let known: Vec<(Option<PeerKey>, Multiaddr)> =
+        peers.iter().map(|peer| (Some(peer.node.key()), peer.address.clone())).collect();
+    let mut running = Vec::new();
+    for peer in &peers {
+        let session = peer.node.found(&manifest, &files).unwrap();
+        let handle = peer.node.open(session, options(known.clone())).await.unwrap();
+        running.push(tokio::spawn(watch(handle)));
+    }
+    let mut outcomes = Vec::new();
+    for task in running {
+        outcomes.push(task.await.unwrap());
+    }
+    let (blocks, loss, _) = outcomes[0].clone();
+    assert!(blocks.len() >= 11, "two streams of six slots, the last one open: {blocks:?}");
+    assert!(loss.unwrap() < 5.0);
+    for (others, other_loss, ending) in &outcomes {
+        assert_eq!(*ending, Ending::Complete);
+        assert_eq!(*others, blocks);
+        assert_eq!(*other_loss, loss);
+    }
+    for peer in peers {
+        peer.node.shutdown().await;
+    }
+}
+
+/// A session of private data, with nobody in it but who founded it.
+struct Ward {
+    founder: Peer,
+    signer: Signer,
+    manifest: SignedManifest,
+    session: Hash,
+    running: SessionHandle,
+}
+
+async fn found_ward(folder: &Path) -> Ward {
+    let text = folder.join("text");
+    std::fs::write(&text, TEXT).unwrap();
+    let dir = folder.join("founder");
+    let signer = Folder::create(&dir).unwrap().identity_or_new().unwrap();
+    let key = signer.key();
+    let manifest = Manifest {
+        rules: TABLE_RULES,
+        committee: Committee::Steward { key },
+        admission: Admission::Invitation { issuer: key },
+        data: Data::Private { max_tokens_per_slot: 1 << 20 },
+        stop_at: None,
+        ..manifest(vec![key], 1 << 20)
+    };
+    let genesis = Charter::new(manifest.clone()).unwrap().genesis_state().digest();
+    let manifest = SignedManifest::seal(Manifest { genesis, ..manifest }, &signer).unwrap();
+    let founder = start(dir).await;
+    let files = FoundingFiles { data: vec![text], ..FoundingFiles::default() };
+    let session = founder.node.found(&manifest, &files).unwrap();
+    let running = founder.node.open(session, options(Vec::new())).await.unwrap();
+    Ward { founder, signer, manifest, session, running }
+}
+
+/// Somebody who was not invited, and is connected.
+async fn stranger_to(ward: &Ward, folder: &Path) -> Peer {
+    let stranger = start(folder.join("stranger")).await;
+    let key = ward.signer.key();
+    stranger.node.inner.control.dial(ward.founder.address.clone(), Some(key));
+    let mut connected = stranger.node.inner.router.connected();
+    connected.wait_for(|peers| peers.contains_key(&key)).await.unwrap();
+    stranger
+}
+
+/// What members gossip travels through others, and nobody hears more of it once a place or an invitation was taken back.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_members_understand_the_gossip_of_a_closed_session() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut ward = found_ward(folder.path()).await;
+    let stranger = stranger_to(&ward, folder.path()).await;
+    let mut events = stranger.node.inner.router.attach(ward.session).await;
+    stranger.node.inner.control.join_session(ward.session).await;
+    let mut hear = async || loop {
+        if let NetEvent::Message { bytes, gossip: Some(_), .. } = events.recv().await.unwrap() {
+            return bytes;
+        }
+    };
+    let charter = Charter::new(ward.manifest.manifest().clone()).unwrap();
+    let cipher = Cipher::new(&charter, None);
+    let heard = hear().await;
+    assert!(Message::from_bytes(&heard).is_err() && cipher.open(&heard).is_some());
+
+    assert!(ward.running.control().revoke(PeerKey([7; 32])).await);
+    let last = loop {
+        if let Event::Revoked { height, .. } = ward.running.events.recv().await.unwrap().event {
+            break height;
+        }
+    };
+    while let Some(message) = cipher.open(&hear().await) {
+        let Ok(Message::Block(certified)) = Message::from_bytes(&message) else { continue };
+        assert!(certified.block.height <= last, "who has the manifest alone hears of later blocks");
+    }
+    drop(ward.running);
+    stranger.node.shutdown().await;
+    ward.founder.node.shutdown().await;
+}
+
+/// Whoever was not invited to a session of private data is refused every question, on both planes, and the session goes on.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closed_session_answers_those_alone_who_were_invited() {
+    let folder = tempfile::tempdir().unwrap();
+    let ward = found_ward(folder.path()).await;
+    let stranger = stranger_to(&ward, folder.path()).await;
+    let Ward { founder, signer, manifest, session, mut running } = ward;
+    let key = signer.key();
+    let blob = loop {
+        let event = running.events.recv().await.unwrap();
+        if let Event::Announced { root, length, .. } = event.event {
+            break (root, length);
+        }
+    };
+
+    let ask = async |question: &Message| {
+        let reply = stranger.node.inner.control.request(session, key, question.to_bytes()).await.unwrap();
+        Message::from_reply_bytes(&reply).unwrap()
+    };
+    let own = stranger.node.key();
+    let [mine, anothers] =
+        [own, PeerKey([7; 32])].map(|joiner| Ticket::issue(&signer, session, 1).admit(session, joiner));
+    let forged = Ticket::issue(stranger.node.signer(), session, 1).admit(session, own);
+    let bound = Ticket::issue_to(Guest::Key(PeerKey([7; 32])), &signer, session, 2).admit(session, own);
+    let revoked = Ticket::issue(&signer, session, 3);
+    assert!(running.control().revoke(revoked.key()).await);
+    while !matches!(running.events.recv().await.unwrap().event, Event::Revoked { .. }) {}
+    let questions = [
+        Message::GetManifest,
+        Message::GetBlocks { from: 1 },
+        Message::GetSnapshot { since: 0 },
+        Message::GetPeers,
+        Message::GetStatements,
+        Message::DialBack,
+        Message::Hello { data: Vec::new(), known: false },
+        Message::Show(anothers),
+        Message::Show(forged),
+        Message::Show(bound),
+        Message::Show(revoked.admit(session, own)),
+    ];
+    for question in &questions {
+        assert_eq!(ask(question).await, Message::Refused, "{question:?}");
+    }
+    let store = Arc::new(BlobStore::open(folder.path().join("blobs")).unwrap());
+    let hooks = Hooks { welcome: Arc::new(|_| Welcome::No), accept: Arc::new(|_, _, _| false) };
+    let seed = stranger.node.inner.seed;
+    let (plane, _events) =
+        DataPlane::bind("127.0.0.1:0".parse().unwrap(), seed, store, Caps::default(), hooks).unwrap();
+    let ports = founder.node.inner.data_ports.taken().borrow().clone();
+    let addresses = ports.into_iter().map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect();
+    let source = Source { peer: key, addresses };
+    assert!(plane.fetch(blob.0, blob.1, vec![source.clone()]).await.is_err(), "a silo's update was served");
+
+    assert!(matches!(ask(&Message::Show(mine)).await, Message::Hello { .. }));
+    assert_eq!(ask(&Message::GetManifest).await, Message::Manifest(manifest.to_bytes()));
+    plane.fetch(blob.0, blob.1, vec![source]).await.unwrap();
+    assert!(running.events.recv().await.is_some(), "the session goes on");
+    plane.close().await;
+    drop(running);
+    stranger.node.shutdown().await;
+    founder.node.shutdown().await;
+}
