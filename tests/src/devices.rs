@@ -8,7 +8,7 @@ fn two_processors_and_two_cards_hold_the_same_bits_at_every_height() {
     mixed("--model gpt:2-2-32-16 --method streaming-diloco --period 5 --tokens 61440");
 }
 
-/// Cards measure what parameters are worth that a byte moved along directions of their own making (check B3).
+/// Cards measure what parameters are worth that a byte moved along directions of their own making.
 #[test]
 fn one_byte_per_sample_leads_processors_and_cards_to_the_same_bits() {
     mixed("--model gpt:1-1-8-8 --method spsa --period 8 --tokens 15360");

@@ -248,9 +248,9 @@ mod tests {
         rows.map(|(row, u)| u * row.iter().zip(v).map(|(o, v)| f64::from(*o) * v).sum::<f64>()).sum()
     }
 
-    /// The spec's check M1.
+    /// Newton-Schulz as Jordan et al. 2024 describe it.
     #[test]
-    fn m1_singular_values_come_near_one_and_the_scale_of_the_gradient_does_not_matter() {
+    fn singular_values_come_near_one_and_the_scale_of_the_gradient_does_not_matter() {
         for (rows, columns) in [(48, 48), (32, 128), (128, 32)] {
             let (x, u, v) = with_condition(rows, columns, 100.0);
             let o = ns5(&x, rows, columns);

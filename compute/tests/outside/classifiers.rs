@@ -46,7 +46,7 @@ fn train(trainer: &mut Trainer, steps: u64, peak: f32) {
     trainer.train(&positions, &rates).unwrap();
 }
 
-/// The digits of the spec's check C2: an independent model reached .975 to .983 with 8 peers.
+/// Handwritten digits: an independent model reached .975 to .983 with 8 peers.
 #[test]
 fn an_mlp_learns_digits() {
     let mut trainer = Trainer::new(engine(MLP, 1, 16, sgd()), digits()).unwrap();

@@ -37,7 +37,7 @@ fn eigenvalues_that_are_equal_close_or_zero() {
     assert_near(LogisticShape { inputs: 1, regularization: 0.25 }.smoothness(&[0.0]), 0.5);
 }
 
-/// The step ratios of the spec's check E4, Top-1 of 14 values: (L + L_QM xi) / (L + L_AM xi).
+/// The step ratios of Richtarik et al. 2024, Top-1 of 14 values: (L + L_QM xi) / (L + L_AM xi).
 #[test]
 fn step_ratios_of_error_feedback() {
     let rows = rows();

@@ -150,9 +150,9 @@ mod tests {
 
     const CO2: Co2 = Co2 { period: 12, eta: 1.0, beta: 0.0, phi: 1.0, penalty: false, codec: Codec::F32 };
 
-    /// C1: the largest stable eta c on a grid of hundredths.
+    /// The largest stable eta c on a grid of hundredths.
     #[test]
-    fn c1_the_largest_stable_step() {
+    fn the_largest_stable_step() {
         for (beta, largest) in [(0.0f32, 99), (0.2, 79), (0.5, 49), (0.6, 39), (0.9, 9)] {
             let stable = |hundredths: i32| {
                 let mut path = Co2 { beta, ..CO2 }.recursion(1.0, f64::from(hundredths) / 100.0);
@@ -167,9 +167,9 @@ mod tests {
         }
     }
 
-    /// C1: at eta c = (1 - beta)^2 / 4 both roots are (1 + beta) / 2. Values then go as (1 + k n) r^n.
+    /// At eta c = (1 - beta)^2 / 4 both roots are (1 + beta) / 2. Values then go as (1 + k n) r^n.
     #[test]
-    fn c1_the_spectral_radius_of_the_fastest_step() {
+    fn the_spectral_radius_of_the_fastest_step() {
         for beta in [0.0f32, 0.2, 0.5, 0.6, 0.9] {
             let b = f64::from(beta);
             let c = (1.0 - b) * (1.0 - b) / 4.0;

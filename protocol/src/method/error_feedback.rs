@@ -124,9 +124,9 @@ mod tests {
         assert_eq!((residual, bytes), before);
     }
 
-    /// The spec's check E2, as far as it is about EF14: three quadratics f_i = <a_i, x>^2 + |x|^2 / 4.
+    /// Where top-1 needs error feedback: three quadratics f_i = <a_i, x>^2 + |x|^2 / 4.
     #[test]
-    fn e2_top_1_alone_grows_and_with_error_feedback_converges() {
+    fn top_1_alone_grows_and_with_error_feedback_converges() {
         const A: [[f64; 3]; 3] = [[-3.0, 2.0, 2.0], [2.0, -3.0, 2.0], [2.0, 2.0, -3.0]];
         const GAMMA: f64 = 0.005_859_121;
         let product = |a: &[f64; 3], x: &[f64; 3]| a.iter().zip(x).map(|(a, x)| a * x).sum::<f64>();

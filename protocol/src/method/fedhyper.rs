@@ -204,7 +204,7 @@ mod tests {
         assert!(found.iter().zip(expected).all(|(a, b)| (a - b).abs() < 1e-6), "{found:?} {expected:?}");
     }
 
-    /// H1 of the specification.
+    /// The paper's rule, worked out by hand.
     #[test]
     fn rates_grow_while_updates_agree_and_shrink_when_they_turn_back() {
         let turning = [[1.0, 0.0], [1.0, 1.0], [-1.0, 0.0]];
@@ -214,7 +214,7 @@ mod tests {
         near(rates(Rate::local(Signal::Product, 0.01), turning), [0.01, 0.02, 0.01]);
     }
 
-    /// H1 again, with all that is replicated of it. An update of nothing leaves the rate as it is.
+    /// The same rule, with all that is replicated of it. An update of nothing leaves the rate as it is.
     #[test]
     fn a_session_knows_the_rate_by_the_length_of_the_last_direction() {
         let turning = [[1.0, 0.0], [0.0, 0.0], [1.0, 1.0], [-1.0, 0.0]];

@@ -1,4 +1,4 @@
-//! The specification's checks (streaming_diloco.md, S1 to S3), as far as they are arithmetic.
+//! Streaming DiLoCo (Douillard et al. 2025), as far as it is arithmetic.
 //!
 //! `Replica` drives the pure functions as a session does: a difference leaves when its fragment
 //! is due, the outer arrays move, and `tau` steps later theta is merged.
@@ -93,7 +93,7 @@ fn every_fragments_first_round_is_a_whole_period_and_turns_are_spread() {
 }
 
 #[test]
-fn s1_traffic_of_the_papers_table() {
+fn traffic_of_the_papers_table() {
     // One unit = 1 byte of 2^40; a parameter is 16 units in data parallel (what a ring moves per
     // step), 4 in Streaming DiLoCo, which sends everything once in H = 100 steps.
     let parameters: f64 = 1_273_495_552.0;
@@ -110,7 +110,7 @@ fn s1_traffic_of_the_papers_table() {
 }
 
 #[test]
-fn s1_our_fragments_send_every_parameter_once_per_period() {
+fn our_fragments_send_every_parameter_once_per_period() {
     let model = crate::model::Model::named("gpt:gpt2").unwrap();
     let layout = crate::model::layout::Layout::new(&model.tensors(), 4);
     let lengths = || layout.fragments.iter().map(|fragment| fragment.len as usize);
@@ -133,14 +133,14 @@ fn s2(tau: u32, alpha: f32, first: u32) -> [Vec<f32>; 2] {
 }
 
 #[test]
-fn s2_arithmetic_without_overlap() {
+fn arithmetic_without_overlap() {
     let [f0, f1] = s2(0, 0.0, 3);
     assert_eq!(f0, [1.0, -1.0, -3.0, -11.0, -13.0, -15.0, -17.0, -19.0]);
     assert_eq!(f1, [1.0, -1.0, -3.0, -5.0, -7.0, -9.0, -23.0, -25.0]);
 }
 
 #[test]
-fn s2_arithmetic_with_tau_1_and_alpha_a_half() {
+fn arithmetic_with_tau_1_and_alpha_a_half() {
     // The row counts the steps at which a result is applied, so the differences leave after 2, 5.
     let [f0, f1] = s2(1, 0.5, 2);
     assert_eq!(f0, [1.0, -1.0, -3.0, -6.0, -8.0, -10.0, -12.0, -14.0]);
@@ -204,7 +204,7 @@ fn isolated(peer: usize, steps: u64) -> Vec<Vec<f32>> {
 }
 
 #[test]
-fn s3_one_fragment_without_overlap_is_plain_diloco_bitwise() {
+fn one_fragment_without_overlap_is_plain_diloco_bitwise() {
     let (peers, period, eta, mu) = (3, 5, 0.7f32, 0.9f32);
     let mut replica = Replica::new(numbers(1, period, 0, 0.0, eta, mu), peers, vec![Toy::start()]);
     train(&mut replica, 40, |_| {});
@@ -235,7 +235,7 @@ fn s3_one_fragment_without_overlap_is_plain_diloco_bitwise() {
 }
 
 #[test]
-fn s3_one_peer_with_a_neutral_outer_step_is_plain_adamw() {
+fn one_peer_with_a_neutral_outer_step_is_plain_adamw() {
     let mut replica = Replica::new(numbers(1, 6, 0, 0.0, 1.0, 0.0), 1, vec![Toy::start()]);
     let alone = isolated(0, 24);
     train(&mut replica, 24, |replica| {
@@ -247,7 +247,7 @@ fn s3_one_peer_with_a_neutral_outer_step_is_plain_adamw() {
 }
 
 #[test]
-fn s3_alpha_1_is_isolated_training_bitwise() {
+fn alpha_1_is_isolated_training_bitwise() {
     let start = vec![Toy::start()[..10].to_vec(), Toy::start()[10..].to_vec()];
     let method = StreamingDiLoCo { codec: Codec::E3M0, ..numbers(2, 6, 1, 1.0, 0.7, 0.9) };
     let mut replica = Replica::new(method, 2, start.clone());

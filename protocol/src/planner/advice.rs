@@ -7,7 +7,7 @@
 use super::Plan;
 
 /// Losses in nats per byte at equal tokens, measured on `gpt:tiny` with the presets, four peers, 1,536,000 tokens
-/// (`driftless-sim table methods`; synchronous AdamW 1.86, synchronous Muon 1.63).
+/// (our own runs in docs/methods.md, each at its preset's rate).
 pub const MEASURED: [(&str, f64); 6] = [
     ("muloco", 1.74),
     ("streaming-diloco", 2.01),

@@ -1,4 +1,4 @@
-//! Events as lines of JSON, named as the product names them.
+//! Events as lines of JSON. Their names and fields are the simulator's own, not those of `driftless --json`.
 
 use driftless_protocol::session::event::Event;
 use serde_json::{Value, json};

@@ -44,7 +44,7 @@ pub struct Terms {
     pub seed: u64,
     /// Virtual time of a run.
     pub lasting: Span,
-    /// Slots do not wait for the slow (check D3).
+    /// Slots do not wait for the slow.
     pub decoupled: bool,
 }
 

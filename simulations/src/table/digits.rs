@@ -1,7 +1,7 @@
 //! Methods on handwritten digits: a perceptron of 64-64-10, 8 peers, gradient descent from 0.2 with a cosine, batch 16,
 //! 960 inner steps of each peer. Test accuracies against an independent reference.
 //!
-//! C2 is of CO2 beside averaging and SlowMo (Sun et al. 2024, Wang et al. 2020), E6 of error feedback. All but SlowMo are
+//! CO2 beside averaging and SlowMo (Sun et al. 2024, Wang et al. 2020), and error feedback. All but SlowMo are
 //! sessions of the product; SlowMo, which the product does not have, is a plain loop over the product's engine.
 //! Which rows are tested on makes more of a difference than what is compared, so the table's fixed shuffle is one
 //! whose test rows are as hard as the reference's for plain averaging (`compute/src/data/table`).

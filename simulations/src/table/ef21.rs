@@ -1,4 +1,4 @@
-//! Check E4: EF21 with the step of EF21-W against EF21 with its own, on `australian` (690 raw rows, cut into as many
+//! Richtarik et al. 2024: EF21 with the step of EF21-W against EF21 with its own, on `australian` (690 raw rows, cut into as many
 //! runs as there are peers), logistic regression with a regularizer that is not convex, Top-1.
 //!
 //! Encoding, what becomes of the g_j, their mean and the step are the product's, and so are gradients and smoothness
@@ -161,7 +161,7 @@ mod tests {
     /// The short form: everything but EF21 with its own step where every row is a peer, which takes 7 million
     /// gradients. The whole is `driftless-sim table ef21`.
     #[test]
-    fn e4_the_larger_step_saves_as_many_rounds_as_it_is_larger() {
+    fn the_larger_step_saves_as_many_rounds_as_it_is_larger() {
         for case in CASES {
             let whole = case.peers < ROWS;
             let found = case.run(whole, 1).unwrap();

@@ -1,4 +1,4 @@
-//! FedCompass beside FedAvg, FedAsync and FedBuff on handwritten digits of five clients: check F9.
+//! FedCompass beside FedAvg, FedAsync and FedBuff on handwritten digits of five clients.
 //!
 //! How many times as long as FedCompass each takes to an accuracy, as the geometric mean of paired seeds, beside an
 //! independent implementation's five seeds.

@@ -1,4 +1,4 @@
-//! FedHyper's learning rates on handwritten digits of five clients: checks H2 and H3.
+//! FedHyper's learning rates on handwritten digits of five clients.
 //!
 //! Rounds of 20 local steps each and a plain mean, beside an independent implementation; and FedCompass with a server's rate
 //! that follows the hypergradient.

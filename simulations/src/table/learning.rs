@@ -1,4 +1,4 @@
-//! Streaming DiLoCo's learning table (spec S4): `gpt:tiny` on the embedded text, 1.536M tokens in
+//! Streaming DiLoCo's learning table: `gpt:tiny` on the embedded text, 1.536M tokens in
 //! all, against an independent PyTorch reference.
 //!
 //! Streaming rows run through the real session in virtual time: `strict`, and links so fast that

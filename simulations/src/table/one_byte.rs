@@ -1,4 +1,4 @@
-//! Gradients of one byte on handwritten digits (check B2): a perceptron of 64-32-10, batches of 64, eps 1e-3, a rate
+//! Gradients of one byte on handwritten digits: a perceptron of 64-32-10, batches of 64, eps 1e-3, a rate
 //! that falls in a line, 20,000 forward passes.
 //!
 //! What is sent as bytes are sessions of the product with one peer. What it is compared with, slopes in full precision

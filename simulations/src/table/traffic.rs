@@ -1,5 +1,5 @@
 //! What a peer sends in a whole training: Streaming DiLoCo's traffic against data parallelism (arXiv
-//! 2501.18512, the specification's check S1), and what our codec makes of it.
+//! 2501.18512), and what our codec makes of it.
 
 use driftless_protocol::method::codec::Codec;
 
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn s1_the_papers_traffic_to_its_last_digit() {
+    fn the_papers_traffic_to_its_last_digit() {
         for row in ROWS {
             let ours = row.ours();
             assert!((ours.0 - row.paper.0).abs() < 0.005 && (ours.1 - row.paper.1).abs() < 0.00005);

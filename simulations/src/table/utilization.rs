@@ -1,5 +1,5 @@
 //! The bandwidth that a method needs to keep its machines computing: Streaming DiLoCo's Table 4
-//! (arXiv 2501.18512), by the cost model of the specification's check S5.
+//! (arXiv 2501.18512), by a cost model of steps and exchanges.
 //!
 //! A step of S seconds and L layers is a forward of S/(3L) per layer, then from the last layer to the
 //! first an activation backward (none for the first layer) and a weight backward of the same length.
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn s5_nearly_every_cell_of_the_papers_table_is_within_one_grid_step() {
+    fn nearly_every_cell_of_the_papers_table_is_within_one_grid_step() {
         let nominal = Bits { full: 16.0, few: 4.0 };
         assert_eq!((within(nominal, 1), within(nominal, 2)), (73, 75));
         assert_eq!(within(Bits { full: 13.25, few: 3.45 }, 1), 75);

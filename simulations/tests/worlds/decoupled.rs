@@ -1,6 +1,6 @@
 //! Decoupled pacing: nobody waits for the slowest, and nothing of theirs is lost.
 //!
-//! Source of the checks D1 to D4: Douillard et al. 2026, arXiv 2604.21428.
+//! Source: Douillard et al. 2026, arXiv 2604.21428.
 
 use driftless_protocol::agreed::manifest::Pacing;
 use driftless_protocol::basics::time::Span;
@@ -45,7 +45,7 @@ fn in_an_hour(setup: Setup) -> u64 {
 }
 
 #[test]
-fn d1_the_counted_tokens_are_the_sum_of_speeds() {
+fn the_counted_tokens_are_the_sum_of_speeds() {
     let per_step = 8;
     let sum = SPEEDS.iter().map(|step| 3_600_000 / step * per_step).sum::<u64>();
     let decoupled = in_an_hour(eight(1, SPEEDS));
@@ -62,7 +62,7 @@ fn d1_the_counted_tokens_are_the_sum_of_speeds() {
 
 /// The others go on as if nothing had happened, and what the frozen peer had done before is counted after.
 #[test]
-fn d4_a_peer_that_freezes_for_an_hour_holds_up_nobody_and_its_work_is_counted() {
+fn a_peer_that_freezes_for_an_hour_holds_up_nobody_and_its_work_is_counted() {
     // A slot takes ten minutes: in an hour it misses six, and may miss eight. One step takes it the hour.
     let steps = [20_000; 8];
     let heights = |frozen: bool| {
@@ -89,9 +89,9 @@ fn d4_a_peer_that_freezes_for_an_hour_holds_up_nobody_and_its_work_is_counted() 
     assert_eq!(world.certified().control.members.len(), 8, "it is a member still");
 }
 
-/// D2: what is learned from as many tokens does not depend on who computed them.
+/// What is learned from as many tokens does not depend on who computed them.
 #[test]
-fn d2_the_loss_is_that_of_peers_of_equal_speeds() {
+fn the_loss_is_that_of_peers_of_equal_speeds() {
     let loss = |steps: [u64; 8], decoupled: bool| {
         let mut setup = Setup::real(3, 8, "gpt:tiny", 8 * 12 * 64 * 12).unwrap();
         setup.method().period = 4;

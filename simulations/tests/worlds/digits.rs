@@ -1,4 +1,4 @@
-//! Checks C2 and E6 in a short form: one seed, few exchanges. The whole is `driftless-sim table digits`.
+//! CO2 and error feedback on digits in a short form: one seed, few exchanges. The whole is `driftless-sim table digits`.
 
 use driftless_sim::table::Progress;
 use driftless_sim::table::digits::{ALLOWED, Expected, ROWS, rows};
@@ -12,7 +12,7 @@ fn cell(name: &str, period: u32) -> (f64, Expected) {
 }
 
 #[test]
-fn c2_co2_learns_digits_and_numbers_outside_its_law_do_not() {
+fn co2_learns_digits_and_numbers_outside_its_law_do_not() {
     for name in ["average", "co2", "co2-unstable"] {
         let (found, expected) = cell(name, 48);
         assert!(expected.holds(found), "{name}: {found}, {expected:?}");
@@ -20,7 +20,7 @@ fn c2_co2_learns_digits_and_numbers_outside_its_law_do_not() {
 }
 
 #[test]
-fn e6_what_is_left_out_is_missed_and_error_feedback_brings_it_back() {
+fn what_is_left_out_is_missed_and_error_feedback_brings_it_back() {
     let (without, _) = cell("sparse-no-feedback", 12);
     for name in ["ef14", "sparse-loco"] {
         let (found, expected) = cell(name, 12);

@@ -50,7 +50,7 @@ fn a_graphics_card_that_stops_costs_the_work_that_was_not_counted() {
     assert!(counted(&world, 2).len() > 10, "{}", counted(&world, 2).len());
 }
 
-/// Spec S3, last item: after every certificate all outer copies are equal, bit for bit. The
+/// After every certificate all outer copies are equal, bit for bit. The
 /// checkers compare every peer's digest with the fold of the chain at every step; here once more
 /// value by value, with the product's engine.
 #[test]

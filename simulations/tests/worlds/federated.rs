@@ -109,7 +109,7 @@ fn silos_come_go_and_are_cut_off_in_the_middle() {
     }
 }
 
-/// FedHyper's rates are replicated, and whoever comes later has them as well (H4 of its specification).
+/// FedHyper's rates are replicated, and whoever comes later has them as well.
 #[test]
 fn rates_follow_rounds_alike_everywhere() {
     for (seed, follows) in

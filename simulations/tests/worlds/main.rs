@@ -10,7 +10,7 @@ mod crashes; // power cuts between any two outputs
 mod crowd; // more peers than can all know each other
 mod decoupled; // slots that do not wait for the slow
 mod determinism; // one seed, one trace
-mod digits; // checks C2 and E6
+mod digits; // CO2 and error feedback
 mod ef21; // and what is known of every member's gradient
 mod elections;
 mod endings; // stop_at
@@ -25,7 +25,7 @@ mod memory_faults;
 mod nat; // who can be dialled, and who cannot
 mod network; // jitter, loss, partitions, slow links
 mod old_copies;
-mod one_byte; // checks B2, B3 and B5
+mod one_byte; // batches of steps
 mod overlap; // rounds that hide an exchange
 mod pacing; // slow peers, overrun
 mod planned; // bytes that a plan foretells

@@ -1,4 +1,4 @@
-//! One byte per sample: batches of steps that one peer orders and all follow. Checks B2, B3 and B5.
+//! One byte per sample: batches of steps that one peer orders and all follow.
 
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::one_byte::{Directions, Estimator};
@@ -56,9 +56,9 @@ fn every_sample_of_a_quiet_world_is_listed_and_nobody_fetches_a_blob() {
     }
 }
 
-/// B3: whoever comes late replays the log, by blocks or from a snapshot on, to the same digest.
+/// Whoever comes late replays the log, by blocks or from a snapshot on, to the same digest.
 #[test]
-fn b3_a_late_joiner_replays_the_log_to_the_same_digest() {
+fn a_late_joiner_replays_the_log_to_the_same_digest() {
     for (seed, snapshot_every) in [(0, 1_000), (1, 1_000), (2, 4), (3, 4)] {
         let mut setup = setup(seed, 4, 12);
         setup.manifest.snapshot_every = snapshot_every;
@@ -71,9 +71,9 @@ fn b3_a_late_joiner_replays_the_log_to_the_same_digest() {
     }
 }
 
-/// B5: peers that come and go at any step do not stop the others, and no batch is lost.
+/// Peers that come and go at any step do not stop the others, and no batch is lost.
 #[test]
-fn b5_peers_come_and_go_at_any_step_and_the_log_has_no_gap() {
+fn peers_come_and_go_at_any_step_and_the_log_has_no_gap() {
     for seed in 0..24 {
         let mut setup = setup(seed, 5, 12);
         setup.peers.push(PeerSetup { start: at(1_000 + 130 * seed), ..PeerSetup::contributor() });
@@ -211,9 +211,9 @@ fn a_voter_that_disputes_alone_gives_in() {
     }
 }
 
-/// B2 in a short form: one seed. The whole is `driftless-sim table one-byte`.
+/// In a short form: one seed. The whole is `driftless-sim table one-byte`.
 #[test]
-fn b2_digits_are_learned_by_forward_passes_and_a_byte_for_each() {
+fn digits_are_learned_by_forward_passes_and_a_byte_for_each() {
     let losses = ["spsa", "fzoo", "spsa-plain", "spsa-f32"].map(|name| {
         let row = ROWS.iter().find(|row| row.name == name).unwrap();
         let outcome = row.run(row.rates[0], 2, &Progress::new(1)).unwrap();

@@ -1,7 +1,7 @@
 //! CO2 overlaps whole rounds: where an exchange takes no longer than a round's steps it costs nothing, and
 //! where it takes longer a round takes as long as the exchange.
 //!
-//! The check C3 of Sun et al., ICLR 2024, arXiv 2401.16265 (their tau is our `period`).
+//! The overlap of Sun et al., ICLR 2024, arXiv 2401.16265 (their tau is our `period`).
 
 use driftless_protocol::agreed::manifest::Preset;
 use driftless_protocol::basics::time::Span;
@@ -57,7 +57,7 @@ fn round(peers: usize, share: f64) -> [f64; 3] {
 }
 
 #[test]
-fn c3_a_round_takes_its_steps_or_its_exchange_whichever_is_longer() {
+fn a_round_takes_its_steps_or_its_exchange_whichever_is_longer() {
     for peers in [3, 4, 5, 7] {
         for share in [0.2, 0.5, 0.8, 1.25, 2.0] {
             let [steps, exchange, round] = round(peers, share);

@@ -1,4 +1,4 @@
-//! `driftless-bytes`: what a certified sample costs on the wire under one byte per sample (check B4).
+//! `driftless-bytes`: what a certified sample costs on the wire under one byte per sample.
 //!
 //! Every peer is a process in a network namespace of its own, and the kernel counts what goes through its interface:
 //! IP, UDP, QUIC, acknowledgements, lists, signatures, votes, blocks, gossip. The counts are read whenever a batch is

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn e1_xi() {
+    fn xi_is_the_papers() {
         for (alpha, expected) in [(0.5, 2.414_214), (0.1, 18.486_833), (0.01, 198.498_744)] {
             assert!((xi(alpha) - expected).abs() < 1e-6, "{alpha}: {}", xi(alpha));
         }

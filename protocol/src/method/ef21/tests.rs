@@ -1,4 +1,4 @@
-//! Checks E2 and E3 of error feedback, on quadratics whose gradients are known, with the product's codec and steps.
+//! EF21 and EF21-W (Richtarik et al. 2024) on quadratics whose gradients are known, with the product's codec and steps.
 
 use super::step_size::Smoothness;
 use super::*;
@@ -59,7 +59,7 @@ fn rounds(mut round: impl FnMut(&mut [f32])) -> usize {
 }
 
 #[test]
-fn e2_ef21_and_ef14_converge_where_plain_top_1_diverges() {
+fn ef21_and_ef14_converge_where_plain_top_1_diverges() {
     let method = ef21(GAMMA, 3);
     let mut known = vec![None; 3];
     let found = rounds(|x| {
@@ -99,7 +99,7 @@ fn e2_ef21_and_ef14_converge_where_plain_top_1_diverges() {
 /// What makes the two alike is that Top-1 commutes with scaling. In f64, where 2000 rounds leave no more
 /// than 1e-10 of rounding.
 #[test]
-fn e3_ef21_and_ef21_w_take_the_same_way() {
+fn ef21_and_ef21_w_take_the_same_way() {
     /// Curvatures of four members along five axes, one of them much rougher, and where their minima are.
     fn gradient(member: usize, x: &[f64; 5]) -> [f64; 5] {
         let scale = [40.0, 3.0, 1.0, 0.5][member];
@@ -147,7 +147,7 @@ fn e3_ef21_and_ef21_w_take_the_same_way() {
 
 /// The same with the product's f32: with weights of powers of two not a bit is different.
 #[test]
-fn e3_weights_of_powers_of_two_change_no_bit() {
+fn weights_of_powers_of_two_change_no_bit() {
     let members = 4;
     let gradients = |x: &[f32]| -> Vec<Vec<f32>> {
         let scale = |member: usize| [8.0, 1.0, 0.5, 0.25][member];

@@ -80,7 +80,7 @@ fn power(base: f64, exponent: f64) -> f64 {
 mod tests {
     use super::*;
 
-    /// F1 of the specification, for alpha .9 and five clients.
+    /// The weights of Li et al. 2024, for alpha .9 and five clients.
     #[test]
     fn updates_weigh_less_the_later_they_are() {
         let root = Staleness::Polynomial { a: 0.5 };

@@ -1,4 +1,4 @@
-//! F2 to F6 of the method's specification.
+//! The schedule of Li et al. 2024 on cases worked out by hand.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Check B1, the layout of logs, and what a step does to parameters.
+//! The byte of a sample, the layout of logs, and what a step does to parameters.
 
 use proptest::prelude::*;
 
@@ -14,7 +14,7 @@ fn numbers(estimator: Estimator) -> OneByte {
 }
 
 #[test]
-fn b1_every_byte_round_trips_and_larger_bytes_say_more() {
+fn every_byte_round_trips_and_larger_bytes_say_more() {
     for byte in 0..=255u8 {
         assert_eq!(byte::encode(f64::from(byte::decode(byte))), byte);
     }
@@ -36,14 +36,14 @@ fn b1_every_byte_round_trips_and_larger_bytes_say_more() {
 
 proptest! {
     #[test]
-    fn b1_the_error_is_6_45_percent_at_most(size in (3.8e-4f64).ln()..(2.63e3f64).ln(), negative: bool) {
+    fn the_error_is_6_45_percent_at_most(size in (3.8e-4f64).ln()..(2.63e3f64).ln(), negative: bool) {
         let slope = if negative { -size.exp() } else { size.exp() };
         let said = f64::from(byte::decode(byte::encode(slope)));
         prop_assert!((said / slope - 1.0).abs() <= 0.0645, "{slope} {said}");
     }
 
     #[test]
-    fn b1_bytes_are_monotone(a in -3e3f64..3e3, b in -3e3f64..3e3) {
+    fn bytes_are_monotone(a in -3e3f64..3e3, b in -3e3f64..3e3) {
         let (low, high) = if a < b { (a, b) } else { (b, a) };
         prop_assert!(byte::decode(byte::encode(low)) <= byte::decode(byte::encode(high)));
     }

@@ -1,4 +1,4 @@
-//! `driftless-sim table ef21`: check E4, EF21's two steps.
+//! `driftless-sim table ef21`: EF21's two steps.
 
 use serde_json::json;
 

@@ -169,7 +169,7 @@ struct Check {
     share: Option<f64>,
 }
 
-/// The specs' relations, and the aim: two bits at most 3% above synchronous Muon.
+/// What MuLoCo's paper leads one to expect, and the aim: two bits at most 3% above synchronous Muon.
 const CHECKS: [Check; 4] = [
     Check { name: "M2", row: "synchronous-muon", beside: "synchronous-adamw", lower: 0.1, share: None },
     Check { name: "M3", row: "muloco-h15-f32", beside: "streaming-h15", lower: 0.15, share: None },

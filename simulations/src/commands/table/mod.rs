@@ -47,7 +47,7 @@ pub enum Table {
         about an hour and a half on one core."
     )]
     Methods(methods::Arguments),
-    /// CO2 and error feedback on handwritten digits: checks C2 and E6
+    /// CO2 and error feedback on handwritten digits
     #[command(name = "digits")]
     #[command(
         after_help = "Example:\n  driftless-sim table digits --periods 12 --seeds 1\n\nThe last line is \
@@ -55,20 +55,20 @@ pub enum Table {
         reference. The whole table is 84 runs of seconds."
     )]
     Digits(digits::Arguments),
-    /// Gradients of one byte on handwritten digits: check B2
+    /// Gradients of one byte on handwritten digits
     #[command(name = "one-byte")]
     #[command(
         after_help = "Example:\n  driftless-sim table one-byte --rows spsa,fzoo --seeds 1\n\nThe last line is \
         {\"table\",\"cells\",\"reached\"}: rows that have a least accuracy, and how many reach it."
     )]
     OneByte(one_byte::Arguments),
-    /// EF21 with EF21-W's step: check E4
+    /// EF21 with EF21-W's step
     #[command(name = "ef21")]
     #[command(after_help = "Example:\n  driftless-sim table ef21 --rows 138\n\nThe last line is \
         {\"table\",\"cells\",\"reached\"}: step ratios and rounds, and how many of them are as near to the \
         independent reference as is allowed. The whole table takes 10 million gradients of a few rows.")]
     Ef21(ef21::Arguments),
-    /// FedCompass beside FedAvg, FedAsync and FedBuff on clients of different speed: check F9
+    /// FedCompass beside FedAvg, FedAsync and FedBuff on clients of different speed
     #[command(name = "federated")]
     #[command(
         after_help = "Example:\n  driftless-sim table federated --rows dir-normal --seeds 1,2,3,4,5\n\n\
@@ -76,7 +76,7 @@ pub enum Table {
         of them keep it."
     )]
     Federated(federated::Arguments),
-    /// FedHyper's learning rates, in rounds and with FedCompass: checks H2 and H3
+    /// FedHyper's learning rates, in rounds and with FedCompass
     #[command(name = "fedhyper")]
     #[command(after_help = "Example:\n  driftless-sim table fedhyper --rows constant,g-cos\n\n\
         The last line is {\"table\",\"cells\",\"reached\"}: accuracies, and how many of them are as near to the \

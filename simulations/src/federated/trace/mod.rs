@@ -222,7 +222,7 @@ mod tests {
     /// What the reference did with four clients, every branch of it: two of its late updates are lost, one is overwritten.
     const EXAMPLE: &[u8] = include_bytes!("../../../traces/fedcompass.json");
 
-    /// F7 of the specification.
+    /// A trace of the authors' implementation.
     #[test]
     fn the_references_trace_is_computed_again_to_the_last_field() {
         let found = Trace::from_json(EXAMPLE).unwrap().replay().unwrap();

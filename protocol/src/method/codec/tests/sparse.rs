@@ -24,9 +24,9 @@ fn golden_bytes_of_places_and_values() {
     );
 }
 
-/// E5: 64 of each 4096 values in 2 bits are 96 + 16 + 8 bytes.
+/// 64 of each 4096 values in 2 bits are 96 + 16 + 8 bytes.
 #[test]
-fn e5_sparse_loco_sends_120_bytes_for_4096_values() {
+fn sparse_loco_sends_120_bytes_for_4096_values() {
     let sparse_loco = codec("top-64/4096-stat2");
     assert_eq!(sparse_loco.encoded_len(4096), 120);
     assert_eq!(sparse_loco.encoded_len(1 << 22) as f64 * 8.0 / f64::from(1 << 22), 0.234375);
