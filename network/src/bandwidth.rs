@@ -2,7 +2,7 @@
 //!
 //! [`Bucket`] is pure arithmetic over a clock that the caller supplies, so its promises are tested
 //! in virtual time. [`Limiter`] is the same bucket behind a lock and the process's clock, shared by
-//! whoever sends or receives: the data plane's socket, and later the control plane.
+//! whoever sends or receives: the data plane's socket.
 //!
 //! The promise: in any interval of `t` seconds at most `rate * t + burst` bytes pass, with
 //! `burst` three hundredths of a second's worth, or two datagrams if that is more. So above 100 kB/s
@@ -43,7 +43,11 @@ impl Bucket {
 
     /// A full bucket at time `now`.
     pub fn new(rate: Rate, now: Duration) -> Bucket {
-        let burst = (rate.limit().unwrap_or(0) * 3 / 100).max(Self::MIN_BURST);
+        Bucket::with_burst(rate, (rate.limit().unwrap_or(0) * 3 / 100).max(Self::MIN_BURST), now)
+    }
+
+    /// A full bucket of any tokens: the control plane counts messages and offences with it.
+    pub(crate) fn with_burst(rate: Rate, burst: u64, now: Duration) -> Bucket {
         Bucket { rate, burst, tokens: (burst as u128 * NANOS) as i128, last: now }
     }
 
@@ -57,7 +61,21 @@ impl Bucket {
         self.burst
     }
 
-    fn refill(&mut self, now: Duration) {
+    /// Whether so many tokens were there at the last refill.
+    pub(crate) fn holds(&self, tokens: u64) -> bool {
+        self.tokens >= (u128::from(tokens) * NANOS) as i128
+    }
+
+    /// Takes tokens as far as there are any: no debt.
+    pub(crate) fn drain(&mut self, tokens: u64) {
+        self.tokens = (self.tokens - (u128::from(tokens) * NANOS) as i128).max(0);
+    }
+
+    pub(crate) fn refilled(&self) -> Duration {
+        self.last
+    }
+
+    pub(crate) fn refill(&mut self, now: Duration) {
         let passed = now.saturating_sub(self.last).as_nanos();
         self.last = self.last.max(now);
         let full = (self.burst as u128 * NANOS) as i128;

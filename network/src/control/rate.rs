@@ -1,9 +1,11 @@
-//! Token buckets in integers: what one peer may send before its bytes are handed up.
+//! What one peer may send before its bytes are handed up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use driftless_protocol::PeerKey;
+
+use crate::bandwidth::Bucket;
 
 /// A refill rate and a ceiling.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -14,36 +16,9 @@ pub struct Rate {
     pub burst: u64,
 }
 
-const NANOS: u128 = 1_000_000_000;
-
-/// A token bucket. Time is a duration since any fixed start and is given by the caller.
-#[derive(Clone, Debug)]
-pub(crate) struct Bucket {
-    rate: Rate,
-    /// In billionths of a token, so that no fraction is ever lost.
-    level: u128,
-    updated: Duration,
-}
-
-impl Bucket {
-    /// A full bucket.
-    pub(crate) fn full(rate: Rate, now: Duration) -> Bucket {
-        Bucket { rate, level: u128::from(rate.burst) * NANOS, updated: now }
-    }
-
-    fn refill(&mut self, now: Duration) {
-        let elapsed = now.saturating_sub(self.updated).as_nanos();
-        let gained = elapsed.saturating_mul(u128::from(self.rate.per_second));
-        self.level = self.level.saturating_add(gained).min(u128::from(self.rate.burst) * NANOS);
-        self.updated = self.updated.max(now);
-    }
-
-    fn holds(&self, tokens: u64) -> bool {
-        self.level >= u128::from(tokens) * NANOS
-    }
-
-    fn take(&mut self, tokens: u64) {
-        self.level = self.level.saturating_sub(u128::from(tokens) * NANOS);
+impl Rate {
+    fn bucket(self, now: Duration) -> Bucket {
+        Bucket::with_burst(crate::bandwidth::Rate::bytes_per_second(self.per_second), self.burst, now)
     }
 }
 
@@ -110,8 +85,8 @@ impl Limiter {
         let account = self.account(peer, now);
         let bytes = bytes as u64;
         if account.messages.holds(1) && account.bytes.holds(bytes) {
-            account.messages.take(1);
-            account.bytes.take(bytes);
+            account.messages.drain(1);
+            account.bytes.drain(bytes);
             return Admission::Accept;
         }
         if self.strike(peer, 1, now) { Admission::Ban } else { Admission::Drop }
@@ -120,22 +95,22 @@ impl Limiter {
     /// Charges `strikes` to `peer`; true if it has used up its allowance.
     pub(crate) fn strike(&mut self, peer: PeerKey, strikes: u64, now: Duration) -> bool {
         let account = self.account(peer, now);
-        account.strikes.take(strikes);
+        account.strikes.drain(strikes);
         !account.strikes.holds(1)
     }
 
     fn account(&mut self, peer: PeerKey, now: Duration) -> &mut Account {
         if !self.accounts.contains_key(&peer) && self.accounts.len() >= Self::ACCOUNTS {
-            let oldest = self.accounts.iter().min_by_key(|(_, account)| account.messages.updated);
+            let oldest = self.accounts.iter().min_by_key(|(_, account)| account.messages.refilled());
             if let Some(oldest) = oldest.map(|(peer, _)| *peer) {
                 self.accounts.remove(&oldest);
             }
         }
         let rates = self.rates;
         let account = self.accounts.entry(peer).or_insert_with(|| Account {
-            messages: Bucket::full(rates.messages, now),
-            bytes: Bucket::full(rates.bytes, now),
-            strikes: Bucket::full(rates.strikes, now),
+            messages: rates.messages.bucket(now),
+            bytes: rates.bytes.bucket(now),
+            strikes: rates.strikes.bucket(now),
         });
         account.messages.refill(now);
         account.bytes.refill(now);
