@@ -56,8 +56,11 @@ enum Refusal {
 impl Forwarding {
     /// Keeps the ports forwarded until it is dropped.
     pub async fn keep(mut self) {
+        let mut outside = None;
         loop {
-            let pause = match self.forward(self.seen().await).await {
+            let seen = self.seen(outside).await;
+            outside = Some(seen);
+            let pause = match self.forward(seen).await {
                 Ok(()) => LEASE / 2,
                 Err(reason) => {
                     tracing::info!("the router lets nobody in by itself: {reason}");
@@ -71,12 +74,15 @@ impl Forwarding {
         }
     }
 
-    /// Where others see this peer, as soon as that is not one of its own addresses.
-    async fn seen(&self) -> IpAddr {
+    /// Where others see this peer, as soon as that is not one of its own addresses. Once ports are forwarded, the
+    /// control plane lists the router's address, `outside`, among those.
+    async fn seen(&self, outside: Option<IpAddr>) -> IpAddr {
         let mut look = tokio::time::interval(LOOK);
         loop {
             look.tick().await;
-            let own: BTreeSet<IpAddr> = self.control.listen_addresses().iter().filter_map(ip_of).collect();
+            let mut own: BTreeSet<IpAddr> =
+                self.control.listen_addresses().iter().filter_map(ip_of).collect();
+            own.retain(|ip| Some(*ip) != outside);
             let far = |ip: &IpAddr| ip.is_ipv4() && Reach::of(&Multiaddr::from(*ip)) == Reach::World;
             if let Some(ip) = self.router.observed().into_iter().find(|ip| far(ip) && !own.contains(ip)) {
                 return ip;
