@@ -122,6 +122,8 @@ fn kept_addresses(sessions: &[SessionFolder]) -> Settings {
     let mut all = Settings::default();
     // A session whose settings are damaged says so when it is opened.
     for kept in sessions.iter().filter_map(|session| kept::settings(session).ok()) {
+        // One session that leaves the router alone does so for all.
+        all.upnp = all.upnp.filter(|asks| !asks).or(kept.upnp).or(all.upnp);
         let lists = [
             (&mut all.listen, kept.listen),
             (&mut all.advertise, kept.advertise),
@@ -136,4 +138,18 @@ fn kept_addresses(sessions: &[SessionFolder]) -> Settings {
         }
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_router_is_left_alone_after_a_restart_too() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let sessions = dirs.each_ref().map(|dir| SessionFolder::at(dir.path()));
+        assert_eq!(kept_addresses(&sessions).upnp, None);
+        kept::keep(&sessions[0], &Settings { upnp: Some(false), ..Settings::default() }, None).unwrap();
+        assert_eq!(kept_addresses(&sessions).upnp, Some(false));
+    }
 }
