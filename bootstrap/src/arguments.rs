@@ -7,7 +7,7 @@ use clap::Parser;
 use driftless_network::bandwidth::Rate;
 use driftless_network::control::both;
 use driftless_network::directory::PORT;
-use driftless_network::size::size;
+use driftless_protocol::basics::quantity::size;
 use libp2p::Multiaddr;
 
 /// Leads Driftless peers to each other. Everybody must be able to dial this machine: TCP and UDP on the port, and with

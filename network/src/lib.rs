@@ -6,4 +6,3 @@ pub mod control;
 pub mod directory;
 pub mod disk_use;
 mod places;
-pub mod size;

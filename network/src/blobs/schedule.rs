@@ -5,7 +5,7 @@
 //! has one source, and the others stand by in case it fails or is slow.
 //!
 //! In an exchange everybody wants as many blobs as there are peers, and each asks another source first
-//! (`session/pushing.rs`): so all lines are busy until the end. With smaller pieces some sources had nothing to do while
+//! (`session/collect/mirrors.rs`): so all lines are busy until the end. With smaller pieces some sources had nothing to do while
 //! others were still at theirs: an exchange on lines of 2 Mbit/s took 82 to 99 s instead of 71.
 
 use std::collections::VecDeque;

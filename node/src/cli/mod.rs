@@ -1,10 +1,12 @@
 //! The command line: which commands there are. Each has its arguments and help in its file of `commands/`.
 
 mod addresses;
+pub mod child;
 pub mod commands;
 pub mod demo;
 pub mod error;
 mod foreground;
+pub(crate) mod hints;
 pub mod kept;
 pub mod local_socket;
 pub mod output;
@@ -17,7 +19,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use driftless_network::size::size;
+use driftless_protocol::basics::quantity::size;
 
 use crate::engine::thread::slow_down;
 use commands::audit::{self, AuditArguments};
@@ -30,6 +32,7 @@ use commands::history::{self, HistoryArguments};
 use commands::identity::{self, IdentityArguments};
 use commands::import::{self, ImportArguments};
 use commands::join::{self, JoinArguments};
+use commands::manuals::{self, CompletionsArguments, ManArguments};
 use commands::members::{self, MembersArguments};
 use commands::new::{self, NewArguments};
 use commands::peer::{self, PeerArguments};
@@ -41,7 +44,8 @@ use commands::sessions::{self, EndArguments, ResetArguments, ResumeArguments, Se
 use commands::verify::{self, VerifyArguments};
 use demo::DemoArguments;
 use error::CommandError;
-use output::Output;
+use output::{Output, Stdout};
+use report::{Line, Report};
 
 /// Driftless trains one model over ordinary internet links.
 ///
@@ -105,6 +109,8 @@ pub enum Command {
     #[command(after_help = "Example: driftless devices --json")]
     Devices,
     Identity(IdentityArguments),
+    Completions(CompletionsArguments),
+    Man(ManArguments),
     /// A peer of `demo`.
     #[command(name = "__peer", hide = true)]
     Peer(PeerArguments),
@@ -116,13 +122,16 @@ pub enum Command {
 /// Runs what was typed and returns the process's exit code.
 pub async fn run(arguments: Arguments) -> ExitCode {
     let output = Output::new(arguments.json);
-    match dispatch(arguments, output).await {
+    // A demo's folder holds those of its peers.
+    if let Some(dir) = arguments.dir.as_ref().filter(|_| !matches!(arguments.command, Command::Demo(_))) {
+        hints::set_dir(dir);
+    }
+    let lost = |why| Err(CommandError::Failed(format!("standard output is not complete: {why}")));
+    match dispatch(arguments, output).await.and_then(|()| Stdout::lost().map_or(Ok(()), lost)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let text = error.to_string();
-            output.object(&crate::cli::report::Line::new(crate::cli::report::Report::Error {
-                text: text.clone(),
-            }));
+            output.object(&Line::new(Report::Error { text: text.clone() }));
             output.note(&format!("error: {text}"));
             error.code()
         }
@@ -144,7 +153,7 @@ async fn dispatch(arguments: Arguments, output: Output) -> Result<(), CommandErr
     }
     match &arguments.command {
         Command::Demo(options) => {
-            crate::cli::demo::run(options, arguments.dir.as_deref(), arguments.verbose, output).await
+            demo::run(options, arguments.dir.as_deref(), arguments.verbose, output).await
         }
         Command::New(options) => new::run(options, dir()?, output).await,
         Command::Join(options) => join::run(options, dir()?, output).await,
@@ -173,6 +182,8 @@ async fn dispatch(arguments: Arguments, output: Output) -> Result<(), CommandErr
         Command::Bench(options) => bench::run(options, output).await,
         Command::Devices => devices::run(output),
         Command::Identity(options) => identity::run(options, &dir()?, output),
+        Command::Completions(options) => manuals::completions(options, output),
+        Command::Man(options) => manuals::man(options, output),
         Command::Peer(options) => peer::run(options, dir()?, output).await,
         Command::ServeBlobs(options) => bench::serve(options).await,
     }

@@ -4,11 +4,13 @@
 //! progress is one line that is drawn again; elsewhere it is a plain line now and then.
 
 use std::io::{self, IsTerminal, Write};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
+use super::hints;
 use super::report::Line;
 
 /// How often progress is told where nothing can be drawn.
@@ -38,7 +40,7 @@ impl Output {
 
     /// A result: an object with `--json`, else the text.
     pub fn result(&self, object: &impl Serialize, text: impl FnOnce() -> String) {
-        if self.json { self.object(object) } else { say(io::stdout(), &text()) }
+        if self.json { self.object(object) } else { say(Stdout, &text()) }
     }
 
     /// An object, with `--json`; nothing else otherwise.
@@ -47,7 +49,7 @@ impl Output {
             return;
         }
         match serde_json::to_string(object) {
-            Ok(text) => say(io::stdout(), &text),
+            Ok(text) => say(Stdout, &text),
             Err(error) => say(io::stderr(), &format!("this cannot be written as JSON: {error}")),
         }
     }
@@ -55,13 +57,13 @@ impl Output {
     /// A result's text; nothing with `--json`.
     pub fn text(&self, text: &str) {
         if !self.json {
-            say(io::stdout(), text);
+            say(Stdout, text);
         }
     }
 
     /// Text for a person beside the result.
     pub fn note(&self, text: &str) {
-        say(io::stderr(), text);
+        say(io::stderr(), &hints::with_dir(text));
     }
 
     /// A node's line: an object, or what a person is told of it.
@@ -75,7 +77,39 @@ impl Output {
     }
 }
 
-/// Whoever reads may be gone: that ends nothing here.
+/// Standard output. What could not be written ends nothing at once, a session least of all, but the command fails in the end.
+pub(crate) struct Stdout;
+
+static LOST: OnceLock<String> = OnceLock::new();
+
+impl Stdout {
+    /// Why output was lost, if some was. A reader that has had enough, as `head`, lost nothing.
+    pub fn lost() -> Option<&'static String> {
+        LOST.get()
+    }
+
+    fn remember(error: &io::Error) {
+        if !matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::Interrupted) {
+            LOST.get_or_init(|| error.to_string());
+        }
+    }
+}
+
+impl Write for Stdout {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        io::stdout().write(bytes).inspect_err(Stdout::remember)
+    }
+
+    fn write_fmt(&mut self, text: std::fmt::Arguments<'_>) -> io::Result<()> {
+        // Under one lock: lines of two threads do not mix.
+        io::stdout().write_fmt(text).inspect_err(Stdout::remember)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stdout().flush().inspect_err(Stdout::remember)
+    }
+}
+
 fn say(mut to: impl Write, text: &str) {
     let _ = writeln!(to, "{text}").and_then(|()| to.flush());
 }
@@ -141,9 +175,10 @@ impl Progress {
 
     /// A line above the progress.
     pub fn above(&self, text: &str) {
+        let text = &hints::with_dir(text);
         match &self.bar {
-            Some(bar) => bar.suspend(|| say(io::stdout(), text)),
-            None => say(io::stdout(), text),
+            Some(bar) => bar.suspend(|| say(Stdout, text)),
+            None => say(Stdout, text),
         }
     }
 

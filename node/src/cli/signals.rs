@@ -1,4 +1,4 @@
-//! Ctrl-C and SIGTERM.
+//! Ctrl-C, SIGTERM, and a terminal that was closed.
 
 use std::time::{Duration, Instant};
 
@@ -7,10 +7,11 @@ use super::error::CommandError;
 /// A program that ends another one may tell it, and then its group with it in it: that is one wish.
 const ONE_WISH: Duration = Duration::from_millis(200);
 
-/// Both signals.
+/// The signals that ask for an orderly stop.
 pub(crate) struct Signals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
+    hangup: Option<tokio::signal::unix::Signal>,
     last: Option<Instant>,
 }
 
@@ -22,21 +23,33 @@ impl Signals {
         Ok(Signals {
             interrupt: signal(SignalKind::interrupt()).map_err(failed)?,
             terminate: signal(SignalKind::terminate()).map_err(failed)?,
+            hangup: (!ignores_hangup()).then(|| signal(SignalKind::hangup())).transpose().map_err(failed)?,
             last: None,
         })
     }
 
-    /// The next of either.
+    /// The next of them.
     pub async fn next(&mut self) {
         loop {
             tokio::select! {
                 _ = self.interrupt.recv() => {}
                 _ = self.terminate.recv() => {}
+                Some(()) = async { self.hangup.as_mut()?.recv().await } => {}
             }
             let now = Instant::now();
             if self.last.replace(now).is_none_or(|last| now - last > ONE_WISH) {
                 return;
             }
         }
+    }
+}
+
+/// Whoever starts a peer under `nohup` wants it to outlive the terminal.
+fn ignores_hangup() -> bool {
+    // SAFETY: all zeros are a valid `sigaction`, and without a new action the call only writes the present one there.
+    unsafe {
+        let mut present: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGHUP, std::ptr::null(), &mut present) == 0
+            && present.sa_sigaction == libc::SIG_IGN
     }
 }

@@ -8,6 +8,7 @@ use driftless_compute::{
     Adapter, AdapterChoice, CpuEngine, Engine, EngineError, EngineOptions, GpuEngine, GpuOptions, Shape,
     adapters,
 };
+use driftless_protocol::basics::quantity;
 use serde::{Deserialize, Serialize};
 
 /// What to compute on, as it is typed: `auto`, `cpu`, `gpu`, or `gpu:` with a card's number or a part of its name.
@@ -68,8 +69,8 @@ impl From<Device> for String {
 
 /// A share of a graphics card's time, in percent: 1 to 100.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct Share(u8);
+#[serde(into = "String")]
+pub struct Share(#[serde(deserialize_with = "quantity::field::percent")] u8);
 
 impl Share {
     /// All of it.
@@ -80,10 +81,7 @@ impl FromStr for Share {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Share, String> {
-        match text.strip_suffix('%').unwrap_or(text).parse() {
-            Ok(percent @ 1..=100) => Ok(Share(percent)),
-            _ => Err("a share is 1% to 100%".into()),
-        }
+        quantity::percent(text).map(Share)
     }
 }
 

@@ -7,7 +7,7 @@ use super::terms::{Overrides, Terms, TermsError};
 
 /// How the peers train together unless the founder says otherwise: by AdamW, and plain means.
 pub const METHOD: MethodName = MethodName::StreamingDiLoCo;
-/// How often the learning rate's plan goes through the texts: once is half an hour of two cores for a small model and a megabyte.
+/// How often the learning rate's plan goes through the texts.
 pub const EPOCHS: u32 = 1;
 
 /// The rate at which models of Hugging Face are usually tuned.

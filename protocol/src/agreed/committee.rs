@@ -23,7 +23,7 @@ pub enum Committee {
         /// How many of them decide.
         quorum: QuorumRule,
     },
-    /// Starts as the founder alone and grows from those who contribute (`election.rs`).
+    /// Starts as the founder alone and grows from those who contribute (`election`).
     Elected {
         /// The first voter, who may reset the committee if it cannot decide any more.
         founder: PeerKey,

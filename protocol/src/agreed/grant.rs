@@ -1,4 +1,7 @@
 //! What an invitation's ticket lets its bearer do, and the proof that somebody has one.
+//!
+//! An invitation carries the ticket's secret, a join only what the ticket signed for that key: a bearer token in the
+//! chain would invite whoever reads it.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};

@@ -4,6 +4,7 @@ pub mod holdings;
 pub mod identity;
 pub mod mutant;
 pub mod positions;
+pub mod quantity;
 pub mod rate;
 pub mod slot;
 pub mod time;

@@ -59,7 +59,7 @@ pub enum Mutant {
 mod living {
     use std::sync::atomic::{AtomicU8, Ordering};
 
-    use crate::Mutant;
+    use super::Mutant;
 
     /// The number of the mutant that lives, from 1 on; 0 for none.
     static LIVING: AtomicU8 = AtomicU8::new(0);

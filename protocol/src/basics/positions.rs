@@ -1,4 +1,7 @@
 //! Positions of the order of training samples: what a lease allows, and what a contribution used.
+//!
+//! An announcement names the positions that it used: else an expired range could be replaced by a new one under an old
+//! signature, and two contributions of one peer could not be under way.
 
 use bincode::de::Decoder;
 use bincode::error::DecodeError;

@@ -42,28 +42,11 @@ impl FromStr for Rate {
     type Err = RateError;
 
     fn from_str(text: &str) -> Result<Rate, RateError> {
-        const UNITS: [(&str, f64); 8] = [
-            ("Gbit", 1.25e8),
-            ("Mbit", 1.25e5),
-            ("kbit", 125.0),
-            ("bit", 0.125),
-            ("GB", 1e9),
-            ("MB", 1e6),
-            ("kB", 1e3),
-            ("B", 1.0),
-        ];
-        let error = || RateError { text: text.to_owned() };
-        if text == "unlimited" {
+        if text.trim().eq_ignore_ascii_case("unlimited") {
             return Ok(Rate::UNLIMITED);
         }
-        let (number, unit) =
-            UNITS.iter().find_map(|(name, unit)| Some((text.strip_suffix(name)?, unit))).ok_or_else(error)?;
-        let number: f64 = number.trim().parse().map_err(|_| error())?;
-        let bytes = number * unit;
-        if !bytes.is_finite() || bytes < 1.0 || bytes > MAX_RATE as f64 {
-            return Err(error());
-        }
-        Ok(Rate(bytes as u64))
+        let bytes = super::quantity::speed(text).filter(|bytes| (1..=MAX_RATE).contains(bytes));
+        bytes.map(Rate).ok_or_else(|| RateError { text: text.to_owned() })
     }
 }
 

@@ -58,9 +58,10 @@ impl MethodName {
     /// What a session has whose founder does not choose: it goes with every model, dense codec, way of combining, and with noise.
     pub const DEFAULT: MethodName = MethodName::MuLoCo;
 
-    /// The same where none of these is asked for: TernLoCo for the sizes of language models at which a whole run was measured.
+    /// The same where none of these is asked for: TernLoCo for language models with the presets of gpt:tiny and gpt:small,
+    /// on which it was measured.
     pub fn best_for(model: &Model) -> MethodName {
-        let measured = model.is_of_texts() && model.parameters() < 3_000_000;
+        let measured = model.is_of_texts() && model.parameters() < 50_000_000;
         if measured { MethodName::TernLoCo } else { MethodName::DEFAULT }
     }
 

@@ -16,7 +16,7 @@ use crate::basics::positions::Positions;
 use crate::method::OneByte;
 use crate::session::message::Message;
 
-/// Who waits longer than this for a certificate announces a second time. (`session/contributing.rs`: after
+/// Who waits longer than this for a certificate announces a second time. (`session/contribute/outgoing.rs`: after
 /// half of what the last slot took, but a second at least.)
 pub(super) const RESENT_AFTER: f64 = 1.0;
 

@@ -1,8 +1,8 @@
 //! Who gives a slot's blobs to whom.
 //!
 //! Every peer needs every contribution, once. An author pushes its blob to two mirrors, drawn contributors
-//! and voters first (`session/contributing.rs`); voters fetch it from the first mirror when it is announced;
-//! everybody else learns of it from the block and asks its author first (`session/chain.rs`). Mirrors are
+//! and voters first (`session/collect/mirrors.rs`); voters fetch it from the first mirror when it is announced;
+//! everybody else learns of it from the block and asks its author first (`session/collect/blobs.rs`). Mirrors are
 //! taken in a ring of keys, so that all carry as much in the mean.
 
 use super::{ByRole, Peers, Role};

@@ -1,8 +1,8 @@
 //! What a peer's disk holds: snapshots, contributions since the older one, the chain, checkpoints.
 //!
 //! A snapshot stays for four times its download over the slowest link admitted after the next took its
-//! place (`session/snapshots.rs`); how often one is written follows from the bytes that may be written in a day
-//! (`schedule/writes.rs`). The texts, and contributions kept with `--keep-history`, are not counted.
+//! place (`session/follow/snapshots.rs`); how often one is written follows from the bytes that may be written in a day
+//! (`session/follow/writes.rs`). The texts, and contributions kept with `--keep-history`, are not counted.
 
 use super::{Circumstances, Pace, Role, control};
 use crate::agreed::manifest::Manifest;

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::Options;
 use super::collect::slots::Ground;
 use super::decide::candidates::MAX_CHECKING;
 use super::decide::consensus::Seats;
@@ -17,6 +16,7 @@ use crate::agreed::block::{Block, CertifiedBlock, Closing, Height, Item, Reset};
 use crate::agreed::charter::Charter;
 use crate::agreed::committee::{Committee, MAX_SEATS};
 use crate::agreed::election::{self, Sitting};
+use crate::agreed::invitation::Ticket;
 use crate::agreed::limits;
 use crate::agreed::membership::MAX_MEMBERS;
 use crate::agreed::state::{Page, State};
@@ -35,6 +35,43 @@ pub(super) const SILENT: Span = Span::seconds(25);
 const SMALLEST_COUNTED: usize = 96;
 /// Outputs of one call beside fetches: records, statements and events.
 const FEW: usize = 1024;
+
+/// What a peer wants in a session.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// Contribute (ask for membership); a follower only applies blocks.
+    pub contribute: bool,
+    /// Take a seat if elected (others can dial this peer, and it stays up), or do not; `None` while
+    /// that is not known: what this peer said before holds.
+    pub stand: Option<bool>,
+    /// The height of the invitation, and who voted then: a chain that says otherwise is another one.
+    pub invited: Option<(Height, Vec<PeerKey>)>,
+    /// The invitation's ticket, where admission asks for one.
+    pub ticket: Option<Ticket>,
+    /// Never forget a blob, so that `verify --replay` goes back to genesis.
+    pub keep_history: bool,
+    /// Stream-0 slots between two checkpoints.
+    pub checkpoint_every: u32,
+    /// Bytes that may be written in a day; snapshots and checkpoints are as rare as it takes.
+    pub writes_per_day: u64,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            contribute: true,
+            stand: None,
+            invited: None,
+            ticket: None,
+            keep_history: false,
+            checkpoint_every: 4,
+            writes_per_day: WRITES_PER_DAY,
+        }
+    }
+}
+
+/// What a home machine's disk is asked to bear unless its owner says otherwise: 20 GB.
+pub const WRITES_PER_DAY: u64 = 20_000_000_000;
 
 /// What every part is given.
 pub(super) struct Context {

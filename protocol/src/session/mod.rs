@@ -40,9 +40,7 @@ mod status;
 
 use std::sync::Arc;
 
-use crate::agreed::block::Height;
 use crate::agreed::charter::Charter;
-use crate::agreed::invitation::Ticket;
 use crate::agreed::state::State;
 use crate::basics::identity::{PeerKey, Signer};
 use crate::basics::time::Time;
@@ -62,45 +60,9 @@ use restart::Restart;
 #[allow(deprecated, reason = "its released path")]
 pub use crate::released::Turns;
 pub use collect::priorities::{LONGEST_WAIT, Priorities};
+pub use context::{Options, WRITES_PER_DAY};
 pub use obstacle::{Absence, Obstacle};
 pub use status::Status;
-
-/// What a peer wants in a session.
-#[derive(Debug, Clone)]
-pub struct Options {
-    /// Contribute (ask for membership); a follower only applies blocks.
-    pub contribute: bool,
-    /// Take a seat if elected (others can dial this peer, and it stays up), or do not; `None` while
-    /// that is not known: what this peer said before holds.
-    pub stand: Option<bool>,
-    /// The height of the invitation, and who voted then: a chain that says otherwise is another one.
-    pub invited: Option<(Height, Vec<PeerKey>)>,
-    /// The invitation's ticket, where admission asks for one.
-    pub ticket: Option<Ticket>,
-    /// Never forget a blob, so that `verify --replay` goes back to genesis.
-    pub keep_history: bool,
-    /// Stream-0 slots between two checkpoints.
-    pub checkpoint_every: u32,
-    /// Bytes that may be written in a day; snapshots and checkpoints are as rare as it takes.
-    pub writes_per_day: u64,
-}
-
-impl Default for Options {
-    fn default() -> Options {
-        Options {
-            contribute: true,
-            stand: None,
-            invited: None,
-            ticket: None,
-            keep_history: false,
-            checkpoint_every: 4,
-            writes_per_day: WRITES_PER_DAY,
-        }
-    }
-}
-
-/// What a home machine's disk is asked to bear unless its owner says otherwise: 20 GB.
-pub const WRITES_PER_DAY: u64 = 20_000_000_000;
 
 /// One peer in one session.
 pub struct Session {

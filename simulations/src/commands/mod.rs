@@ -1,5 +1,15 @@
 //! The commands of `driftless-sim`.
 
+/// `println!` that ends the program where nothing can be written, instead of panicking.
+macro_rules! say {
+    ($($text:tt)*) => {{
+        use std::io::Write as _;
+        if let Err(error) = writeln!(std::io::stdout(), $($text)*) {
+            $crate::commands::output_failed(&error)
+        }
+    }};
+}
+
 mod living;
 #[cfg(feature = "mutants")]
 pub mod mutants;
@@ -33,6 +43,15 @@ impl CommandError {
             damaged => CommandError::Failed(damaged.to_string()),
         }
     }
+}
+
+/// A reader that has had enough, as `head`, is no failure.
+fn output_failed(error: &std::io::Error) -> ! {
+    if error.kind() == std::io::ErrorKind::BrokenPipe {
+        std::process::exit(0);
+    }
+    eprintln!("error: standard output is not complete: {error}");
+    std::process::exit(1)
 }
 
 /// Worlds at a time: so many as the machine has cores, unless somebody says otherwise.

@@ -74,11 +74,11 @@ fn chosen(names: &[String]) -> Result<Vec<Mutant>, CommandError> {
 
 fn print(as_json: bool, line: &serde_json::Value) {
     if as_json {
-        return println!("{line}");
+        return say!("{line}");
     }
     let text = |key: &str| line[key].as_str().unwrap_or_default().to_owned();
     match line["seed"].as_u64() {
-        Some(seed) => println!("{:<22} seed {seed:>5}  {:<14} {}", text("name"), text("by"), text("cut")),
-        None => println!("{:<22} not caught", text("name")),
+        Some(seed) => say!("{:<22} seed {seed:>5}  {:<14} {}", text("name"), text("by"), text("cut")),
+        None => say!("{:<22} not caught", text("name")),
     }
 }

@@ -29,7 +29,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let folder = SessionFolder::read(&arguments.session).map_err(CommandError::from_folder)?;
     let recorded = record(&folder).map_err(|error| CommandError::Failed(error.to_string()))?;
     let Some(out) = &arguments.out else {
-        print!("{}", recorded.text);
+        say!("{}", recorded.text.trim_end());
         return Ok(());
     };
     let failed = |error: std::io::Error| CommandError::Failed(format!("{}: {error}", out.display()));
@@ -39,9 +39,9 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     if arguments.json {
         let object = json!({"event": "recorded", "file": out, "heights": heights, "peers": peers,
             "tokens": tokens, "seconds": seconds});
-        println!("{object}");
+        say!("{object}");
     } else {
-        println!(
+        say!(
             "{heights} heights of {peers} peers, {tokens} tokens in about {seconds:.0} seconds: \
              `driftless-sim run {}` runs them",
             out.display()

@@ -61,11 +61,14 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let report = report.map_err(|error| CommandError::Failed(error.to_string()))?;
     let all = folder.chain.len() as u64;
     if arguments.json {
-        println!("{}", object(&report, arguments, all, begun));
+        say!("{}", object(&report, arguments, all, begun));
     } else {
-        println!(
+        say!(
             "{} of {all} heights: {} contributions and {} digests equal, {} steps a peer, {threads} threads",
-            report.heights, report.contributions, report.digests, report.steps
+            report.heights,
+            report.contributions,
+            report.digests,
+            report.steps
         );
     }
     match report.verdict {

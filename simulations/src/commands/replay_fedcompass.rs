@@ -33,15 +33,16 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let found = trace.replay().map_err(|error| usage(&error))?;
     let (events, unequal) = (found.events, found.unequal);
     if arguments.json {
-        println!(
+        say!(
             "{}",
             json!({"event": "replayed", "events": events, "unequal": unequal, "first": found.first,
                 "time_deviation": found.time, "model_deviation": found.model})
         );
     } else {
-        println!(
+        say!(
             "{events} events, {unequal} unequal fields, times within {:e} s, the model within {:e}",
-            found.time, found.model
+            found.time,
+            found.model
         );
     }
     match found.first {

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use driftless_protocol::basics::quantity;
 use driftless_protocol::basics::time::{Span, Time};
 use serde_json::Value;
 
@@ -35,7 +36,7 @@ pub struct Arguments {
     #[arg(long, conflicts_with = "scenario")]
     pub real: bool,
     /// Tokens to train in all
-    #[arg(long)]
+    #[arg(long, value_parser = quantity::count)]
     pub tokens: Option<u64>,
     /// Of 1000 messages, how many are lost
     #[arg(long, default_value_t = 0, conflicts_with = "scenario")]
@@ -44,11 +45,15 @@ pub struct Arguments {
     #[arg(long, default_value_t = 0, conflicts_with = "scenario")]
     pub crashes: usize,
     /// Virtual seconds after which it is given up [default: the scenario's, or 3600]
-    #[arg(long)]
+    #[arg(long, value_parser = seconds)]
     pub limit: Option<u64>,
     /// One JSON object per line on standard output
     #[arg(long)]
     pub json: bool,
+}
+
+fn seconds(text: &str) -> Result<u64, String> {
+    quantity::span_in(Span::seconds(1), text).map(|time| time.0.div_ceil(1_000_000))
 }
 
 /// Formats of plots.
@@ -106,7 +111,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
 /// A scenario with what the options put in the place of its fields: what the folder shows is what ran.
 fn read(arguments: &Arguments, path: &Path) -> Result<Prepared, CommandError> {
     let mut text = Scenario::text(path).map_err(|error| CommandError::Usage(error.to_string()))?;
-    let wrong = |error: ScenarioError| CommandError::Usage(format!("{}, {error}", path.display()));
+    let wrong = |error: ScenarioError| CommandError::Failed(format!("{}, {error}", path.display()));
     let limit = arguments.limit.map(|seconds| format!("{seconds}s"));
     let number = |value: Option<u64>| value.map(|value| value.to_string());
     for (field, value) in
@@ -166,9 +171,9 @@ fn progress(world: &World, tokens: u64, begun: Instant) -> String {
 
 fn tell(arguments: &Arguments, world: &World, summary: &Value) {
     if arguments.json {
-        return println!("{summary}");
+        return say!("{summary}");
     }
-    println!(
+    say!(
         "seed {}: height {}, {} tokens in {:.3} virtual seconds",
         summary["seed"],
         summary["heights"],
@@ -177,7 +182,7 @@ fn tell(arguments: &Arguments, world: &World, summary: &Value) {
     );
     for (index, peer) in world.peers().iter().enumerate() {
         let (height, digest) = peer.head().unwrap_or_default();
-        println!(
+        say!(
             "peer {index}: {}, height {height}, digest {}, crashed {} times",
             peer.standing(),
             digest.short(),
@@ -187,5 +192,5 @@ fn tell(arguments: &Arguments, world: &World, summary: &Value) {
     let loss = summary["validation_loss"].as_f64();
     let loss = loss.map_or("not evaluated".into(), |loss| format!("{loss:.4}"));
     let identical = &summary["replicas_identical"];
-    println!("validation loss {loss}; identical replicas: {identical}; trace {}", world.trace().short());
+    say!("validation loss {loss}; identical replicas: {identical}; trace {}", world.trace().short());
 }

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use driftless_protocol::basics::quantity;
 use serde_json::json;
 
 use super::{CommandError, threads};
@@ -29,7 +30,7 @@ pub struct Arguments {
     #[arg(long, value_parser = numbers, value_name = "NUMBERS")]
     pub wishes: Option<Numbers>,
     /// Of one world, the tokens at which its session ends
-    #[arg(long)]
+    #[arg(long, value_parser = quantity::count)]
     pub tokens: Option<u64>,
     /// One JSON object per line on standard output
     #[arg(long)]
@@ -133,8 +134,8 @@ fn fail(arguments: &Arguments, seed: u64, cut: &Cut, finding: &Finding) -> Resul
 
 fn say(arguments: &Arguments, object: &serde_json::Value, text: &str) {
     if arguments.json {
-        println!("{object}");
+        say!("{object}");
     } else {
-        println!("{text}");
+        say!("{text}");
     }
 }

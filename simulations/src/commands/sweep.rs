@@ -67,8 +67,11 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let text = Scenario::text(path).map_err(|error| CommandError::Usage(error.to_string()))?;
     let stem = path.file_stem().map_or_else(|| "scenario".into(), |stem| stem.to_string_lossy());
     let out = arguments.out.clone().unwrap_or_else(|| PathBuf::from(format!("{stem}-sweep")));
-    let points = grid(&text, &arguments.vary, &out)
-        .map_err(|error| CommandError::Usage(format!("{shown}, {error}")))?;
+    let points = grid(&text, &arguments.vary, &out).map_err(|error| {
+        let is_in_file = Scenario::parse(&text).and_then(|scenario| scenario.plan()).is_err();
+        let kind = if is_in_file { CommandError::Failed } else { CommandError::Usage };
+        kind(format!("{shown}, {error}"))
+    })?;
     let summaries = run_all(arguments, &points)?;
     write(&out, arguments, &points, &summaries)?;
     let failed = summaries.iter().filter(|summary| !summary["error"].is_null()).count();
@@ -202,11 +205,11 @@ fn write(
             let mut line = summary.clone();
             line["event"] = "run".into();
             line["values"] = fields.iter().copied().zip(point.values.iter().cloned()).collect();
-            println!("{line}");
+            say!("{line}");
         }
     } else {
-        println!("{}", header.join("\t"));
-        rows.iter().for_each(|row| println!("{}", row.join("\t")));
+        say!("{}", header.join("\t"));
+        rows.iter().for_each(|row| say!("{}", row.join("\t")));
     }
     let csv = std::iter::once(header.iter().map(|text| quoted(text)).collect::<Vec<_>>().join(","))
         .chain(rows.iter().map(|row| row.iter().map(|text| quoted(text)).collect::<Vec<_>>().join(",")))

@@ -25,8 +25,8 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         let trace = trace(&Draw::new(seed))
             .map_err(|finding| CommandError::Failed(format!("seed {seed}: {finding}")))?;
         match arguments.json {
-            true => println!("{}", json!({"event": "trace", "seed": seed, "trace": trace.to_string()})),
-            false => println!("{seed} {trace}"),
+            true => say!("{}", json!({"event": "trace", "seed": seed, "trace": trace.to_string()})),
+            false => say!("{seed} {trace}"),
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 //!
 //! | file | idea |
 //! |---|---|
-//! | `trace.rs` | what FedCompass's reference did, computed again event by event |
+//! | `trace/` | what FedCompass's reference did, computed again event by event |
 //! | `digits.rs` | clients that share the handwritten digits unevenly |
 //! | `race.rs` | how soon each schedule reaches an accuracy with them |
 

@@ -8,6 +8,7 @@ mod plan;
 use std::path::Path;
 
 use driftless_protocol::agreed::manifest::text;
+use driftless_protocol::basics::quantity::field;
 use driftless_protocol::basics::time::{Span, Time};
 use serde::Deserialize;
 
@@ -40,6 +41,7 @@ pub struct Scenario {
     #[serde(default)]
     cost_model: Option<CostForm>,
     /// Tokens at which the session ends.
+    #[serde(deserialize_with = "field::count")]
     pub tokens: u64,
     /// How many seats decide.
     #[serde(default)]

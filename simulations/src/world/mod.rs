@@ -2,7 +2,7 @@
 //!
 //! The queue of happenings is ordered by time, then by insertion; nothing else decides what comes
 //! next. [`World::run_until`] drives it; a broken promise ends it with a [`Violation`].
-//! `world.rs` is the loop, `effects.rs` what sessions' outputs do, `faults.rs` what goes wrong.
+//! This is the loop, `effects.rs` what sessions' outputs do, `faults.rs` what goes wrong.
 
 mod dispatch;
 

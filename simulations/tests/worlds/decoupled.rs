@@ -34,13 +34,13 @@ fn counted_tokens(world: &World) -> u64 {
     world.certified().control.counted_tokens
 }
 
-/// Tokens counted in the third virtual hour. (The first are of peers that all begin at the same moment.)
+/// Tokens counted in a virtual hour, after ten minutes: at first all peers begin at the same moment.
 fn in_an_hour(setup: Setup) -> u64 {
     let hour = 3_600_000;
     let mut world = world(setup);
-    until(&mut world, 2 * hour, |_| false);
+    until(&mut world, hour / 6, |_| false);
     let before = counted_tokens(&world);
-    until(&mut world, 3 * hour, |_| false);
+    until(&mut world, hour / 6 + hour, |_| false);
     counted_tokens(&world) - before
 }
 
@@ -93,7 +93,7 @@ fn a_peer_that_freezes_for_an_hour_holds_up_nobody_and_its_work_is_counted() {
 #[test]
 fn the_loss_is_that_of_peers_of_equal_speeds() {
     let loss = |steps: [u64; 8], decoupled: bool| {
-        let mut setup = Setup::real(3, 8, "gpt:tiny", 8 * 12 * 64 * 12).unwrap();
+        let mut setup = Setup::real(3, 8, "gpt:4-2-32-64", 8 * 12 * 64 * 12).unwrap();
         setup.method().period = 4;
         if decoupled {
             setup.manifest.pacing = Pacing::DECOUPLED;

@@ -5,6 +5,7 @@ mod support;
 
 mod chaos; // peers that keep failing
 mod clocks; // that are fast or slow
+mod command_line; // `driftless-sim` as it is typed
 mod commands; // pause, resume, finish, leave, stop
 mod crashes; // power cuts between any two outputs
 mod crowd; // more peers than can all know each other

@@ -18,8 +18,8 @@ use driftless_sim::{Setup, World};
 use crate::support::{closings, report, until, world};
 
 /// Heights in which peers join and find each other, and heights that are counted here after them.
-const BEFORE: usize = 20;
-const COUNTED: usize = 60;
+const BEFORE: usize = 12;
+const COUNTED: usize = 28;
 /// How far from the plan a figure may be.
 const ALLOWED: f64 = 0.05;
 

@@ -3,16 +3,13 @@
 //! None of them outlives this process, however it ends: the kernel kills them with it.
 
 use std::collections::VecDeque;
-use std::fs::{File, OpenOptions};
-use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStderr, ChildStdout, Command, ExitStatus, Stdio};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::process::{Command, ExitStatus};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use driftless::cli::report::Line;
+use driftless::cli::child::{Child, Said};
 
 use super::failure::Failure;
 use super::namespace::Namespace;
@@ -55,34 +52,18 @@ pub struct Part {
 struct Peer {
     part: Part,
     process: Option<Child>,
-    /// How many processes it had before.
-    life: u32,
     /// Its process is being ended by us.
     ending: bool,
-    /// Of its two streams, those that did not end yet.
-    open: u8,
-}
-
-enum What {
-    Line(Box<Line>),
-    Log(String),
-    Garbled(String),
-    /// One of its two streams.
-    End,
-}
-
-struct Heard {
-    peer: usize,
-    life: u32,
-    what: What,
+    /// It has not said its last yet.
+    speaks: bool,
 }
 
 /// All peers.
 pub struct Processes {
     program: PathBuf,
     peers: Vec<Peer>,
-    heard: Receiver<Heard>,
-    sender: SyncSender<Heard>,
+    heard: Receiver<(usize, Said)>,
+    sender: SyncSender<(usize, Said)>,
     /// What they said.
     pub transcript: Transcript,
     /// What a step takes at least.
@@ -96,7 +77,7 @@ impl Processes {
     pub fn new(program: PathBuf, parts: Vec<Part>) -> Processes {
         let (sender, heard) = sync_channel(LINES);
         let transcript = Transcript::new(parts.len());
-        let one = |part| Peer { part, process: None, life: 0, ending: false, open: 0 };
+        let one = |part| Peer { part, process: None, ending: false, speaks: false };
         let peers = parts.into_iter().map(one).collect();
         Processes { program, peers, heard, sender, transcript, least_step: None, pace: VecDeque::new() }
     }
@@ -136,36 +117,22 @@ impl Processes {
         if part.keep_history {
             command.arg("--keep-history");
         }
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        // Ctrl-C on the terminal is for this process alone.
-        command.process_group(0);
         if let Some(network) = &part.network {
             network.hold(&mut command);
         }
-        die_with_us(&mut command);
-        let [said, log] = ["said", "log"].map(|name| {
-            let path = part.records.with_extension(name);
-            let file = OpenOptions::new().create(true).append(true).open(&path);
-            file.map_err(Failure::system(path.display().to_string()))
-        });
-        let (said, log) = (said?, log?);
-        let mut process = command.spawn().map_err(Failure::system(self.program.display().to_string()))?;
-        one.life += 1;
-        (one.ending, one.open) = (false, 2);
-        let ears = Ears { peer, life: one.life, sender: self.sender.clone() };
-        if let (Some(stdout), Some(stderr)) = (process.stdout.take(), process.stderr.take()) {
-            let other = ears.clone();
-            std::thread::spawn(move || ears.lines(stdout, said));
-            std::thread::spawn(move || other.log(stderr, log));
-        }
-        one.process = Some(process);
+        let [said, log] = ["said", "log"].map(|name| part.records.with_extension(name));
+        let sender = self.sender.clone();
+        let child =
+            Child::start(&mut command, &log, Some(&said), move |said| drop(sender.send((peer, said))));
+        one.process = Some(child.map_err(Failure::system(self.program.display().to_string()))?);
+        (one.ending, one.speaks) = (false, true);
         self.transcript.restarted(peer);
         Ok(())
     }
 
     /// Sends a signal to a peer's process.
     pub fn signal(&mut self, peer: usize, signal: i32) -> Result<(), Failure> {
-        let Some(process) = &self.peers[peer].process else {
+        let Some(Child { process }) = &self.peers[peer].process else {
             return Failure::broken(format!("peer {peer} does not run"));
         };
         // SAFETY: a plain system call; the process is not waited for yet, so its id is its own.
@@ -182,7 +149,7 @@ impl Processes {
             self.signal(*peer, signal)?;
         }
         let end = Instant::now() + PATIENCE;
-        while peers.iter().any(|peer| self.peers[*peer].open > 0) {
+        while peers.iter().any(|peer| self.peers[*peer].speaks) {
             if !self.listen(end)? {
                 return Failure::broken(format!("peers {peers:?} do not end after signal {signal}"));
             }
@@ -192,8 +159,8 @@ impl Processes {
 
     fn reap(&mut self, peer: usize) -> Result<ExitStatus, Failure> {
         let process = self.peers[peer].process.take();
-        let Some(mut process) = process else { return Failure::broken(format!("peer {peer} is gone")) };
-        process.wait().map_err(Failure::system(format!("peer {peer}")))
+        let Some(mut child) = process else { return Failure::broken(format!("peer {peer} is gone")) };
+        child.process.wait().map_err(Failure::system(format!("peer {peer}")))
     }
 
     /// Listens for so long.
@@ -220,16 +187,11 @@ impl Processes {
 
     /// Takes the next thing said before `end`; false if there is none.
     fn listen(&mut self, end: Instant) -> Result<bool, Failure> {
-        let heard = match self.heard.recv_timeout(end.saturating_duration_since(Instant::now())) {
-            Ok(heard) => heard,
-            Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => return Ok(false),
+        let Ok((peer, what)) = self.heard.recv_timeout(end.saturating_duration_since(Instant::now())) else {
+            return Ok(false);
         };
-        let Heard { peer, life, what } = heard;
-        if life != self.peers[peer].life {
-            return Ok(true);
-        }
         match what {
-            What::Line(line) => {
+            Said::Line(line) => {
                 let before = self.transcript.highest();
                 self.transcript.take(peer, &line)?;
                 if self.transcript.highest() > before {
@@ -237,14 +199,14 @@ impl Processes {
                     self.pace.drain(..self.pace.len().saturating_sub(PACE));
                 }
             }
-            What::Log(text) => self.transcript.logged(peer, &text)?,
-            What::Garbled(text) => {
+            Said::Log(text) => self.transcript.logged(peer, &text)?,
+            Said::Garbled(text) => {
                 return Failure::broken(format!("peer {peer} wrote a line that is none: {text}"));
             }
-            What::End => {
-                self.peers[peer].open -= 1;
+            Said::End => {
+                self.peers[peer].speaks = false;
                 // What it wrote last may tell why: a panic is found there.
-                if self.peers[peer].open == 0 && !self.peers[peer].ending {
+                if !self.peers[peer].ending {
                     let status = self.reap(peer)?;
                     let log = self.peers[peer].part.records.with_extension("log");
                     let log = log.display();
@@ -263,78 +225,5 @@ impl Processes {
             format!("peer {index} is at height {:?}{waits}{runs}", peer.head)
         });
         peers.collect::<Vec<_>>().join(", ")
-    }
-}
-
-impl Drop for Processes {
-    fn drop(&mut self) {
-        for process in self.peers.iter_mut().filter_map(|one| one.process.as_mut()) {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
-}
-
-/// Whoever listens to one process.
-#[derive(Clone)]
-struct Ears {
-    peer: usize,
-    life: u32,
-    sender: SyncSender<Heard>,
-}
-
-impl Ears {
-    fn tell(&self, what: What) -> bool {
-        self.sender.send(Heard { peer: self.peer, life: self.life, what }).is_ok()
-    }
-
-    fn lines(self, stdout: ChildStdout, mut said: File) {
-        let mut lines = BufReader::new(stdout);
-        let mut text = String::new();
-        while let Ok(1..) = lines.read_line(&mut text) {
-            // For whoever looks into a run that went wrong; without it the run goes on.
-            let _ = said.write_all(text.as_bytes());
-            // A kill may have cut the last line.
-            if !text.ends_with('\n') {
-                break;
-            }
-            let what = match serde_json::from_str::<Line>(&text) {
-                Ok(line) => What::Line(Box::new(line)),
-                Err(error) => What::Garbled(format!("{error}: {text}")),
-            };
-            if !self.tell(what) {
-                return;
-            }
-            text.clear();
-        }
-        self.tell(What::End);
-    }
-
-    fn log(self, stderr: ChildStderr, mut log: File) {
-        for text in BufReader::new(stderr).lines().map_while(Result::ok) {
-            let _ = writeln!(log, "{text}");
-            if !self.tell(What::Log(text)) {
-                return;
-            }
-        }
-        self.tell(What::End);
-    }
-}
-
-/// The process dies with this one.
-fn die_with_us(command: &mut Command) {
-    let parent = std::process::id() as libc::pid_t;
-    // SAFETY: between fork and exec only async-signal-safe calls are allowed; prctl, getppid and _exit are,
-    // and nothing is allocated.
-    unsafe {
-        command.pre_exec(move || {
-            if libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) != 0 {
-                return Err(std::io::Error::last_os_error());
-            }
-            if libc::getppid() != parent {
-                libc::_exit(1);
-            }
-            Ok(())
-        });
     }
 }

@@ -15,6 +15,9 @@ use tempfile::TempDir;
 /// No step of a test takes longer than this, even where four peers share one slow core.
 pub const PATIENCE: Duration = Duration::from_secs(300);
 
+/// As many layers, fragments and positions as gpt:tiny at a fifteenth of its cost: for tests that are not about learning.
+pub const SMALL: &str = "gpt:4-2-32-64";
+
 /// The program, built by the cargo and in the profile of what asks.
 pub fn path() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
@@ -23,6 +26,10 @@ pub fn path() -> &'static Path {
         // TARGET/PROFILE/deps/end_to_end-HASH or TARGET/PROFILE/driftless-machines
         let folder =
             own.ancestors().skip(1).find(|folder| folder.file_name() != Some(OsStr::new("deps"))).unwrap();
+        // `./test` has built it. Alone its libraries would have other features, and be compiled once more.
+        if std::env::var_os("DRIFTLESS_IS_BUILT").is_some() {
+            return folder.join("driftless");
+        }
         let mut build = Command::new(env!("CARGO"));
         build.args([
             "build",
@@ -31,6 +38,8 @@ pub fn path() -> &'static Path {
             "driftless",
             "--package",
             "driftless-bootstrap",
+            "--package",
+            "driftless-sim",
             "--bins",
             "--target-dir",
         ]);

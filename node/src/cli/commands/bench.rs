@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use driftless_compute::gpu_bench::GpuBenchReport;
 use driftless_compute::{AdapterChoice, GpuOptions, Shape};
-use driftless_network::size::size;
+use driftless_protocol::basics::quantity::{self, size};
+use driftless_protocol::basics::time::Span;
 use serde_json::json;
 
 use crate::bandwidth::Rate;
@@ -42,8 +43,12 @@ pub struct BenchArguments {
     #[arg(long)]
     pub batch: Option<usize>,
     /// How long to measure.
-    #[arg(long, default_value_t = 10.0)]
+    #[arg(long, default_value_t = 10.0, value_parser = seconds)]
     pub seconds: f64,
+}
+
+fn seconds(text: &str) -> Result<f64, String> {
+    quantity::span_in(Span::seconds(1), text).map(|time| time.0 as f64 / 1e6)
 }
 
 /// What else `bench` measures.

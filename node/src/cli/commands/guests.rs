@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Role;
 use driftless_protocol::agreed::invitation::Invitation;
+use driftless_protocol::basics::quantity;
 use serde_json::Value;
 
 use super::identity::key;
@@ -72,7 +73,10 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 fn when(text: &str) -> Result<SystemTime, String> {
     let text = text.trim();
     let date = || humantime::parse_rfc3339_weak(&format!("{text} 00:00:00")).ok().map(|at| at + DAY);
-    let at = match humantime::parse_duration(text) {
+    // Months and years are a calendar's.
+    let lasts = humantime::parse_duration(text)
+        .or_else(|_| quantity::span(text).map(|span| Duration::from_micros(span.0)));
+    let at = match lasts {
         Ok(lasts) => SystemTime::now().checked_add(lasts),
         Err(_) => date().or_else(|| humantime::parse_rfc3339_weak(text).ok()),
     };

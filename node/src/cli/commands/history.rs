@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::StateArgument;
 use crate::cli::error::CommandError;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, Stdout};
 use crate::store::offline;
 use crate::store::verify::{Followed, charter_of, follow};
 
@@ -95,7 +95,7 @@ pub(crate) fn run(options: &HistoryArguments, dir: &Path, output: Output) -> Res
     }
     let folder = offline::find(dir, options.state.session.as_deref())?;
     let charter = charter_of(&folder)?;
-    let mut out = BufWriter::new(std::io::stdout().lock());
+    let mut out = BufWriter::new(Stdout);
     if options.csv {
         let _ = writeln!(out, "{COLUMNS}");
     } else if !output.is_json() {
@@ -108,7 +108,7 @@ pub(crate) fn run(options: &HistoryArguments, dir: &Path, output: Output) -> Res
             return;
         }
         let row = row_of(followed, &charter);
-        // Whoever reads may be gone: that ends nothing here.
+        // `Stdout` remembers a failure.
         let _ = match (options.csv, output.is_json()) {
             (true, _) => write_csv(&mut out, &row),
             (_, true) => serde_json::to_string(&row).map_or(Ok(()), |text| writeln!(out, "{text}")),

@@ -8,6 +8,7 @@ use driftless_compute::huggingface::{self, Companions, ExportOptions};
 use serde_json::json;
 
 use crate::cli::error::CommandError;
+use crate::cli::hints::{dir_flag, quoted};
 use crate::cli::output::{Output, bytes};
 use crate::store::Folder;
 
@@ -80,12 +81,12 @@ pub(crate) fn run(options: &ImportArguments, dir: &Path, output: Output) -> Resu
     output.result(&object, || {
         format!(
             "imported a {} of {layers} layers and width {width}: {} parameters, {}, to train on {} tokens at once.\nFound a \
-             session with it:\n\n  driftless new NAME --from {} --data FILE...\n",
+             session with it:\n\n  driftless new NAME{} --from {} --data FILE...\n",
             huggingface::family_name(&language.family),
             shape.parameter_count(),
             bytes(4 * shape.parameter_count() as u64),
             language.window,
-            kept.display()
+dir_flag(), quoted(kept.display())
         )
     });
     Ok(())

@@ -10,6 +10,7 @@ pub mod history;
 pub mod identity;
 pub mod import;
 pub mod join;
+pub mod manuals;
 pub mod members;
 pub mod new;
 mod open_sessions;

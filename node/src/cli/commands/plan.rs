@@ -6,6 +6,7 @@ use clap::Args;
 use driftless_protocol::agreed::committee::{Committee, MAX_SEATS};
 use driftless_protocol::agreed::manifest::{Data, Manifest};
 use driftless_protocol::basics::identity::PeerKey;
+use driftless_protocol::basics::quantity;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
 use driftless_protocol::planner::{
@@ -65,13 +66,13 @@ pub struct PlanArguments {
     #[arg(long, value_name = "RATE")]
     pub voter_down: Option<Rate>,
     /// Milliseconds from one peer to another.
-    #[arg(long, value_name = "MS", default_value_t = 25, value_parser = clap::value_parser!(u64).range(0..=10_000))]
+    #[arg(long, value_name = "MS", default_value_t = 25, value_parser = latency)]
     pub latency: u64,
     /// Inner steps of a peer in a second while it waits for nothing: what `bench` measures, by batch and context.
     #[arg(long, value_name = "STEPS", default_value_t = 1.0)]
     pub steps_per_second: f64,
     /// Tokens to count, such as 10G [default: the model's].
-    #[arg(long, value_parser = tokens)]
+    #[arg(long, value_parser = quantity::budget)]
     pub tokens: Option<u64>,
     /// Inner steps between two exchanges of a fragment (H) [default: the model's].
     #[arg(long, value_name = "H")]
@@ -93,16 +94,9 @@ pub struct PlanArguments {
     pub dp: Option<f64>,
 }
 
-/// A number of tokens: `500k`, `1.5M`, `10G`, `1T` or a plain number.
-pub(crate) fn tokens(text: &str) -> Result<u64, String> {
-    const UNITS: [(char, f64); 4] = [('k', 1e3), ('M', 1e6), ('G', 1e9), ('T', 1e12)];
-    let unit = UNITS.iter().find_map(|(name, unit)| Some((text.strip_suffix(*name)?, *unit)));
-    let (number, unit) = unit.unwrap_or((text, 1.0));
-    let tokens = number.trim().parse::<f64>().ok().map(|number| number * unit);
-    let tokens = tokens.filter(|tokens| (1.0..=1e18).contains(tokens));
-    tokens
-        .map(|tokens| tokens as u64)
-        .ok_or_else(|| "a number of tokens is such as 1500000, 500k, 1.5M or 10G".into())
+fn latency(text: &str) -> Result<u64, String> {
+    let millis = quantity::span_in(Span::millis(1), text)?.0 / 1000;
+    if millis <= 10_000 { Ok(millis) } else { Err("a latency is 10s at most, such as 25ms".into()) }
 }
 
 /// One method, planned.

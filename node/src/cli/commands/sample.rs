@@ -11,7 +11,7 @@ use serde_json::json;
 use super::StateArgument;
 use super::eval::{load, no_text, reader};
 use crate::cli::error::CommandError;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, Stdout};
 use crate::cli::settings::{cores, threads};
 use crate::engine::shape_of;
 use crate::store::offline::Offline;
@@ -58,8 +58,8 @@ pub(crate) fn run(options: &SampleArguments, dir: &Path, output: Output) -> Resu
     let live = !output.is_json();
     let text = write(&offline, &options.prompt, options.length, &sampling, options.threads, |piece| {
         if live {
-            // Whoever reads may be gone.
-            let _ = std::io::stdout().write_all(piece.as_bytes()).and_then(|()| std::io::stdout().flush());
+            // `Stdout` remembers a failure.
+            let _ = Stdout.write_all(piece.as_bytes()).and_then(|()| Stdout.flush());
         }
     })?;
     output.text("");

@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 
 use super::identity::key;
 use crate::cli::error::CommandError;
+use crate::cli::hints::with_dir;
 use crate::cli::kept::{has_left, mark_left};
 use crate::cli::local_socket::{AskError, Question, Verb, ask};
 use crate::cli::output::{Output, bytes, duration};
@@ -74,7 +75,7 @@ pub(crate) async fn status(dir: &Path, which: &SessionArgument, output: Output) 
         result => result?,
     };
     for object in &objects {
-        output.result(object, || status_text(object));
+        output.result(object, || with_dir(&status_text(object)));
     }
     Ok(())
 }
@@ -103,7 +104,7 @@ pub(crate) async fn tell(dir: &Path, question: Question, output: Output) -> Resu
         Verb::Status | Verb::Invite => "answered",
     };
     for object in &objects {
-        output.result(object, || format!("session {} {done}", text_of(object, "session")));
+        output.result(object, || with_dir(&format!("session {} {done}", text_of(object, "session"))));
     }
     Ok(())
 }
@@ -192,7 +193,7 @@ pub(crate) fn needs_yes(others: usize) -> String {
 
 /// What could be asked if a node were running.
 fn not_running(folder: &Folder) -> CommandError {
-    let sessions = folder.sessions().map_or(0, |sessions| sessions.len());
+    let sessions = folder.sessions().map_or(0, |all| all.iter().filter(|session| !has_left(session)).count());
     let what = match sessions {
         0 => "`driftless new` or `driftless join` starts one".to_string(),
         1 => "`driftless run` resumes its session".to_string(),

@@ -3,7 +3,7 @@
 //! | file | idea |
 //! |---|---|
 //! | `setup` | keys, texts, manifest, invitation |
-//! | `children` | processes that do not outlive this one |
+//! | `children` | how each peer is started, and its log |
 //! | `processes` | keeps them running until the session ends |
 //! | `totals` | what they reported, added up |
 //! | `table`, `summary` | what a person sees meanwhile, and in the end |
@@ -26,26 +26,29 @@ use clap::Args;
 use driftless_compute::sample::Sampling;
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::manifest::{DeadlineBounds, Manifest};
+use driftless_protocol::basics::quantity;
 use driftless_protocol::basics::time::Span;
-use driftless_protocol::method::MethodName;
 use driftless_protocol::method::codec::Codec;
-use processes::Processes;
+use driftless_protocol::method::{Method, MethodName};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use totals::Totals;
 
 use super::commands;
 use super::error::CommandError;
+use super::hints::quoted;
 use super::output::Output;
 use super::settings::{cores, threads};
+use super::signals::Signals;
 use crate::engine::device::Device;
 use crate::founding::terms::{Overrides, deadline_for, tokens_of_slots};
 use crate::store::offline::{self, Offline};
 use crate::store::silos::{Silo, silos as silos_of};
 use crate::store::verify;
+use processes::Processes;
 use setup::Plan;
 use summary::{Summary, losses_differ};
 use table::Table;
+use totals::Totals;
 
 pub use slot::run as bench_slot;
 
@@ -69,14 +72,14 @@ pub struct DemoArguments {
     pub model: Option<String>,
     /// Tokens (or rows) to count, all peers together, where the session ends [default: 1536000, or what the
     /// model's learning rate is planned for if that is less].
-    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1 << 60))]
+    #[arg(long, value_parser = quantity::budget)]
     pub tokens: Option<u64>,
     /// End after so many slots, all fragments together, instead of after --tokens.
     #[arg(long, conflicts_with = "tokens", value_parser = clap::value_parser!(u64).range(1..=1 << 32))]
     pub slots: Option<u64>,
     /// How the peers train together: tern-loco, tern-loco-thin, streaming-diloco, sparse-loco, muloco, co2 or ef21; spsa or fzoo, a byte
     /// a sample, for small models and for fine-tuning; fedcompass or fedavg: silos with rows of their own, on machines of
-    /// which the slowest takes 8 times as long as the fastest [default: tern-loco; muloco with --codec, for tables and gpt:small].
+    /// which the slowest takes 8 times as long as the fastest [default: tern-loco; muloco with --codec and for tables].
     #[arg(long, value_name = "METHOD")]
     pub method: Option<MethodName>,
     /// What the peers compute on, in turn: cpu, gpu, gpu:CARD. With gpu alone every other peer does, and the processor
@@ -156,14 +159,16 @@ pub async fn run(
     verbose: u8,
     output: Output,
 ) -> Result<(), CommandError> {
-    let mut plan = plan(options)?;
+    let mut plan = plan(options, output)?;
     plan.arguments.extend((0..verbose).map(|_| "--verbose".into()));
+    // Before there is a folder that a signal would leave behind.
+    let signals = Signals::new()?;
     let place = Place::new(dir)?;
     let stage = setup::prepare(&plan, place.path())?;
     introduce(&plan, &place, output);
     let dirs: Vec<PathBuf> = stage.children.iter().map(|child| child.dir.clone()).collect();
     let table = Table::new(output, stage.facts);
-    let totals = Processes::new(stage, table, output)?.run().await?;
+    let totals = Processes::new(stage, table, output, signals).run().await?;
     let summary = Summary::of(&totals, &dirs, &told_of_silos(&totals, &dirs)?);
     if !totals.facts.silos && losses_differ(&totals) {
         output.note("warning: peers computed different losses of one state; the first is shown");
@@ -193,7 +198,7 @@ pub async fn run(
 /// Tokens of a demo, if its model's learning rate is not planned for less: minutes of gpt:tiny.
 const TOKENS: u64 = 1_536_000;
 
-pub(crate) fn plan(options: &DemoArguments) -> Result<Plan, CommandError> {
+pub(crate) fn plan(options: &DemoArguments, output: Output) -> Result<Plan, CommandError> {
     let wrong = |error: driftless_protocol::model::ModelError| CommandError::Usage(error.to_string());
     // From nothing a byte a sample teaches a language model next to nothing.
     let is_small = options.method.is_some_and(|method| method.is_fine_tuning() || method.is_for_silos());
@@ -222,19 +227,24 @@ pub(crate) fn plan(options: &DemoArguments) -> Result<Plan, CommandError> {
     };
     let mut preset = overrides.apply(preset)?;
     let stop_at = match options.slots {
-        Some(slots) => tokens_of_slots(&preset, peers as u64, slots),
+        Some(slots) => {
+            fit_fragments(&mut preset.method, slots, output);
+            tokens_of_slots(&preset, peers as u64, slots)
+        }
         None => options.tokens.unwrap_or_else(|| preset.training.budget_tokens.min(TOKENS)),
     };
     preset.training.budget_tokens = stop_at;
     // What is small ends slots in seconds.
     let longest = if preset.model.parameters() < 1_000_000 { Span::seconds(15) } else { Span::seconds(600) };
+    // A slot that left somebody out would count fewer tokens, and there would be more slots.
+    let shortest = if options.slots.is_some() { longest } else { Span::seconds(1) };
     Ok(Plan {
         peers,
         silos,
         preset,
         stop_at,
         data: driftless_compute::with_labels(&options.data),
-        deadline: deadline_for(Some(method), DeadlineBounds { minimum: Span::seconds(1), maximum: longest }),
+        deadline: deadline_for(Some(method), DeadlineBounds { minimum: shortest, maximum: longest }),
         threads: options.threads.unwrap_or_else(|| (cores() / peers).max(1)),
         devices: match &options.device[..] {
             [card @ Device::Gpu(_)] => vec![Device::Cpu, card.clone()],
@@ -242,6 +252,20 @@ pub(crate) fn plan(options: &DemoArguments) -> Result<Plan, CommandError> {
         },
         arguments: vec!["--keep-history".into()],
     })
+}
+
+/// Tokens are counted with the first fragment, so a session ends with a slot of that one.
+fn fit_fragments(method: &mut Method, slots: u64, output: Output) {
+    let fragments = match method {
+        Method::StreamingDiLoCo(method) => &mut method.fragments,
+        Method::TernLoCo(method) => &mut method.fragments,
+        _ => return,
+    };
+    let fitting = (slots - 1).next_multiple_of((*fragments).into()) + 1;
+    if fitting != slots {
+        output.note(&format!("note: to end after exactly {slots} slots the model is exchanged in one piece; --slots {fitting} keeps its {fragments} fragments"));
+        *fragments = 1;
+    }
 }
 
 fn introduce(plan: &Plan, place: &Place, output: Output) {
@@ -294,7 +318,7 @@ fn what_next(place: &Place, rows: bool) -> String {
                 .into()
         }
         Place::Kept(path) if rows => {
-            let path = path.display();
+            let path = quoted(path.display());
             format!(
                 "What to try next:\n  driftless members --dir {path}/peer-0\n  \
                  driftless eval --dir {path}/peer-1\n  \
@@ -303,7 +327,7 @@ fn what_next(place: &Place, rows: bool) -> String {
             )
         }
         Place::Kept(path) => {
-            let path = path.display();
+            let path = quoted(path.display());
             format!(
                 "What to try next:\n  driftless sample --dir {path}/peer-0 --prompt \"ROMEO:\"\n  \
                  driftless eval --dir {path}/peer-1\n  \

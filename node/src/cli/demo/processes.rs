@@ -3,17 +3,20 @@
 //! A peer that dies is started again on its folder; one that keeps dying quickly ends the demo,
 //! with the end of its log.
 
+use std::io::Write;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use driftless_protocol::agreed::invitation::Invitation;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
-use super::children::{Child, ChildSpec, Happening};
+use super::children::ChildSpec;
 use super::setup::{self, Stage};
 use super::table::Table;
 use super::totals::Totals;
 use super::{Addresses, Order};
+use crate::cli::child::{Child, Said};
 use crate::cli::error::CommandError;
 use crate::cli::output::Output;
 use crate::cli::report::{Line, Report};
@@ -46,6 +49,7 @@ enum Stopping {
 struct Process {
     spec: ChildSpec,
     child: Option<Child>,
+    started: Instant,
     addresses: Option<Addresses>,
     /// It waits to be told who the others are.
     waits: bool,
@@ -64,8 +68,8 @@ pub struct Processes {
     output: Output,
     signals: Signals,
     begun: Instant,
-    happenings: mpsc::Receiver<Happening>,
-    sender: mpsc::Sender<Happening>,
+    happenings: mpsc::Receiver<(usize, Said)>,
+    sender: mpsc::Sender<(usize, Said)>,
     stopping: Option<Stopping>,
     /// When whoever still runs is killed.
     deadline: Option<tokio::time::Instant>,
@@ -73,30 +77,31 @@ pub struct Processes {
 
 impl Processes {
     /// Nobody runs yet.
-    pub fn new(stage: Stage, table: Table, output: Output) -> Result<Processes, CommandError> {
+    pub fn new(stage: Stage, table: Table, output: Output, signals: Signals) -> Processes {
         let process = |spec| Process {
             spec,
             child: None,
+            started: Instant::now(),
             addresses: None,
             waits: false,
             progressed: false,
             quick_deaths: 0,
         };
         let (sender, happenings) = mpsc::channel(QUEUE);
-        Ok(Processes {
+        Processes {
             processes: stage.children.into_iter().map(process).collect(),
             invitation: stage.invitation,
             invitation_path: stage.invitation_path,
             totals: Totals::new(stage.facts),
             table,
             output,
-            signals: Signals::new()?,
+            signals,
             begun: Instant::now(),
             happenings,
             sender,
             stopping: None,
             deadline: None,
-        })
+        }
     }
 
     /// Starts everybody and returns the totals when everybody ended. Must run on the main thread.
@@ -109,7 +114,7 @@ impl Processes {
         while self.processes.iter().any(|process| process.child.is_some()) {
             let deadline = self.deadline;
             tokio::select! {
-                Some(happening) = self.happenings.recv() => self.take(happening).await?,
+                Some((index, said)) = self.happenings.recv() => self.take(index, said)?,
                 _ = tick.tick() => self.table.draw(&self.totals),
                 () = self.signals.next() => self.interrupted()?,
                 () = sleep_until(deadline) => self.late(),
@@ -128,24 +133,32 @@ impl Processes {
 
     fn start(&mut self, index: usize) -> Result<(), CommandError> {
         let process = &mut self.processes[index];
-        let started = process.spec.start(index, self.sender.clone());
+        let (spec, sender) = (&process.spec, self.sender.clone());
+        let hear = move |said| drop(sender.blocking_send((index, said)));
+        let started =
+            Child::start(Command::new(&spec.program).args(&spec.arguments), &spec.log(), None, hear);
+        process.started = Instant::now();
         let path = process.spec.program.clone();
         process.child = Some(started.map_err(|source| CommandError::File { path, source })?);
         (process.waits, process.progressed) = (false, false);
         Ok(())
     }
 
-    async fn take(&mut self, happening: Happening) -> Result<(), CommandError> {
-        match happening {
-            Happening::Line(index, line) => self.line(index, *line).await,
-            Happening::Exited(index, status) => {
-                let status = status.map_or_else(|error| error.to_string(), |status| status.to_string());
-                self.exited(index, &status)
-            }
+    fn take(&mut self, index: usize, said: Said) -> Result<(), CommandError> {
+        match said {
+            Said::Line(line) => return self.line(index, *line),
+            Said::End => return self.exited(index),
+            Said::Garbled(text) => tracing::warn!(peer = index, text, "a line of a peer is not understood"),
+            Said::Log(_) => {}
         }
+        Ok(())
     }
 
-    async fn line(&mut self, index: usize, line: Line) -> Result<(), CommandError> {
+    fn running(&mut self) -> impl Iterator<Item = &mut std::process::Child> {
+        self.processes.iter_mut().filter_map(|process| Some(&mut process.child.as_mut()?.process))
+    }
+
+    fn line(&mut self, index: usize, line: Line) -> Result<(), CommandError> {
         let now = self.begun.elapsed();
         if let Some(height) = self.totals.take(index, &line, now) {
             self.table.block(&self.totals, height, now.as_secs_f64());
@@ -155,7 +168,7 @@ impl Processes {
             Report::Started { key, addresses, .. } => {
                 self.processes[index].addresses = Some(Addresses { key, addresses });
                 self.processes[index].waits = true;
-                self.introduce().await?;
+                self.introduce()?;
             }
             Report::Block { .. } => self.processes[index].progressed = true,
             Report::Warning { text } if !self.output.is_json() => {
@@ -170,7 +183,7 @@ impl Processes {
     }
 
     /// Tells those who wait who the others are, once all are known.
-    async fn introduce(&mut self) -> Result<(), CommandError> {
+    fn introduce(&mut self) -> Result<(), CommandError> {
         let known: Option<Vec<Addresses>> =
             self.processes.iter().map(|process| process.addresses.clone()).collect();
         let Some(peers) = known else { return Ok(()) };
@@ -180,24 +193,26 @@ impl Processes {
         self.invitation.addresses = turns.take(Invitation::MAX_ADDRESSES).collect();
         let text = self.invitation.clone().shortened().to_text()?;
         setup::write(&self.invitation_path, text.as_bytes())?;
-        let order = Order { peers };
+        let order = serde_json::json!(Order { peers });
         for process in self.processes.iter_mut().filter(|process| process.waits) {
             process.waits = false;
-            if let Some(child) = &mut process.child {
-                child.order(&order).await;
+            if let Some(stdin) = process.child.as_mut().and_then(|child| child.process.stdin.as_mut()) {
+                // A child that is gone is noticed by its exit.
+                let _ = writeln!(stdin, "{order}");
             }
         }
         Ok(())
     }
 
-    fn exited(&mut self, index: usize, status: &str) -> Result<(), CommandError> {
+    fn exited(&mut self, index: usize) -> Result<(), CommandError> {
         let process = &mut self.processes[index];
-        let Some(child) = process.child.take() else { return Ok(()) };
+        let Some(mut child) = process.child.take() else { return Ok(()) };
+        let status = child.process.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
         let ended = self.totals.peers[index].ended.as_deref();
         if self.stopping.is_some() || matches!(ended, Some("complete" | "left")) {
             return Ok(());
         }
-        let quick = child.started.elapsed() < QUICK || !process.progressed;
+        let quick = process.started.elapsed() < QUICK || !process.progressed;
         process.quick_deaths = if quick { process.quick_deaths + 1 } else { 0 };
         if process.quick_deaths < QUICK_DEATHS {
             self.table.note(&format!("peer {index} ended ({status}); starting it again"));
@@ -215,7 +230,7 @@ impl Processes {
 
     fn interrupted(&mut self) -> Result<(), CommandError> {
         if self.stopping.is_some() {
-            self.processes.iter_mut().filter_map(|process| process.child.as_mut()).for_each(Child::kill);
+            self.running().for_each(|child| drop(child.kill()));
             return Err(CommandError::Failed("stopped at once".into()));
         }
         self.table.note("stopping the peers; once more stops at once");
@@ -223,11 +238,11 @@ impl Processes {
         Ok(())
     }
 
-    /// Tells everybody to stop.
+    /// Tells everybody to stop, by the end of their standard input.
     fn stop(&mut self, why: Stopping) {
         self.stopping = Some(why);
         self.deadline = Some(tokio::time::Instant::now() + STOP);
-        self.processes.iter_mut().filter_map(|process| process.child.as_mut()).for_each(Child::stop);
+        self.running().for_each(|child| child.stdin = None);
     }
 
     /// The deadline passed: of finishing, then of stopping.
@@ -236,7 +251,7 @@ impl Processes {
             None => self.stop(Stopping::Straggling),
             Some(_) => {
                 self.deadline = None;
-                self.processes.iter_mut().filter_map(|process| process.child.as_mut()).for_each(Child::kill);
+                self.running().for_each(|child| drop(child.kill()));
             }
         }
     }

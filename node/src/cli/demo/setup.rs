@@ -15,6 +15,7 @@ use super::children::ChildSpec;
 use super::silos;
 use super::totals::Facts;
 use crate::cli::error::CommandError;
+use crate::cli::hints::quoted;
 use crate::engine::device::Device;
 use crate::engine::shape_of;
 use crate::founding::terms::{self, MOST_TOKENS, Terms};
@@ -64,7 +65,7 @@ pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
             "{} holds an earlier demo: choose another --dir or remove it. \
              `driftless sample --dir {}` looks at what it trained",
             dir.display(),
-            dir.join("peer-0").display()
+            quoted(dir.join("peer-0").display())
         )));
     }
     let dirs: Vec<PathBuf> = (0..plan.peers).map(|index| dir.join(format!("peer-{index}"))).collect();

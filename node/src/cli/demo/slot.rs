@@ -23,6 +23,7 @@ use crate::blobs::bench::median;
 use crate::cli::commands::bench::BenchSlotArguments;
 use crate::cli::error::CommandError;
 use crate::cli::output::{Output, bytes};
+use crate::cli::signals::Signals;
 use crate::disk_use::DiskUse;
 use crate::engine::device::Device;
 
@@ -67,7 +68,7 @@ pub async fn run(options: &BenchSlotArguments, output: Output) -> Result<(), Com
     ));
     // Only the result goes to standard output.
     let quiet = Table::hidden();
-    let totals = Processes::new(stage, quiet, Output::new(false))?.run().await?;
+    let totals = Processes::new(stage, quiet, Output::new(false), Signals::new()?).run().await?;
     let report = report(
         &totals,
         summary::Summary::of(&totals, &dirs, &std::collections::BTreeMap::new()).replicas_identical,

@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use driftless_compute::GpuError;
-use driftless_network::size::size;
+use driftless_protocol::agreed::manifest::text::explain;
+use driftless_protocol::basics::quantity::{field, size};
 use driftless_protocol::session::WRITES_PER_DAY;
 use libp2p::Multiaddr;
 use serde::{Deserialize, Serialize};
@@ -26,7 +27,7 @@ use crate::session::node::{Listen, NodeOptions, SessionOptions};
 #[derive(Debug, Clone, Default, Args)]
 pub struct NetworkArguments {
     /// Where to listen: a port, IP:PORT, or a multiaddress; the data plane of the first session takes the next UDP port,
-    /// those of others any [default: any port of every interface].
+    /// those of others the ones after it [default: any port of every interface].
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Vec<String>,
     /// Addresses that others shall dial: IP:PORT or a multiaddress.
@@ -110,6 +111,7 @@ pub struct Settings {
     /// Keep every blob.
     pub keep_history: Option<bool>,
     /// Bytes that may be written in a day.
+    #[serde(deserialize_with = "field::size")]
     pub writes_per_day: Option<u64>,
     /// Take part in training; else only follow.
     pub contribute: Option<bool>,
@@ -166,11 +168,8 @@ impl Settings {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Settings::default()),
             result => result.map_err(|source| ConfigError::Read { path: path.to_owned(), source })?,
         };
-        toml::from_str(&text).map_err(|error: toml::de::Error| {
-            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or("");
-            let line = before.matches('\n').count() + 1;
-            ConfigError::File { path: path.to_owned(), reason: format!("line {line}: {}", error.message()) }
-        })
+        toml::from_str(&text)
+            .map_err(|error| ConfigError::File { path: path.to_owned(), reason: explain(&text, &error) })
     }
 }
 

@@ -3,6 +3,9 @@
 //! It takes all arrays bit for bit, the terms of model, method, training and data, the order of samples
 //! from the first position that nobody was granted, and the count of tokens, so that the learning rate
 //! goes on where it stood. Members, leases, seats and heights begin anew, under a new session id.
+//!
+//! Samples that were granted and not counted are left out until the next epoch. Inner optimizers are local and begin anew,
+//! and so do EF21's estimates: the members are others.
 
 use std::path::PathBuf;
 

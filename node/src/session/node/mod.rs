@@ -27,10 +27,8 @@ use tokio::task::JoinHandle;
 
 use super::driver::{self, Channels, Driver, DriverError, Members, Parts};
 use super::wait::Scene;
-use crate::bandwidth::Caps;
 use crate::blobs::{DataPlane, Hooks, Welcome};
 use crate::control::{Control, ControlConfig, Limits};
-use crate::engine::device::Compute;
 use crate::engine::thread::ComputeWorker;
 use crate::store::thread::StoreThread;
 use crate::store::{Folder, FolderLock};
@@ -47,6 +45,7 @@ pub use error::NodeError;
 pub use founding::{FoundingFiles, genesis_state};
 pub use guests::Wish;
 pub use joining::JoinProgress;
+pub use prepared::SessionOptions;
 
 /// Events that wait for whoever shows a session.
 const EVENTS: usize = 4096;
@@ -60,31 +59,6 @@ pub struct NodeOptions {
     pub listen: Listen,
     /// Addresses that others should dial, where the sockets' own are not those.
     pub advertise: Vec<Multiaddr>,
-}
-
-/// How one session runs.
-#[derive(Debug, Clone)]
-pub struct SessionOptions {
-    /// Contribute, or only follow.
-    pub contribute: bool,
-    /// Take a seat if elected, once others dialled this peer.
-    pub stand: bool,
-    /// The invitation's height, and who voted then.
-    pub invited: Option<(Height, Vec<PeerKey>)>,
-    /// The invitation's ticket.
-    pub ticket: Option<Ticket>,
-    /// Keep every blob.
-    pub keep_history: bool,
-    /// Stream-0 slots between two checkpoints.
-    pub checkpoint_every: u32,
-    /// Bytes that may be written in a day; snapshots and checkpoints are rarer where it takes that.
-    pub writes_per_day: u64,
-    /// Peers to dial and keep.
-    pub peers: Vec<(Option<PeerKey>, Multiaddr)>,
-    /// What its engine may use.
-    pub compute: Compute,
-    /// Caps on its data plane.
-    pub caps: Caps,
 }
 
 /// A running node; cheap to clone.

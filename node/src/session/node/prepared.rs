@@ -1,19 +1,49 @@
-//! Everything of a session that is read from disk before it runs.
+//! What a session starts with: its options, and everything that is read from disk.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use driftless_protocol::Hash;
+use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::invitation::Ticket;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::session::{Options, Session};
+use driftless_protocol::{Hash, PeerKey};
+use libp2p::Multiaddr;
 
-use super::{Inner, NodeError, SessionOptions, founding, genesis_state};
+use super::{Inner, NodeError, founding, genesis_state};
+use crate::bandwidth::Caps;
+use crate::engine::device::Compute;
 use crate::engine::privacy::Privacy;
 use crate::engine::{RAMP, TrainerEngine, check_size, data_for};
 use crate::store::thread::Sweep;
 use crate::store::{Options as StoreOptions, SessionStore};
+
+/// How one session runs.
+#[derive(Debug, Clone)]
+pub struct SessionOptions {
+    /// Contribute, or only follow.
+    pub contribute: bool,
+    /// Take a seat if elected, once others dialled this peer.
+    pub stand: bool,
+    /// The invitation's height, and who voted then.
+    pub invited: Option<(Height, Vec<PeerKey>)>,
+    /// The invitation's ticket.
+    pub ticket: Option<Ticket>,
+    /// Keep every blob.
+    pub keep_history: bool,
+    /// Stream-0 slots between two checkpoints.
+    pub checkpoint_every: u32,
+    /// Bytes that may be written in a day; snapshots and checkpoints are rarer where it takes that.
+    pub writes_per_day: u64,
+    /// Peers to dial and keep.
+    pub peers: Vec<(Option<PeerKey>, Multiaddr)>,
+    /// What its engine may use.
+    pub compute: Compute,
+    /// Caps on its data plane.
+    pub caps: Caps,
+}
 
 /// A download that was broken off is gone on with for so long; then its pages are swept up.
 const BROKEN_OFF: Duration = Duration::from_secs(24 * 3600);

@@ -33,6 +33,7 @@ use serde::{Deserialize, Serialize};
 
 use super::committee::{Committee, CommitteeError};
 use crate::basics::identity::{Hash, PeerKey};
+use crate::basics::quantity::field;
 use crate::basics::time::Span;
 use crate::basics::wire::{self, WireError};
 use crate::method::codec::Codec;
@@ -45,9 +46,9 @@ pub use preset::Preset;
 pub use schema::{Column, Gaps, Houses, Kind, Label, Rows, Scale, Schema, Target, Weight};
 pub use signed::SignedManifest;
 
-/// The meaning of the state transition that this release speaks.
+/// The meaning of the state transition that every release speaks.
 pub const RULES: u32 = 4;
-/// The same with tables whose columns are described and their models, and with coordinators.
+/// The same with all that came after it: [`Manifest::needed_rules`] lists what that is.
 pub const TABLE_RULES: u32 = 5;
 
 /// The terms of a session.
@@ -91,7 +92,7 @@ pub struct Manifest {
     /// What is trained on.
     pub data: Data,
     /// Counted tokens at which the session ends.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "field::count")]
     pub stop_at: Option<u64>,
     /// Bounds of a slot's deadline.
     #[serde(default)]
@@ -115,7 +116,7 @@ pub struct Manifest {
     #[serde(default)]
     pub combine: Combine,
     /// The slowest link admitted, in bytes per second.
-    #[serde(default = "text::slowest_link")]
+    #[serde(default = "text::slowest_link", deserialize_with = "field::speed")]
     pub slowest_link: u64,
 }
 
@@ -166,6 +167,7 @@ pub struct Training {
     #[serde(default = "text::gradient_clip")]
     pub clip: f32,
     /// Counted tokens at which the learning rate has come down.
+    #[serde(deserialize_with = "field::count")]
     pub budget_tokens: u64,
 }
 

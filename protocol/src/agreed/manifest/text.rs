@@ -114,18 +114,7 @@ pub mod span {
     /// Reads a number with its unit.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Span, D::Error> {
         let text = String::deserialize(deserializer)?;
-        parse(&text).ok_or_else(|| {
-            D::Error::custom(format!(
-                "expected a duration such as \"60s\", \"500ms\" or \"10min\", found {text:?}"
-            ))
-        })
-    }
-
-    pub(super) fn parse(text: &str) -> Option<Span> {
-        let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-        let (number, unit) = text.split_at(digits);
-        let (_, micros) = UNITS.iter().find(|(name, _)| *name == unit.trim_start())?;
-        Some(Span(number.parse::<u64>().ok()?.checked_mul(*micros)?))
+        crate::basics::quantity::span(&text).map_err(D::Error::custom)
     }
 }
 

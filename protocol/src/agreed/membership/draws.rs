@@ -1,6 +1,8 @@
 //! Who contributes to a slot, by the hash of a block.
 //!
 //! A draw is written down one block later: a state cannot contain its own block's hash.
+//!
+//! Of fewer than four places newcomers get their quarter by chance, in the long run: a quarter of two is none.
 
 use bincode::{Decode, Encode};
 use rand_chacha::ChaCha8Rng;

@@ -1,4 +1,7 @@
 //! The control page: members, leases, draws and counters; everything replicated that is no tensor.
+//!
+//! Missed slots count by stream, or a member that answers on one would slow down all others for ever. Whoever leaves
+//! loses its place in open slots for good: voters forget what it announced, so nobody could tell a folder that lost it.
 
 mod draws;
 mod leases;

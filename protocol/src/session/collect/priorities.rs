@@ -1,7 +1,7 @@
 //! Whose bytes go first where a line is the limit: an earlier slot's before a later one's.
 //!
 //! Whoever lacks a contribution that a block counted cannot apply the block, begins its next push late, and everybody waits
-//! for that. So what the last slots counted comes before all that is open, at its source (`node`'s `uplink`) and where it
+//! for that. So what the last slots counted comes before all that is open, at its source (`network`'s `uplink`) and where it
 //! arrives (`downlink`).
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use crate::session::context::Context;
 /// How long an offered blob waits at most for those that its receiver fetches: soon afterwards the receiver is taken for dead.
 pub const LONGEST_WAIT: Span = Span::seconds(10);
 
-/// When the turn of a blob comes: the smallest number first.
+/// The priority of each blob: the smallest number first.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Priorities {
     /// Contributions, by the step after which their slot is due.
@@ -33,7 +33,7 @@ impl Priorities {
         Priorities { due, others }
     }
 
-    /// The turn of a contribution. Others share that of the earliest open slot, and come after what was counted: whoever asks
+    /// The priority of a contribution. Others share that of the earliest open slot, and come after what was counted: whoever asks
     /// for them is far behind, or only says so.
     pub fn of(&self, root: &Hash) -> u64 {
         self.due.get(root).copied().unwrap_or(self.others)

@@ -1,4 +1,7 @@
 //! A voter of an elected committee says that it is there, and as a proposer whom it heard.
+//!
+//! Presences are recorded, not precommits: voters slower than a quorum learn the certificate first and never precommit,
+//! so they would seem silent though they do all their work.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,8 @@
 //! Of the voters in reach one orders a batch, another one the next. It lists a step once all whom it waits for
 //! sent their samples, or some others' waited long enough; it does not wait again for whoever was left out,
 //! until something of it comes. Where no list comes, a batch ends early: what was listed is signed and counted.
+//!
+//! Samples and lists are messages of the control plane, which lose nothing while a connection lasts.
 
 pub(super) mod auditing;
 pub mod batch;

@@ -5,6 +5,8 @@
 //! then the blocks after it, their blobs from the disk or from others. Comparing the pages tells
 //! which were wrong. If the disk cannot help, the next snapshot of the others does. A block that
 //! fails on the rebuilt state as well halts this peer.
+//!
+//! A wrong page is not fetched by its hash: others hold the pages of snapshots only.
 
 use std::fmt::Write;
 

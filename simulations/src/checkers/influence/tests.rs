@@ -9,7 +9,7 @@ use driftless_protocol::agreed::transition::{Aggregation, Part};
 use driftless_protocol::basics::identity::{Hash, PeerKey, Signature};
 use driftless_protocol::basics::positions::Piece;
 
-use super::{Influence, Step, *};
+use super::{Influence, Step};
 use crate::setup::Setup;
 
 /// A session of four whose first slot counts two of them.

@@ -101,10 +101,15 @@ fn name(cell: Cell) -> String {
 /// Rows with failures; at the end how many are as good as they have to be.
 fn print(arguments: &Arguments, terms: Terms, outcomes: &BTreeMap<Cell, (Outcome, Timesheet)>) {
     if !arguments.json {
-        println!("goodput: counted tokens, of those that a session without failures counts in the same time");
-        println!(
+        say!("goodput: counted tokens, of those that a session without failures counts in the same time");
+        say!(
             "{:>6}{:>12}{:>10}{:>9}{:>9}{:>14}",
-            "peers", "failure in", "failures", "heights", "ours", "synchronous"
+            "peers",
+            "failure in",
+            "failures",
+            "heights",
+            "ours",
+            "synchronous"
         );
     }
     let (mut required, mut reached) = (0, 0);
@@ -121,7 +126,7 @@ fn print(arguments: &Arguments, terms: Terms, outcomes: &BTreeMap<Cell, (Outcome
         let (peers, minutes, heights, failures) =
             (cell.peers, mean.0 / 60_000_000, outcome.heights, outcome.crashes);
         if arguments.json {
-            println!(
+            say!(
                 "{}",
                 json!({"event": "cell", "peers": peers, "minutes": minutes, "failures": failures,
                     "heights": heights, "tokens": outcome.tokens, "undisturbed": undisturbed,
@@ -129,7 +134,7 @@ fn print(arguments: &Arguments, terms: Terms, outcomes: &BTreeMap<Cell, (Outcome
                     "seconds": sheet})
             );
         } else {
-            println!(
+            say!(
                 "{peers:>6}{:>12}{failures:>10}{heights:>9}{:>9}{:>14}",
                 format!("{minutes} min"),
                 percent(goodput),
@@ -140,21 +145,21 @@ fn print(arguments: &Arguments, terms: Terms, outcomes: &BTreeMap<Cell, (Outcome
     if !arguments.json {
         print_timesheets(outcomes);
         let (resilient, synchronous) = (percent(PUBLISHED.0), percent(PUBLISHED.1));
-        println!(
+        say!(
             "published, under heavy failures: resilient DiLoCo with a synchronizer in the middle {resilient}, \
              synchronous {synchronous}; ours has none in the middle"
         );
     }
-    println!("{}", json!({"table": "chaos", "cells": required, "reached": reached, "goal": REQUIRED.0}));
+    say!("{}", json!({"table": "chaos", "cells": required, "reached": reached, "goal": REQUIRED.0}));
 }
 
 fn print_timesheets(outcomes: &BTreeMap<Cell, (Outcome, Timesheet)>) {
     let names = Timesheet::default().columns().map(|(name, _)| format!("{name:>12}"));
-    println!("{:<32}{}", "of all peers' time", names.concat());
+    say!("{:<32}{}", "of all peers' time", names.concat());
     for (cell, (_, sheet)) in outcomes {
         let all: f64 = sheet.columns().iter().map(|(_, seconds)| seconds).sum();
         let shares = sheet.columns().map(|(_, seconds)| format!("{:>12}", percent(seconds / all)));
-        println!("{:<32}{}", name(*cell), shares.concat());
+        say!("{:<32}{}", name(*cell), shares.concat());
     }
 }
 

@@ -60,7 +60,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
 
 fn print(arguments: &Arguments, chosen: &[&Row], accuracies: &BTreeMap<(&str, u32), Vec<f64>>) {
     if !arguments.choice.json {
-        println!("check row                  steps  accuracy    expected  seeds");
+        say!("check row                  steps  accuracy    expected  seeds");
     }
     let (mut cells, mut reached) = (0, 0);
     for row in chosen {
@@ -72,7 +72,7 @@ fn print(arguments: &Arguments, chosen: &[&Row], accuracies: &BTreeMap<(&str, u3
             print_cell(arguments.choice.json, row, *period, *expected, mean, found);
         }
     }
-    println!("{}", json!({"table": "digits", "cells": cells, "reached": reached}));
+    say!("{}", json!({"table": "digits", "cells": cells, "reached": reached}));
 }
 
 fn print_cell(as_json: bool, row: &Row, period: u32, expected: Expected, mean: f64, found: &[f64]) {
@@ -84,11 +84,11 @@ fn print_cell(as_json: bool, row: &Row, period: u32, expected: Expected, mean: f
     if as_json {
         let line = json!({"event": "cell", "check": row.check, "row": row.name, "period": period,
             "accuracy": mean, "accuracies": found, "expected": wanted, "holds": holds});
-        return println!("{line}");
+        return say!("{line}");
     }
     let seeds: Vec<String> = found.iter().map(|accuracy| format!("{accuracy:.3}")).collect();
     let verdict = if holds { "" } else { "  DOES NOT HOLD" };
-    println!(
+    say!(
         "{:<5}{:<20}{period:>6}{mean:>10.3}{wanted:>12}  {}{verdict}",
         row.check,
         row.name,

@@ -27,7 +27,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let cases = cells::rows(&CASES, |case| case.name, &arguments.rows)?;
     if !arguments.json {
-        println!("peers     step ratio  expected    EF21  expected  EF21-W  expected");
+        say!("peers     step ratio  expected    EF21  expected  EF21-W  expected");
     }
     let (mut cells, mut reached) = (0, 0);
     for case in cases {
@@ -40,11 +40,11 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         if arguments.json {
             let line = json!({"event": "case", "row": case.name, "ratio": found.ratio, "expected_ratio": ratio,
                 "rounds": [found.plain, found.weighted], "expected": [plain, weighted], "holds": verdicts});
-            println!("{line}");
+            say!("{line}");
         } else {
             let rounds = |found: Option<u32>| found.map_or("none".to_owned(), |rounds| rounds.to_string());
             let verdict = if verdicts.contains(&false) { "  DOES NOT HOLD" } else { "" };
-            println!(
+            say!(
                 "{:<10}{:>10.3}{ratio:>10.3}{:>8}{plain:>10}{:>8}{weighted:>10}{verdict}",
                 case.name,
                 found.ratio,
@@ -53,6 +53,6 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
             );
         }
     }
-    println!("{}", json!({"table": "ef21", "cells": cells, "reached": reached}));
+    say!("{}", json!({"table": "ef21", "cells": cells, "reached": reached}));
     Ok(())
 }

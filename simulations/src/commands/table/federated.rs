@@ -90,13 +90,13 @@ impl Found {
             let line = json!({"event": "cell", "check": "F9", "row": row.name, "schedule": name,
                 "seconds": seconds, "ratio": ratio.0, "expected_ratio": ratio.1, "ratio_holds": ratio.2,
                 "accuracy": accuracy.0, "expected_accuracy": accuracy.1, "accuracy_holds": accuracy.2});
-            return println!("{line}");
+            return say!("{line}");
         }
         let known = |number: Option<f64>, digits: usize| {
             number.map_or_else(String::new, |number| format!("{number:.digits$}"))
         };
         let verdict = if self.verdicts().all(|holds| holds) { "" } else { "  DOES NOT HOLD" };
-        println!(
+        say!(
             "{:<14}{name:<12}{:>6.2}{:>11}{:>10.3}{:>11}{verdict}",
             row.name,
             ratio.0,
@@ -109,7 +109,7 @@ impl Found {
 
 fn print(arguments: &Arguments, chosen: &[&Row], courses: &BTreeMap<(&str, Schedulers, u64), Course>) {
     if !arguments.choice.json {
-        println!("clients       schedule     time  reference  accuracy  reference");
+        say!("clients       schedule     time  reference  accuracy  reference");
     }
     let (mut cells, mut reached) = (0, 0);
     for row in chosen {
@@ -126,5 +126,5 @@ fn print(arguments: &Arguments, chosen: &[&Row], courses: &BTreeMap<(&str, Sched
             found.tell(row, arguments.choice.json);
         }
     }
-    println!("{}", json!({"table": "federated", "cells": cells, "reached": reached}));
+    say!("{}", json!({"table": "federated", "cells": cells, "reached": reached}));
 }

@@ -43,7 +43,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         accuracies.entry((row.name, at)).or_default().push(accuracy);
     })?;
     if !arguments.choice.json {
-        println!("rule            rate  accuracy  reference");
+        say!("rule            rate  accuracy  reference");
     }
     let (mut cells, mut reached) = (0, 0);
     for row in &chosen {
@@ -55,13 +55,13 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
             if arguments.choice.json {
                 let line = json!({"event": "cell", "check": "H2", "row": row.name, "rate": rate,
                     "accuracy": mean, "accuracies": found, "expected": expected, "holds": holds});
-                println!("{line}");
+                say!("{line}");
             } else {
                 let verdict = if holds { "" } else { "  DOES NOT HOLD" };
-                println!("{:<14}{rate:>6}{mean:>10.3}{expected:>11.3}{verdict}", row.name);
+                say!("{:<14}{rate:>6}{mean:>10.3}{expected:>11.3}{verdict}", row.name);
             }
         }
     }
-    println!("{}", json!({"table": "fedhyper", "cells": cells, "reached": reached}));
+    say!("{}", json!({"table": "fedhyper", "cells": cells, "reached": reached}));
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use driftless_protocol::basics::quantity;
 use serde_json::json;
 
 use super::cells::{self, Choice};
@@ -17,7 +18,7 @@ pub struct Arguments {
     #[command(flatten)]
     pub choice: Choice,
     /// Tokens of every run
-    #[arg(long, default_value_t = TOKENS)]
+    #[arg(long, default_value_t = TOKENS, value_parser = quantity::count)]
     pub tokens: u64,
     /// Share of the tokens over which the inner rate warms up
     #[arg(long, default_value_t = 0.1)]
@@ -65,10 +66,7 @@ fn tell_cell(arguments: &Arguments, row: &Row, seed: u64, outcome: Outcome) {
     let Outcome { loss, tokens, .. } = outcome;
     eprintln!("{} seed {seed}: {loss:.3} nats per byte after {tokens} counted tokens", row.name);
     if arguments.choice.json {
-        println!(
-            "{}",
-            json!({"event": "cell", "row": row.name, "seed": seed, "loss": loss, "tokens": tokens})
-        );
+        say!("{}", json!({"event": "cell", "row": row.name, "seed": seed, "loss": loss, "tokens": tokens}));
     }
 }
 
@@ -76,7 +74,7 @@ fn tell_cell(arguments: &Arguments, row: &Row, seed: u64, outcome: Outcome) {
 fn print(arguments: &Arguments, rows: &[&Row], outcomes: &Outcomes) {
     let (mut cells, mut one, mut two) = (0, 0, 0);
     if !arguments.choice.json {
-        println!("{:<22} {:>7}  {:<24} {:>9} {:>9}", "row", "mean", "seeds", "reference", "distance");
+        say!("{:<22} {:>7}  {:<24} {:>9} {:>9}", "row", "mean", "seeds", "reference", "distance");
     }
     for row in rows {
         let losses: Vec<f64> = arguments
@@ -97,7 +95,7 @@ fn print(arguments: &Arguments, rows: &[&Row], outcomes: &Outcomes) {
     for row in rows {
         print_pair(arguments, row, outcomes);
     }
-    println!(
+    say!(
         "{}",
         json!({"table": "streaming-diloco-learning", "cells": cells, "within_one": one, "within_two": two})
     );
@@ -118,9 +116,9 @@ fn print_pair(arguments: &Arguments, row: &Row, outcomes: &Outcomes) {
     let mean = differences.iter().sum::<f64>() / differences.len() as f64;
     match arguments.choice.json {
         true => {
-            println!("{}", json!({"event": "codec", "row": row.name, "beside": exact.name, "mean": mean}))
+            say!("{}", json!({"event": "codec", "row": row.name, "beside": exact.name, "mean": mean}))
         }
-        false => println!("{:<22} {mean:>+7.3}  beside {}", row.name, exact.name),
+        false => say!("{:<22} {mean:>+7.3}  beside {}", row.name, exact.name),
     }
 }
 
@@ -129,7 +127,7 @@ fn print_row(as_json: bool, row: &Row, mean: f64, losses: &[f64], distance: Opti
     if as_json {
         let line = json!({"event": "row", "row": row.name, "mean": mean, "losses": losses,
             "reference": reference, "distance": distance});
-        return println!("{line}");
+        return say!("{line}");
     }
     let losses: Vec<String> = losses.iter().map(|loss| format!("{loss:.3}")).collect();
     let shown = |value: Option<f64>, sign: bool| match value {
@@ -137,7 +135,7 @@ fn print_row(as_json: bool, row: &Row, mean: f64, losses: &[f64], distance: Opti
         Some(value) => format!("{value:.3}"),
         None => "-".into(),
     };
-    println!(
+    say!(
         "{:<22} {mean:>7.3}  {:<24} {:>9} {:>9}",
         row.name,
         losses.join(" / "),

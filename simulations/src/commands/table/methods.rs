@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::basics::quantity;
 use serde_json::json;
 
 use super::cells::{self, Choice};
@@ -21,7 +22,7 @@ pub struct Arguments {
     #[command(flatten)]
     pub choice: Choice,
     /// Tokens of every run
-    #[arg(long, default_value_t = TOKENS)]
+    #[arg(long, default_value_t = TOKENS, value_parser = quantity::count)]
     pub tokens: u64,
     /// Every rate of the row's grid, not only the best known
     #[arg(long)]
@@ -68,10 +69,14 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         let found = run_cell(arguments, (row, rate, seed), known.as_ref(), &progress);
         found.map_err(|error| format!("{} seed {seed}: {error}", row.name))
     };
+    let mut done = BTreeMap::new();
     cells::run_all(&cells, arguments.choice.threads, &progress, run, |(row, rate, seed), outcome| {
         tell_cell(arguments, row, row.rates[rate], seed, outcome);
-        results.entry(row.name).or_default().entry(rate).or_default().push(outcome);
+        done.insert((row.name, rate, seed), outcome);
     })?;
+    for ((row, rate, _), outcome) in done {
+        results.entry(row).or_default().entry(rate).or_default().push(outcome);
+    }
     print(arguments, &rows, &results)
 }
 
@@ -105,7 +110,7 @@ fn tell_cell(arguments: &Arguments, row: &Row, rate: f32, seed: u64, outcome: Ou
     let (loss, tokens) = (outcome.loss, outcome.tokens);
     eprintln!("{} at {rate}, seed {seed}: {loss:.3} nats per byte after {tokens} tokens", row.name);
     if arguments.choice.json {
-        println!(
+        say!(
             "{}",
             json!({"event": "cell", "row": row.name, "rate": rate, "seed": seed, "loss": loss, "tokens": tokens})
         );
@@ -186,12 +191,14 @@ impl Check {
         if as_json {
             let line = json!({"event": "check", "check": self.name, "row": self.row, "beside": self.beside,
                 "loss": found, "most": most, "holds": holds});
-            return println!("{line}");
+            return say!("{line}");
         }
         let verdict = if holds { "holds" } else { "DOES NOT HOLD" };
-        println!(
+        say!(
             "{:<4} {} {found:.3}, at most {most:.3} beside {} ({other:.3}): {verdict}",
-            self.name, self.row, self.beside
+            self.name,
+            self.row,
+            self.beside
         );
     }
 }
@@ -206,10 +213,17 @@ fn print(
     // References and checks are of one task.
     let is_usual = arguments.model == "gpt:tiny" && arguments.data.is_none();
     if !arguments.choice.json {
-        println!("{title}; bits per parameter and exchange");
-        println!(
+        say!("{title}; bits per parameter and exchange");
+        say!(
             "{:<22}{:>7}{:>7}  {:<22}{:>10}{:>9}{:>13}{:>9}",
-            "row", "rate", "mean", "seeds", "reference", "bits", "bytes/token", "factor"
+            "row",
+            "rate",
+            "mean",
+            "seeds",
+            "reference",
+            "bits",
+            "bytes/token",
+            "factor"
         );
     }
     let (mut referenced, mut reached, mut means) = (0, 0, BTreeMap::new());
@@ -230,7 +244,7 @@ fn print(
         print_row(arguments.choice.json, row, &best);
     }
     CHECKS.iter().filter(|_| is_usual).for_each(|check| check.print(arguments.choice.json, &means));
-    println!("{}", json!({"table": "methods", "cells": referenced, "reached": reached}));
+    say!("{}", json!({"table": "methods", "cells": referenced, "reached": reached}));
     let Some(path) = &arguments.figure else { return Ok(()) };
     let svg = frontier::svg(&title, &points).map_err(|error| failed(path, &*error))?;
     std::fs::write(path, svg).map_err(|error| failed(path, &error))
@@ -241,11 +255,11 @@ fn print_row(as_json: bool, row: &Row, best: &Best) {
     if as_json {
         let line = json!({"event": "row", "row": row.name, "rate": rate, "mean": mean, "losses": losses,
             "reference": row.reference, "bits": bits, "bytes_per_token": per_token, "factor": factor});
-        return println!("{line}");
+        return say!("{line}");
     }
     let losses: Vec<String> = losses.iter().map(|loss| format!("{loss:.3}")).collect();
     let reference = row.reference.map_or("-".into(), |reference| format!("{reference:.3}"));
-    println!(
+    say!(
         "{:<22}{rate:>7}{mean:>7.3}  {:<22}{reference:>10}{bits:>9.4}{per_token:>13.2}{factor:>9.1}",
         row.name,
         losses.join(" / "),

@@ -43,7 +43,7 @@ pub enum Table {
     #[command(
         after_help = "Example:\n  driftless-sim table methods --rows muloco-h15,streaming-h15 --seeds 1\n\n\
         Without --grid a row runs at the best rate known. The last line is {\"table\",\"cells\",\"reached\"}: \
-        rows that have a reference, and rows at most 0.07 nats per byte above it. The whole table is 54 runs: \
+        rows that have a reference, and rows at most 0.07 nats per byte above it. The whole table is 60 runs: \
         about an hour and a half on one core."
     )]
     Methods(methods::Arguments),

@@ -53,7 +53,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
 
 fn print(arguments: &Arguments, chosen: &[&Row], outcomes: &BTreeMap<(&str, usize), Vec<Outcome>>) {
     if !arguments.choice.json {
-        println!("row            rate  accuracy    loss   reference");
+        say!("row            rate  accuracy    loss   reference");
     }
     let (mut cells, mut reached) = (0, 0);
     for row in chosen {
@@ -68,14 +68,14 @@ fn print(arguments: &Arguments, chosen: &[&Row], outcomes: &BTreeMap<(&str, usiz
                 let each: Vec<_> = found.iter().map(|outcome| (outcome.loss, outcome.accuracy)).collect();
                 let line = json!({"event": "cell", "check": "B2", "row": row.name, "rate": rate,
                     "accuracy": accuracy, "loss": loss, "runs": each, "reference": row.reference});
-                println!("{line}");
+                say!("{line}");
             } else {
                 let reference = row.reference;
-                println!("{:<12}{rate:>7}{accuracy:>10.3}{loss:>8.3}   {reference}", row.name);
+                say!("{:<12}{rate:>7}{accuracy:>10.3}{loss:>8.3}   {reference}", row.name);
             }
         }
         cells += u32::from(row.least.is_some());
         reached += u32::from(row.least.is_some_and(|least| best >= least));
     }
-    println!("{}", json!({"table": "one-byte", "cells": cells, "reached": reached}));
+    say!("{}", json!({"table": "one-byte", "cells": cells, "reached": reached}));
 }

@@ -15,10 +15,14 @@ pub struct Arguments {
 /// Computes the table and prints it beside the paper's.
 pub fn run(arguments: &Arguments) {
     if !arguments.json {
-        println!("2^40 units, paper and ours, of a model with 1.27e9 parameters; one peer's blobs in GB");
-        println!(
+        say!("2^40 units, paper and ours, of a model with 1.27e9 parameters; one peer's blobs in GB");
+        say!(
             "{:>12}{:>22}{:>26}{:>8}{:>10}",
-            "tokens", "data parallel", "Streaming DiLoCo, H=100", "ratio", "blobs"
+            "tokens",
+            "data parallel",
+            "Streaming DiLoCo, H=100",
+            "ratio",
+            "blobs"
         );
     }
     let mut near = 0;
@@ -28,14 +32,14 @@ pub fn run(arguments: &Arguments) {
         near += usize::from((ours.0 - row.paper.0).abs() < 0.005);
         near += usize::from((ours.1 - row.paper.1).abs() < 0.000_05);
         if arguments.json {
-            println!(
+            say!(
                 "{}",
                 json!({"event": "row", "tokens": row.tokens, "data_parallel": ours.0,
                     "data_parallel_paper": row.paper.0, "streaming": ours.1,
                     "streaming_paper": row.paper.1, "ratio": ratio, "blob_bytes": row.blobs()})
             );
         } else {
-            println!(
+            say!(
                 "{:>11.0}B{:>11.2}{:>11.2}{:>13.4}{:>13.4}{ratio:>8.0}{gigabytes:>10.1}",
                 row.tokens / 1e9,
                 row.paper.0,
@@ -46,5 +50,5 @@ pub fn run(arguments: &Arguments) {
         }
     }
     let cells = 2 * ROWS.len();
-    println!("{}", json!({"table": "streaming-diloco-traffic", "cells": cells, "equal": near}));
+    say!("{}", json!({"table": "streaming-diloco-traffic", "cells": cells, "equal": near}));
 }

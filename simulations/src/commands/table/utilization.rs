@@ -30,8 +30,8 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     }
     if !arguments.json {
         let targets = TARGETS.map(|target| format!("{:>19}", format!("{:.0}%", 100.0 * target)));
-        println!("Gbit/s for a compute utilization: paper, ours, (grid steps between them)");
-        println!("{:<6}{:<18}{}", "size", "method", targets.concat());
+        say!("Gbit/s for a compute utilization: paper, ours, (grid steps between them)");
+        say!("{:<6}{:<18}{}", "size", "method", targets.concat());
     }
     let mut all = Vec::new();
     for row in &ROWS {
@@ -44,7 +44,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         all.iter().filter(near).count()
     };
     let (one, two) = (within(1), within(2));
-    println!(
+    say!(
         "{}",
         json!({"table": "streaming-diloco-4", "cells": all.len(), "within_one": one, "within_two": two})
     );
@@ -58,10 +58,10 @@ fn print(as_json: bool, row: &Row, cells: &[Cell]) {
             (Some(ours), Some(distance)) => format!("{:>7.1}{ours:>7.1} {distance:>+4}", cell.paper),
             _ => format!("{:>7.1}{:>7} {:>4}", cell.paper, "-", "-"),
         };
-        return println!("{size:<6}{method:<18}{}", cells.iter().map(cell).collect::<String>());
+        return say!("{size:<6}{method:<18}{}", cells.iter().map(cell).collect::<String>());
     }
     for (target, cell) in TARGETS.iter().zip(cells) {
-        println!(
+        say!(
             "{}",
             json!({"event": "cell", "size": size, "method": method, "utilization": target,
                 "paper": cell.paper, "ours": cell.ours, "distance": cell.distance})

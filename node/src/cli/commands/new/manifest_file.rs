@@ -4,6 +4,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::text::explain;
 use driftless_protocol::agreed::manifest::{Data, DataFile, Manifest, ManifestError, Origin};
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::model::Model;
@@ -36,7 +37,7 @@ pub(super) fn found(
         return Err(wrong(&"this is a signed manifest; `new` takes the TOML text that it was made from"));
     }
     let text = String::from_utf8(bytes).map_err(|error| wrong(&error.utf8_error()))?;
-    let mut table: Table = toml::from_str(&text).map_err(|error| wrong(&error.to_string().trim()))?;
+    let mut table: Table = toml::from_str(&text).map_err(|error| wrong(&explain(&text, &error)))?;
     let options = &NewArguments { data: data_of(&table, options, scratch)?, ..options.clone() };
     let without_data = !table.contains_key("data");
     let whole = ["name", "seed", "data", "committee", "admission"].iter().all(|key| table.contains_key(*key));

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{Manifest, TABLE_RULES};
+use driftless_protocol::basics::quantity;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Combine, MethodName};
 
@@ -83,7 +84,7 @@ pub struct NewArguments {
     pub open: bool,
     /// How the peers train together: tern-loco, tern-loco-thin, streaming-diloco, sparse-loco, muloco, co2 or ef21; spsa or fzoo, a byte
     /// a sample, for small models and for fine-tuning; fedcompass or fedavg for houses with data of their own
-    /// (--private), of which this one coordinates with fedcompass [default: tern-loco; muloco for tables, from 3 million parameters on,
+    /// (--private), of which this one coordinates with fedcompass [default: tern-loco; muloco for tables, from 50 million parameters on,
     /// and with --private, --codec, --combine or noise; for a model after --from streaming-diloco; a session after --from has its own].
     #[arg(long, value_name = "METHOD", conflicts_with = "manifest")]
     pub method: Option<MethodName>,
@@ -112,14 +113,14 @@ pub struct NewArguments {
     #[arg(long, value_enum, conflicts_with = "manifest")]
     pub pacing: Option<PacingName>,
     /// The token budget that the learning rate is planned for.
-    #[arg(long, conflicts_with = "manifest")]
+    #[arg(long, conflicts_with = "manifest", value_parser = quantity::count)]
     pub tokens: Option<u64>,
     /// End after so many passes through the texts, and plan the learning rate for them [default: it goes on; of a model after --from the
     /// rate is planned for 1].
     #[arg(long, value_name = "N", conflicts_with_all = ["tokens", "stop_at", "manifest"], value_parser = clap::value_parser!(u32).range(1..))]
     pub epochs: Option<u32>,
     /// Counted tokens at which the session ends [default: it goes on].
-    #[arg(long, conflicts_with = "manifest")]
+    #[arg(long, conflicts_with = "manifest", value_parser = quantity::count)]
     pub stop_at: Option<u64>,
     /// AdamW's peak learning rate (under tern-loco and muloco that of embeddings, gains and biases; Muon's is in the manifest, but the same for a
     /// model after --from); with spsa and fzoo the rate of their steps.

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
+use driftless_protocol::agreed::manifest::text::explain;
 use driftless_protocol::agreed::manifest::{Data, Gaps, Houses, Manifest, Rows, Schema, TABLE_RULES, Weight};
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::MethodName;
@@ -166,7 +167,7 @@ fn read_schema(path: &Path) -> Result<Schema, CommandError> {
     let text = text.map_err(|source| CommandError::File { path: path.to_owned(), source })?;
     let wrong =
         |reason: &dyn std::fmt::Display| CommandError::Failed(format!("{}: {reason}", path.display()));
-    let schema: Schema = toml::from_str(&text).map_err(|error| wrong(&error.to_string().trim()))?;
+    let schema: Schema = toml::from_str(&text).map_err(|error| wrong(&explain(&text, &error)))?;
     schema.check().map_err(|error| wrong(&error))?;
     Ok(schema)
 }

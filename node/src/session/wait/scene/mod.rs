@@ -11,6 +11,7 @@ use driftless_protocol::session::{Absence, Obstacle};
 
 use super::{Matter, Wait};
 use crate::bandwidth::Caps;
+use crate::cli::hints::{dir_flag, quoted};
 use crate::cli::output::duration;
 use crate::session::slow_line::SlowLine;
 
@@ -259,7 +260,7 @@ impl Scene {
 
     /// What to do without these voters, of whom so many may be missing.
     fn advice_without(&self, missing: &[PeerKey], spare: usize, connected: usize) -> Vec<String> {
-        let name = &self.name;
+        let name = quoted(&self.name);
         let founder = self.founder.filter(|founder| missing.contains(founder));
         let back = match missing {
             [one] => format!("{} is back", self.who(one)),
@@ -281,7 +282,7 @@ impl Scene {
         }
         let remedy = match founder {
             _ if self.resets && self.founder == Some(self.me) => {
-                format!("`driftless reset {name} --yes` gives the seats to those who are here")
+                format!("`driftless reset {name} --yes{}` gives the seats to those who are here", dir_flag())
             }
             None if self.resets => {
                 "the founder's `driftless reset --yes` gives the seats to those who are here".into()

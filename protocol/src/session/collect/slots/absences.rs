@@ -9,8 +9,8 @@ use super::{MAX_GONE, Slots};
 use crate::agreed::membership::{ControlPage, Member};
 use crate::basics::identity::PeerKey;
 
-/// Nobody waits for a member without a seat that missed as many slots in a row, but in every such slot: it may be as fast as
-/// the others by now.
+/// After so many missed slots in a row a member without a seat is waited for only in one of so many: it may be as fast as
+/// the others by then.
 const TRIAL: u16 = 4;
 
 impl Slots {

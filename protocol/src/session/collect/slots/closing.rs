@@ -1,4 +1,7 @@
 //! When a slot may close and with whom, and when a voter objects to the closing of another.
+//!
+//! Before its own deadline a voter refuses a closing without somebody who was drawn, or a proposer could close slots
+//! the moment they open. Its own push counts into its slot time, or who trains faster than it uploads is always late.
 
 use super::ground::Ground;
 use super::{COPIES, OpenSlot, Slots};

@@ -76,7 +76,7 @@ impl Training {
         }
     }
 
-    /// The contribution to `slot` is signed; the next one is a slot's steps away.
+    /// The contribution to `slot` is on its way; the next one is a slot's steps away.
     pub fn announced(&mut self, slot: Slot, work: ClaimedWork) {
         let steps = u64::from(self.charter.steps_for(self.speed()));
         let work = self.leased_work(work);

@@ -1,6 +1,6 @@
 //! A batch of steps as one peer sees it: the lists so far, and the own samples.
 //!
-//! One peer orders each step's samples and sends the list to the others (`session/stepping`). Nothing of this is
+//! One peer orders each step's samples and sends the list to the others (`session/one_byte`). Nothing of this is
 //! certified: what counts is what every contributor signs in the end, its own bytes of the steps in which it
 //! was listed. Lists only let everybody go on meanwhile, so a wrong or missing one costs that batch and nothing else.
 

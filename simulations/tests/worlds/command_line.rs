@@ -51,11 +51,8 @@ fn a_scenario_runs_into_a_folder_of_its_name() {
 #[test]
 fn wrong_use_is_exit_code_2_with_what_to_do() {
     let folder = tempfile::tempdir().unwrap();
-    let wrong = "name = \"x\"\ntokens = 100\n[[peers]]\nrole = \"voter\"\nstepp = \"1s\"\n";
-    std::fs::write(folder.path().join("wrong.toml"), wrong).unwrap();
     let partition = scenario("partition.toml");
-    let cases: [(&[&str], &str); 9] = [
-        (&["run", "wrong.toml"], "did you mean `step`?"),
+    let cases: [(&[&str], &str); 8] = [
         (&["run", "missing.toml"], "missing.toml"),
         (&["run", &partition, "--peers", "3"], "cannot be used with"),
         (&["record", "."], "is no session's folder"),
@@ -113,4 +110,27 @@ fn the_tables_that_take_no_time_end_in_a_line_of_json() {
     );
     let traffic = table(&["table", "streaming-diloco-traffic", "--json"]);
     assert_eq!((&traffic["cells"], &traffic["equal"]), (&6.into(), &6.into()));
+}
+
+#[test]
+fn a_mistake_in_a_scenario_has_the_exit_code_of_one_in_a_manifest() {
+    let folder = tempfile::tempdir().unwrap();
+    let wrong = "name = \"x\"\ntokens = 100\n[[peers]]\nrole = \"voter\"\nstepp = \"1s\"\n";
+    std::fs::write(folder.path().join("wrong.toml"), wrong).unwrap();
+    for arguments in [&["run", "wrong.toml"][..], &["sweep", "wrong.toml", "--vary", "seed=1,2"]] {
+        let (code, _, err) = said(&sim(folder.path(), arguments));
+        assert!(code == Some(1) && err.contains("did you mean `step`?"), "{code:?} {err}");
+    }
+}
+
+#[test]
+fn a_full_disk_is_a_failure_and_a_reader_that_has_had_enough_is_none() {
+    let table = |to: std::process::Stdio| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_driftless-sim"));
+        said(&command.args(["table", "streaming-diloco-traffic"]).stdout(to).output().unwrap())
+    };
+    let (code, _, err) = table(std::fs::File::create("/dev/full").unwrap().into());
+    assert!(code == Some(1) && err.contains("No space left"), "{code:?} {err}");
+    let (_, unread) = std::io::pipe().unwrap();
+    assert_eq!(table(unread.into()), (Some(0), String::new(), String::new()));
 }

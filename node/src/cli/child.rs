@@ -1,0 +1,103 @@
+//! A `driftless --json` process that another one started and listens to: a peer of `demo`, or of a test.
+//!
+//! It does not outlive its [`Child`], nor on Linux the thread that started it.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{self, Command, Stdio};
+
+use super::report::Line;
+
+/// What is heard of a child.
+#[derive(Debug)]
+pub enum Said {
+    /// A report.
+    Line(Box<Line>),
+    /// A line of standard output that is no report, and why.
+    Garbled(String),
+    /// A line of standard error.
+    Log(String),
+    /// Nothing more comes: it ended.
+    End,
+}
+
+/// A running child; dropping it kills the process.
+#[derive(Debug)]
+pub struct Child {
+    /// With a pipe to its standard input.
+    pub process: process::Child,
+}
+
+impl Child {
+    /// Starts it. Standard error is added to `log`, standard output to `reports`; `hear` is called from other threads.
+    pub fn start(
+        command: &mut Command,
+        log: &Path,
+        reports: Option<&Path>,
+        hear: impl Fn(Said) + Send + Sync + 'static,
+    ) -> io::Result<Child> {
+        let append = |path| OpenOptions::new().create(true).append(true).open(path);
+        let (log, reports) = (append(log)?, reports.map(append).transpose()?);
+        // Ctrl-C on the terminal goes to the parent alone, which then stops its children in order.
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
+        die_with_parent(command);
+        let mut process = command.spawn()?;
+        let (stdout, stderr) = process.stdout.take().zip(process.stderr.take()).expect("both are piped");
+        std::thread::spawn(move || {
+            std::thread::scope(|scope| {
+                scope.spawn(|| read_lines(stderr, Some(log), |text| hear(Said::Log(text.into()))));
+                read_lines(stdout, reports, |text| match serde_json::from_str(text) {
+                    Ok(line) => hear(Said::Line(line)),
+                    Err(error) => hear(Said::Garbled(format!("{error}: {text}"))),
+                });
+            });
+            hear(Said::End);
+        });
+        Ok(Child { process })
+    }
+}
+
+impl Drop for Child {
+    fn drop(&mut self) {
+        // Gone already is as good.
+        let _ = self.process.kill().and_then(|()| self.process.wait());
+    }
+}
+
+fn read_lines(from: impl Read, mut copy: Option<File>, hear: impl Fn(&str)) {
+    let (mut from, mut line) = (BufReader::new(from), Vec::new());
+    while let Ok(1..) = from.read_until(b'\n', &mut line) {
+        // The copy is for whoever looks into a run that went wrong; without it the run goes on.
+        let _ = copy.as_mut().map(|copy| copy.write_all(&line));
+        // A kill may have cut the last line.
+        if let Some(whole) = line.strip_suffix(b"\n") {
+            hear(&String::from_utf8_lossy(whole));
+        }
+        line.clear();
+    }
+}
+
+/// The kernel kills the child when the thread that started it ends.
+#[cfg(target_os = "linux")]
+fn die_with_parent(command: &mut Command) {
+    // SAFETY: between fork and exec only async-signal-safe calls are allowed; prctl, getppid and
+    // _exit are, and nothing is allocated.
+    unsafe {
+        let parent = libc::getpid();
+        command.pre_exec(move || {
+            if libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) != 0 {
+                return Err(io::Error::last_os_error());
+            }
+            // The parent may have died before the call: then nobody will send the signal.
+            if libc::getppid() != parent {
+                libc::_exit(1);
+            }
+            Ok(())
+        });
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn die_with_parent(_: &mut Command) {}

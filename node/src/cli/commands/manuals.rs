@@ -1,0 +1,57 @@
+//! `driftless completions` and `driftless man`: from the same definitions as `--help`.
+
+use std::path::PathBuf;
+
+use clap::{Args, CommandFactory};
+use clap_complete::Shell;
+use serde_json::json;
+
+use crate::cli::Arguments;
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+
+/// Print what lets a shell complete commands and flags.
+#[derive(Debug, Clone, Args)]
+#[command(
+    after_help = "Example: driftless completions bash > ~/.local/share/bash-completion/completions/driftless"
+)]
+pub struct CompletionsArguments {
+    /// Which shell.
+    pub shell: Shell,
+}
+
+/// Write a man page for every command.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Example: driftless man --out ~/.local/share/man/man1")]
+pub struct ManArguments {
+    /// The folder to write.
+    #[arg(long, value_name = "DIR")]
+    pub out: PathBuf,
+}
+
+pub(crate) fn completions(options: &CompletionsArguments, output: Output) -> Result<(), CommandError> {
+    let mut script = Vec::new();
+    clap_complete::generate(options.shell, &mut for_people(), "driftless", &mut script);
+    let script = String::from_utf8_lossy(&script);
+    output.result(&json!({ "event": "completions", "script": script }), || script.trim_end().to_owned());
+    Ok(())
+}
+
+pub(crate) fn man(ManArguments { out }: &ManArguments, output: Output) -> Result<(), CommandError> {
+    let written =
+        std::fs::create_dir_all(out).and_then(|()| clap_mangen::generate_to(Arguments::command(), out));
+    written.map_err(|source| CommandError::File { path: out.clone(), source })?;
+    let folder = out.display().to_string();
+    output.result(&json!({ "event": "man", "folder": folder }), || format!("the man pages are in {folder}"));
+    Ok(())
+}
+
+/// Without the commands that only the program itself starts, which the generators would offer too.
+fn for_people() -> clap::Command {
+    let all = Arguments::command();
+    let shown = all.get_subcommands().filter(|command| !command.is_hide_set());
+    clap::Command::new("driftless")
+        .version(env!("CARGO_PKG_VERSION"))
+        .args(all.get_arguments())
+        .subcommands(shown)
+}

@@ -1,0 +1,35 @@
+//! Commands that messages suggest, so that they can be pasted: quoted, and with the `--dir` in use.
+
+use std::path::Path;
+use std::sync::OnceLock;
+
+/// What a message may ask of this peer's user, about this folder. `invite` and a `reset` without a name are asked of the founder.
+const OWN: [&str; 9] =
+    ["run", "status", "resume", "leave", "new", "join", "members", "audit", "identity --new"];
+
+static DIR: OnceLock<String> = OnceLock::new();
+
+pub(super) fn set_dir(dir: &Path) {
+    let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+    DIR.get_or_init(|| format!(" --dir {}", quoted(dir.display())));
+}
+
+/// ` --dir DIR`, where one was typed.
+pub(crate) fn dir_flag() -> &'static str {
+    DIR.get().map_or("", String::as_str)
+}
+
+/// One word for a shell.
+pub(crate) fn quoted(word: impl ToString) -> String {
+    let word = word.to_string();
+    shlex::try_quote(&word).map_or_else(|_| word.clone(), Into::into)
+}
+
+/// A message whose commands in backticks name the folder: the protocol and the store, which write them, do not know it.
+pub(super) fn with_dir(text: &str) -> String {
+    let is_own = |piece: &str| {
+        piece.strip_prefix("driftless ").is_some_and(|rest| OWN.iter().any(|own| rest.starts_with(own)))
+    };
+    let pieces = text.split('`').map(|piece| piece.to_owned() + if is_own(piece) { dir_flag() } else { "" });
+    pieces.collect::<Vec<_>>().join("`")
+}
