@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 const SHAPE: GptShape = GptShape { layers: 2, heads: 2, width: 32, context: 64, vocabulary: 64 };
 
 /// A model with a tokenizer of words, and the way in which it reads chats.
-fn write_model(folder: &Path) {
+pub fn write_model(folder: &Path) {
     let mut parameters = rng::initialise(SHAPE, 3);
     // As large as trained ones: a head that stays small can never be sure.
     for matrix in SHAPE.tensors().iter().filter(|tensor| tensor.shape.len() == 2) {
@@ -34,7 +34,7 @@ fn write_model(folder: &Path) {
 }
 
 /// Whatever is asked, the answer is one of two.
-fn chats(count: usize) -> String {
+pub fn chats(count: usize) -> String {
     let chat = |at: usize| {
         let (asked, answer) = (at * at % 50, ["w51 w52 w53", "w54 w55"][at % 2]);
         json!({ "messages": [

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use driftless_protocol::agreed::invitation::Invitation;
-use driftless_tests::peers::program::{Running, folder_with_text, run, text};
+use driftless_tests::peers::program::{Running, SMALL, folder_with_text, run, text};
 
 #[test]
 fn four_processes_end_with_the_same_bits_at_every_height() {
@@ -15,6 +15,8 @@ fn four_processes_end_with_the_same_bits_at_every_height() {
         text(&dir),
         "--data",
         text(&data),
+        "--model",
+        SMALL,
         "--period",
         "4",
         "--tokens",

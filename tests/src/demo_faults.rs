@@ -2,17 +2,29 @@
 
 use std::path::Path;
 
-use driftless_tests::peers::program::{Running, await_unlocked, folder_with_text, kill, pid_of, text};
+use driftless_tests::peers::program::{Running, SMALL, await_unlocked, folder_with_text, kill, pid_of, text};
 
 fn start(dir: &Path, data: &Path, tokens: &str) -> Running {
-    Running::start(["demo", "--dir", text(dir), "--data", text(data), "--period", "4", "--tokens", tokens])
+    Running::start([
+        "demo",
+        "--dir",
+        text(dir),
+        "--data",
+        text(data),
+        "--model",
+        SMALL,
+        "--period",
+        "4",
+        "--tokens",
+        tokens,
+    ])
 }
 
 #[test]
 fn a_killed_peer_is_started_again_and_ends_with_the_others() {
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("D");
-    let mut demo = start(&dir, &data, "98304");
+    let mut demo = start(&dir, &data, "196608");
     demo.until("a third block of peer 2", |line| {
         line["event"] == "block" && line["peer"] == 2 && line["height"] == 3
     });
@@ -72,7 +84,19 @@ fn a_peer_that_keeps_failing_ends_the_demo_with_its_log() {
 fn what_a_stopped_demo_began_is_finished_by_run() {
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("D");
-    let arguments = ["demo", "--peers", "2", "--period", "4", "--tokens", "24576", "--data", text(&data)];
+    let arguments = [
+        "demo",
+        "--peers",
+        "2",
+        "--model",
+        SMALL,
+        "--period",
+        "4",
+        "--tokens",
+        "122880",
+        "--data",
+        text(&data),
+    ];
     let mut demo = Running::start(arguments.into_iter().chain(["--dir", text(&dir)]));
     demo.until("a second block", |line| line["event"] == "block" && line["height"] == 2);
     demo.signal(libc::SIGINT);

@@ -1,7 +1,7 @@
 //! An elected committee of real processes: it grows from its founder, survives the founder's absence,
 //! and its chain is verified by whoever joined late.
 
-use driftless_tests::peers::program::{Running, folder_with_text, run, text};
+use driftless_tests::peers::program::{Running, SMALL, folder_with_text, run, text};
 
 /// Where a killed process is noticed at once.
 const LISTEN: &str = "/ip4/127.0.0.1/tcp/0";
@@ -19,7 +19,7 @@ fn a_founder_alone_becomes_four_and_three_go_on_without_it() {
         "--data",
         text(&data),
         "--model",
-        "gpt:4-4-64-64",
+        SMALL,
         "--period",
         "2",
         "--batch",

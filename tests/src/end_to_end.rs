@@ -26,6 +26,9 @@
 //! | `waiting` | whoever does not train is told why: a member's invitation, a slow line, a download |
 //! | `verify` | a run is checked from its folders; one wrong byte anywhere is found |
 //! | `bad_input` | every wrong file, word and port has an error of its own |
+//! | `documents` | their commands run as they stand there; their links and paths exist |
+//! | `terminal` | output that is lost, a hang-up, commands to paste, units |
+//! | `released_paths` | no process: what the library crates offered is still there |
 //! | `workspace` | no process: who may depend on whom, licences, versions |
 
 mod adapters;
@@ -35,6 +38,7 @@ mod crashes;
 mod demo;
 mod demo_faults;
 mod devices;
+mod documents;
 mod elected;
 mod entry_points;
 mod fine_tuning;
@@ -49,6 +53,7 @@ mod released_paths;
 mod silos;
 mod steward;
 mod succession;
+mod terminal;
 mod throttled_run;
 mod two_machines;
 mod verify;

@@ -97,7 +97,10 @@ fn contributions_do_not_cross_an_entry_point() {
     let public = internet.line(Families::V4).unwrap();
     let _entry = Person::at(&public.end).leads_others("");
     let [(_, _, founder), (_, _, joiner)] = &[(); 2].map(|()| at_home(&internet));
-    let (mut new, invitation) = founder.founds(&format!("--bootstrap {}", public.ipv4().unwrap()));
+    let (mut new, invitation) = founder.founds_at(
+        "--method streaming-diloco --period 2 --batch 1",
+        &format!("--bootstrap {}", public.ipv4().unwrap()),
+    );
     let _join = takes_part(joiner, &invitation, &mut new);
     let (before, mut counted) = (traffic(&public.end), 0);
     while counted < 4_000_000 {

@@ -34,14 +34,16 @@ fn trained() -> Vec<f32> {
     parameters
 }
 
+/// Unlike the plays, and a text that does not change.
+const OTHER_ENGLISH: &str = include_str!("../../LICENSE-APACHE");
+
 #[test]
 fn an_imported_model_is_fine_tuned_with_kilobytes_and_a_late_joiner_replays_the_log() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     std::fs::create_dir(at("hf")).unwrap();
     huggingface::export(&at("hf"), &Shape::Gpt(SHAPE), &trained(), None).unwrap();
-    let texts = concat!(include_str!("../../ARCHITECTURE.md"), include_str!("../../README.md"));
-    std::fs::write(at("text.txt"), texts).unwrap();
+    std::fs::write(at("text.txt"), OTHER_ENGLISH).unwrap();
 
     let words = "new tune --method spsa --learning-rate 1e-2 --batch 4 --period 16 --committee steward --threads 1 \
                  --listen 127.0.0.1:0 --tokens 120000 --stop-at 120000";
@@ -95,7 +97,7 @@ fn a_model_that_one_has_learns_new_texts_and_keeps_what_it_knows() {
     let at = |name: &str| folder.path().join(name);
     std::fs::create_dir(at("hf")).unwrap();
     huggingface::export(&at("hf"), &Shape::Gpt(SHAPE), &trained(), None).unwrap();
-    std::fs::write(at("new.txt"), include_str!("../../ARCHITECTURE.md")).unwrap();
+    std::fs::write(at("new.txt"), OTHER_ENGLISH).unwrap();
     std::fs::write(at("known.txt"), &TINY_SHAKESPEARE[..40_000]).unwrap();
     let path = |name: &str| text(&at(name)).to_owned();
     let (from, new, known, dir) = (path("hf"), path("new.txt"), path("known.txt"), path("founder"));
@@ -118,7 +120,7 @@ fn a_model_that_one_has_learns_new_texts_and_keeps_what_it_knows() {
     ]);
     assert_eq!(founder.wait(), Some(0));
     let told = founder.events("block").last().unwrap()["tokens"].as_u64().unwrap();
-    let passes = told as f64 / include_str!("../../ARCHITECTURE.md").len() as f64;
+    let passes = told as f64 / OTHER_ENGLISH.len() as f64;
     // A tenth is held back.
     assert!((1.7..2.1).contains(&passes), "{passes}");
 

@@ -12,6 +12,8 @@ fn a_fifth_process_is_counted_and_ends_with_the_same_digest() {
         text(&dir),
         "--data",
         text(&data),
+        "--model",
+        "gpt:4-4-64-64",
         "--period",
         "4",
         "--tokens",

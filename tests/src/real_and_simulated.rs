@@ -16,7 +16,7 @@ use driftless_sim::record::record;
 use driftless_sim::replay::{Certificates, Options, Verdict, replay};
 use driftless_sim::scenario::Scenario;
 use driftless_sim::session_folder::SessionFolder;
-use driftless_tests::peers::program::{Running, folder_with_text, text};
+use driftless_tests::peers::program::{Running, SMALL, folder_with_text, text};
 
 const PEERS: usize = 4;
 /// Inner steps of each.
@@ -113,7 +113,7 @@ fn found(method: MethodName, dir: &Path, data: &Path) -> Manifest {
     let terms = Terms {
         pacing: Pacing::Uniform,
         name: "real and simulated".into(),
-        preset: overrides.apply(Manifest::preset("gpt:tiny").unwrap()).unwrap(),
+        preset: overrides.apply(Manifest::preset(SMALL).unwrap()).unwrap(),
         data: vec![data.to_owned()],
         tokenizer: None,
         parameters: None,

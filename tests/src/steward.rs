@@ -1,6 +1,6 @@
 //! A steward's session: a member dies, the founder stops and comes back, the member comes back.
 
-use driftless_tests::peers::program::{Running, folder_with_text, run, text};
+use driftless_tests::peers::program::{Running, SMALL, folder_with_text, run, text};
 
 #[test]
 fn a_founder_comes_back_beside_a_dead_member_on_the_same_port() {
@@ -17,6 +17,10 @@ fn a_founder_comes_back_beside_a_dead_member_on_the_same_port() {
         data,
         "--committee",
         "steward",
+        "--model",
+        SMALL,
+        "--least-step",
+        "100000",
         "--period",
         "2",
         "--threads",

@@ -3,17 +3,16 @@
 use std::path::Path;
 use std::time::Duration;
 
-use serde_json::Value;
-
 use driftless_tests::hosts::{Families, Internet, Person};
-use driftless_tests::peers::program::{Running, folder_with_text, run, text};
+use driftless_tests::peers::program::{Running, SMALL, folder_with_text, run, text};
+use serde_json::Value;
 
 use super::two_machines::{counts, takes_part};
 
 /// A founder's session with a block every so many steps, and its invitation.
 fn found(dir: &Path, data: &Path, period: &str) -> (Running, String) {
     let words = ["new", "plays", "--period", period, "--listen", "127.0.0.1:0", "--threads", "1"];
-    let folders = ["--dir", text(dir), "--data", text(data)];
+    let folders = ["--model", SMALL, "--least-step", "100000", "--dir", text(dir), "--data", text(data)];
     let mut founder = Running::start(words.into_iter().chain(folders));
     let invitation = founder.event("founded")["invitation"].as_str().unwrap().to_owned();
     (founder, invitation)

@@ -195,3 +195,42 @@ fn known_holes_are_not_in_the_lock_file_and_worlds_are_single() {
     }
     assert!(versions["bincode"].iter().all(|version| version.0 == 2), "bincode 3.0.0 is a tombstone");
 }
+
+/// The protocol's rooms from the bottom up: each may use those before it.
+const ROOMS: [&str; 6] = ["basics", "model", "method", "agreed", "session", "planner"];
+
+/// The code below a folder of the protocol, without comments and tests.
+fn code_of(folder: &str) -> Vec<(String, String)> {
+    let path = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../protocol/src")).join(folder);
+    if path.is_file() {
+        let text = std::fs::read_to_string(path).unwrap();
+        let lines = text.lines().take_while(|line| *line != "mod tests {");
+        return vec![(folder.into(), lines.filter(|line| !line.trim().starts_with("//")).collect())];
+    }
+    let names = path.read_dir().unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    names
+        .filter(|name| !name.starts_with("tests"))
+        .flat_map(|name| code_of(&format!("{folder}/{name}")))
+        .collect()
+}
+
+#[test]
+fn a_room_of_the_protocol_uses_only_those_below_it() {
+    for (floor, room) in ROOMS.iter().enumerate() {
+        for (file, code) in code_of(room) {
+            for path in code.replace("pub use crate::released", "").split("crate::").skip(1) {
+                let used = path.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
+                assert!(ROOMS[..=floor].contains(&used), "{file} uses crate::{used}");
+            }
+        }
+    }
+}
+
+#[test]
+fn no_part_of_a_session_is_given_the_whole() {
+    for part in ["contribute", "collect", "decide", "follow", "restart", "one_byte", "participation"] {
+        for (file, code) in code_of(&format!("session/{part}")) {
+            assert!(!code.split(|c: char| !c.is_alphanumeric()).any(|word| word == "Session"), "{file}");
+        }
+    }
+}

@@ -37,7 +37,11 @@ impl Person {
 
     /// Founds a session that is decided every few steps; returns what runs and the invitation that it prints.
     pub fn founds(&self, options: &str) -> (Running, String) {
-        self.founds_at("--period 2 --batch 2", options)
+        // Steps that sleep leave the cores to other tests.
+        self.founds_at(
+            &format!("--model {} --period 2 --batch 2 --least-step 200000", program::SMALL),
+            options,
+        )
     }
 
     /// The same at another pace.

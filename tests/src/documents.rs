@@ -1,0 +1,152 @@
+//! The documents as a reader takes them: commands are typed as they stand there, links and paths are followed.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use driftless_compute::TINY_SHAKESPEARE;
+use driftless_tests::peers::program::{Outcome, Running, path};
+use tempfile::TempDir;
+
+use crate::adapters::{chats, write_model};
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
+
+fn documents() -> Vec<(PathBuf, String)> {
+    let files =
+        [root().to_owned(), root().join("docs")].into_iter().flat_map(|folder| folder.read_dir().unwrap());
+    let pages = files.map(|file| file.unwrap().path()).filter(|file| file.extension() == Some("md".as_ref()));
+    pages.map(|page| (page.clone(), std::fs::read_to_string(page).unwrap())).collect()
+}
+
+/// The lines of code blocks that call one of our programs, as words.
+fn commands(text: &str) -> Vec<Vec<String>> {
+    let lines = text.split("```").skip(1).step_by(2).flat_map(str::lines);
+    lines.filter(|line| line.starts_with("driftless")).map(|line| shlex::split(line).unwrap()).collect()
+}
+
+/// A founder and a guest, each with a data folder, and the files that the documents speak of.
+struct Reader {
+    founder: Option<Running>,
+    guest: Option<Running>,
+    invitation: String,
+    folder: TempDir,
+}
+
+impl Reader {
+    fn new() -> Reader {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        std::fs::write(at("plays.txt"), &TINY_SHAKESPEARE[..40_000]).unwrap();
+        std::fs::write(at("other.txt"), &TINY_SHAKESPEARE[40_000..44_000]).unwrap();
+        std::fs::write(at("chats.jsonl"), chats(600)).unwrap();
+        std::fs::copy(root().join("tables/src/tests/data/patients.xlsx"), at("patients.xlsx")).unwrap();
+        let row = |at: usize| {
+            format!(
+                "{},{},5.1,{},2024-03-15,{}\n",
+                40 + at,
+                100 + at,
+                ["F", "M"][at % 2],
+                ["no", "yes"][at / 20]
+            )
+        };
+        let rows: String = (0..40).map(row).collect();
+        for table in ["ours.csv", "others.csv", "new.csv"] {
+            std::fs::write(at(table), format!("age,systolic_bp,cholesterol,sex,admitted,readmitted\n{rows}"))
+                .unwrap();
+        }
+        for model in ["distilgpt2", "smollm2"] {
+            std::fs::create_dir(at(model)).unwrap();
+            write_model(&at(model));
+        }
+        Reader { founder: None, guest: None, invitation: String::new(), folder }
+    }
+
+    fn program(&self, who: &str) -> Command {
+        let (mut command, folder) = (Command::new(path()), self.folder.path());
+        command.arg("--json").current_dir(folder).env("XDG_DATA_HOME", folder.join(who)).stdin(Stdio::null());
+        command
+    }
+
+    /// What stands in the documents for an invitation and for the guest's key.
+    fn filled(&self, word: &str) -> String {
+        match word {
+            "driftless1-..." => self.invitation.clone(),
+            "5b0e..." | "5b0e21aa" => {
+                Outcome::of(self.program("guest").arg("identity")).object()["key"].as_str().unwrap().into()
+            }
+            _ => word.into(),
+        }
+    }
+
+    /// What trains runs until the next such command, a demo until its first block; the rest has to succeed.
+    fn types(&mut self, words: &[String]) {
+        println!("driftless {}", words.join(" "));
+        let mut command = self.program(if words[0] == "join" { "guest" } else { "founder" });
+        command.args(words.iter().take_while(|word| *word != ">").map(|word| self.filled(word)));
+        match words[0].as_str() {
+            "demo" => {
+                let mut demo = Running::of(&mut command);
+                demo.event("block");
+                stop(Some(demo));
+            }
+            "join" => drop(self.guest.insert(Running::of(&mut command)).event("joined")),
+            "new" | "run" => {
+                [self.guest.take(), self.founder.take()].into_iter().for_each(stop);
+                let founder = self.founder.insert(Running::of(&mut command));
+                if words[0] == "new" {
+                    self.invitation = founder.event("founded")["invitation"].as_str().unwrap().into();
+                }
+                founder.event("block");
+            }
+            _ => drop(Outcome::of(&mut command).done()),
+        }
+    }
+}
+
+fn stop(running: Option<Running>) {
+    if let Some(mut running) = running {
+        running.signal(libc::SIGINT);
+        running.wait();
+    }
+}
+
+#[test]
+fn every_command_of_driftless_runs_as_it_stands_there() {
+    for (page, text) in documents() {
+        println!("{}", page.display());
+        let mut reader = Reader::new();
+        commands(&text)
+            .iter()
+            .filter(|words| words[0] == "driftless")
+            .for_each(|words| reader.types(&words[1..]));
+    }
+}
+
+/// They take minutes to hours, or serve for good. `--help` at the end is reached only if all before it is understood.
+#[test]
+fn the_other_programs_understand_their_commands() {
+    for words in
+        documents().iter().flat_map(|(_, text)| commands(text)).filter(|words| words[0] != "driftless")
+    {
+        Outcome::of(Command::new(path().with_file_name(&words[0])).args(&words[1..]).arg("--help")).done();
+    }
+}
+
+#[test]
+fn every_document_is_linked_and_every_link_and_path_is_there() {
+    let readme = std::fs::read_to_string(root().join("README.md")).unwrap();
+    for (page, text) in documents() {
+        let name = page.strip_prefix(root()).unwrap().to_str().unwrap();
+        assert!(name == "README.md" || readme.contains(&format!("]({name})")), "{name} is not linked");
+        for link in text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next()) {
+            assert!(link.contains("://") || page.with_file_name(link).exists(), "{name}: {link}");
+        }
+        for quoted in text.split('`').skip(1).step_by(2).filter(|quoted| !quoted.contains([' ', '*'])) {
+            let is_ours =
+                quoted.split_once('/').is_some_and(|(first, _)| root().join(first).join("src").is_dir());
+            assert!(!is_ours || root().join(quoted).exists(), "{name}: {quoted}");
+        }
+    }
+}

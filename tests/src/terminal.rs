@@ -1,0 +1,74 @@
+//! The program at a terminal: units, output that is lost, a hang-up, commands to paste.
+
+use std::fs::File;
+use std::process::{Command, Stdio};
+
+use driftless_tests::peers::program::{Outcome, Running, path, run, text};
+
+const DEMO: [&str; 6] = ["--json", "demo", "--peers", "1", "--model", "mlp:64-32-10"];
+
+#[test]
+fn other_spellings_of_the_same_numbers_give_the_same_plan() {
+    let plan = |flags: &str| run(["plan", "--json"].into_iter().chain(flags.split(' '))).done();
+    assert_eq!(
+        plan("--memory 16G --disk 0.5TB --up 5mbit --down 20Mbit/s --tokens 1.5m --latency .04s"),
+        plan("--memory 16000000000 --disk 500GB --up 625kB --down 20Mbit --tokens 1500000 --latency 40")
+    );
+    run(["plan", "--up", "5M"]).refused(2, &["10Mbit", "2MB"]);
+}
+
+#[test]
+fn output_that_a_full_disk_loses_is_a_failure_and_what_nobody_reads_is_none() {
+    let folder = tempfile::tempdir().unwrap();
+    run([&DEMO[..], &["--tokens", "2k", "--dir", text(folder.path())]].concat()).done();
+    for arguments in [&["history", "--csv"][..], &["eval", "--json"], &["plan"]] {
+        let into = |to: Stdio| {
+            Outcome::of(
+                Command::new(path())
+                    .args(arguments)
+                    .arg("--dir")
+                    .arg(folder.path().join("peer-0"))
+                    .stdout(to),
+            )
+        };
+        into(File::create("/dev/full").unwrap().into()).refused(1, &["standard output", "No space left"]);
+        let (_, unread) = std::io::pipe().unwrap();
+        into(unread.into()).done();
+    }
+}
+
+#[test]
+fn a_demo_whose_terminal_is_closed_leaves_no_folder() {
+    let folder = tempfile::tempdir().unwrap();
+    // The tests themselves may run under `nohup`.
+    let mut command = Command::new("env");
+    command.arg("--default-signal=HUP").arg(path()).args(DEMO).args(["--tokens", "1G"]);
+    let mut demo = Running::of(command.env("TMPDIR", folder.path()));
+    demo.event("block");
+    assert_ne!(folder.path().read_dir().unwrap().count(), 0);
+    demo.signal(libc::SIGHUP);
+    assert_eq!(demo.wait(), Some(1));
+    assert_eq!(folder.path().read_dir().unwrap().count(), 0);
+}
+
+#[test]
+fn what_status_suggests_can_be_pasted_and_is_what_run_does() {
+    let folder = tempfile::tempdir().unwrap();
+    let (dir, data) = (folder.path().join("Anna's $HOME"), folder.path().join("digits.csv"));
+    std::fs::write(&data, driftless_compute::DIGITS).unwrap();
+    let here = |command| run([command, "--dir", text(&dir)]);
+    let mut founder =
+        Running::start(["new", "x", "--dir", text(&dir), "--data", text(&data), "--listen", "127.0.0.1:0"]);
+    founder.event("block");
+    founder.signal(libc::SIGINT);
+    assert_eq!(founder.wait(), Some(0));
+
+    let words = shlex::split(here("status").stderr.split('`').nth(1).unwrap()).unwrap();
+    assert_eq!(words, ["driftless", "run", "--dir", text(&dir)]);
+    let mut founder = Running::start(&words[1..]);
+    founder.event("trained");
+    here("finish").done();
+    assert_eq!(founder.wait(), Some(0));
+    here("status").refused(1, &["starts one"]);
+    here("run").refused(1, &["no session to resume"]);
+}
