@@ -8,7 +8,7 @@ use driftless_protocol::method::Overrun;
 use driftless_sim::faults::Fault;
 use driftless_sim::{Setup, World};
 
-use crate::support::{at, closings, complete, counted, until, world};
+use crate::support::{at, closings, counted, until, world};
 
 /// Inner steps between two contributions of a fragment.
 const PERIOD: u32 = 30;
@@ -93,7 +93,7 @@ fn a_peer_that_freezes_for_an_hour_holds_up_nobody_and_its_work_is_counted() {
 #[test]
 fn the_loss_is_that_of_peers_of_equal_speeds() {
     let loss = |steps: [u64; 8], decoupled: bool| {
-        let mut setup = Setup::real(3, 8, "gpt:4-2-32-64", 8 * 12 * 64 * 12).unwrap();
+        let mut setup = Setup::real(3, 8, "gpt:tiny", 8 * 12 * 64 * 12).unwrap();
         setup.method().period = 4;
         if decoupled {
             setup.manifest.pacing = Pacing::DECOUPLED;
@@ -103,8 +103,10 @@ fn the_loss_is_that_of_peers_of_equal_speeds() {
             peer.step = Span::millis(step);
         }
         let mut world = world(setup);
-        complete(&mut world, 3_600);
-        world.peers().iter().find_map(driftless_sim::peer::Peer::validation_loss).unwrap()
+        // All hold the same parameters: the first to evaluate them will do.
+        let loss = |world: &World| world.peers().iter().find_map(driftless_sim::peer::Peer::validation_loss);
+        until(&mut world, 3_600_000, |world| loss(world).is_some());
+        loss(&world).unwrap()
     };
     let (equal, uneven) = (loss([1_000; 8], false), loss(SPEEDS, true));
     assert!((uneven / equal - 1.0).abs() < 0.01, "{uneven} and {equal}");
