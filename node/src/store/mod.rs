@@ -36,6 +36,8 @@
 //! | `engines` | the engine's part of a large checkpoint, beside it |
 //! | `sweep` | which blobs nobody needs any more |
 //! | `peek` | snapshots, read beside a running node |
+//! | `thread` | the store on a thread of its own |
+//! | `offline`, `verify/`, `silos`, `held_out` | what commands read from a folder |
 //! | `frame`, `disk`, `error` | hashed headers; writes and barriers, counted; typed errors |
 
 mod acknowledged;

@@ -74,7 +74,7 @@ pub struct DemoArguments {
     /// model's learning rate is planned for if that is less].
     #[arg(long, value_parser = quantity::budget)]
     pub tokens: Option<u64>,
-    /// End after so many slots, all fragments together, instead of after --tokens.
+    /// End after so many slots, all fragments together, instead of after --tokens; silos end after the tokens of so many rounds.
     #[arg(long, conflicts_with = "tokens", value_parser = clap::value_parser!(u64).range(1..=1 << 32))]
     pub slots: Option<u64>,
     /// How the peers train together: tern-loco, tern-loco-thin, streaming-diloco, sparse-loco, muloco, co2 or ef21; spsa or fzoo, a byte

@@ -34,7 +34,7 @@ impl Table {
         Table { output: Output::new(false), live: None, plain: false }
     }
 
-    /// Draws what the totals knows.
+    /// Draws the totals.
     pub fn draw(&self, totals: &Totals) {
         let Some(live) = &self.live else { return };
         for (index, (row, peer)) in live.rows.iter().zip(&totals.peers).enumerate() {

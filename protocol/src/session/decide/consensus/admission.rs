@@ -10,6 +10,7 @@ use super::proposals::{PAST_PROPOSALS, Verdict};
 use super::tally::Judgement;
 use super::wal::WalRecord;
 use crate::agreed::block::{Attempt, Block, Evidence, Proposal, Vote};
+use crate::agreed::limits;
 use crate::basics::identity::{Domain, Hash, PeerKey, Signed};
 use crate::basics::time::Time;
 use crate::session::message::Message;
@@ -93,9 +94,7 @@ impl Instance {
         if !wanted || !self.tally.may_check(seat, now) {
             return;
         }
-        let whole = || {
-            crate::agreed::limits::check_block("proposal", &block).is_ok() && block.hash() == content.block
-        };
+        let whole = || limits::check_block("proposal", &block).is_ok() && block.hash() == content.block;
         if (standing.is_none() && !whole())
             || !self.known.statement_holds(&proposal, Domain::Proposal, self.scope)
         {
@@ -157,7 +156,7 @@ impl Instance {
     /// The session's answer to `NeedBlock`. One that comes late serves a later attempt of ours.
     pub fn value(&mut self, now: Time, attempt: Attempt, block: Block) {
         let Some(wanted) = self.wanted.filter(|wanted| attempt <= *wanted) else { return };
-        let usable = self.fits(&block) && crate::agreed::limits::check_block("own block", &block).is_ok();
+        let usable = self.fits(&block) && limits::check_block("own block", &block).is_ok();
         if self.voice.is_none() || !usable {
             return;
         }

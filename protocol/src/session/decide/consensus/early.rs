@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::agreed::block::{Block, Height, Proposal, Step, Vote};
 use crate::agreed::committee::MAX_SEATS;
+use crate::agreed::limits;
 use crate::basics::holdings::{Tell, tell};
 use crate::basics::identity::{PeerKey, Signed};
 
@@ -33,7 +34,7 @@ pub(super) struct Released {
 impl Early {
     /// Keeps a proposal.
     pub fn keep_proposal(&mut self, proposal: Signed<Proposal>, block: Block) {
-        if crate::agreed::limits::check_block("proposal", &block).is_err() {
+        if limits::check_block("proposal", &block).is_err() {
             return;
         }
         if let Some(kept) = self.of(proposal.by) {

@@ -77,7 +77,7 @@ impl WalRecord {
         if let WalRecord::Proposal { block: Some(block), .. }
         | WalRecord::OwnProposal { block: Some(block), .. } = &record
         {
-            crate::agreed::limits::check_block("log record", block)?;
+            limits::check_block("log record", block)?;
         }
         Ok(record)
     }
