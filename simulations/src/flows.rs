@@ -84,6 +84,11 @@ impl<T> Flows<T> {
         self.share(now);
     }
 
+    /// What is under way.
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
+        self.flows.values().map(|flow| &flow.then)
+    }
+
     /// When the next one ends, or has waited long enough at its sink.
     pub fn next_change(&self) -> Option<Time> {
         self.flows.values().filter_map(|flow| flow.waits_until.or(flow.end())).min()

@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use driftless_protocol::Hash;
 use driftless_protocol::agreed::transition::CandidateJob;
 use driftless_protocol::basics::time::Time;
 use driftless_protocol::session::contribute::worker::Work;
 use driftless_protocol::session::event::{Command, Input};
 use driftless_protocol::session::follow::catch_up::AssembleJob;
+use driftless_protocol::{Hash, PeerKey};
 
 use crate::faults::Fault;
 
@@ -34,6 +34,8 @@ pub(crate) enum Happening {
     Assemble { peer: usize, life: u32, job: Box<AssembleJob> },
     /// A fetched or pushed blob arrives.
     Arrive { from: usize, to: usize, life: u32, root: Hash, fetched: bool },
+    /// A fetch finds its source too slow.
+    Slow { peer: usize, life: u32, root: Hash, length: u64, sources: Vec<PeerKey> },
     /// A push may have enough.
     Push(u64),
     /// A part of a push ends, or has taken too long.
@@ -63,6 +65,7 @@ impl Happening {
             Happening::Compute { peer, .. } => (5, *peer, nothing),
             Happening::Assemble { peer, .. } => (6, *peer, nothing),
             Happening::Arrive { to, root, .. } => (7, *to, Cow::Borrowed(&root.0)),
+            Happening::Slow { peer, root, .. } => (16, *peer, Cow::Borrowed(&root.0)),
             Happening::Push(push) => (15, 0, Cow::Owned(push.to_le_bytes().to_vec())),
             Happening::Pushed { push, to, .. } => (8, *to, Cow::Owned(push.to_le_bytes().to_vec())),
             Happening::Link { a, b } => (9, *a, Cow::Owned((*b as u64).to_le_bytes().to_vec())),

@@ -93,11 +93,17 @@ impl DataPlane {
     ///
     /// Resumes what an earlier attempt left. Cancel-safe: dropping the future keeps all verified
     /// groups. A second fetch of the same blob waits for the first.
-    pub async fn fetch(
+    pub async fn fetch(&self, root: Hash, length: u64, sources: Vec<Source>) -> Result<Fetched, FetchError> {
+        self.fetch_expecting(root, length, sources, SLOW).await
+    }
+
+    /// [`fetch`](DataPlane::fetch) among better lines: a source below `least_rate` bytes a second makes room for the next.
+    pub async fn fetch_expecting(
         &self,
         root: Hash,
         length: u64,
         mut sources: Vec<Source>,
+        least_rate: u64,
     ) -> Result<Fetched, FetchError> {
         let inner = &self.inner;
         // It may be that the others can never be dialled from here.
@@ -127,6 +133,7 @@ impl DataPlane {
             inner: inner.clone(),
             partial: partial.clone(),
             sources,
+            least_rate: least_rate.max(SLOW),
             begun: Instant::now(),
         };
         let failures = job.run().await?;
@@ -172,6 +179,7 @@ struct Job {
     /// By source.
     received: Vec<AtomicU64>,
     schedule: Mutex<Schedule>,
+    least_rate: u64,
     begun: Instant,
 }
 
@@ -308,7 +316,7 @@ impl Job {
     fn is_slow(&self, source: usize, before: u64) -> bool {
         let seconds = self.begun.elapsed().as_secs().max(1);
         let best = self.received.iter().map(|bytes| bytes.load(Ordering::Relaxed) / seconds).max();
-        self.rate(source, before) < self.floor(SLOW).max(best.unwrap_or(0) / 16)
+        self.rate(source, before) < self.floor(self.least_rate).max(best.unwrap_or(0) / 16)
     }
 
     /// Bytes per second of a source that had delivered `before` bytes [`JUDGED`] ago.

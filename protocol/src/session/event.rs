@@ -157,6 +157,12 @@ pub fn patience(first: Span) -> Span {
     Span(first.0.saturating_add(first.0 / 4)).max(Span::seconds(2))
 }
 
+/// Bytes a second below which a fetch goes on from the next of its sources. Several share a source's line, so it is a part of the
+/// manifest's `slowest_link`; a member with a far thinner line would hold up all who ask it.
+pub fn least_rate(slowest_link: u64) -> u64 {
+    slowest_link / 8
+}
+
 /// What a session wants written down.
 #[derive(Debug, Clone)]
 pub enum Record {

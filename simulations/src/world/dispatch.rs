@@ -53,6 +53,10 @@ impl World {
                 let result = job.run(&mut |root| read(disk, root));
                 self.input(peer, Input::Assembled(result))
             }
+            Happening::Slow { peer, life, root, length, sources } if self.lives(peer, life) => {
+                self.leave_slow_source(peer, root, length, sources);
+                Ok(())
+            }
             Happening::Push(push) => self.push_goes_on(push),
             Happening::Pushed { push, to, late } => self.pushed(push, to, late),
             // Of a life that is over.

@@ -23,6 +23,15 @@ fn worlds_that_once_came_to_a_stop_come_to_their_end() {
     }
 }
 
+/// Whoever asked a member with a twentieth of the admitted uplink for a blob stayed with it: slots took minutes (1117), and a
+/// voter still lacked the last block when the others went (2184).
+#[test]
+fn nobody_waits_for_a_thin_line_where_others_have_the_blob() {
+    for seed in [1_117, 2_184] {
+        assert_eq!(try_out(&Draw::new(seed)), Ok(()), "seed {seed}");
+    }
+}
+
 /// What happens in some worlds happens in a tenth to a quarter of them.
 #[test]
 fn whatever_can_go_wrong_goes_wrong_in_some_worlds() {

@@ -4,9 +4,11 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use driftless_protocol::Hash;
+use driftless_protocol::session::event::least_rate;
 
 use super::liar;
-use super::{LOOPBACK, Peer, dead_address, noise};
+use super::{LOOPBACK, Peer, dead_address, noise, open_hooks};
+use crate::bandwidth::{Caps, Rate};
 use crate::blobs::partial::Partial;
 use crate::blobs::tree::{WriteBlob, items};
 use crate::blobs::{FetchError, GROUP, OUTBOARD_FROM, Source, SourceError, group_count};
@@ -59,6 +61,20 @@ async fn a_large_blob_comes_from_several_sources_at_once() {
     // Each piece came once.
     let total: u64 = fetched.bytes.iter().map(|(_, bytes)| bytes).sum();
     assert!((total as f64) < 1.005 * bytes.len() as f64, "{total}");
+}
+
+/// A member with a twentieth of the 2 MB/s that its session admits was faster than any fixed floor, and held up all who asked it.
+#[tokio::test]
+async fn a_source_far_below_the_admitted_lines_makes_room_for_the_next() {
+    let caps = Caps { up: Rate::bytes_per_second(100_000), ..Caps::default() };
+    let (thin, good, client) = (Peer::capped(1, open_hooks(), caps), Peer::new(2), Peer::new(3));
+    let bytes = noise(5_000_000, 1);
+    let [root, _] = [&thin, &good].map(|server| server.store.insert(&bytes).unwrap());
+    let sources = vec![thin.source(), good.source()];
+    let fetched =
+        client.plane.fetch_expecting(root, 5_000_000, sources, least_rate(2_000_000)).await.unwrap();
+    assert_eq!(client.store.read(&root).unwrap(), bytes);
+    assert!(fetched.failures.is_empty() && fetched.bytes[1].1 > fetched.bytes[0].1, "{fetched:?}");
 }
 
 #[tokio::test]

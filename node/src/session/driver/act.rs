@@ -5,7 +5,7 @@ use std::time::Duration;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::transition::CandidateJob;
 use driftless_protocol::basics::time::Span;
-use driftless_protocol::session::event::{Input, Output, Record, Recovered, Snapshot, patience};
+use driftless_protocol::session::event::{Input, Output, Record, Recovered, Snapshot, least_rate, patience};
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use tokio::task::JoinSet;
@@ -131,10 +131,11 @@ impl Driver {
         let sources: Vec<Source> = sources.iter().map(|peer| self.source(*peer)).collect();
         let (plane, answers) = (self.parts.plane.clone(), self.answers.clone());
         let held = self.parts.reader.has_blob(&root) || self.parts.reader.pages().contains(&root);
+        let least_rate = least_rate(self.parts.charter.manifest.slowest_link);
         let fetch = tokio::spawn(async move {
             let input = match held {
                 true => Input::BlobStored(root),
-                false => match plane.fetch(root, length, sources).await {
+                false => match plane.fetch_expecting(root, length, sources, least_rate).await {
                     Ok(_) => Input::BlobStored(root),
                     Err(error) => {
                         tracing::debug!(%error, "a blob was not fetched");

@@ -1,6 +1,8 @@
 //! Blobs on their way: over shared access lines where there are any, and when a push to several peers
 //! is over.
 
+mod fetch;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use driftless_protocol::Hash;
@@ -13,9 +15,6 @@ use crate::checkers::Way;
 use crate::flows::{Access, Flows, Route};
 use crate::happening::Happening;
 use crate::world::{Violation, World};
-
-/// After this long a fetch without any source fails.
-const NO_SOURCE: Span = Span::millis(50);
 
 /// One blob on its way to one peer.
 #[derive(Debug, Clone, Copy)]
@@ -274,35 +273,6 @@ impl World {
             && self.lives(to, life)
         {
             self.fetch(to, root, length, &sources);
-        }
-    }
-
-    /// From the first source that has it; a blob that is here already is simply here.
-    pub(crate) fn fetch(&mut self, peer: usize, root: Hash, length: u64, sources: &[PeerKey]) {
-        let life = self.peers[peer].life;
-        if self.peers[peer].disk.blob(&root).is_some() {
-            let input = Input::BlobStored(root);
-            return self.schedule(self.now, Happening::Input { peer, life, input: Box::new(input) });
-        }
-        if self.transfers.coming.contains(&(peer, life, root)) {
-            let awaited = Awaited { length, sources: sources.to_vec() };
-            self.transfers.awaited.insert((peer, life, root), awaited);
-            return;
-        }
-        let has = |key: &PeerKey| {
-            let index = self.index(key)?;
-            let met = self.peers[peer].met.contains_key(&index) && self.network.carries(peer, index);
-            (met && self.peers[index].disk.blob(&root).is_some()).then_some(index)
-        };
-        match sources.iter().find_map(has) {
-            Some(from) => {
-                let transfer = Transfer { from, to: peer, life, root, push: None };
-                self.transfer(transfer, self.nominal_length(length));
-            }
-            None => {
-                let input = Input::BlobFailed(root);
-                self.schedule(self.now + NO_SOURCE, Happening::Input { peer, life, input: Box::new(input) });
-            }
         }
     }
 

@@ -1,0 +1,82 @@
+//! From whom a peer gets a blob that it asks for.
+
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::session::event::{Input, least_rate};
+use driftless_protocol::{Hash, PeerKey};
+
+use super::{Awaited, Transfer};
+use crate::happening::Happening;
+use crate::world::World;
+
+/// After this long a fetch without any source fails.
+const NO_SOURCE: Span = Span::millis(50);
+/// After this long `network` first judges a source's rate.
+const JUDGED: Span = Span::seconds(12);
+
+impl World {
+    /// From the first source that has it; a blob that is here already is simply here.
+    pub(crate) fn fetch(&mut self, peer: usize, root: Hash, length: u64, sources: &[PeerKey]) {
+        let life = self.peers[peer].life;
+        if self.peers[peer].disk.blob(&root).is_some() {
+            let input = Input::BlobStored(root);
+            return self.schedule(self.now, Happening::Input { peer, life, input: Box::new(input) });
+        }
+        if self.transfers.coming.contains(&(peer, life, root)) {
+            let awaited = Awaited { length, sources: sources.to_vec() };
+            self.transfers.awaited.insert((peer, life, root), awaited);
+            return;
+        }
+        let Some(from) = sources.iter().find_map(|key| self.holder(peer, key, &root)) else {
+            let input = Input::BlobFailed(root);
+            return self
+                .schedule(self.now + NO_SOURCE, Happening::Input { peer, life, input: Box::new(input) });
+        };
+        self.transfer(Transfer { from, to: peer, life, root, push: None }, self.nominal_length(length));
+        if self.is_thin(from)
+            && sources.iter().filter_map(|key| self.index(key)).any(|other| !self.is_thin(other))
+        {
+            self.schedule(
+                self.now + JUDGED,
+                Happening::Slow { peer, life, root, length, sources: sources.to_vec() },
+            );
+        }
+    }
+
+    /// A fetch from a thin line begins again at a better one, if there is one. `network` does more: it keeps what has come, and
+    /// also leaves a source that is slow only because many ask it.
+    pub(crate) fn leave_slow_source(
+        &mut self,
+        peer: usize,
+        root: Hash,
+        length: u64,
+        mut sources: Vec<PeerKey>,
+    ) {
+        let is_it = |transfer: &Transfer| (transfer.to, transfer.root, transfer.push) == (peer, root, None);
+        let crawls = self
+            .transfers
+            .flows
+            .iter()
+            .any(|carried| is_it(&carried.transfer) && self.is_thin(carried.transfer.from));
+        sources.retain(|key| self.holder(peer, key, &root).is_some_and(|from| !self.is_thin(from)));
+        if crawls && !sources.is_empty() {
+            self.transfers.awaited.remove(&(peer, self.peers[peer].life, root));
+            self.stop(is_it);
+            self.fetch(peer, root, length, &sources);
+        }
+    }
+
+    /// The peer of this key, if it can give the blob to `peer`.
+    fn holder(&self, peer: usize, key: &PeerKey, root: &Hash) -> Option<usize> {
+        let index = self.index(key)?;
+        let met = self.peers[peer].met.contains_key(&index) && self.network.carries(peer, index);
+        (met && self.peers[index].disk.blob(root).is_some()).then_some(index)
+    }
+
+    fn is_thin(&self, peer: usize) -> bool {
+        self.peers[peer]
+            .setup
+            .access
+            .up
+            .is_some_and(|up| up < least_rate(self.charter().manifest.slowest_link))
+    }
+}
