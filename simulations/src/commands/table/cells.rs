@@ -1,5 +1,6 @@
 //! The cells of a table about learning: independent runs on a few threads.
 
+use std::collections::BTreeMap;
 use std::sync::mpsc;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -58,27 +59,31 @@ pub(super) fn rows<R>(
     names.iter().map(named).collect()
 }
 
-/// Runs every cell; `came` hears of each result. This thread tells how far they are.
+/// Runs every cell with every seed, and gives the results in the order of both. This thread tells how far they are.
 ///
 /// # Errors
 /// The first run that failed.
-pub(super) fn run_all<C: Copy + Sync + Send, O: Send>(
+pub(super) fn run_all<C: Copy + Sync, O: Send>(
     cells: &[C],
-    threads: usize,
+    choice: &Choice,
     progress: &Progress,
-    run: impl Fn(C) -> Result<O, String> + Sync,
-    mut came: impl FnMut(C, O),
-) -> Result<(), CommandError> {
-    let next = Mutex::new(cells.iter());
-    let (sender, results) = mpsc::sync_channel(cells.len());
+    run: impl Fn(C, u64) -> Result<O, String> + Sync,
+) -> Result<Vec<(C, Vec<O>)>, CommandError> {
+    choice.check()?;
+    let runs: Vec<(C, u64)> =
+        cells.iter().flat_map(|cell| choice.seeds.iter().map(|seed| (*cell, *seed))).collect();
+    let next = Mutex::new(runs.iter().enumerate());
+    let mut done = BTreeMap::new();
     std::thread::scope(|scope| {
-        for _ in 0..threads.min(cells.len()) {
+        let (sender, results) = mpsc::sync_channel(runs.len());
+        for _ in 0..choice.threads.min(runs.len()) {
             let (sender, next, run) = (sender.clone(), &next, &run);
             scope.spawn(move || {
                 loop {
-                    let cell = next.lock().unwrap_or_else(PoisonError::into_inner).next();
-                    let Some(cell) = cell else { break };
-                    if sender.send((*cell, run(*cell))).is_err() {
+                    let next = next.lock().unwrap_or_else(PoisonError::into_inner).next();
+                    let Some((at, &(cell, seed))) = next else { break };
+                    let found = run(cell, seed).map_err(|error| format!("seed {seed} of {error}"));
+                    if sender.send((at, found)).is_err() {
                         break;
                     }
                 }
@@ -87,12 +92,45 @@ pub(super) fn run_all<C: Copy + Sync + Send, O: Send>(
         drop(sender);
         loop {
             match results.recv_timeout(TELL) {
-                Ok((cell, Ok(outcome))) => came(cell, outcome),
+                Ok((at, Ok(outcome))) => drop(done.insert(at, outcome)),
                 // Dropping the receiver ends the other threads after their present run.
                 Ok((_, Err(error))) => return Err(CommandError::Failed(error)),
                 Err(mpsc::RecvTimeoutError::Timeout) => eprintln!("{}", progress.line()),
                 Err(mpsc::RecvTimeoutError::Disconnected) => return Ok(()),
             }
         }
-    })
+    })?;
+    let mut done = done.into_values();
+    Ok(cells.iter().map(|cell| (*cell, done.by_ref().take(choice.seeds.len()).collect())).collect())
+}
+
+pub(super) fn mean(values: impl ExactSizeIterator<Item = f64>) -> f64 {
+    let count = values.len() as f64;
+    values.sum::<f64>() / count
+}
+
+/// The figures of a cell's seeds, side by side.
+pub(super) fn each(values: &[f64]) -> String {
+    values.iter().map(|value| format!("{value:.3}")).collect::<Vec<_>>().join(" / ")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+
+    use super::*;
+
+    /// Seeds were listed in the order in which their runs ended.
+    #[test]
+    fn results_keep_their_order_though_the_first_run_ends_late() {
+        let choice = Choice { json: false, seeds: vec![2, 1], rows: Vec::new(), threads: 2 };
+        let first_and_last = Barrier::new(2);
+        let found = run_all(&[10, 20], &choice, &Progress::of(4, "runs"), |cell, seed| {
+            if matches!((cell, seed), (10, 2) | (20, 1)) {
+                first_and_last.wait();
+            }
+            Ok(cell + seed)
+        });
+        assert_eq!(found.unwrap(), [(10, vec![12, 11]), (20, vec![22, 21])]);
+    }
 }

@@ -1,7 +1,5 @@
 //! `driftless-sim table federated`: FedCompass beside other federated schedules.
 
-use std::collections::BTreeMap;
-
 use serde_json::json;
 
 use super::cells::{self, Choice};
@@ -18,32 +16,33 @@ pub struct Arguments {
     pub choice: Choice,
 }
 
-type Cell = (&'static Row, Schedulers, u64);
-
 /// Runs the table and prints it.
 ///
 /// # Errors
 /// An unknown row, or a run that failed.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
-    arguments.choice.check()?;
-    let chosen = cells::rows(&ROWS, |row| row.name, &arguments.choice.rows)?;
-    let schedulers = || std::iter::once(Schedulers::FedCompass).chain(OTHERS.map(|(_, scheduler)| scheduler));
-    let mut all: Vec<Cell> = Vec::new();
-    for row in &chosen {
-        let seeds = &arguments.choice.seeds;
-        all.extend(schedulers().flat_map(|scheduler| seeds.iter().map(move |seed| (*row, scheduler, *seed))));
-    }
-    let progress = Progress::of(all.len() as u64, "runs");
-    let run = |(row, scheduler, seed): Cell| {
-        let found = row.run(scheduler, seed).map_err(|error| format!("{}, seed {seed}: {error}", row.name));
-        progress.add(1);
-        found
-    };
-    let mut courses: BTreeMap<(&str, Schedulers, u64), Course> = BTreeMap::new();
-    cells::run_all(&all, arguments.choice.threads, &progress, run, |(row, scheduler, seed), course| {
-        courses.insert((row.name, scheduler, seed), course);
+    let choice = &arguments.choice;
+    let rows = cells::rows(&ROWS, |row| row.name, &choice.rows)?;
+    let [avg, asynchronous, buffered] = OTHERS.map(|(_, scheduler)| scheduler);
+    let schedulers = [Schedulers::FedCompass, avg, asynchronous, buffered];
+    let progress = Progress::of((rows.len() * choice.seeds.len()) as u64, "races");
+    let courses = cells::run_all(&rows, choice, &progress, |row, seed| {
+        let race: Result<Vec<Course>, _> =
+            schedulers.iter().map(|scheduler| row.run(*scheduler, seed)).collect();
+        race.inspect(|_| progress.add(1)).map_err(|error| format!("{}: {error}", row.name))
     })?;
-    print(arguments, &chosen, &courses);
+    if !choice.json {
+        say!("clients       schedule     time  reference  accuracy  reference");
+    }
+    let (mut cells, mut reached) = (0, 0);
+    for (row, courses) in courses {
+        for found in (0..schedulers.len()).map(|at| Found::of(at, row, &courses)) {
+            cells += found.verdicts().count();
+            reached += found.verdicts().filter(|holds| *holds).count();
+            found.tell(row, choice.json);
+        }
+    }
+    say!("{}", json!({"table": "federated", "cells": cells, "reached": reached}));
     Ok(())
 }
 
@@ -60,13 +59,12 @@ struct Found {
 
 impl Found {
     /// Of the schedule at this place: 0 is FedCompass, then the others.
-    fn of(at: usize, row: &Row, courses: &[[&Course; 4]]) -> Found {
-        let count = courses.len() as f64;
+    fn of(at: usize, row: &Row, courses: &[Vec<Course>]) -> Found {
         let other = at.checked_sub(1);
         let reaches = |place: usize| courses.iter().map(move |course| course[place].reaches(row.goal()));
         let logs = reaches(at).zip(reaches(0)).map(|(other, ours)| (other / ours).ln());
-        let ratio = (logs.sum::<f64>() / count).exp();
-        let accuracy = courses.iter().map(|course| course[at].at(COMPARED_AT)).sum::<f64>() / count;
+        let ratio = cells::mean(logs).exp();
+        let accuracy = cells::mean(courses.iter().map(|course| course[at].at(COMPARED_AT)));
         let known = row.accuracies.get(at).copied();
         Found {
             name: other.map_or("fedcompass", |other| OTHERS[other].0),
@@ -105,26 +103,4 @@ impl Found {
             known(accuracy.1, 3)
         );
     }
-}
-
-fn print(arguments: &Arguments, chosen: &[&Row], courses: &BTreeMap<(&str, Schedulers, u64), Course>) {
-    if !arguments.choice.json {
-        say!("clients       schedule     time  reference  accuracy  reference");
-    }
-    let (mut cells, mut reached) = (0, 0);
-    for row in chosen {
-        let schedulers = OTHERS.map(|(_, scheduler)| scheduler);
-        let [avg, asynchronous, buffered] = schedulers;
-        let all = [Schedulers::FedCompass, avg, asynchronous, buffered];
-        let seeds = arguments.choice.seeds.iter();
-        let of_row: Vec<[&Course; 4]> =
-            seeds.map(|seed| all.map(|scheduler| &courses[&(row.name, scheduler, *seed)])).collect();
-        for at in 0..all.len() {
-            let found = Found::of(at, row, &of_row);
-            cells += found.verdicts().count();
-            reached += found.verdicts().filter(|holds| *holds).count();
-            found.tell(row, arguments.choice.json);
-        }
-    }
-    say!("{}", json!({"table": "federated", "cells": cells, "reached": reached}));
 }

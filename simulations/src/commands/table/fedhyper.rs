@@ -1,13 +1,11 @@
 //! `driftless-sim table fedhyper`: learning rates that follow the hypergradient.
 
-use std::collections::BTreeMap;
-
 use serde_json::json;
 
 use super::cells::{self, Choice};
 use crate::commands::CommandError;
 use crate::table::Progress;
-use crate::table::fedhyper::{ROWS, Row, holds};
+use crate::table::fedhyper::{ROWS, holds};
 
 /// What to run.
 #[derive(Debug, clap::Args)]
@@ -17,51 +15,35 @@ pub struct Arguments {
     pub choice: Choice,
 }
 
-/// A row, the place of its rate, a seed.
-type Cell = (&'static Row, usize, u64);
-
 /// Runs the table and prints it.
 ///
 /// # Errors
 /// An unknown row, or a run that failed.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
-    arguments.choice.check()?;
-    let chosen = cells::rows(&ROWS, |row| row.name, &arguments.choice.rows)?;
-    let mut all: Vec<Cell> = Vec::new();
-    for row in &chosen {
-        let seeds = &arguments.choice.seeds;
-        all.extend((0..row.reference.len()).flat_map(|at| seeds.iter().map(move |seed| (*row, at, *seed))));
-    }
-    let progress = Progress::of(all.len() as u64, "runs");
-    let run = |(row, at, seed): Cell| {
-        let found = row.run(row.reference[at].0, seed);
-        progress.add(1);
-        found.map_err(|error| format!("{}, seed {seed}: {error}", row.name))
-    };
-    let mut accuracies: BTreeMap<(&str, usize), Vec<f64>> = BTreeMap::new();
-    cells::run_all(&all, arguments.choice.threads, &progress, run, |(row, at, _), accuracy| {
-        accuracies.entry((row.name, at)).or_default().push(accuracy);
+    let choice = &arguments.choice;
+    let rows = cells::rows(&ROWS, |row| row.name, &choice.rows)?;
+    let all: Vec<_> = rows.iter().flat_map(|row| row.reference.iter().map(|cell| (*row, *cell))).collect();
+    let progress = Progress::of((all.len() * choice.seeds.len()) as u64, "runs");
+    let accuracies = cells::run_all(&all, choice, &progress, |(row, (rate, _)), seed| {
+        row.run(rate, seed).inspect(|_| progress.add(1)).map_err(|error| format!("{}: {error}", row.name))
     })?;
-    if !arguments.choice.json {
+    if !choice.json {
         say!("rule            rate  accuracy  reference");
     }
-    let (mut cells, mut reached) = (0, 0);
-    for row in &chosen {
-        for (at, (rate, expected)) in row.reference.iter().enumerate() {
-            let found = &accuracies[&(row.name, at)];
-            let mean = found.iter().sum::<f64>() / found.len() as f64;
-            let holds = holds(*expected, mean);
-            (cells, reached) = (cells + 1, reached + u32::from(holds));
-            if arguments.choice.json {
-                let line = json!({"event": "cell", "check": "H2", "row": row.name, "rate": rate,
-                    "accuracy": mean, "accuracies": found, "expected": expected, "holds": holds});
-                say!("{line}");
-            } else {
-                let verdict = if holds { "" } else { "  DOES NOT HOLD" };
-                say!("{:<14}{rate:>6}{mean:>10.3}{expected:>11.3}{verdict}", row.name);
-            }
+    let mut reached = 0;
+    for ((row, (rate, expected)), found) in accuracies {
+        let mean = cells::mean(found.iter().copied());
+        let holds = holds(expected, mean);
+        reached += u32::from(holds);
+        if choice.json {
+            let line = json!({"event": "cell", "check": "H2", "row": row.name, "rate": rate,
+                "accuracy": mean, "accuracies": found, "expected": expected, "holds": holds});
+            say!("{line}");
+        } else {
+            let verdict = if holds { "" } else { "  DOES NOT HOLD" };
+            say!("{:<14}{rate:>6}{mean:>10.3}{expected:>11.3}{verdict}", row.name);
         }
     }
-    say!("{}", json!({"table": "fedhyper", "cells": cells, "reached": reached}));
+    say!("{}", json!({"table": "fedhyper", "cells": all.len(), "reached": reached}));
     Ok(())
 }

@@ -41,42 +41,29 @@ pub struct Arguments {
     pub figure: Option<PathBuf>,
 }
 
-/// A row, which of its rates, a seed.
-type Cell = (&'static Row, usize, u64);
+/// A row at one of its rates.
+type Cell = (&'static Row, f32);
 
 /// Runs the table and prints it.
 ///
 /// # Errors
 /// An unknown row, or a run that failed.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
-    arguments.choice.check()?;
     if arguments.tokens == 0 {
         return Err(CommandError::Usage("tokens must not be nothing".into()));
     }
     let rows = cells::rows(&ROWS, |row| row.name, &arguments.choice.rows)?;
-    let rates = |row: &Row| if arguments.grid { row.rates.len() } else { 1 };
-    let mut cells: Vec<Cell> = Vec::new();
-    for row in &rows {
-        for rate in 0..rates(row) {
-            cells.extend(arguments.choice.seeds.iter().map(|seed| (*row, rate, *seed)));
-        }
-    }
-    let progress = Progress::new(arguments.tokens * cells.len() as u64);
-    let mut results: BTreeMap<&str, BTreeMap<usize, Vec<Outcome>>> = BTreeMap::new();
+    let rates = if arguments.grid { usize::MAX } else { 1 };
+    let cells: Vec<Cell> =
+        rows.iter().flat_map(|row| row.rates.iter().take(rates).map(|rate| (*row, *rate))).collect();
+    let progress = Progress::new(arguments.tokens * (cells.len() * arguments.choice.seeds.len()) as u64);
     let open = |path| Results::open(path).map_err(|error| failed(path, &error));
     let known = arguments.results.as_deref().map(open).transpose()?;
-    let run = |(row, rate, seed): Cell| {
-        let found = run_cell(arguments, (row, rate, seed), known.as_ref(), &progress);
-        found.map_err(|error| format!("{} seed {seed}: {error}", row.name))
-    };
-    let mut done = BTreeMap::new();
-    cells::run_all(&cells, arguments.choice.threads, &progress, run, |(row, rate, seed), outcome| {
-        tell_cell(arguments, row, row.rates[rate], seed, outcome);
-        done.insert((row.name, rate, seed), outcome);
+    let results = cells::run_all(&cells, &arguments.choice, &progress, |(row, rate), seed| {
+        run_cell(arguments, (row, rate), seed, known.as_ref(), &progress)
+            .inspect(|outcome| tell_cell(arguments, row, rate, seed, *outcome))
+            .map_err(|error| format!("{}: {error}", row.name))
     })?;
-    for ((row, rate, _), outcome) in done {
-        results.entry(row).or_default().entry(rate).or_default().push(outcome);
-    }
     print(arguments, &rows, &results)
 }
 
@@ -86,11 +73,12 @@ fn failed(path: &Path, error: &dyn std::error::Error) -> CommandError {
 
 fn run_cell(
     arguments: &Arguments,
-    (row, rate, seed): Cell,
+    (row, rate): Cell,
+    seed: u64,
     known: Option<&Results>,
     progress: &Progress,
 ) -> Result<Outcome, String> {
-    let mut setup = row.setup_of(&arguments.model, arguments.tokens, row.rates[rate], seed)?;
+    let mut setup = row.setup_of(&arguments.model, arguments.tokens, rate, seed)?;
     arguments.data.iter().try_for_each(|text| setup.set_text(text))?;
     let Some(known) = known else { return row.run_in(setup, progress) };
     let session = setup.sealed_manifest().id();
@@ -130,28 +118,22 @@ struct Best {
     factor: f64,
 }
 
-fn best(
-    model: &str,
-    row: &Row,
-    by_rate: &BTreeMap<usize, Vec<Outcome>>,
-) -> Result<Option<Best>, CommandError> {
+fn best(model: &str, row: &Row, results: &[(Cell, Vec<Outcome>)]) -> Result<Option<Best>, CommandError> {
     let failed = |error: String| CommandError::Failed(error);
     let preset = Manifest::preset(model).map_err(|error| failed(error.to_string()))?;
     let parameters = preset.model.parameters() as f64;
     let per_step = f64::from(preset.training.batch) * f64::from(preset.model.context());
-    let mean = |outcomes: &[Outcome]| {
-        outcomes.iter().map(|outcome| outcome.loss).sum::<f64>() / outcomes.len() as f64
-    };
-    let means = by_rate.iter().map(|(rate, outcomes)| (*rate, mean(outcomes), outcomes));
+    let mean = |outcomes: &[Outcome]| cells::mean(outcomes.iter().map(|outcome| outcome.loss));
+    let by_rate = results.iter().filter(|((of, _), _)| of.name == row.name);
+    let means = by_rate.map(|((_, rate), outcomes)| (*rate, mean(outcomes), outcomes));
     let Some((rate, mean, outcomes)) = means.min_by(|a, b| a.1.total_cmp(&b.1)) else { return Ok(None) };
     let synchronous = 4.0 * parameters / per_step;
     let (bits, per_token) = match row.kind {
         Kind::Synchronous { .. } => (32.0, synchronous),
         _ => {
             let sum = |of: fn(&Outcome) -> u64| outcomes.iter().map(of).sum::<u64>() as f64;
-            let streams = f64::from(
-                row.setup_of(model, TOKENS, row.rates[rate], 0).map_err(failed)?.manifest.method.streams(),
-            );
+            let streams =
+                f64::from(row.setup_of(model, TOKENS, rate, 0).map_err(failed)?.manifest.method.streams());
             let bytes = sum(|outcome| outcome.bytes);
             (
                 8.0 * bytes / (sum(|outcome| outcome.contributions) * parameters / streams),
@@ -160,7 +142,7 @@ fn best(
         }
     };
     let losses = outcomes.iter().map(|outcome| outcome.loss).collect();
-    Ok(Some(Best { rate: row.rates[rate], losses, mean, bits, per_token, factor: synchronous / per_token }))
+    Ok(Some(Best { rate, losses, mean, bits, per_token, factor: synchronous / per_token }))
 }
 
 /// What one row has to be beside another.
@@ -194,21 +176,12 @@ impl Check {
             return say!("{line}");
         }
         let verdict = if holds { "holds" } else { "DOES NOT HOLD" };
-        say!(
-            "{:<4} {} {found:.3}, at most {most:.3} beside {} ({other:.3}): {verdict}",
-            self.name,
-            self.row,
-            self.beside
-        );
+        say!("{} {found:.3}, at most {most:.3} beside {} ({other:.3}): {verdict}", self.row, self.beside);
     }
 }
 
 /// Rows with a reference, and how many of them are as good as they have to be.
-fn print(
-    arguments: &Arguments,
-    rows: &[&Row],
-    results: &BTreeMap<&str, BTreeMap<usize, Vec<Outcome>>>,
-) -> Result<(), CommandError> {
+fn print(arguments: &Arguments, rows: &[&Row], results: &[(Cell, Vec<Outcome>)]) -> Result<(), CommandError> {
     let title = format!("{}, {PEERS} peers, {} tokens in all", arguments.model, arguments.tokens);
     // References and checks are of one task.
     let is_usual = arguments.model == "gpt:tiny" && arguments.data.is_none();
@@ -230,9 +203,7 @@ fn print(
     let mut points = Vec::new();
     for row in rows {
         let row = &Row { reference: row.reference.filter(|_| is_usual), ..**row };
-        let Some(best) =
-            results.get(row.name).map(|by_rate| best(&arguments.model, row, by_rate)).transpose()?.flatten()
-        else {
+        let Some(best) = best(&arguments.model, row, results)? else {
             continue;
         };
         if let Some(reference) = row.reference {
@@ -257,11 +228,10 @@ fn print_row(as_json: bool, row: &Row, best: &Best) {
             "reference": row.reference, "bits": bits, "bytes_per_token": per_token, "factor": factor});
         return say!("{line}");
     }
-    let losses: Vec<String> = losses.iter().map(|loss| format!("{loss:.3}")).collect();
     let reference = row.reference.map_or("-".into(), |reference| format!("{reference:.3}"));
     say!(
         "{:<22}{rate:>7}{mean:>7.3}  {:<22}{reference:>10}{bits:>9.4}{per_token:>13.2}{factor:>9.1}",
         row.name,
-        losses.join(" / "),
+        cells::each(losses),
     );
 }
