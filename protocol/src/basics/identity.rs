@@ -203,9 +203,10 @@ impl PeerKey {
         if SIGNATURES_ARE_CHEAP {
             return cheap(self, &bytes) == *signature;
         }
-        let Ok(key) = VerifyingKey::from_bytes(&self.0) else { return false };
-        let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
-        key.verify_strict(&bytes, &signature).is_ok()
+        super::verified::cached(self, &bytes, signature, || {
+            let Ok(key) = VerifyingKey::from_bytes(&self.0) else { return false };
+            key.verify_strict(&bytes, &ed25519_dalek::Signature::from_bytes(&signature.0)).is_ok()
+        })
     }
 }
 

@@ -8,4 +8,5 @@ pub mod quantity;
 pub mod rate;
 pub mod slot;
 pub mod time;
+pub mod verified;
 pub mod wire;

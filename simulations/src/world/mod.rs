@@ -18,6 +18,7 @@ use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::PeerKey;
 use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::basics::verified;
 use driftless_protocol::session::contribute::worker::Evaluation;
 use driftless_protocol::session::event::{Command, Input};
 use driftless_protocol::session::message::Message;
@@ -107,6 +108,7 @@ impl World {
     /// # Errors
     /// Terms that no session can have.
     pub fn new(setup: Setup) -> Result<World, SetupError> {
+        verified::cache_on_this_thread();
         let refused = |error: &dyn std::fmt::Display| SetupError(error.to_string());
         let manifest = setup.sealed_manifest();
         let charter = Charter::new(manifest).map_err(|error| refused(&error))?;
