@@ -19,13 +19,6 @@ const TOLD: Span = Span::seconds(12);
 /// carry less than a kilobyte a second.
 const END: Time = Time(Span::seconds(1_200).0);
 
-/// [`END`], or twice that where a volunteer's line is thinner than admitted: slots may wait for it until their deadlines.
-fn end(draw: &Draw) -> Time {
-    let mut lines = draw.setup.peers.iter().filter_map(|peer| peer.access.up);
-    let waits = draw.everybody && lines.any(|up| up < draw.setup.manifest.slowest_link);
-    if waits { Time(2 * END.0) } else { END }
-}
-
 /// What went wrong.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
@@ -62,7 +55,7 @@ impl std::fmt::Display for Finding {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Finding::Violation(_, text) => write!(f, "a promise is broken: {text}"),
-            Finding::Stuck(text) => f.write_str(text),
+            Finding::Stuck(text) => write!(f, "not at the end after {} s\n{text}", END.0 / 1_000_000),
             Finding::Panic(text) => write!(f, "panicked: {text}"),
         }
     }
@@ -106,7 +99,7 @@ fn live(draw: &Draw) -> Result<Hash, Finding> {
         let mut voters = voters(world).into_iter();
         voters.all(|voter| world.peers()[voter].ending().is_some()) && (!draw.everybody || world.is_over())
     };
-    world.run_until(end(draw), over).map_err(violated)?;
+    world.run_until(END, over).map_err(violated)?;
     // Voters come to the end, and whoever was there when the last block came. Where messages are lost, so may be the last words.
     let last = world.decided().last().map_or(Time(0), |last| last.at);
     let left_behind = |peer: usize| {
@@ -135,8 +128,7 @@ fn live(draw: &Draw) -> Result<Hash, Finding> {
     };
     let wrong = |peer: usize| halts(peer) || left_behind(peer);
     let come_to_the_end = voters(&world).into_iter().all(ended) && !(0..world.peers().len()).any(wrong);
-    let stuck = || format!("not at the end after {} s\n{}", end(draw).0 / 1_000_000, standing(&world));
-    if come_to_the_end { Ok(world.trace()) } else { Err(Finding::Stuck(stuck())) }
+    if come_to_the_end { Ok(world.trace()) } else { Err(Finding::Stuck(standing(&world))) }
 }
 
 /// Where every peer stands.

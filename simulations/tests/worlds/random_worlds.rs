@@ -1,13 +1,11 @@
 //! Worlds that a seed makes up (`search`).
 
 use driftless_protocol::basics::time::Span;
-use driftless_protocol::session::event::Ending;
-use driftless_sim::World;
 use driftless_sim::faults::Fault;
 use driftless_sim::network::Reach;
 use driftless_sim::search::{Draw, Finding, search, shrink, try_out};
 
-use crate::support::{at, until, world};
+use crate::support::at;
 
 #[test]
 fn three_hundred_random_worlds_keep_every_promise_and_come_to_their_end() {
@@ -29,9 +27,9 @@ fn worlds_that_once_came_to_a_stop_come_to_their_end() {
 /// voter still lacked the last block when the others went (2184).
 #[test]
 fn nobody_waits_for_a_thin_line_where_others_have_the_blob() {
-    let is_complete = |world: &World| world.peers()[0].ending() == Some(Ending::Complete);
-    assert!(until(&mut world(Draw::new(1_117).setup), 1_200_000, is_complete));
-    assert_eq!(try_out(&Draw::new(2_184)), Ok(()));
+    for seed in [1_117, 2_184] {
+        assert_eq!(try_out(&Draw::new(seed)), Ok(()), "seed {seed}");
+    }
 }
 
 /// What happens in some worlds happens in a tenth to a quarter of them.
