@@ -188,7 +188,7 @@ pub fn found_with(
 /// With these nobody but members hears anything, where the terms are for that.
 pub(crate) fn rules_for(manifest: &Manifest) -> u32 {
     match manifest.data.is_private() || manifest.is_for_members() {
-        true => TABLE_RULES,
+        true => manifest.needed_rules().max(TABLE_RULES),
         false => manifest.needed_rules(),
     }
 }

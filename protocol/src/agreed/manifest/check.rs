@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Data, DataFile, Manifest, ManifestError, Optimizer, Origin, Pacing, Parent, RULES, Rows, TABLE_RULES,
+    Data, DataFile, Manifest, ManifestError, Optimizer, Origin, Pacing, Parent, RULES, Rows, STRICT_RULES,
     Training,
 };
 use crate::agreed::committee::Committee;
@@ -24,20 +24,7 @@ impl Manifest {
     pub fn check(&self) -> Result<(), ManifestError> {
         let name = self.name.trim() == self.name && is_printable(&self.name, 64);
         need(name, "name", format!("{:?}", head(&self.name)), "1 to 64 printable bytes")?;
-        let spoken = (RULES..=TABLE_RULES).contains(&self.rules);
-        need(spoken, "rules", self.rules, "4 or 5: this release speaks no other")?;
-        let needed = self.needed_rules();
-        let which = match needed {
-            RULES => {
-                "4 for such terms, or 5 where data are private or a steward or named voters let in members"
-            }
-            _ => {
-                "5 where the columns of tables are described, with fedcompass, with masks, with tern-loco or \
-                 its codec, and where a model brings its settings"
-            }
-        };
-        let closed = self.rules == TABLE_RULES && (self.data.is_private() || self.is_for_members());
-        need(self.rules == needed || closed, "rules", self.rules, which)?;
+        self.check_rules()?;
         self.check_model_and_method()?;
         self.committee.check()?;
         check_training(&self.training)?;
@@ -105,6 +92,21 @@ impl Manifest {
         self.check_combine()?;
         let link = (1..=1 << 40).contains(&self.slowest_link);
         need(link, "slowest_link", self.slowest_link, "1 to 2^40 bytes per second")
+    }
+
+    fn check_rules(&self) -> Result<(), ManifestError> {
+        let known = (RULES..=STRICT_RULES).contains(&self.rules);
+        need(known, "rules", self.rules, "4, 5 or 6: this release supports no others")?;
+        let oldest = self.oldest_rules();
+        let allowed = match oldest {
+            RULES => "4 for these terms; 5 and 6 are for sessions with private data or for members only",
+            _ => {
+                "5 with a table schema, fedcompass, secure aggregation, tern-loco or its codec, or a model that \
+                 brings its own settings; 6 is for sessions with private data or for members only"
+            }
+        };
+        let closed = self.rules > oldest && (self.data.is_private() || self.is_for_members());
+        need(self.rules == oldest || closed, "rules", self.rules, allowed)
     }
 
     fn check_model_and_method(&self) -> Result<(), ManifestError> {

@@ -50,6 +50,9 @@ pub use signed::SignedManifest;
 pub const RULES: u32 = 4;
 /// The same with all that came after it: [`Manifest::needed_rules`] lists what that is.
 pub const TABLE_RULES: u32 = 5;
+/// [`TABLE_RULES`] with stricter checks against dishonest members. New sessions with secure aggregation use these rules,
+/// and any session with private data or for members only may use them.
+pub const STRICT_RULES: u32 = 6;
 
 /// The terms of a session.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
@@ -318,8 +321,13 @@ impl Manifest {
         if self.method.trains_on() { 64 } else { self.pacing.max_lag() }
     }
 
-    /// The rules that its terms need.
+    /// The lowest rules that a new session with these terms gets.
     pub fn needed_rules(&self) -> u32 {
+        if self.method.codec() == Some(Codec::Masked) { STRICT_RULES } else { self.oldest_rules() }
+    }
+
+    /// The lowest rules under which these terms are valid.
+    fn oldest_rules(&self) -> u32 {
         let described = self.data.schema().is_some() || matches!(self.model, Model::Dense(_));
         let masked = self.method.codec() == Some(Codec::Masked);
         let terms =

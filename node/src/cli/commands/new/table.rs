@@ -110,7 +110,7 @@ pub(super) fn complete(
     wanted.for_table(&schema).map_err(CommandError::Usage)?;
     let samples = tables::open(&options.data, &schema, manifest.seed)?.samples();
     let rows = rows(options, private, samples, output)?;
-    Ok(Manifest { data: Data::Table { schema, rows }, rules: TABLE_RULES, ..manifest })
+    Ok(Manifest { data: Data::Table { schema, rows }, rules: manifest.rules.max(TABLE_RULES), ..manifest })
 }
 
 /// What the columns mean: as a file says, or drawn from the rows.
