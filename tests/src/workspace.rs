@@ -226,9 +226,32 @@ fn a_room_of_the_protocol_uses_only_those_below_it() {
     }
 }
 
+/// What every part of a session may use, from the bottom up.
+const SESSION_BASE: [&str; 6] =
+    ["message", "machines", "event.rs", "ground.rs", "context.rs", "readiness.rs"];
+/// The parts of a session, from the bottom up.
+const SESSION_PARTS: [&str; 7] =
+    ["collect", "contribute", "one_byte", "decide", "follow", "participation", "restart"];
+
+#[test]
+fn a_module_of_a_session_uses_only_those_below_it() {
+    let layers = [&SESSION_BASE[..], &SESSION_PARTS, &["flow", "obstacle.rs", "status.rs"]].concat();
+    for (at, layer) in layers.iter().enumerate() {
+        for (file, code) in code_of(&format!("session/{layer}")) {
+            for above in layers[at + 1..].iter().map(|above| above.trim_end_matches(".rs")) {
+                // Below the top of a module, `super` is that module, whose files may have any name.
+                let is_top = file == format!("session/{layer}") || file == format!("session/{layer}/mod.rs");
+                let outside = if is_top { "super" } else { "super::super" };
+                let uses = |prefix: &str| code.contains(&format!("{prefix}::{above}::"));
+                assert!(!uses("session") && !uses(outside), "{file} uses session::{above}");
+            }
+        }
+    }
+}
+
 #[test]
 fn no_part_of_a_session_is_given_the_whole() {
-    for part in ["contribute", "collect", "decide", "follow", "restart", "one_byte", "participation"] {
+    for part in SESSION_PARTS {
         for (file, code) in code_of(&format!("session/{part}")) {
             assert!(!code.split(|c: char| !c.is_alphanumeric()).any(|word| word == "Session"), "{file}");
         }

@@ -3,15 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::collect::slots::Ground;
-use super::decide::candidates::MAX_CHECKING;
-use super::decide::consensus::Seats;
-use super::decide::pending::MAX_PENDING;
 use super::event::{Event, Output, Record};
-use super::follow::snapshots::page_bytes;
-use super::follow::writes::Writes;
+use super::ground::Ground;
+use super::machines::consensus::Seats;
+use super::machines::writes::Writes;
 use super::message::Message;
-use super::obstacle::Absence;
 use crate::agreed::block::{Block, CertifiedBlock, Closing, Height, Item, Reset};
 use crate::agreed::charter::Charter;
 use crate::agreed::committee::{Committee, MAX_SEATS};
@@ -30,6 +26,10 @@ use crate::basics::time::{Span, Time};
 pub(super) const MAX_IN_REACH: usize = 2 * MAX_MEMBERS;
 /// A voter that says nothing for so long, not even where its chain ends, is not there.
 pub(super) const SILENT: Span = Span::seconds(25);
+/// The most joins, leaves and convictions that wait for a block.
+pub(super) const MAX_PENDING: usize = 256;
+/// The most proposals that wait to be checked: one for each attempt whose proposal consensus keeps.
+pub(super) const MAX_CHECKING: usize = 32;
 
 /// Contributions that one block can name: none takes fewer bytes of it than this.
 const SMALLEST_COUNTED: usize = 96;
@@ -72,6 +72,17 @@ impl Default for Options {
 
 /// What a home machine's disk is asked to bear unless its owner says otherwise: 20 GB.
 pub const WRITES_PER_DAY: u64 = 20_000_000_000;
+
+/// Voters that are away, though they are needed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Absence {
+    /// Who, and when each was heard last; `None` if not since this peer started.
+    pub away: Vec<(PeerKey, Option<Time>)>,
+    /// How many vote, this peer included if it does.
+    pub voters: usize,
+    /// How many of them have to be there.
+    pub needed: usize,
+}
 
 /// What every part is given.
 pub(super) struct Context {
@@ -322,4 +333,9 @@ impl Context {
         let of_blocks = (MAX_CHECKING + 1) * (limits::BLOCK / SMALLEST_COUNTED);
         self.announced_at_most() + self.charter.shape().most_pages() + of_blocks
     }
+}
+
+/// The total size of pages, in bytes.
+pub(super) fn page_bytes<'a>(pages: impl Iterator<Item = &'a Page>) -> u64 {
+    pages.map(|page| page.bytes().len() as u64).sum()
 }

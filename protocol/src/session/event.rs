@@ -2,9 +2,9 @@
 
 use bincode::{Decode, Encode};
 
-use super::contribute::worker::{Work, WorkDone};
-use super::decide::consensus::WalRecord;
-use super::follow::catch_up::AssembleJob;
+use super::machines::catch_up::AssembleJob;
+use super::machines::consensus::WalRecord;
+use super::machines::worker::{Work, WorkDone};
 use super::message::{Message, SnapshotOffer};
 use crate::agreed::block::{Announcement, CertifiedBlock, Height, Reset, Slot};
 use crate::agreed::state::{Page, State};

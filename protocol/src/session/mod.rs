@@ -8,21 +8,22 @@
 //! takes no more input.
 //!
 //! # Parts
-//! Each part owns its state. It is given the `Context` and what else it needs as arguments, never the session, and
-//! returns what concerns others. `flow/` has the sequences that cross parts.
+//! Each part owns its state, and may use only the parts above it in this table. It receives the `Context` and whatever
+//! else it needs as arguments, never the session, and returns what concerns a later part. `flow/` has the sequences that
+//! cross parts, and `machines/` has the self-contained state machines that any part may use.
 //!
-//! | part | does | hears |
+//! | part | job | inputs and messages |
 //! |---|---|---|
-//! | [`contribute`] | trains, encodes, pushes, announces | `WorkDone`, `Pushed`, `HeldOut` |
-//! | [`collect`] | keeps open slots, fetches blobs, knows when to stop waiting | `Announce`, `Unmask`, `BlobStored`, `BlobFailed` |
-//! | [`decide`] | proposes, checks, votes | `Propose`, `Vote`, `Candidate`, `Join`, `Leave`, `Stand`, `Presence`, `Revoke`, `Reset` |
-//! | [`follow`] | applies blocks, catches up, keeps snapshots | `Block`, `Blocks`, `Head`, `Snapshot`, `Assembled`, `Circle` |
-//! | `restart` | replays the disk, recalls what was signed, repairs | `Statements`, `GetStatements`, `StateDamaged`, `Reloaded` |
+//! | [`collect`] | tracks open slots, fetches blobs, decides when to stop waiting | `Announce`, `Unmask`, `BlobStored`, `BlobFailed` |
+//! | [`contribute`] | trains, encodes, pushes and announces | `WorkDone`, `Pushed`, `HeldOut` |
 //! | [`one_byte`] | orders and follows batches of steps | `Samples`, `List` |
-//! | `participation` | joins, stands, leaves, ends | `Command` |
+//! | [`decide`] | proposes, checks and votes | `Propose`, `Vote`, `Candidate`, `Join`, `Leave`, `Stand`, `Presence`, `Revoke`, `Reset` |
+//! | [`follow`] | applies blocks, catches up, keeps snapshots | `Block`, `Blocks`, `Head`, `Snapshot`, `Assembled`, `Circle` |
+//! | `participation` | joins, stands for election, leaves, ends | `Command` |
+//! | `restart` | replays the disk, finds out what the key signed, repairs the state | `Statements`, `GetStatements`, `StateDamaged`, `Reloaded` |
 //!
-//! After every input `go_on` lets each do what became possible: follow and decide for as long as the chain moves, then
-//! collect, restart, one_byte, contribute, participation.
+//! After every input, each part does what has become possible: follow and decide for as long as the chain advances, then
+//! collect, restart, one_byte, contribute and participation.
 
 pub mod collect;
 mod context;
@@ -31,10 +32,13 @@ pub mod decide;
 pub mod event;
 mod flow;
 pub mod follow;
+mod ground;
+mod machines;
 pub mod message;
 mod obstacle;
 pub mod one_byte;
 mod participation;
+mod readiness;
 mod restart;
 mod status;
 
@@ -50,9 +54,9 @@ use contribute::Contribute;
 use decide::Decide;
 use event::{Command, Input, Output, Recovered};
 use follow::Follow;
+use machines::batch::List;
 use message::Message;
 use one_byte::Stepping;
-use one_byte::batch::List;
 use participation::{Participation, ask_to_leave};
 use restart::Restart;
 
@@ -60,8 +64,8 @@ use restart::Restart;
 #[allow(deprecated, reason = "its released path")]
 pub use crate::released::Turns;
 pub use collect::priorities::{LONGEST_WAIT, Priorities};
-pub use context::{Options, WRITES_PER_DAY};
-pub use obstacle::{Absence, Obstacle};
+pub use context::{Absence, Options, WRITES_PER_DAY};
+pub use obstacle::Obstacle;
 pub use status::Status;
 
 /// One peer in one session.
@@ -147,7 +151,8 @@ impl Session {
                 self.follow.blob_failed(&self.cx, root);
             }
             Input::Pushed { root, to } => {
-                let ready = self.contribute.outgoing.pushed(now, &mut self.cx, &self.restart, root, to);
+                let ready =
+                    self.contribute.outgoing.pushed(now, &mut self.cx, self.restart.readiness(), root, to);
                 self.announce_own(now, ready);
             }
             Input::WorkDone(done) => self.engine_answered(now, done),
@@ -180,7 +185,7 @@ impl Session {
     /// Acts on the time that `next_timeout` named.
     pub fn handle_timeout(&mut self, now: Time) {
         let Session { cx, contribute, decide, restart, .. } = self;
-        if restart.can_vote(cx) {
+        if restart.readiness().can_vote(cx) {
             decide.voting.consensus.handle_timeout(now);
         }
         contribute.outgoing.resend(now, cx);
@@ -199,8 +204,8 @@ impl Session {
             return None;
         }
         let fetches = collect.blobs.timeouts();
-        let [join, stand] = participation.timeouts(cx, restart);
-        let voting = restart.can_vote(cx).then(|| decide.timeouts(cx, collect));
+        let [join, stand] = participation.timeouts(cx, restart.readiness());
+        let voting = restart.readiness().can_vote(cx).then(|| decide.timeouts(cx, collect));
         let spread = follow.spreading.timeout();
         let some = [
             join,
@@ -219,7 +224,8 @@ impl Session {
         // What was due when this peer last did all it could waits for an input, not for time.
         let pending = some.chain(fetches).chain(voting.into_iter().flatten());
         let pending = pending.filter(|at| *at > self.done_at).min();
-        let consensus = restart.can_vote(cx).then(|| decide.voting.consensus.next_timeout()).flatten();
+        let consensus =
+            restart.readiness().can_vote(cx).then(|| decide.voting.consensus.next_timeout()).flatten();
         let resend = contribute.outgoing.next_resend().filter(|_| !cx.is_complete());
         [pending, consensus, Some(follow.next_beacon), resend].into_iter().flatten().min()
     }
@@ -234,7 +240,7 @@ impl Session {
             let height = self.cx.height();
             self.apply_next(now);
             self.collect.slots.note_whole(now);
-            self.collect.unmasking.go_on(now, &mut self.cx, &self.restart);
+            self.collect.unmasking.go_on(now, &mut self.cx, self.restart.readiness());
             self.vote(now);
             if self.cx.height() == height {
                 break;
@@ -248,7 +254,7 @@ impl Session {
         self.vote_late(now);
         self.work(now);
         self.contribute.outgoing.push_encoded(now, &mut self.cx, &self.collect);
-        if self.participation.drive_ending(now, &mut self.cx, &self.restart, &self.contribute) {
+        if self.participation.drive_ending(now, &mut self.cx, self.restart.readiness(), &self.contribute) {
             ask_to_leave(&mut self.cx, &mut self.decide.pending);
             self.vote(now);
         }

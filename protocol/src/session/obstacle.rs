@@ -2,6 +2,7 @@
 //! something.
 
 use super::Session;
+use super::context::Absence;
 use super::event::Waiting;
 use crate::agreed::block::Height;
 use crate::basics::identity::PeerKey;
@@ -51,17 +52,6 @@ pub enum Obstacle {
     Leaving,
     /// What needs no more words.
     Plain(Waiting),
-}
-
-/// Voters that are away, though they are needed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Absence {
-    /// Who, and when each was heard last; `None` if not since this peer started.
-    pub away: Vec<(PeerKey, Option<Time>)>,
-    /// How many vote, this peer included if it does.
-    pub voters: usize,
-    /// How many of them have to be there.
-    pub needed: usize,
 }
 
 impl Session {

@@ -4,6 +4,7 @@ pub(super) mod blobs;
 pub(super) mod coordinating;
 pub mod deadlines;
 pub mod grace;
+mod listed;
 mod mirrors;
 pub(super) mod priorities;
 pub mod slots;
@@ -12,11 +13,9 @@ pub(super) mod unmasking;
 use std::collections::BTreeSet;
 
 use super::context::Context;
-use super::decide::pending::Pending;
 use super::event::Record;
-use super::one_byte::batch::Batch;
-use super::one_byte::following::take_from_lists;
-use crate::agreed::block::{Announcement, Slot};
+use super::machines::batch::Batch;
+use crate::agreed::block::{Announcement, Evidence, Slot};
 use crate::basics::holdings::{Tell, tell};
 use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::time::Time;
@@ -52,44 +51,34 @@ impl Collect {
         self.slots.refresh(now, cx.ground())
     }
 
-    /// Judges an announcement and fetches its blob. Returns whether it is news.
+    /// Judges an announcement and fetches its blob. Returns whether it is new, or the proof that its author
+    /// signed two contributions to one slot.
     pub fn receive_announcement(
         &mut self,
         now: Time,
         cx: &mut Context,
         open_batch: Option<&Batch>,
-        pending: &mut Pending,
         announcement: &Signed<Announcement>,
         mirrors: &[PeerKey],
-    ) -> bool {
+    ) -> Result<bool, Box<Evidence>> {
         if cx.is_federated() {
-            return self.coordinating.update_received(now, cx, &mut self.blobs, announcement);
+            return Ok(self.coordinating.update_received(now, cx, &mut self.blobs, announcement));
         }
         match self.slots.receive(now, cx.ground(), announcement) {
             Verdict::Accepted => {
                 if let Some((root, length)) = announcement.content.payload.blob() {
-                    take_from_lists(
-                        cx,
-                        open_batch,
-                        self,
-                        announcement.content.slot,
-                        &announcement.by,
-                        root,
-                        length,
-                    );
+                    let slot = announcement.content.slot;
+                    self.take_from_lists(cx, open_batch, slot, &announcement.by, root, length);
                     let holders = self.holders(cx, announcement.by, mirrors);
                     self.blobs.fetch(cx, root, length, holders);
                     if self.blobs.held.contains(&root) {
                         self.slots.blob_stored(now, &root);
                     }
                 }
-                true
+                Ok(true)
             }
-            Verdict::Contradiction(evidence) => {
-                pending.keep_evidence(cx, evidence);
-                false
-            }
-            Verdict::Duplicate | Verdict::Early | Verdict::Refused(_) => false,
+            Verdict::Contradiction(evidence) => Err(Box::new(evidence)),
+            Verdict::Duplicate | Verdict::Early | Verdict::Refused(_) => Ok(false),
         }
     }
 

@@ -12,7 +12,7 @@ use crate::basics::time::{Span, Time};
 use crate::method::masking::{self, FEWEST, MOST, Round, Sealed};
 use crate::session::context::Context;
 use crate::session::message::Message;
-use crate::session::restart::Restart;
+use crate::session::readiness::Readiness;
 
 /// A sum of which too little is known for so long is given up, and the round with it: half of its houses are gone.
 const PATIENCE: Span = Span::seconds(60);
@@ -46,9 +46,9 @@ impl Unmasking {
     }
 
     /// Tells what this peer knows of the masks that are left over.
-    pub fn go_on(&mut self, now: Time, cx: &mut Context, restart: &Restart) {
+    pub fn go_on(&mut self, now: Time, cx: &mut Context, readiness: Readiness) {
         let Some(closing) = cx.state.control.gathered() else { return };
-        if !restart.recall.may_sign() || self.again.is_some_and(|again| now < again) {
+        if !readiness.may_sign() || self.again.is_some_and(|again| now < again) {
             return;
         }
         self.again = Some(now + AGAIN);

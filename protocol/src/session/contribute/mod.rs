@@ -4,11 +4,12 @@ mod held_out;
 pub(super) mod orders;
 pub(super) mod outgoing;
 pub mod training;
-pub mod worker;
+
+pub use super::machines::worker;
 
 use super::context::Context;
 use super::event::Waiting;
-use super::restart::Restart;
+use super::readiness::Readiness;
 use crate::agreed::block::Block;
 use crate::agreed::membership::Member;
 use crate::basics::holdings::Tell;
@@ -81,11 +82,11 @@ impl Contribute {
     }
 
     /// Tells training which open slots take a contribution of this peer.
-    pub fn set_draws(&mut self, cx: &Context, restart: &Restart) {
+    pub fn set_draws(&mut self, cx: &Context, readiness: Readiness) {
         let begun = cx.charter.has_begun(&cx.state.control);
         let mut draws = if begun { cx.ground().draws() } else { Vec::new() };
         for (ordinal, drawn) in &mut draws {
-            if !restart.recall.may_contribute_to(*ordinal) {
+            if !readiness.may_contribute_to(*ordinal) {
                 drawn.retain(|key| *key != cx.me);
             }
         }

@@ -13,9 +13,8 @@ use crate::method::one_byte::Measurement;
 use crate::session::collect::slots::Slots;
 use crate::session::context::Context;
 use crate::session::event::{Checkpoint, Event, Output, Record, Waiting};
-use crate::session::follow::catch_up::CatchUp;
-use crate::session::participation::Participation;
-use crate::session::restart::Restart;
+use crate::session::machines::catch_up::CatchUp;
+use crate::session::readiness::Readiness;
 
 /// Rounds after which a house first judges the model on the rows that it held out; it does again after twice as many.
 const JUDGED_AFTER: u64 = 50;
@@ -120,23 +119,23 @@ impl Contribute {
         &mut self,
         now: Time,
         cx: &mut Context,
-        restart: &Restart,
-        participation: &Participation,
+        readiness: Readiness,
+        stopping: bool,
         catch_up: &CatchUp,
     ) -> bool {
-        if self.orders.is_working() || restart.restoring.is_some() {
+        if self.orders.is_working() || readiness.replaying {
             return false;
         }
-        if restart.repair.is_going_on() {
+        if readiness.repairing {
             self.set_waiting(cx, Waiting::Repair);
             return false;
         }
-        let ending = cx.is_complete() || participation.is_stopping();
+        let ending = cx.is_complete() || stopping;
         if let Some((order, work)) = self.upkeep(cx, ending) {
             self.orders.order(now, cx, order, work);
             return false;
         }
-        !ending && self.train(now, cx, restart, catch_up)
+        !ending && self.train(now, cx, readiness, catch_up)
     }
 
     /// What comes before training: to load, to evaluate, to settle theta at the end, to save.
@@ -155,8 +154,8 @@ impl Contribute {
     }
 
     /// Orders what the schedule has next. Returns whether that is to sign a batch of steps.
-    fn train(&mut self, now: Time, cx: &mut Context, restart: &Restart, catch_up: &CatchUp) -> bool {
-        let silent = (!restart.recall.may_sign()).then(|| why_silent(cx, restart, catch_up));
+    fn train(&mut self, now: Time, cx: &mut Context, readiness: Readiness, catch_up: &CatchUp) -> bool {
+        let silent = (!readiness.may_sign()).then(|| why_silent(cx, readiness, catch_up));
         // Steps sign nothing: they need not wait until this peer knows what it said.
         if let Some(why) = silent
             && !(cx.charter.manifest.method.trains_on() && why == Waiting::Quorum)
@@ -201,7 +200,7 @@ impl Contribute {
         &mut self,
         now: Time,
         cx: &mut Context,
-        participation: &Participation,
+        stopping: bool,
         slots: &mut Slots,
         done: WorkDone,
     ) -> Option<Product> {
@@ -230,19 +229,13 @@ impl Contribute {
             (Order::Save(height, saved), WorkDone::Saved(engine)) => {
                 self.orders.checkpoint(now, cx, height, saved, engine)
             }
-            (order, WorkDone::Failed(failure)) => self.engine_failed(cx, participation, order, failure),
+            (order, WorkDone::Failed(failure)) => self.engine_failed(cx, stopping, order, failure),
             _ => {}
         }
         None
     }
 
-    fn engine_failed(
-        &mut self,
-        cx: &mut Context,
-        participation: &Participation,
-        order: Order,
-        failure: EngineFailure,
-    ) {
+    fn engine_failed(&mut self, cx: &mut Context, stopping: bool, order: Order, failure: EngineFailure) {
         if let EngineFailure::Lost(_) = failure {
             // What a merge that failed left of the residual is not known either.
             self.training.align(&cx.state);
@@ -251,7 +244,7 @@ impl Contribute {
         match order {
             Order::Save(..) => self.orders.saved = true,
             // Whoever drives the engine may give up what takes long.
-            _ if participation.is_stopping() => {}
+            _ if stopping => {}
             Order::Evaluate => {
                 self.orders.evaluated = true;
                 cx.warn(format!("the validation loss is not known: {failure}"));
@@ -285,11 +278,13 @@ impl Contribute {
 }
 
 /// Why this peer signs nothing at present.
-fn why_silent(cx: &Context, restart: &Restart, catch_up: &CatchUp) -> Waiting {
-    match restart.recall.bar() {
-        Some(_) => Waiting::Barred,
-        None if catch_up.target() > cx.height() => Waiting::CatchUp,
-        None => Waiting::Quorum,
+fn why_silent(cx: &Context, readiness: Readiness, catch_up: &CatchUp) -> Waiting {
+    if readiness.barred {
+        Waiting::Barred
+    } else if catch_up.target() > cx.height() {
+        Waiting::CatchUp
+    } else {
+        Waiting::Quorum
     }
 }
 

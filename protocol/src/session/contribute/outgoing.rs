@@ -24,7 +24,7 @@ use crate::session::collect::unmasking::mask;
 use crate::session::context::Context;
 use crate::session::event::{Event, Output, Record};
 use crate::session::message::Message;
-use crate::session::restart::Restart;
+use crate::session::readiness::Readiness;
 
 /// What a push may take beside the time of its bytes: until both sides found each other.
 const FINDING: Span = Span::seconds(5);
@@ -248,7 +248,7 @@ impl Outgoing {
         &mut self,
         now: Time,
         cx: &mut Context,
-        restart: &Restart,
+        readiness: Readiness,
         root: Hash,
         mut mirrors: Vec<PeerKey>,
     ) -> Option<Ready> {
@@ -256,7 +256,7 @@ impl Outgoing {
         let own = self.own.remove(at);
         self.note(own.lasts(now).min(own.longest));
         mirrors.truncate(limits::MIRRORS);
-        restart.may_announce(own.slot()).then(|| sign(cx, own.announcement, mirrors))
+        readiness.may_announce(own.slot()).then(|| sign(cx, own.announcement, mirrors))
     }
 
     /// Sends an own announcement now and until its slot closes.
@@ -295,13 +295,13 @@ impl Contribute {
         &mut self,
         now: Time,
         cx: &mut Context,
-        restart: &Restart,
+        readiness: Readiness,
         collect: &mut Collect,
         (slot, work): (Slot, ClaimedWork),
         mut bytes: Vec<u8>,
     ) -> Option<Ready> {
         let wanted =
-            self.awaited_base(cx, &collect.slots, slot, &work).filter(|_| restart.may_announce(slot));
+            self.awaited_base(cx, &collect.slots, slot, &work).filter(|_| readiness.may_announce(slot));
         let sealed = wanted.and_then(|_| mask(cx, slot, &work, &mut bytes));
         let Some(base) = wanted.filter(|_| sealed.is_some() || !cx.charter.is_masked()) else {
             self.training.not_announced(slot);

@@ -1,6 +1,7 @@
 //! Candidate states of the next height, computed one at a time off the session's thread.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use crate::agreed::block::{Attempt, Block, CertifiedBlock, Height, Item};
 use crate::agreed::state::State;
@@ -8,14 +9,12 @@ use crate::agreed::transition::{CandidateJob, Plan};
 use crate::basics::holdings::{Tell, tell};
 use crate::basics::identity::Hash;
 use crate::basics::time::Time;
+use crate::method::one_byte::Audit;
 use crate::session::collect::slots::Slots;
-use crate::session::context::Context;
+use crate::session::context::{Context, MAX_CHECKING};
 use crate::session::event::Output;
-use crate::session::one_byte::auditing::audits;
-use crate::session::one_byte::batch::Batch;
+use crate::session::machines::batch::Batch;
 
-/// Proposals that wait to be judged, at most: of each attempt whose proposal consensus keeps there is one.
-pub(in crate::session) const MAX_CHECKING: usize = 32;
 /// Candidate states that are kept.
 const MAX_READY: usize = 4;
 
@@ -128,4 +127,24 @@ impl Candidates {
         }
         self.ready.insert(hash, state);
     }
+}
+
+/// What the contributions of a candidate state have to agree with: what was certified is beyond doubt, and what
+/// others propose may be doubted for a time only, or a few could stop everything.
+fn audits(
+    now: Time,
+    cx: &Context,
+    open_batch: Option<&Batch>,
+    slots: &Slots,
+    purpose: &Purpose,
+    plan: &Plan,
+) -> Arc<[Audit]> {
+    let Some(batch) = open_batch else { return Arc::default() };
+    let doubted = match purpose {
+        Purpose::Apply(_) => false,
+        Purpose::Propose { .. } => true,
+        Purpose::Check(_) => slots.may_object(now, cx.ground(), batch.slot),
+    };
+    let closes = plan.aggregations.iter().any(|aggregation| aggregation.slot == batch.slot);
+    if doubted && closes { batch.found().collect() } else { Arc::default() }
 }

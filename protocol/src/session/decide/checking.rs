@@ -10,7 +10,7 @@ use crate::basics::time::Time;
 use crate::session::collect::Collect;
 use crate::session::collect::slots::Slots;
 use crate::session::context::Context;
-use crate::session::one_byte::batch::Batch;
+use crate::session::machines::batch::Batch;
 
 impl Decide {
     /// A proposal came: what can be said at once is said, the rest waits for blobs or deadlines.

@@ -11,7 +11,7 @@ use crate::basics::holdings::{Tell, tell};
 use crate::basics::identity::{Domain, Hash, PeerKey, Signature, Signed};
 use crate::session::context::Context;
 use crate::session::message::Message;
-use crate::session::restart::Restart;
+use crate::session::readiness::Readiness;
 
 /// Which voters are there.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ impl Elections {
     }
 
     /// A voter that begins a height says that it is there.
-    pub fn begin_presence(&mut self, cx: &mut Context, restart: &Restart) {
+    pub fn begin_presence(&mut self, cx: &mut Context, readiness: Readiness) {
         if !cx.is_elected() || self.block == cx.head {
             return;
         }
@@ -43,13 +43,13 @@ impl Elections {
             self.presence_received(cx, early.by, early);
         }
         let voters = cx.other_voters();
-        self.say_present(cx, restart, voters);
+        self.say_present(cx, readiness, voters);
     }
 
     /// Tells other voters that this one is there, if it is.
-    pub fn say_present(&self, cx: &mut Context, restart: &Restart, to: Vec<PeerKey>) {
+    pub fn say_present(&self, cx: &mut Context, readiness: Readiness, to: Vec<PeerKey>) {
         let own = self.own.clone().filter(|_| self.block == cx.head);
-        if let Some(own) = own.filter(|_| restart.can_vote(cx)) {
+        if let Some(own) = own.filter(|_| readiness.can_vote(cx)) {
             cx.send(to, Message::Presence(own));
         }
     }

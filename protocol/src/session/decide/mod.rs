@@ -2,7 +2,6 @@
 
 pub(super) mod candidates;
 mod checking;
-pub mod consensus;
 mod elections;
 mod overhearing;
 pub(super) mod pending;
@@ -10,6 +9,8 @@ mod proposing;
 mod reseating;
 pub(super) mod resets;
 pub(super) mod voting;
+
+pub use super::machines::consensus;
 
 use super::context::Context;
 use crate::agreed::block::Vote;

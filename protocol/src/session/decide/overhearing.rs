@@ -7,12 +7,12 @@ use crate::basics::identity::PeerKey;
 use crate::basics::time::Time;
 use crate::session::context::Context;
 use crate::session::message::Message;
-use crate::session::restart::Restart;
+use crate::session::readiness::Readiness;
 
 impl Decide {
     /// A statement of another voter: kept by an observer, which verifies it and says nothing.
-    pub fn overhear(&mut self, now: Time, cx: &Context, restart: &Restart, statement: Message) {
-        if !cx.is_voter() || !restart.knows_itself() || cx.is_complete() {
+    pub fn overhear(&mut self, now: Time, cx: &Context, readiness: Readiness, statement: Message) {
+        if !cx.is_voter() || !readiness.knows_itself() || cx.is_complete() {
             return;
         }
         let (height, generation) = (cx.height() + 1, cx.generation());
@@ -31,8 +31,8 @@ impl Decide {
     }
 
     /// This voter takes in what it overheard: from now on it is asked for what it was told itself.
-    pub fn take_in_overheard(&mut self, now: Time, cx: &Context, restart: &Restart) {
-        if !restart.can_vote(cx) {
+    pub fn take_in_overheard(&mut self, now: Time, cx: &Context, readiness: Readiness) {
+        if !readiness.can_vote(cx) {
             return;
         }
         for statement in self.overheard(cx) {
@@ -42,11 +42,11 @@ impl Decide {
     }
 
     /// What this voter was told by others is overheard from now on.
-    pub fn turn_to_overhearing(&mut self, cx: &Context, restart: &Restart) {
+    pub fn turn_to_overhearing(&mut self, cx: &Context, readiness: Readiness) {
         // An observer says nothing, so no time runs for it.
         let since = cx.head_at;
         for statement in others_said(cx, &self.voting.consensus) {
-            self.overhear(since, cx, restart, statement);
+            self.overhear(since, cx, readiness, statement);
         }
     }
 

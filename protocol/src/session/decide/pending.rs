@@ -7,11 +7,8 @@ use crate::agreed::{limits, transition};
 use crate::basics::holdings::{Tell, tell};
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
 use crate::session::collect::slots::Slots;
-use crate::session::context::Context;
+use crate::session::context::{Context, MAX_PENDING};
 use crate::session::message::Message;
-
-/// The most pending joins, leaves and convictions kept.
-pub(in crate::session) const MAX_PENDING: usize = 256;
 
 /// Statements that no block has yet.
 #[derive(Debug, Default)]

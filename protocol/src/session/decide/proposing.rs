@@ -9,7 +9,7 @@ use crate::basics::time::Time;
 use crate::basics::wire;
 use crate::session::collect::Collect;
 use crate::session::context::Context;
-use crate::session::one_byte::batch::Batch;
+use crate::session::machines::batch::Batch;
 
 impl Decide {
     /// Proposes, if it is this peer's turn and what can be closed is here.

@@ -15,9 +15,9 @@ use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
 use crate::basics::time::{Span, Time};
 use crate::session::context::Context;
 use crate::session::event::{Event, Output, Record};
-use crate::session::follow::catch_up::CatchUp;
+use crate::session::machines::catch_up::CatchUp;
 use crate::session::message::Message;
-use crate::session::restart::Restart;
+use crate::session::readiness::Readiness;
 
 /// So long nobody decides after a reset: whoever holds a later certificate has to be heard first.
 const LAST_CALL: Span = Span::seconds(10);
@@ -71,7 +71,7 @@ impl Decide {
 pub(in crate::session) fn plan_reset(
     now: Time,
     cx: &Context,
-    restart: &Restart,
+    readiness: Readiness,
     catch_up: &CatchUp,
     chosen: Option<Vec<PeerKey>>,
 ) -> Result<Signed<Reset>, String> {
@@ -89,7 +89,7 @@ pub(in crate::session) fn plan_reset(
     }
     let height = cx.height();
     let highest = catch_up.credible_to(|peer| is_of_session(cx, peer));
-    if catch_up.has_more(height) || !restart.knows_itself() || restart.recall.listening.is_some() {
+    if catch_up.has_more(height) || !readiness.knows_itself() || readiness.listening {
         return Err(format!(
             "this peer is at height {height} and still finds out what came after it; ask again in a minute"
         ));
@@ -113,13 +113,13 @@ pub(in crate::session) fn plan_reset(
 /// Whether the founder's word is to be kept; `Err` is why this peer has to halt.
 pub(in crate::session) fn judge_reset(
     cx: &mut Context,
-    restart: &Restart,
+    readiness: Readiness,
     catch_up: &mut CatchUp,
     from: PeerKey,
     reset: &Signed<Reset>,
 ) -> Result<bool, String> {
     let Reset { generation, height, parent, .. } = reset.content;
-    if cx.reset.as_ref() == Some(reset) || restart.halted.is_some() {
+    if cx.reset.as_ref() == Some(reset) || readiness.halted {
         return Ok(false);
     }
     if let Some(known) = cx.reset.as_ref().filter(|known| known.content.generation == generation)

@@ -11,7 +11,7 @@ use crate::session::collect::slots::Slots;
 use crate::session::collect::unmasking::end_of_unmasking;
 use crate::session::context::Context;
 use crate::session::event::{Output, Record};
-use crate::session::restart::Restart;
+use crate::session::readiness::Readiness;
 
 /// Joins, leaves and convictions alone make a height only this long after the one before.
 const STATEMENTS_WAIT: Span = Span::seconds(1);
@@ -57,12 +57,12 @@ impl Voting {
 
 impl Decide {
     /// Begins consensus on the height after the head. Returns whether this peer takes part.
-    pub fn start_height(&mut self, now: Time, cx: &mut Context, restart: &Restart) -> bool {
+    pub fn start_height(&mut self, now: Time, cx: &mut Context, readiness: Readiness) -> bool {
         self.voting.proposing = None;
-        if !restart.can_vote(cx) {
+        if !readiness.can_vote(cx) {
             return false;
         }
-        self.elections.begin_presence(cx, restart);
+        self.elections.begin_presence(cx, readiness);
         self.voting.consensus.set_propose_extra(self.voting.propose_extra());
         self.voting.consensus.start_height(now, cx.height() + 1, cx.generation(), cx.head, cx.seats());
         true
@@ -154,7 +154,7 @@ impl Decide {
         &mut self,
         now: Time,
         cx: &Context,
-        restart: &Restart,
+        readiness: Readiness,
         wal: Vec<WalRecord>,
     ) -> Result<bool, String> {
         let next = cx.height() + 1;
@@ -164,7 +164,7 @@ impl Decide {
             _ => None,
         });
         self.resets.said.extend(said.filter(|vote| vote.step == Step::Precommit));
-        if wal.is_empty() || !restart.can_vote(cx) {
+        if wal.is_empty() || !readiness.can_vote(cx) {
             return Ok(false);
         }
         if let Err(error) = self.voting.consensus.replay(now, wal) {

@@ -10,16 +10,22 @@ use crate::basics::time::Time;
 use crate::session::Session;
 use crate::session::event::{Event, Output, Record, Snapshot};
 use crate::session::follow::applying::Applied;
-use crate::session::follow::catch_up::certifiers;
 use crate::session::follow::report::report;
+use crate::session::machines::catch_up::certifiers;
 
 impl Session {
     /// Applies the next certified block as far as its blobs are here.
     pub(in crate::session) fn apply_next(&mut self, now: Time) {
         let Session { cx, contribute, collect, decide, follow, restart, .. } = self;
         if restart.may_apply()
-            && let Some(applied) =
-                follow.advance(now, cx, restart, contribute.training.batch(), collect, &mut decide.candidates)
+            && let Some(applied) = follow.advance(
+                now,
+                cx,
+                restart.source(cx),
+                contribute.training.batch(),
+                collect,
+                &mut decide.candidates,
+            )
         {
             self.conclude(now, applied);
         }
@@ -109,7 +115,7 @@ impl Session {
         let Session { cx, contribute, collect, follow, restart, stepping, .. } = self;
         let early = collect.open_slots(now, cx);
         follow.ciphers.close_circle(cx);
-        contribute.set_draws(cx, restart);
+        contribute.set_draws(cx, restart.readiness());
         stepping.begin_batch(now, cx, &mut contribute.training, &mut collect.slots);
         collect.coordinating.begin(now, cx);
         contribute.outgoing.forget_delivered(cx);

@@ -8,10 +8,10 @@ use crate::basics::time::Time;
 use crate::session::Session;
 use crate::session::contribute::orders::Product;
 use crate::session::contribute::outgoing::Ready;
-use crate::session::contribute::worker::WorkDone;
 use crate::session::decide::candidates::Purpose;
 use crate::session::decide::voting::Decision;
 use crate::session::follow::applying::compare_digests;
+use crate::session::machines::worker::WorkDone;
 use crate::session::message::Message;
 use crate::session::one_byte::auditing::audited;
 
@@ -20,17 +20,24 @@ impl Session {
     pub(in crate::session) fn work(&mut self, now: Time) {
         let Session { cx, contribute, collect, follow, restart, stepping, participation, .. } = self;
         stepping.go_on(now, cx, &mut contribute.training, &mut collect.slots);
-        if contribute.drive_engine(now, cx, restart, participation, &follow.catch_up) {
-            let ready = stepping.contribute_batch(now, cx, restart, &mut contribute.training, collect);
+        if contribute.drive_engine(
+            now,
+            cx,
+            restart.readiness(),
+            participation.is_stopping(),
+            &follow.catch_up,
+        ) {
+            let ready =
+                stepping.contribute_batch(now, cx, restart.readiness(), &mut contribute.training, collect);
             self.announce_own(now, ready);
         }
     }
 
     pub(in crate::session) fn engine_answered(&mut self, now: Time, done: WorkDone) {
         let Session { cx, contribute, collect, restart, stepping, participation, .. } = self;
-        match contribute.work_done(now, cx, participation, &mut collect.slots, done) {
+        match contribute.work_done(now, cx, participation.is_stopping(), &mut collect.slots, done) {
             Some(Product::Update { slot, work, bytes }) => {
-                let ready = contribute.encoded(now, cx, restart, collect, (slot, work), bytes);
+                let ready = contribute.encoded(now, cx, restart.readiness(), collect, (slot, work), bytes);
                 self.announce_own(now, ready);
             }
             Some(Product::Samples { slot, step, member, found }) if member == cx.me => {
@@ -45,19 +52,26 @@ impl Session {
 
     /// An own contribution is announced: to this peer as to any other voter, then to the others.
     pub(in crate::session) fn announce_own(&mut self, now: Time, ready: Option<Ready>) {
-        let Session { cx, contribute, collect, decide, .. } = self;
         let Some(ready) = ready else { return };
-        if cx.is_voter() {
-            collect.receive_announcement(
-                now,
-                cx,
-                contribute.training.batch(),
-                &mut decide.pending,
-                &ready.signed,
-                &[],
-            );
+        if self.cx.is_voter() {
+            self.collect_announcement(now, &ready.signed, &[]);
         }
-        contribute.outgoing.announce(now, cx, ready);
+        self.contribute.outgoing.announce(now, &mut self.cx, ready);
+    }
+
+    /// Returns whether a voter accepts the announcement as new. If it contradicts an earlier one, the evidence is kept.
+    fn collect_announcement(
+        &mut self,
+        now: Time,
+        signed: &Signed<Announcement>,
+        mirrors: &[PeerKey],
+    ) -> bool {
+        let Session { cx, contribute, collect, decide, .. } = self;
+        let accepted = collect.receive_announcement(now, cx, contribute.training.batch(), signed, mirrors);
+        accepted.unwrap_or_else(|evidence| {
+            decide.pending.keep_evidence(cx, *evidence);
+            false
+        })
     }
 
     /// Somebody announced a contribution.
@@ -68,20 +82,11 @@ impl Session {
         mirrors: Vec<PeerKey>,
         relay: bool,
     ) {
-        let Session { cx, contribute, collect, decide, restart, .. } = self;
-        if !cx.is_voter() || restart.restoring.is_some() || cx.is_complete() {
+        if !self.cx.is_voter() || self.restart.restoring.is_some() || self.cx.is_complete() {
             return;
         }
-        let accepted = collect.receive_announcement(
-            now,
-            cx,
-            contribute.training.batch(),
-            &mut decide.pending,
-            &announcement,
-            &mirrors,
-        );
-        if accepted && relay {
-            let author = announcement.by;
+        if self.collect_announcement(now, &announcement, &mirrors) && relay {
+            let (cx, author) = (&mut self.cx, announcement.by);
             let to = cx.other_voters().into_iter().filter(|key| *key != author).collect();
             cx.send(to, Message::Announce { announcement, mirrors, relay: false });
         }
@@ -89,7 +94,7 @@ impl Session {
 
     /// Everything a voter can do now.
     pub(in crate::session) fn vote(&mut self, now: Time) {
-        if !self.restart.can_vote(&self.cx) {
+        if !self.restart.readiness().can_vote(&self.cx) {
             return;
         }
         self.decide.enter(now, &self.cx, &self.collect);
@@ -100,7 +105,7 @@ impl Session {
     }
 
     pub(super) fn begin_voting(&mut self, now: Time) {
-        if self.decide.start_height(now, &mut self.cx, &self.restart) {
+        if self.decide.start_height(now, &mut self.cx, self.restart.readiness()) {
             self.drain_consensus(now);
         }
     }
@@ -132,12 +137,12 @@ impl Session {
 
     pub(super) fn take_in(&mut self, now: Time, statement: Message) {
         let Session { cx, contribute, decide, restart, .. } = self;
-        if restart.can_vote(cx) {
+        if restart.readiness().can_vote(cx) {
             decide.voting.consensus.take_in(now, statement);
         } else if statement.statement().is_some_and(|(by, _)| by == cx.me) {
             restart.look_for_own_statement(cx, contribute, decide, statement);
         } else {
-            decide.overhear(now, cx, restart, statement);
+            decide.overhear(now, cx, restart.readiness(), statement);
         }
     }
 

@@ -46,7 +46,7 @@ impl Session {
         follow.ciphers.tell_circle(cx, vec![peer]);
         if cx.voters().contains(&peer) {
             contribute.outgoing.resend_now();
-            decide.elections.say_present(cx, restart, vec![peer]);
+            decide.elections.say_present(cx, restart.readiness(), vec![peer]);
         }
     }
 
@@ -56,9 +56,9 @@ impl Session {
         if restart.may_ask(&follow.catch_up) {
             follow.ask_for_blocks(now, cx);
             follow.fetch_pages(now, cx, &mut collect.blobs);
-            participation.ask_to_join(now, cx, restart, &mut decide.pending, &follow.catch_up);
-            participation.ask_to_go(now, cx, restart, &mut decide.pending);
-            participation.ask_for_seat(now, cx, restart, &mut decide.pending);
+            participation.ask_to_join(now, cx, restart.readiness(), &mut decide.pending, &follow.catch_up);
+            participation.ask_to_go(now, cx, restart.readiness(), &mut decide.pending);
+            participation.ask_for_seat(now, cx, restart.readiness(), &mut decide.pending);
         }
     }
 
@@ -71,7 +71,7 @@ impl Session {
         follow.ciphers.tell_circle(cx, to);
         restart.ask_again(cx);
         let voters = cx.other_voters();
-        decide.elections.say_present(cx, restart, voters);
+        decide.elections.say_present(cx, restart.readiness(), voters);
         if cx.adopted_reset().is_some() {
             let all = cx.connected.iter().copied().collect();
             pass_reset_on(cx, all);

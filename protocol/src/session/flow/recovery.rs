@@ -5,9 +5,9 @@ use crate::basics::identity::{PeerKey, Signed};
 use crate::basics::mutant::Mutant;
 use crate::basics::time::Time;
 use crate::session::Session;
-use crate::session::decide::consensus::WalRecord;
 use crate::session::decide::resets::{judge_reset, plan_reset};
 use crate::session::event::Recovered;
+use crate::session::machines::consensus::WalRecord;
 use crate::session::message::{Message, Statements};
 
 impl Session {
@@ -85,20 +85,20 @@ impl Session {
     pub(in crate::session) fn speak_again(&mut self, now: Time) {
         let Some(wal) = self.restart.stop_listening(now, &mut self.cx, &mut self.contribute) else { return };
         self.begin_height(now);
-        match self.decide.replay_votes(now, &self.cx, &self.restart, wal) {
+        match self.decide.replay_votes(now, &self.cx, self.restart.readiness(), wal) {
             Ok(true) => self.drain_consensus(now),
             Ok(false) => {}
             Err(cause) => {
                 self.restart.bar(&mut self.cx, &mut self.contribute.outgoing, &mut self.decide, cause)
             }
         }
-        self.decide.take_in_overheard(now, &self.cx, &self.restart);
+        self.decide.take_in_overheard(now, &self.cx, self.restart.readiness());
         self.vote(now);
         // It was due for as long as nothing could be signed: no later moment is named for it.
         self.participation.ask_to_join(
             now,
             &mut self.cx,
-            &self.restart,
+            self.restart.readiness(),
             &mut self.decide.pending,
             &self.follow.catch_up,
         );
@@ -112,7 +112,7 @@ impl Session {
         self.begin_height(now);
         self.decide.voting.consensus.adopt_own(now);
         met.into_iter().for_each(|statement| self.decide.voting.consensus.take_in(now, statement));
-        self.decide.take_in_overheard(now, &self.cx, &self.restart);
+        self.decide.take_in_overheard(now, &self.cx, self.restart.readiness());
         self.vote(now);
     }
 
@@ -143,14 +143,14 @@ impl Session {
     /// The founder's user asks for a reset: the seats go to those who were `chosen`, else to those who can be reached.
     pub(in crate::session) fn reset_committee(&mut self, now: Time, chosen: Option<Vec<PeerKey>>) {
         let Session { cx, follow, restart, .. } = self;
-        match plan_reset(now, cx, restart, &follow.catch_up, chosen) {
+        match plan_reset(now, cx, restart.readiness(), &follow.catch_up, chosen) {
             Err(reason) => cx.warn(format!("no reset: {reason}")),
             Ok(reset) => self.take_reset(now, reset),
         }
     }
 
     pub(in crate::session) fn reset_received(&mut self, now: Time, from: PeerKey, reset: Signed<Reset>) {
-        match judge_reset(&mut self.cx, &self.restart, &mut self.follow.catch_up, from, &reset) {
+        match judge_reset(&mut self.cx, self.restart.readiness(), &mut self.follow.catch_up, from, &reset) {
             Ok(true) => self.take_reset(now, reset),
             Ok(false) => {}
             Err(reason) => self.restart.halt(&mut self.cx, &mut self.contribute.training, reason),

@@ -10,12 +10,19 @@ use crate::basics::time::Time;
 use crate::session::collect::Collect;
 use crate::session::context::Context;
 use crate::session::decide::candidates::{Candidates, Purpose};
-use crate::session::one_byte::batch::Batch;
-use crate::session::one_byte::following::take_listed;
-use crate::session::restart::Restart;
+use crate::session::machines::batch::Batch;
 
 /// A certified block and the state after it; or its height, and why this peer's state does not lead to it.
 pub(in crate::session) type Applied = Result<(CertifiedBlock, State), (Height, String)>;
+
+/// Where the block after the head comes from.
+#[derive(Clone, Copy)]
+pub(in crate::session) enum Source<'a> {
+    /// The disk is being replayed, and has this block next.
+    Disk(Option<&'a CertifiedBlock>),
+    /// Other peers send it.
+    Peers,
+}
 
 /// A certified block that is being applied.
 #[derive(Debug)]
@@ -52,9 +59,9 @@ impl Follow {
     }
 
     /// The next block whose certificate is at hand.
-    fn next_certified(&mut self, cx: &mut Context, restart: &Restart) -> Option<CertifiedBlock> {
-        if let Some(restoring) = &restart.restoring {
-            return restoring.next(cx.height()).cloned();
+    fn next_certified(&mut self, cx: &mut Context, source: Source<'_>) -> Option<CertifiedBlock> {
+        if let Source::Disk(next) = source {
+            return next.cloned();
         }
         let next = self.catch_up.next_block(cx.height())?.clone();
         if next.block.parent != cx.head {
@@ -70,13 +77,13 @@ impl Follow {
         &mut self,
         now: Time,
         cx: &mut Context,
-        restart: &Restart,
+        source: Source<'_>,
         open_batch: Option<&Batch>,
         collect: &mut Collect,
         candidates: &mut Candidates,
     ) -> Option<Applied> {
         if self.applying.is_none() {
-            self.applying = self.next_certified(cx, restart).map(Applying::new);
+            self.applying = self.next_certified(cx, source).map(Applying::new);
         }
         let Applying { certified, hash, plan, lacks } = self.applying.as_mut()?;
         if lacks.is_some_and(|root| collect.blobs.is_on_its_way(&root)) {
@@ -101,7 +108,7 @@ impl Follow {
                 }
             },
         };
-        take_listed(cx, open_batch, collect, block);
+        collect.take_listed(cx, open_batch, block);
         let missing = collect.blobs.missing_blobs(cx, block);
         if let Some((root, ..)) = missing.first() {
             *lacks = Some(*root);

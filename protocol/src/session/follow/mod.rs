@@ -2,14 +2,13 @@
 
 pub(super) mod applying;
 mod blocks;
-pub mod cadence;
-pub mod catch_up;
 mod ciphers;
 mod offers;
 pub(super) mod report;
 pub(super) mod snapshots;
 mod spreading;
-pub mod writes;
+
+pub use super::machines::{cadence, catch_up, writes};
 
 use super::context::Context;
 use crate::basics::holdings::Tell;

@@ -8,11 +8,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::report::counted_bytes;
 use crate::agreed::block::{CertifiedBlock, Height};
-use crate::agreed::state::Page;
 use crate::basics::holdings::{Tell, tell};
 use crate::basics::identity::Hash;
 use crate::basics::time::{Span, Time};
-use crate::session::context::Context;
+use crate::session::context::{Context, page_bytes};
 use crate::session::event::{Output, Record, Snapshot};
 
 /// Snapshots that are kept in any case.
@@ -97,8 +96,4 @@ impl Snapshots {
             cx.outputs.push_back(Output::Forget(roots));
         }
     }
-}
-
-pub(in crate::session) fn page_bytes<'a>(pages: impl Iterator<Item = &'a Page>) -> u64 {
-    pages.map(|page| page.bytes().len() as u64).sum()
 }

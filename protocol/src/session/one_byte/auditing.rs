@@ -1,22 +1,18 @@
 //! Spot checks of the others' samples. What they find can leave a contribution out, and nothing else.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::Stepping;
 use super::batch::{Audits, Batch};
 use crate::agreed::block::Slot;
 use crate::agreed::membership::MAX_MEMBERS;
-use crate::agreed::transition::Plan;
 use crate::basics::holdings::{Tell, tell};
 use crate::basics::identity::{Domain, Hash, PeerKey};
-use crate::basics::time::Time;
 use crate::method::OneByte;
-use crate::method::one_byte::{Audit, Measurement};
+use crate::method::one_byte::Measurement;
 use crate::session::collect::slots::Slots;
 use crate::session::context::Context;
 use crate::session::contribute::training::Training;
-use crate::session::decide::candidates::Purpose;
 
 /// Batches for which a voter proposes nothing of whoever made up samples: until others have found out as well, and for
 /// as long as it takes to be shown out a few times over.
@@ -113,26 +109,6 @@ pub(in crate::session) fn audited(
     if let Some(batch) = training.batch_mut().filter(|batch| batch.slot == slot) {
         batch.audited(step, member, found);
     }
-}
-
-/// What the contributions of a candidate state have to agree with: what was certified is beyond doubt, and what
-/// others propose may be doubted for a time only, or a few could stop everything.
-pub(in crate::session) fn audits(
-    now: Time,
-    cx: &Context,
-    open_batch: Option<&Batch>,
-    slots: &Slots,
-    purpose: &Purpose,
-    plan: &Plan,
-) -> Arc<[Audit]> {
-    let Some(batch) = open_batch else { return Arc::default() };
-    let doubted = match purpose {
-        Purpose::Apply(_) => false,
-        Purpose::Propose { .. } => true,
-        Purpose::Check(_) => slots.may_object(now, cx.ground(), batch.slot),
-    };
-    let closes = plan.aggregations.iter().any(|aggregation| aggregation.slot == batch.slot);
-    if doubted && closes { batch.found().collect() } else { Arc::default() }
 }
 
 #[cfg(test)]

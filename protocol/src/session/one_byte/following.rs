@@ -2,17 +2,16 @@
 
 use super::batch::{Batch, List};
 use super::{Stepping, TELL_AGAIN, UNSOUND};
-use crate::agreed::block::{Block, Payload, Slot};
-use crate::basics::identity::{Hash, PeerKey};
+use crate::agreed::block::Slot;
+use crate::basics::identity::PeerKey;
 use crate::basics::time::Time;
 use crate::method::one_byte::Measurement;
-use crate::session::collect::Collect;
 use crate::session::collect::slots::Slots;
 use crate::session::context::Context;
 use crate::session::contribute::orders::stop_training;
 use crate::session::contribute::training::Training;
-use crate::session::contribute::worker::EngineFailure;
 use crate::session::event::Event;
+use crate::session::machines::worker::EngineFailure;
 use crate::session::message::Message;
 
 impl Stepping {
@@ -102,47 +101,5 @@ impl Stepping {
             // One is missing: whoever orders is asked soon.
             self.sent.take_if(|(_, at)| now >= *at + TELL_AGAIN);
         }
-    }
-}
-
-/// What a block counts, as far as the lists have it.
-pub(in crate::session) fn take_listed(
-    cx: &mut Context,
-    open_batch: Option<&Batch>,
-    collect: &mut Collect,
-    block: &Block,
-) {
-    if cx.charter.manifest.method.one_byte().is_none() {
-        return;
-    }
-    for closing in block.closings() {
-        for counted in &closing.counted {
-            let member = cx.state.control.members.get(usize::from(counted.member));
-            if let (Some(key), Payload::Blob { root, length }) =
-                (member.map(|member| member.key), &counted.payload)
-            {
-                take_from_lists(cx, open_batch, collect, closing.slot, &key, *root, *length);
-            }
-        }
-    }
-}
-
-/// A contribution whose bytes are known from the lists: nobody has to fetch it.
-pub(in crate::session) fn take_from_lists(
-    cx: &mut Context,
-    open_batch: Option<&Batch>,
-    collect: &mut Collect,
-    slot: Slot,
-    by: &PeerKey,
-    root: Hash,
-    length: u64,
-) {
-    let Some(method) = cx.charter.manifest.method.one_byte() else { return };
-    let batch = open_batch.filter(|batch| batch.slot == slot);
-    let Some(batch) = batch.filter(|_| !collect.blobs.holds(&root)) else { return };
-    let log = method.steps_of(length).and_then(|steps| batch.log_of(by, steps));
-    let bytes = log.map(|log| log.encode(method.batch_steps));
-    if let Some(bytes) = bytes.filter(|bytes| Hash::of(bytes) == root) {
-        collect.store(cx, root, bytes);
     }
 }

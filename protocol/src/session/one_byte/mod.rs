@@ -7,18 +7,19 @@
 //! Samples and lists are messages of the control plane, which lose nothing while a connection lasts.
 
 pub(super) mod auditing;
-pub mod batch;
-pub(super) mod following;
+mod following;
 mod ordering;
 
 use std::collections::BTreeMap;
+
+pub use super::machines::batch;
 
 use super::collect::Collect;
 use super::collect::slots::Slots;
 use super::context::Context;
 use super::contribute::outgoing::{Ready, sign};
 use super::contribute::training::Training;
-use super::restart::Restart;
+use super::readiness::Readiness;
 use crate::agreed::block::{Announcement, Payload, Slot};
 use crate::basics::holdings::{Tell, tell};
 use crate::basics::identity::{Hash, PeerKey};
@@ -301,12 +302,12 @@ impl Stepping {
         &self,
         now: Time,
         cx: &mut Context,
-        restart: &Restart,
+        readiness: Readiness,
         training: &mut Training,
         collect: &mut Collect,
     ) -> Option<Ready> {
         let slot = training.batch()?.slot;
-        if !collect.slots.is_open(slot) || !restart.may_announce(slot) {
+        if !collect.slots.is_open(slot) || !readiness.may_announce(slot) {
             return None;
         }
         if let Some((steps, span)) = self.batch_took(now, training.batch()) {

@@ -11,9 +11,9 @@ use crate::session::contribute::Contribute;
 use crate::session::contribute::orders::Orders;
 use crate::session::contribute::training::Training;
 use crate::session::event::{Ending as Outcome, Output};
-use crate::session::follow::catch_up::CatchUp;
+use crate::session::machines::catch_up::CatchUp;
 use crate::session::message::Message;
-use crate::session::restart::Restart;
+use crate::session::readiness::Readiness;
 
 /// How long a complete session serves those who did not acknowledge the last block: they may have to
 /// ask several times, and are told where the chain ends every ten seconds only.
@@ -129,7 +129,7 @@ impl Participation {
         &mut self,
         now: Time,
         cx: &mut Context,
-        restart: &Restart,
+        readiness: Readiness,
         contribute: &Contribute,
     ) -> bool {
         match &self.ending {
@@ -142,9 +142,9 @@ impl Participation {
                 }
             }
             Some(Ending::Finish) => {
-                if contribute.training.is_finished() || restart.recall.bar().is_some() {
+                if contribute.training.is_finished() || readiness.barred {
                     self.ending = Some(Ending::Leave { since: now, again: now });
-                    return self.drive_ending(now, cx, restart, contribute);
+                    return self.drive_ending(now, cx, readiness, contribute);
                 }
             }
             Some(Ending::Leave { since, again }) => {
@@ -157,7 +157,7 @@ impl Participation {
             }
             Some(Ending::Stop) => {
                 // While the chain is replayed there is nothing to save that is not on disk.
-                let saved = contribute.orders.saved || restart.restoring.is_some();
+                let saved = contribute.orders.saved || readiness.replaying;
                 if saved && !contribute.orders.is_working() {
                     self.finish_with(cx, Outcome::Stopped);
                 }

@@ -4,9 +4,9 @@ mod ending;
 
 use super::context::Context;
 use super::decide::pending::Pending;
-use super::follow::catch_up::CatchUp;
+use super::machines::catch_up::CatchUp;
 use super::message::Message;
-use super::restart::Restart;
+use super::readiness::Readiness;
 use crate::agreed::block::{Join, Leave, Role, Stand};
 use crate::agreed::transition;
 use crate::basics::identity::Domain;
@@ -28,26 +28,26 @@ pub(super) struct Participation {
 }
 
 impl Participation {
-    fn wants_to_join(&self, cx: &Context, restart: &Restart) -> bool {
-        cx.options.contribute && self.ending.is_none() && !cx.is_member() && restart.recall.may_sign()
+    fn wants_to_join(&self, cx: &Context, readiness: Readiness) -> bool {
+        cx.options.contribute && self.ending.is_none() && !cx.is_member() && readiness.may_sign()
     }
 
     /// Whoever was a member and shall only follow leaves, so that nobody waits for its contributions. A voter
     /// stays: it has a seat to fill.
-    fn wants_out(&self, cx: &Context, restart: &Restart) -> bool {
+    fn wants_out(&self, cx: &Context, readiness: Readiness) -> bool {
         let member = cx.is_member() && !cx.is_voter();
-        !cx.options.contribute && self.ending.is_none() && member && restart.recall.may_sign()
+        !cx.options.contribute && self.ending.is_none() && member && readiness.may_sign()
     }
 
     pub fn ask_to_join(
         &mut self,
         now: Time,
         cx: &mut Context,
-        restart: &Restart,
+        readiness: Readiness,
         pending: &mut Pending,
         catch_up: &CatchUp,
     ) {
-        if !self.wants_to_join(cx, restart) || now < self.next_join || catch_up.is_behind(cx.height()) {
+        if !self.wants_to_join(cx, readiness) || now < self.next_join || catch_up.is_behind(cx.height()) {
             return;
         }
         let voters = cx.other_voters();
@@ -72,16 +72,18 @@ impl Participation {
         cx.send(voters, Message::Join(signed));
     }
 
-    pub fn ask_to_go(&mut self, now: Time, cx: &mut Context, restart: &Restart, pending: &mut Pending) {
-        if self.wants_out(cx, restart) && now >= self.next_join {
+    pub fn ask_to_go(&mut self, now: Time, cx: &mut Context, readiness: Readiness, pending: &mut Pending) {
+        if self.wants_out(cx, readiness) && now >= self.next_join {
             self.next_join = now + JOIN_AGAIN;
             ask_to_leave(cx, pending);
         }
     }
 
     /// Asks for a seat, or to be asked no more.
-    pub fn ask_for_seat(&mut self, now: Time, cx: &mut Context, restart: &Restart, pending: &mut Pending) {
-        let Some(stands) = self.wants_to_say(cx, restart).filter(|_| now >= self.next_stand) else { return };
+    pub fn ask_for_seat(&mut self, now: Time, cx: &mut Context, readiness: Readiness, pending: &mut Pending) {
+        let Some(stands) = self.wants_to_say(cx, readiness).filter(|_| now >= self.next_stand) else {
+            return;
+        };
         self.next_stand = now + STAND_AGAIN;
         let stand = Stand { height: cx.height(), stands };
         let signed = cx.signer.seal(Domain::Stand, cx.scope(), stand);
@@ -91,18 +93,19 @@ impl Participation {
     }
 
     /// What the chain does not say yet of this peer's wish for a seat. (Who has one wants no other.)
-    fn wants_to_say(&self, cx: &Context, restart: &Restart) -> Option<bool> {
+    fn wants_to_say(&self, cx: &Context, readiness: Readiness) -> Option<bool> {
         let stands = cx.options.stand.filter(|stands| !(*stands && cx.is_voter()))?;
         let member = cx.state.control.member(&cx.me)?;
-        let may = restart.recall.may_sign() && self.ending.is_none() && restart.knows_itself();
+        let may = readiness.may_sign() && self.ending.is_none() && readiness.knows_itself();
         let may = may && (!stands || transition::may_stand(&cx.charter, &cx.state.control, &cx.me));
         (cx.is_elected() && member.stands != stands && may).then_some(stands)
     }
 
     /// When this peer asks again to join, to go or for a seat.
-    pub fn timeouts(&self, cx: &Context, restart: &Restart) -> [Option<Time>; 2] {
-        let join = (self.wants_to_join(cx, restart) || self.wants_out(cx, restart)).then_some(self.next_join);
-        [join, self.wants_to_say(cx, restart).map(|_| self.next_stand)]
+    pub fn timeouts(&self, cx: &Context, readiness: Readiness) -> [Option<Time>; 2] {
+        let join =
+            (self.wants_to_join(cx, readiness) || self.wants_out(cx, readiness)).then_some(self.next_join);
+        [join, self.wants_to_say(cx, readiness).map(|_| self.next_stand)]
     }
 }
 

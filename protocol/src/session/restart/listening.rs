@@ -15,8 +15,8 @@ use crate::basics::time::{Span, Time};
 use crate::session::collect::slots::Slots;
 use crate::session::context::{Context, MAX_IN_REACH, SILENT};
 use crate::session::decide::Decide;
-use crate::session::decide::consensus::WalRecord;
-use crate::session::follow::catch_up::CatchUp;
+use crate::session::machines::catch_up::CatchUp;
+use crate::session::machines::consensus::WalRecord;
 use crate::session::message::{Message, Statements};
 
 /// Who claims a longer chain and shows nothing of it for so long is not believed; so few that all of
@@ -193,7 +193,7 @@ impl Restart {
             true => cx.state.control.has_part(&from),
             false => cx.voters().contains(&from),
         };
-        counts && self.knows_itself()
+        counts && self.readiness().knows_itself()
     }
 
     /// All that a peer knows of this key was taken in; its chain ends at `head`.

@@ -9,8 +9,8 @@ mod signatures;
 use super::context::Context;
 use super::contribute::training::Training;
 use super::event::Waiting;
-use super::follow::catch_up::CatchUp;
-use crate::agreed::block::{CertifiedBlock, Slot};
+use super::machines::catch_up::CatchUp;
+use crate::agreed::block::CertifiedBlock;
 use crate::agreed::election::Sitting;
 use crate::basics::time::Time;
 use recall::Recall;
@@ -28,31 +28,6 @@ pub(super) struct Restart {
 }
 
 impl Restart {
-    /// Whether what is at hand is all that this peer knows of itself: not while its disk is replayed,
-    /// nor once it cannot go on.
-    pub fn knows_itself(&self) -> bool {
-        self.restoring.is_none() && !self.repair.is_going_on() && self.halted.is_none()
-    }
-
-    /// Whether this peer takes part in consensus now.
-    pub fn can_vote(&self, cx: &Context) -> bool {
-        cx.is_voter()
-            && self.recall.may_vote_at(cx.height() + 1)
-            && self.halted.is_none()
-            && self.restoring.is_none()
-            && !self.repair.is_going_on()
-            && !cx.is_complete()
-    }
-
-    /// Whether nothing forbids to sign a contribution to this slot, which may have been begun before
-    /// something did.
-    pub fn may_announce(&self, slot: Slot) -> bool {
-        self.recall.may_sign()
-            && self.recall.may_contribute_to(slot.ordinal)
-            && !self.repair.is_going_on()
-            && self.halted.is_none()
-    }
-
     /// Whether there is a state on which blocks may be applied.
     pub fn may_apply(&self) -> bool {
         self.halted.is_none() && !self.repair.lacks_state()

@@ -24,9 +24,10 @@ use crate::session::contribute::Contribute;
 use crate::session::contribute::outgoing::Outgoing;
 use crate::session::contribute::training::Training;
 use crate::session::decide::Decide;
-use crate::session::decide::consensus::WalRecord;
 use crate::session::event::{Bar, Record};
+use crate::session::machines::consensus::WalRecord;
 use crate::session::message::Message;
+use crate::session::readiness::Readiness;
 
 /// A height that is not decided for so long needs a voter that would rather leave it out.
 const NEEDED: Span = Span::seconds(30);
@@ -66,22 +67,9 @@ impl Recall {
         self.bar.as_ref()
     }
 
-    /// Whether anything may be signed.
-    pub fn may_sign(&self) -> bool {
-        self.listening.is_none() && self.bar.is_none()
-    }
-
-    pub fn may_vote_at(&self, height: Height) -> bool {
-        self.may_sign() && height >= self.vote_from
-    }
-
     /// Whether a slot opened since this process speaks.
     pub(super) fn knows_all_of(&self, ordinal: u32) -> bool {
         self.speaks_after.is_some_and(|last| ordinal > last)
-    }
-
-    pub fn may_contribute_to(&self, ordinal: u32) -> bool {
-        !self.twin && self.contribute_after.is_none_or(|last| ordinal > last)
     }
 
     /// The chain went on.
@@ -115,6 +103,20 @@ impl Recall {
 }
 
 impl Restart {
+    /// What this peer may sign and do at this moment.
+    pub fn readiness(&self) -> Readiness {
+        Readiness {
+            replaying: self.restoring.is_some(),
+            repairing: self.repair.is_going_on(),
+            halted: self.halted.is_some(),
+            listening: self.recall.listening.is_some(),
+            barred: self.recall.bar.is_some(),
+            duplicated: self.recall.twin,
+            vote_from: self.recall.vote_from,
+            contribute_after: self.recall.contribute_after,
+        }
+    }
+
     pub fn remember_bar(&mut self, cx: &mut Context, bar: Option<Bar>) {
         let Some(bar) = bar.filter(|bar| bar.key == cx.me) else { return };
         if bar.lifted {
@@ -166,7 +168,7 @@ impl Restart {
         if !cx.is_voter() && self.recall.knows_all_of(slot.ordinal) && !Mutant::ShrugsAtItself.lives() {
             self.recall.twin = true;
             contribute.outgoing.drop_unsigned();
-            return contribute.set_draws(cx, self);
+            return contribute.set_draws(cx, self.readiness());
         }
         // It may be a slot that is not open yet, where this peer stands.
         self.recall.met_slot = self.recall.met_slot.max(Some(slot.ordinal));
@@ -213,7 +215,7 @@ impl Restart {
             );
             self.recall.contribute_after = last;
             contribute.outgoing.drop_unsigned();
-            contribute.set_draws(cx, self);
+            contribute.set_draws(cx, self.readiness());
         }
     }
 
@@ -231,7 +233,7 @@ impl Restart {
         for statement in decide.voting.consensus.statements_of(&cx.me) {
             self.recall.keep_met(statement);
         }
-        decide.turn_to_overhearing(cx, self);
+        decide.turn_to_overhearing(cx, self.readiness());
         // What was about to be said or signed is not.
         decide.start_over(cx);
         outgoing.drop_unsigned();
@@ -266,7 +268,7 @@ impl Restart {
         }
         self.recall.late = Some(now + NEEDED);
         let closed = cx.state.control.closed.iter().copied().min();
-        let slots_are_over = closed.is_none_or(|next| self.recall.may_contribute_to(next));
+        let slots_are_over = closed.is_none_or(|next| self.readiness().may_contribute_to(next));
         if slots_are_over && cx.height() + 1 >= self.recall.vote_from {
             self.recall.returning = false;
             self.recall.met.clear();

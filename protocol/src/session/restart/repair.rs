@@ -16,7 +16,7 @@ use crate::agreed::state::{Array, PAGE_VALUES, Page, State};
 use crate::session::context::Context;
 use crate::session::contribute::training::Training;
 use crate::session::event::{Output, Recovered, Snapshot};
-use crate::session::follow::catch_up::CatchUp;
+use crate::session::machines::catch_up::CatchUp;
 
 /// Pages that a warning names.
 const NAMED: usize = 8;

@@ -7,9 +7,10 @@ use crate::agreed::block::{Announcement, CertifiedBlock, Height};
 use crate::basics::identity::Signed;
 use crate::basics::mutant::Mutant;
 use crate::session::context::Context;
-use crate::session::decide::consensus::WalRecord;
 use crate::session::event::{Checkpoint, Recovered};
-use crate::session::follow::catch_up::CatchUp;
+use crate::session::follow::applying::Source;
+use crate::session::machines::catch_up::CatchUp;
+use crate::session::machines::consensus::WalRecord;
 use crate::session::message::SnapshotOffer;
 
 /// What is still to be replayed before this peer takes part again.
@@ -59,6 +60,11 @@ impl Restart {
             checkpoint: recovered.checkpoint,
             offer: recovered.offer,
         });
+    }
+
+    /// Where the block after the head comes from.
+    pub fn source(&self, cx: &Context) -> Source<'_> {
+        self.restoring.as_ref().map_or(Source::Peers, |restoring| Source::Disk(restoring.next(cx.height())))
     }
 
     /// Whether the block of this height is replayed from the disk.

@@ -6,7 +6,7 @@ use crate::basics::identity::{Domain, Hash, PeerKey, Signed};
 use crate::session::context::Context;
 use crate::session::contribute::Contribute;
 use crate::session::decide::Decide;
-use crate::session::decide::consensus::WalRecord;
+use crate::session::machines::consensus::WalRecord;
 use crate::session::message::Message;
 
 impl Restart {
@@ -18,7 +18,7 @@ impl Restart {
         decide: &mut Decide,
         statement: Message,
     ) {
-        if !self.knows_itself() {
+        if !self.readiness().knows_itself() {
             return;
         }
         let known = |own: &WalRecord| match (own, &statement) {
@@ -54,8 +54,8 @@ impl Restart {
         let open = next.is_some_and(|next| slot.ordinal >= *next);
         if open
             && signed.by == cx.me
-            && self.knows_itself()
-            && self.recall.may_contribute_to(slot.ordinal)
+            && self.readiness().knows_itself()
+            && self.readiness().may_contribute_to(slot.ordinal)
             && !contribute.outgoing.signed().any(|signed| signed == slot)
             && signed.holds(Domain::Announcement, cx.scope())
         {
@@ -76,7 +76,8 @@ impl Restart {
         for (closing, _) in block.closings().zip(counts_me).filter(|(_, counted)| **counted) {
             let slot = closing.slot;
             // Slots that are left out tell as well, if they opened since.
-            let tells = self.recall.may_contribute_to(slot.ordinal) || self.recall.knows_all_of(slot.ordinal);
+            let tells =
+                self.readiness().may_contribute_to(slot.ordinal) || self.recall.knows_all_of(slot.ordinal);
             if !contribute.outgoing.signed().any(|signed| signed == slot) && tells {
                 self.met_contribution(cx, contribute, decide, slot);
             }
@@ -117,7 +118,7 @@ impl Restart {
         certifiers: &[PeerKey],
         counted: u32,
     ) {
-        if !self.knows_itself() {
+        if !self.readiness().knows_itself() {
             return;
         }
         let before = cx.state.control.member(&cx.me).map_or(0, |member| member.counted);

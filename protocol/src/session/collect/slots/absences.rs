@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::ground::Ground;
+use super::Ground;
 use super::{MAX_GONE, Slots};
 use crate::agreed::membership::{ControlPage, Member};
 use crate::basics::identity::PeerKey;

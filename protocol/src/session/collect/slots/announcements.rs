@@ -1,6 +1,6 @@
 //! What a voter makes of an announcement, and what it may hold against one later.
 
-use super::ground::Ground;
+use super::Ground;
 use super::{Dispute, Entry, Slots};
 use crate::agreed::block::{Announcement, Block, Counted, Evidence, Payload, Slot};
 use crate::agreed::transition::check_counted;

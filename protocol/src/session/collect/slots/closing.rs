@@ -3,7 +3,7 @@
 //! Before its own deadline a voter refuses a closing without somebody who was drawn, or a proposer could close slots
 //! the moment they open. Its own push counts into its slot time, or who trains faster than it uploads is always late.
 
-use super::ground::Ground;
+use super::Ground;
 use super::{COPIES, OpenSlot, Slots};
 use crate::agreed::block::{Closing, Counted, Slot};
 use crate::basics::identity::PeerKey;

@@ -6,10 +6,9 @@
 mod absences;
 mod announcements;
 mod closing;
-mod ground;
 
+pub use crate::session::ground::Ground;
 pub use announcements::Verdict;
-pub use ground::Ground;
 
 use std::collections::{BTreeMap, BTreeSet};
 

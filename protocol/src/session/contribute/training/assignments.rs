@@ -7,8 +7,8 @@ use super::{Next, Training};
 use crate::agreed::block::Slot;
 use crate::agreed::state::State;
 use crate::method::fedcompass::Client;
-use crate::session::contribute::worker::Work;
 use crate::session::event::Waiting;
+use crate::session::machines::worker::Work;
 
 /// Which steps: how many updates were delivered before, and when they were given.
 pub(super) type Begun = (u32, u64);

@@ -9,9 +9,9 @@ use crate::agreed::membership::positions;
 use crate::agreed::state::State;
 use crate::basics::positions::Positions;
 use crate::basics::time::Span;
-use crate::session::contribute::worker::{Samples, Work};
 use crate::session::event::Waiting;
-use crate::session::one_byte::batch::Batch;
+use crate::session::machines::batch::Batch;
+use crate::session::machines::worker::{Samples, Work};
 
 impl Training {
     pub(super) fn has_batches(&self) -> bool {

@@ -30,7 +30,7 @@ use crate::basics::identity::PeerKey;
 use crate::basics::positions::Positions;
 use crate::basics::time::Span;
 use crate::session::event::Waiting;
-use crate::session::one_byte::batch::Batch;
+use crate::session::machines::batch::Batch;
 
 /// Changes that wait for one fragment: what was counted is merged before the next contribution is taken,
 /// and what is not counted before and after is one rebase each. With two slots open, theta is taken to the

@@ -9,9 +9,9 @@ use crate::agreed::membership::{Lease, positions};
 use crate::agreed::state::State;
 use crate::basics::identity::Hash;
 use crate::basics::time::Span;
-use crate::session::contribute::worker::{Samples, Work};
 use crate::session::event::Waiting;
-use crate::session::one_byte::batch::Batch;
+use crate::session::machines::batch::Batch;
+use crate::session::machines::worker::{Samples, Work};
 
 /// One order trains about this long, so that a certificate is merged soon after it comes.
 const CHUNK: Span = Span::millis(100);

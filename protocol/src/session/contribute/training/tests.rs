@@ -6,7 +6,7 @@ use crate::agreed::committee::{Committee, QuorumRule};
 use crate::agreed::manifest::{Data, DataFile, Manifest, Origin, Parent};
 use crate::basics::identity::{Hash, Signer};
 use crate::method::{Method, MethodName, Overrun};
-use crate::session::contribute::worker::Work;
+use crate::session::machines::worker::Work;
 
 const STEP: Span = Span::millis(10);
 
@@ -226,7 +226,7 @@ fn a_session_founded_on_another_goes_on_where_its_learning_rate_and_its_samples_
         match peer.training.next(&peer.state) {
             Next::Work(Work::Train { progress, samples, .. }) => {
                 assert_eq!(progress[0], 0.25);
-                let crate::session::contribute::worker::Samples::Leased(positions) = samples else {
+                let crate::session::machines::worker::Samples::Leased(positions) = samples else {
                     panic!("leased")
                 };
                 assert_eq!(positions[0], 7_000);

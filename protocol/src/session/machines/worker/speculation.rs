@@ -4,7 +4,7 @@ use super::{Engine, EngineFailure, Perturbation, Samples, WorkDone, Worker};
 use crate::agreed::state::Array;
 use crate::basics::identity::PeerKey;
 use crate::method::one_byte::Opening;
-use crate::session::one_byte::batch::Step;
+use crate::session::machines::batch::Step;
 
 /// Theta of a method whose steps all peers take: the outer parameters, with the batch's lists behind them. The engine has the
 /// same.

@@ -5,7 +5,7 @@ use crate::agreed::block::Slot;
 use crate::agreed::state::Array;
 use crate::basics::identity::PeerKey;
 use crate::method::one_byte::{Measurement, Opening};
-use crate::session::one_byte::batch::Step;
+use crate::session::machines::batch::Step;
 
 /// An order to the engine.
 #[derive(Debug, Clone)]
