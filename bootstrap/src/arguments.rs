@@ -10,30 +10,32 @@ use driftless_network::directory::PORT;
 use driftless_protocol::basics::quantity::size;
 use libp2p::Multiaddr;
 
-/// Leads Driftless peers to each other. Everybody must be able to dial this machine: TCP and UDP on the port, and with
-/// --mirror UDP on the next one.
+/// Run a bootstrap node, which helps Driftless peers find each other and relays for peers behind NAT. This
+/// machine must be publicly reachable on TCP and UDP at --port, and with --mirror also on the next UDP port.
 #[derive(Debug, Parser)]
 #[command(version, after_help = "Example: driftless-bootstrap --directory --mirror 50GB")]
 pub struct Arguments {
     /// The port to listen on.
     #[arg(long, default_value_t = PORT, value_parser = clap::value_parser!(u16).range(1..65535))]
     pub port: u16,
-    /// The address at which others reach this machine, where none of its own is public.
+    /// The public IP address of this machine, if none of its interfaces has one.
     #[arg(long, value_name = "IP")]
     pub advertise: Vec<IpAddr>,
-    /// List open sessions of connected peers to whoever asks (`driftless join --list HOST`).
+    /// Publish a list of the open sessions of connected peers (see `driftless join --list HOST`).
     #[arg(long)]
     pub directory: bool,
-    /// Keep copies of open sessions' files for joiners, up to so much, such as 50GB; this lists them too.
+    /// Cache the files of open sessions and serve them to joining peers, using at most this much disk, such
+    /// as 50GB. Implies --directory.
     #[arg(long, value_name = "BYTES", value_parser = size)]
     pub mirror: Option<u64>,
-    /// Cap on what the mirror sends, such as 100Mbit.
+    /// Upload bandwidth limit of the mirror, such as 100Mbit.
     #[arg(long, value_name = "RATE", requires = "mirror")]
     pub up: Option<Rate>,
-    /// Say where it listens as a line of JSON.
+    /// Print the listening port as a line of JSON.
     #[arg(long)]
     pub json: bool,
-    /// The folder for its key and its copies [default: the service manager's, or ~/.local/share/driftless-bootstrap].
+    /// The folder for the node's key and cached files [default: $STATE_DIRECTORY, or
+    /// ~/.local/share/driftless-bootstrap].
     #[arg(long)]
     pub dir: Option<PathBuf>,
 }

@@ -20,7 +20,7 @@ pub enum IdentityError {
         source: io::Error,
     },
     /// The file holds something else.
-    #[error("{} is no key of 32 bytes; delete it to have one drawn", .0.display())]
+    #[error("{} is not a 32-byte key; delete it to generate a new one", .0.display())]
     Damaged(PathBuf),
 }
 

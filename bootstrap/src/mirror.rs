@@ -90,7 +90,9 @@ impl Mirror {
                 let sources = sources(&control, session, peers, own).await;
                 match plane.fetch(file.root, file.length, sources).await {
                     Ok(_) => tracing::info!(%session, file = file.name, "mirrored"),
-                    Err(error) => tracing::warn!(%session, file = file.name, %error, "not mirrored yet"),
+                    Err(error) => {
+                        tracing::warn!(%session, file = file.name, %error, "cannot mirror this file yet")
+                    }
                 }
             })
         });
@@ -105,7 +107,7 @@ impl Mirror {
         if all > self.room
             && let Err(error) = self.store.remove_all(old)
         {
-            tracing::warn!(%error, "old copies cannot be deleted");
+            tracing::warn!(%error, "cannot delete old cached files");
         }
     }
 

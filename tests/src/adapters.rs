@@ -92,7 +92,8 @@ fn adapters_learn_what_is_answered_and_leave_in_either_form() {
     let next = ["new", "next", "--from", "tune", "--dir", &dir, "--stop-at", "900000", "--print-manifest"];
     let next = run(next).done();
     assert!(next.contains("rank = 4") && next.contains("[origin.model.base]"), "{next}");
-    run(["new", "next", "--from", "tune", "--lora", "--dir", &dir]).refused(2, &["leave --lora out"]);
+    run(["new", "next", "--from", "tune", "--lora", "--dir", &dir])
+        .refused(2, &["--lora cannot be used here"]);
 }
 
 #[test]

@@ -134,7 +134,7 @@ fn a_damaged_manifest_in_a_folder_is_named_and_the_other_sessions_run() {
     assert_eq!(both.wait(), Some(1), "one of them failed");
     let again = ["--data", text(&data), "--listen", "127.0.0.1:0"];
     run(["new", "second", "--dir", text(&dir)].iter().chain(&again))
-        .refused(1, &["there is a session called second", "driftless run"]);
+        .refused(1, &["a session called second already exists", "driftless run"]);
 }
 
 #[test]

@@ -75,7 +75,7 @@ fn a_peer_that_keeps_failing_ends_the_demo_with_its_log() {
     kill(pid_of(&peer), libc::SIGKILL);
     assert_eq!(demo.wait(), Some(1));
     let error = demo.events("error").last().unwrap()["text"].as_str().unwrap();
-    assert!(error.contains("peer 1 ended 3 times in a row"), "{error}");
+    assert!(error.contains("peer 1 exited 3 times in a row"), "{error}");
     assert!(error.contains("an identity has 32 bytes"), "{error}");
 }
 

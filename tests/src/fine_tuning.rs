@@ -135,7 +135,7 @@ fn a_model_that_one_has_learns_new_texts_and_keeps_what_it_knows() {
     assert_eq!(losses(&path("known.jsonl")), [knew, knows]);
     std::fs::write(at("table.csv"), "a,b,label\n1,2,0\n2,1,1\n").unwrap();
     run(["new", "rows", "--private", "--epochs", "2", "--data", &path("table.csv"), "--dir", &path("rows")])
-        .refused(2, &["--epochs is for texts", "--stop-at"]);
+        .refused(2, &["--epochs applies only to", "--stop-at"]);
     assert!(after < before - 0.01 && knows < knew + 0.05, "{before} {after}, {knew} {knows}");
 }
 
@@ -211,6 +211,6 @@ fn a_tokenizer_with_more_tokens_than_its_model_is_noticed_before_anything_is_fou
         run([&words[..], &more, &["--print-manifest"]].concat())
     };
     let grown = new(["--from", &at("hf")]);
-    assert!(grown.stdout.contains("vocabulary = 260") && grown.stderr.contains("4 tokens more"), "{grown:?}");
+    assert!(grown.stdout.contains("vocabulary = 260") && grown.stderr.contains("4 more tokens"), "{grown:?}");
     new(["--model", "gpt:tiny"]).refused(1, &["tokenizer.json", "260 tokens and the model 256"]);
 }

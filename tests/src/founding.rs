@@ -88,8 +88,8 @@ fn leaving_works_without_a_node_and_says_what_that_means() {
     assert_eq!(node.wait(), Some(0));
     run(["leave", "nobody", "--dir", text(&dir)]).refused(1, &["no session here is called", "alone"]);
     let said = run(["leave", "alone", "--dir", text(&dir)]).done();
-    assert!(said.contains("the others were not told"), "{said}");
-    run(["leave", "--dir", text(&dir)]).refused(1, &["left alone before"]);
+    assert!(said.contains("the other members were not notified"), "{said}");
+    run(["leave", "--dir", text(&dir)]).refused(1, &["has already left alone"]);
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn go_on_from_an_export(model: &str, parameters: u64) {
     assert_eq!(mode("hf/model.safetensors"), mode("text.txt"), "what the user's umask says");
     run(["export", "--dir", text(&at("D").join("peer-0")), "--out", text(&at("hf"))]).done();
     run(["export", "--dir", text(&at("D").join("peer-0")), "--out", text(folder.path())])
-        .refused(1, &["no earlier export", "--out"]);
+        .refused(1, &["not part of an earlier export", "--out"]);
     let imported = run(["import", text(&at("hf")), "--json", "--dir", text(&at("data"))]).object();
     assert_eq!(imported["parameters"], parameters);
     let from = imported["from"].as_str().unwrap();

@@ -188,7 +188,7 @@ fn a_demo_shows_what_became_of_each_silo() {
     }
     assert_eq!(counted.values().sum::<u64>(), of("updates").iter().sum::<u64>(), "each is merged once");
     run(["new", "x", "--method", "fedcompass", "--data", "x.csv", "--dir", text(folder.path())])
-        .refused(2, &["--method fedcompass is for houses", "add --private"]);
+        .refused(2, &["--method fedcompass is for federated sessions", "add --private"]);
 }
 
 #[test]

@@ -111,7 +111,7 @@ fn another_peer_goes_on_from_its_folder_and_a_third_joins_it() {
         assert_eq!((&from["height"], &from["certified"]), (&on["height"], &certified.into()));
     }
     let said = run(["verify", "again", "--dir", text(&third)]).done();
-    let line = format!("founded on session {} height {} digest", origin.session, origin.height);
+    let line = format!("created from session {} height {} digest", origin.session, origin.height);
     assert!(said.contains(&line) && said.contains(&origin.digest.to_string()), "{said}");
 
     // Its founder comes back to it, without the session that is over.

@@ -69,7 +69,7 @@ fn a_slow_line_follows_and_a_download_tells_how_far_it_is() {
     assert_eq!(fetching["length"], 600_000);
     let status = run(["status", "--json", "--dir", text(&dir)]).object();
     assert_eq!((&status["name"], &status["download"]["length"]), (&"plays".into(), &fetching["length"]));
-    run(["pause", "--dir", text(&dir)]).refused(1, &["plays does not run yet", "fetching"]);
+    run(["pause", "--dir", text(&dir)]).refused(1, &["plays is not running yet", "fetching"]);
 
     let wait = waits_for(&mut slow, "slow_line");
     let what = wait["what"].as_str().unwrap();

@@ -49,9 +49,9 @@ pub(crate) fn addresses(
 /// Where somebody else listens, by name or by number.
 pub(crate) fn entrance(text: &str) -> Result<Vec<Multiaddr>, ConfigError> {
     if text.starts_with('/') || text.parse::<SocketAddr>().is_ok() {
-        return Ok(addresses(text, "enter the network at")?.0);
+        return Ok(addresses(text, "use as a bootstrap node")?.0);
     }
-    let wrong = || ConfigError::Address { text: text.to_owned(), purpose: "enter the network at" };
+    let wrong = || ConfigError::Address { text: text.to_owned(), purpose: "use as a bootstrap node" };
     if text.parse::<u16>().is_ok() {
         return Err(wrong());
     }
@@ -104,7 +104,7 @@ mod tests {
             let error = listen(&[wrong]).unwrap_err();
             assert!(error.contains("IP:PORT") && error.contains(wrong), "{error}");
         }
-        assert!(addresses("4001", "advertise").is_err(), "nobody can dial a port alone");
+        assert!(addresses("4001", "advertise").is_err(), "a port without a host cannot be dialled");
     }
 
     #[test]
@@ -122,7 +122,7 @@ mod tests {
         assert_eq!(read("5.1.1.1"), read("5.1.1.1:4001"));
         for wrong in ["", "4001", ":4001", "a b:1", "host:port"] {
             let error = entrance(wrong).unwrap_err().to_string();
-            assert!(error.contains(wrong) && error.contains("enter the network"), "{error}");
+            assert!(error.contains(wrong) && error.contains("bootstrap node"), "{error}");
         }
     }
 }

@@ -19,19 +19,20 @@ const OPTIONS: &str = "options.toml";
 /// This peer left: `run` does not resume the session.
 const LEFT: &str = "left";
 
-/// What leaves a house, where noise shall hide each of its updates.
+/// Options for differential privacy of this site's updates.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Args)]
 #[command(next_help_heading = "Privacy")]
 pub struct PrivacyArguments {
-    /// Clip each update of this house and add noise to it, and stop before all of them together tell more than this
-    /// epsilon (at delta 1e-5).
+    /// Enable differential privacy with this total budget (epsilon, at delta 1e-5). Each update is clipped
+    /// and Gaussian noise is added; this site stops contributing before the budget is exceeded.
     #[arg(long, value_name = "EPSILON")]
     pub privacy_budget: Option<f64>,
-    /// The noise's deviation, in clips: more of it allows for more updates.
-    #[arg(long, value_name = "CLIPS", requires = "privacy_budget", default_value_t = 4.0)]
+    /// Noise multiplier: the standard deviation of the noise divided by the clipping norm. More noise allows
+    /// more updates within the budget.
+    #[arg(long, value_name = "MULTIPLIER", requires = "privacy_budget", default_value_t = 4.0)]
     pub privacy_noise: f64,
-    /// The longest that an update may be.
-    #[arg(long, value_name = "LENGTH", requires = "privacy_budget", default_value_t = 1.0)]
+    /// L2 clipping norm of each update.
+    #[arg(long, value_name = "NORM", requires = "privacy_budget", default_value_t = 1.0)]
     pub privacy_clip: f64,
 }
 
@@ -105,7 +106,7 @@ pub(super) fn invitation(folder: &SessionFolder) -> Option<Invitation> {
     match Invitation::from_text(&text) {
         Ok(invitation) => Some(invitation),
         Err(error) => {
-            tracing::warn!(%error, "the invitation that this session was joined with is not used");
+            tracing::warn!(%error, "ignoring the stored invitation of this session, which cannot be parsed");
             None
         }
     }
@@ -125,7 +126,7 @@ pub(super) fn mark_left(folder: &Folder, session: Hash, left: bool) {
         },
     };
     if let Err(error) = result {
-        tracing::warn!(path = %path.display(), %error, "it is not remembered whether this peer left");
+        tracing::warn!(path = %path.display(), %error, "cannot record whether this peer has left the session");
     }
 }
 

@@ -180,7 +180,7 @@ async fn accept(listener: UnixListener, requests: mpsc::Sender<Request>) {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!(%error, "a local client could not be accepted");
+                tracing::warn!(%error, "cannot accept a connection on the local socket");
                 // Out of file descriptors, most likely: do not spin.
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
@@ -188,8 +188,8 @@ async fn accept(listener: UnixListener, requests: mpsc::Sender<Request>) {
         };
         match tokio::time::timeout(PATIENCE + ANSWER, serve(stream, &requests)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::debug!(%error, "a local client went away"),
-            Err(_) => tracing::debug!("a local client took too long"),
+            Ok(Err(error)) => tracing::debug!(%error, "a local client disconnected"),
+            Err(_) => tracing::debug!("a local client timed out"),
         }
     }
 }
@@ -218,9 +218,12 @@ async fn serve(stream: UnixStream, requests: &mpsc::Sender<Request>) -> io::Resu
 fn parse(line: &str) -> Result<Question, String> {
     let version = serde_json::from_str::<Value>(line).ok().and_then(|value| value["v"].as_u64());
     if let Some(version) = version.filter(|version| *version != u64::from(VERSION)) {
-        return Err(format!("a request of version {version}, this node understands {VERSION}"));
+        return Err(format!(
+            "the request has version {version}, but this node supports version {VERSION}; use the same \
+             driftless release as the running node"
+        ));
     }
-    serde_json::from_str(line).map_err(|error| format!("not a request: {error}"))
+    serde_json::from_str(line).map_err(|error| format!("invalid request: {error}"))
 }
 
 /// The objects of a reply, the last one marked.
@@ -246,7 +249,7 @@ pub async fn ask(folder: &Folder, question: Question) -> Result<Vec<Map<String, 
     let talk = talk.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let mut objects = talk.map_err(|source| AskError::Broken { folder: here(), source })?;
     if let Some(error) = objects.iter_mut().find_map(|object| object.remove("error")) {
-        return Err(AskError::Refused(error.as_str().unwrap_or("the node refused").to_owned()));
+        return Err(AskError::Refused(error.as_str().unwrap_or("the node refused the request").to_owned()));
     }
     Ok(objects)
 }
@@ -321,7 +324,7 @@ mod tests {
         let folder = Folder::create(directory.path()).unwrap();
         let (_server, _task) = node(&folder).await;
         for (line, expected) in [
-            ("nonsense\n", "not a request"),
+            ("nonsense\n", "invalid request"),
             ("{\"v\":2,\"command\":\"status\"}\n", "version 2"),
             ("{\"v\":1,\"command\":\"explode\"}\n", "unknown variant"),
             ("{\"v\":1,\"command\":\"status\",\"x\":1}\n", "unknown field"),

@@ -17,14 +17,14 @@ use crate::engine::quality_page;
 use crate::store::verify::{Followed, charter_of, follow};
 use crate::store::{Folder, offline};
 
-/// List what of this house left in a session: every update, and the privacy that it used.
+/// List every update that this site sent in a session, and the privacy budget that it has spent.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless audit ward\n  driftless audit ward --page ward-audit.html")]
 pub struct AuditArguments {
-    /// Which state.
+    /// The session to read.
     #[command(flatten)]
     pub state: StateArgument,
-    /// Write a page as well, to print or to keep.
+    /// Also write the report to this file as an HTML page.
     #[arg(long, value_name = "FILE")]
     pub page: Option<PathBuf>,
 }
@@ -73,19 +73,23 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
     let privacy = Privacy::open(folder.path()).map_err(|error| CommandError::Failed(error.to_string()))?;
     let name = &charter.manifest.name;
     let title = format!(
-        "What {} sent to session {name}. Its data themselves stay {}.",
+        "Updates that {} sent to session {name}. Its training data {}.",
         key.short(),
-        if charter.manifest.data.is_private() { "here" } else { "with everybody who joins: they are public" }
+        if charter.manifest.data.is_private() {
+            "here"
+        } else {
+            "is public: every peer that joins receives it"
+        }
     );
     let all: u64 = updates.iter().map(|update| update.bytes).sum();
     let (count, closed) = (updates.len(), charter.is_closed());
-    let to = if closed { "members and whoever was invited" } else { "anybody who asked" };
-    let noise = privacy.as_ref().map_or("no noise was added to them".into(), ToString::to_string);
+    let to = if closed { "members and invited peers" } else { "any peer" };
+    let noise = privacy.as_ref().map_or("differential privacy was not used".into(), ToString::to_string);
     let masks = match charter.is_masked() {
-        true => " They are masked: what can be known is the sum of each round.",
+        true => " Secure aggregation was used: only the sum of each round's updates is revealed.",
         false => "",
     };
-    let sum = format!("{count} updates, {}, could be fetched by {to}; {noise}.{masks}", bytes(all));
+    let sum = format!("{count} updates ({}) could be downloaded by {to}; {noise}.{masks}", bytes(all));
 
     output.text(&title);
     output.text(&columns(HEAD));
@@ -114,8 +118,8 @@ fn page(name: &str, lines: &[&str], updates: &[Update]) -> String {
     let rows: Vec<Vec<String>> = updates.iter().map(row).collect();
     let all: BTreeSet<&PeerKey> = updates.iter().flat_map(|update| &update.to).collect();
     let keys: String = all.iter().map(|key| format!("<li>{key}</li>")).collect();
-    let after = format!("<h2>Who could fetch some of it</h2><ul>{keys}</ul>");
-    quality_page::table(name, "what left", lines, &head, &rows, &after)
+    let after = format!("<h2>Members that could download at least one update</h2><ul>{keys}</ul>");
+    quality_page::table(name, "updates sent", lines, &head, &rows, &after)
 }
 
 fn own(followed: &Followed, key: &PeerKey) -> Vec<Update> {

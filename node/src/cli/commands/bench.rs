@@ -17,32 +17,32 @@ use crate::cli::settings::threads;
 use crate::engine::device::Device;
 use crate::founding::terms;
 
-/// Measure this machine.
+/// Benchmark this machine: training throughput by default, or data transfer or slot latency.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless bench --model gpt:tiny --threads 2 --json\n  \
                         driftless bench --device gpu --model gpt:gpt2\n  \
                         driftless bench blobs --size 1GiB\n  driftless bench slot")]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct BenchArguments {
-    /// What else to measure.
+    /// A benchmark other than training throughput.
     #[command(subcommand)]
     pub what: Option<BenchCommand>,
-    /// What to compute on: cpu, gpu, or gpu:CARD as `driftless devices` lists them.
+    /// The device to train on: cpu, gpu, or gpu:NAME with a name or number from `driftless devices`.
     #[arg(long, value_name = "DEVICE", default_value_t = Device::Cpu)]
     pub device: Device,
-    /// Keep activations in 16 bits on a graphics card.
+    /// Store activations in float16 on the GPU.
     #[arg(long)]
     pub gpu_f16: bool,
-    /// The model.
+    /// The model to train.
     #[arg(long, default_value = "gpt:tiny")]
     pub model: String,
-    /// Compute threads.
+    /// Number of CPU threads.
     #[arg(long, default_value = "1", value_parser = threads)]
     pub threads: usize,
-    /// Sequences of a step [default: the model's].
+    /// Batch size [default: the model's].
     #[arg(long)]
     pub batch: Option<usize>,
-    /// How long to measure.
+    /// Duration of the measurement.
     #[arg(long, default_value_t = 10.0, value_parser = seconds)]
     pub seconds: f64,
 }
@@ -51,13 +51,14 @@ fn seconds(text: &str) -> Result<f64, String> {
     quantity::span_in(Span::seconds(1), text).map(|time| time.0 as f64 / 1e6)
 }
 
-/// What else `bench` measures.
+/// The benchmarks other than training throughput.
 #[derive(Debug, Clone, Subcommand)]
 pub enum BenchCommand {
-    /// The data plane beside bare quinn, between two processes on loopback.
+    /// Compare the data plane's throughput with plain QUIC, between two processes on loopback.
     #[command(after_help = "Example: driftless bench blobs --size 64MiB --cap 10Mbit")]
     Blobs(BenchBlobsArguments),
-    /// One slot of a 1M-parameter f32 session among 4 peers, without training.
+    /// Measure the latency of one slot (one exchange of updates) for a model of 1M float32 parameters, with
+    /// almost no training.
     #[command(after_help = "Example: driftless bench slot --json")]
     Slot(BenchSlotArguments),
 }
@@ -65,13 +66,13 @@ pub enum BenchCommand {
 /// Options of `bench blobs`.
 #[derive(Debug, Clone, Args)]
 pub struct BenchBlobsArguments {
-    /// Size of the file.
+    /// Size of the file to transfer.
     #[arg(long, default_value = "64MiB", value_parser = size)]
     pub size: u64,
-    /// How often both are measured.
+    /// Number of times to run both measurements.
     #[arg(long, default_value_t = 5)]
     pub pairs: usize,
-    /// Measure under this cap instead.
+    /// Measure how accurately this bandwidth limit is kept, instead of throughput.
     #[arg(long)]
     pub cap: Option<Rate>,
 }
@@ -79,10 +80,10 @@ pub struct BenchBlobsArguments {
 /// Options of `bench slot`.
 #[derive(Debug, Clone, Args)]
 pub struct BenchSlotArguments {
-    /// Peers.
+    /// Number of peers.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=16))]
     pub peers: u16,
-    /// Slots to measure.
+    /// Number of slots to measure.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub slots: u32,
 }
@@ -90,11 +91,11 @@ pub struct BenchSlotArguments {
 /// Options of the hidden server of `bench blobs`.
 #[derive(Debug, Clone, Args)]
 pub struct ServeBlobsArguments {
-    /// Its folder.
+    /// The server's data folder.
     pub folder: PathBuf,
-    /// Size of the file.
+    /// Size of the file to serve.
     pub size: u64,
-    /// Its cap.
+    /// The server's bandwidth limit.
     pub cap: Rate,
 }
 
@@ -109,25 +110,25 @@ pub(crate) async fn run(options: &BenchArguments, output: Output) -> Result<(), 
 
 fn engine(options: &BenchArguments, output: Output) -> Result<(), CommandError> {
     if !(options.seconds > 0.0 && options.seconds <= 86_400.0) {
-        return Err(CommandError::Usage("--seconds is a number above 0".into()));
+        return Err(CommandError::Usage("--seconds must be greater than 0 and at most 86400".into()));
     }
     let wrong = |error: driftless_protocol::model::ModelError| CommandError::Usage(error.to_string());
     let preset = driftless_protocol::agreed::manifest::Manifest::preset(&options.model).map_err(wrong)?;
     let shape = terms::engine_shape(&options.model).map_err(wrong)?;
     if shape.text().is_none() {
-        return Err(CommandError::Usage("--model is one of texts, such as gpt:tiny".into()));
+        return Err(CommandError::Usage("--model must be a language model, such as gpt:tiny".into()));
     }
     let batch = options.batch.unwrap_or(preset.training.batch as usize);
     match &options.device {
         Device::Cpu => {}
         Device::Gpu(adapter) => return card(options, shape, batch, adapter, output),
         Device::Auto => {
-            let text = "bench measures one device: --device cpu, gpu or gpu:CARD";
+            let text = "bench needs a specific device: use --device cpu, gpu or gpu:NAME";
             return Err(CommandError::Usage(text.into()));
         }
     }
     output.note(&format!(
-        "{} on {} threads, {batch} sequences a step, about {} s",
+        "training {} on {} threads with batch size {batch} for about {} s",
         options.model, options.threads, options.seconds
     ));
     let report = driftless_compute::bench::run(shape, batch, options.threads, options.seconds)?;
@@ -144,8 +145,8 @@ fn engine(options: &BenchArguments, output: Output) -> Result<(), CommandError> 
     });
     output.result(&object, || {
         format!(
-            "{:.0} tokens per second ({:.0} per CPU second), {:.2} of what the matrix products alone allow \
-             ({:.1} GFLOP/s)",
+            "{:.0} tokens per second ({:.0} per CPU second), {:.2} of the limit set by matrix \
+             multiplication alone ({:.1} GFLOP/s)",
             report.tokens_per_second,
             report.tokens_per_cpu_second,
             report.ceiling_share,
@@ -163,7 +164,8 @@ fn card(
     adapter: &AdapterChoice,
     output: Output,
 ) -> Result<(), CommandError> {
-    output.note(&format!("{}, {batch} sequences a step, about {} s", options.model, options.seconds));
+    output
+        .note(&format!("training {} with batch size {batch} for about {} s", options.model, options.seconds));
     let on = GpuOptions { adapter: adapter.clone(), f16: options.gpu_f16, ..GpuOptions::default() };
     let report = driftless_compute::gpu_bench::run(shape, batch, &on, options.seconds)?;
     let kernels = report.kernels.iter().map(|(name, kernel)| {
@@ -190,9 +192,9 @@ fn card(
 
 fn card_text(report: &GpuBenchReport) -> String {
     let mut text = format!(
-        "{}\n{:.0} tokens per second, {:.2} of the best matrix product ({:.1} GFLOP/s); copies {:.1} GB/s\n\
-         {} dispatches a step, {:.1} us each beside their work, submitted in {:.2} ms; {} of memory\n\
-         {:<28} {:>6} {:>10} {:>10}",
+        "{}\n{:.0} tokens per second, {:.2} of peak matrix multiplication throughput ({:.1} GFLOP/s); \
+         memory bandwidth {:.1} GB/s\n{} dispatches per step, {:.1} us of overhead each, submitted in {:.2} \
+         ms; {} of GPU memory\n{:<28} {:>6} {:>10} {:>10}",
         report.adapter,
         report.tokens_per_second,
         report.ceiling_share,
@@ -204,7 +206,7 @@ fn card_text(report: &GpuBenchReport) -> String {
         bytes(report.allocated.1),
         "kernel",
         "count",
-        "ms a step",
+        "ms/step",
         "GFLOP/s",
     );
     for (name, kernel) in &report.kernels {
@@ -225,7 +227,7 @@ async fn blobs(options: &BenchBlobsArguments, output: Output) -> Result<(), Comm
     let program = std::env::current_exe().map_err(|source| CommandError::File { path, source })?;
     let mut server = tokio::process::Command::new(program);
     server.arg("__serve-blobs").arg(folder.path().join("server")).arg(size.to_string()).arg(rate_text(cap));
-    output.note(&format!("{} between two processes on loopback", bytes(size)));
+    output.note(&format!("transferring {} between two processes on loopback", bytes(size)));
     bench::run(&measured, server, |report| output.result(&report, || text_of(&report))).await?;
     Ok(())
 }
@@ -243,13 +245,13 @@ fn rate_text(rate: Rate) -> String {
 fn text_of(report: &bench::Report) -> String {
     match report {
         bench::Report::Throughput { ours_rate, raw_rate, ratio, memory, wire, .. } => format!(
-            "{ours_rate:.0} MB/s verified, {raw_rate:.0} MB/s unchecked over bare quinn: {ratio:.2} of it; \
-             {} of memory above idle; {wire:.3} bytes on the wire per byte",
+            "{ours_rate:.0} MB/s with verification, {raw_rate:.0} MB/s over plain QUIC (ratio {ratio:.2}); \
+             {} of memory above idle; {wire:.3} bytes on the wire per payload byte",
             bytes(*memory)
         ),
         bench::Report::Cap { side, seconds, goodput, busiest_second, .. } => format!(
-            "under the cap ({side}): {seconds:.1} s, goodput {goodput:.3} of it, {busiest_second:.3} in the \
-             busiest second"
+            "with a bandwidth limit ({side}): {seconds:.1} s, goodput {goodput:.3} of the limit, \
+             {busiest_second:.3} of it in the busiest second"
         ),
     }
 }

@@ -17,7 +17,7 @@ pub(crate) fn run(output: Output) -> Result<(), CommandError> {
         output.result(&object, || card.to_string());
     }
     if cards.is_empty() {
-        output.note("no graphics card was found: sessions train on the processor");
+        output.note("no GPU was found; sessions will train on the CPU");
     }
     Ok(())
 }

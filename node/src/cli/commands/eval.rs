@@ -19,26 +19,26 @@ use crate::engine::quality_page::{Judged, page};
 use crate::founding::texts::{self, Reads};
 use crate::store::offline::{self, Offline};
 
-/// Measure the validation loss of a session's newest parameters.
+/// Compute the validation loss and other metrics of a session's latest model.
 #[derive(Debug, Clone, Args)]
 #[command(
     after_help = "Examples:\n  driftless eval\n  driftless eval D/peer-0 --json\n  driftless eval ward --data others.csv"
 )]
 pub struct EvalArguments {
-    /// Which state.
+    /// The session to read.
     #[command(flatten)]
     pub state: StateArgument,
-    /// Evaluate on the rows of these tables, or on these texts, which nobody trained on. Of texts it also says how the model did that a
-    /// session began with: what was forgotten.
+    /// Evaluate on these tables or text files instead of the session's validation set. For a fine-tuned
+    /// language model, the loss of the base model is reported too, which shows forgetting.
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
-    /// Write a page with plots as well (tables).
+    /// Also write an HTML report with plots to this file (tabular models only).
     #[arg(long, requires = "data", value_name = "FILE")]
     pub page: Option<PathBuf>,
-    /// Evaluate at most so many windows of the text.
+    /// Evaluate at most this many sequences, each of the model's context length.
     #[arg(long)]
     pub windows: Option<u64>,
-    /// Compute threads.
+    /// Number of CPU threads.
     #[arg(long, value_parser = threads)]
     pub threads: Option<usize>,
 }
@@ -85,7 +85,7 @@ pub(crate) fn run(options: &EvalArguments, dir: &Path, output: Output) -> Result
     if let Some(quality) = &quality {
         object["quality"] = json!(quality);
     }
-    let told = accuracy.map(|share| format!(", {:.2}% told right", 100.0 * share)).unwrap_or_default();
+    let told = accuracy.map(|share| format!(", accuracy {:.2}%", 100.0 * share)).unwrap_or_default();
     output.result(&object, || {
         format!(
             "validation loss {loss:.4} nats per {unit}{told} at height {height}, state {}",
@@ -99,7 +99,7 @@ pub(crate) fn run(options: &EvalArguments, dir: &Path, output: Output) -> Result
 /// Evaluates on texts that were typed, and if the session began with a trained model that as well.
 fn read_others(offline: &Offline, options: &EvalArguments, output: Output) -> Result<(), CommandError> {
     if options.page.is_some() {
-        return Err(CommandError::Usage("--page is for models of tables".into()));
+        return Err(CommandError::Usage("--page is only available for tabular models".into()));
     }
     let failed = |source| CommandError::File { path: std::env::temp_dir(), source };
     let cache = tempfile::tempdir().map_err(failed)?;
@@ -128,7 +128,7 @@ fn read_others(offline: &Offline, options: &EvalArguments, output: Output) -> Re
         "event": "evaluated", "height": height, "digest": digest, "loss": loss, "loss_before": before, "windows": windows,
     });
     output.result(&object, || {
-        let before = before.map(|before| format!(", {before:.4} before the session")).unwrap_or_default();
+        let before = before.map(|before| format!(" ({before:.4} before fine-tuning)")).unwrap_or_default();
         format!("loss {loss:.4} nats per {unit} at height {height}{before}")
     });
     Ok(())
@@ -139,15 +139,16 @@ fn judge(offline: &Offline, options: &EvalArguments, output: Output) -> Result<(
     let mut predictor = predictor(offline, options.threads)?;
     let rows = driftless_tables::read(&options.data, predictor.schema())?;
     if rows.labels.is_empty() {
-        return Err(CommandError::Failed("there are no rows to evaluate on".into()));
+        return Err(CommandError::Failed(
+            "the files given with --data contain no rows to evaluate on".into(),
+        ));
     }
     let told = predictor.tell(&rows.features)?;
     let quality = predictor.quality(&told, &rows.labels);
     let (height, digest) = (offline.state.control.height, offline.state.digest());
     let count = rows.labels.len();
     if let Some(path) = &options.page {
-        let about =
-            format!("{count} rows that it was not trained on, at height {height}, state {}", digest.short());
+        let about = format!("Evaluated on {count} rows at height {height}, state {}", digest.short());
         let (schema, name) = (predictor.schema(), offline.charter.manifest.name.as_str());
         let judged = Judged { name, about, schema, told: &told, labels: &rows.labels, quality: &quality };
         std::fs::write(path, page(&judged))
@@ -166,7 +167,7 @@ pub(crate) fn load(dir: &Path, argument: Option<&str>, output: Output) -> Result
     let offline = Offline::load(offline::find(dir, argument)?)?;
     if offline.missing > 0 {
         output.note(&format!(
-            "note: {} later blocks are left out: their contributions are not in this folder",
+            "note: the last {} blocks are ignored because their contributions are not stored in this folder",
             offline.missing
         ));
     }
@@ -176,7 +177,7 @@ pub(crate) fn load(dir: &Path, argument: Option<&str>, output: Output) -> Result
 /// What only models of texts can be.
 pub(crate) fn no_text(shape: &Shape, what: &str) -> CommandError {
     CommandError::Failed(format!(
-        "this session trains a {} model of tables, which cannot be {what}",
+        "this session trains a tabular model ({}), which cannot be {what}",
         shape.name()
     ))
 }
@@ -186,7 +187,8 @@ pub(crate) const ROWS: usize = 256;
 
 /// The state's model of a table whose columns are described.
 pub(crate) fn predictor(offline: &Offline, threads: Option<usize>) -> Result<Predictor, CommandError> {
-    let none = "this session does not say what the columns of a table are: it trains on texts, or was founded by an older release";
+    let none =
+        "this session has no table schema: it trains a language model, or it was created by an older release";
     let schema = offline.charter.manifest.data.schema();
     let schema = schema.ok_or_else(|| CommandError::Failed(none.into()))?;
     Ok(Predictor::new(engine_of(offline, threads, ROWS)?, schema))

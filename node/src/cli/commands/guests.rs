@@ -20,49 +20,53 @@ use crate::session::node::Wish;
 use crate::store::Folder;
 use crate::store::offline::{self, Offline};
 
-/// Print an invitation to a running session; unless it is open, only its founder's lets others train.
+/// Print an invitation to a running session. Unless the session is open, only an invitation from its creator,
+/// or from a member with the invite role, allows training.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless invite\n  driftless invite ward --once --until 7days\n  \
                   driftless invite ward --for 5b0e...")]
 pub struct InviteArguments {
-    /// Which session.
+    /// The session.
     #[command(flatten)]
     pub which: SessionArgument,
-    /// Let in this key alone, as `driftless identity` prints it there; a copy is of no use to others. Only where members alone hear anything, as --once, --role and --until: with --private, a steward or named voters.
+    /// Admit only this key, which `driftless identity` prints on the invited machine, so that a copy of the
+    /// invitation is useless to others. Like --once, --role and --until, this needs a closed session: one
+    /// with --private, a sole voter or named voters.
     #[arg(long = "for", value_name = "KEY", value_parser = key, conflicts_with = "once")]
     pub key: Option<PeerKey>,
-    /// Let in the first machine alone that uses it.
+    /// Admit only the first machine that uses the invitation.
     #[arg(long)]
     pub once: bool,
-    /// What the guest may do.
+    /// What the invited peer may do.
     #[arg(long, value_enum, default_value_t)]
     pub role: RoleName,
-    /// Let nobody in after that: 12h, 7days, or a date like 2027-01-31 (its end, UTC). Who is in stays in.
+    /// When the invitation expires: a duration such as 12h or 7days, or a date such as 2027-01-31 (end of
+    /// that day, UTC). Peers that have already joined stay members.
     #[arg(long, value_name = "WHEN", value_parser = when)]
     pub until: Option<SystemTime>,
 }
 
-/// What a guest may do.
+/// What an invited peer may do.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum RoleName {
-    /// Hear and see everything.
+    /// Receive the model and all updates, without training.
     Follow,
-    /// Train as well.
+    /// Also train.
     #[default]
     Contribute,
-    /// And vote, if elected.
+    /// Also vote, if elected.
     Vote,
-    /// And let in others; 4 members at most.
+    /// Also invite others (at most 4 members can have this role).
     Invite,
 }
 
-/// Take back a member's place in a session of private data, or an invitation to it.
+/// Remove a member from a private session, or revoke an invitation to it.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless revoke 5b0e21aa ward\n  driftless revoke driftless1-...")]
 pub struct RevokeArguments {
-    /// A member's key, or its beginning as `driftless members` prints it; or an invitation.
+    /// A member's key (or a prefix of it, as `driftless members` prints), or an invitation.
     pub what: String,
-    /// Which session.
+    /// The session.
     #[command(flatten)]
     pub which: SessionArgument,
 }
@@ -80,8 +84,8 @@ fn when(text: &str) -> Result<SystemTime, String> {
         Ok(lasts) => SystemTime::now().checked_add(lasts),
         Err(_) => date().or_else(|| humantime::parse_rfc3339_weak(text).ok()),
     };
-    let at = at.ok_or("neither a time from now on like 12h or 7days, nor a date like 2027-01-31")?;
-    if at <= SystemTime::now() { Err("that is over".into()) } else { Ok(at) }
+    let at = at.ok_or("expected a duration such as 12h or 7days, or a date such as 2027-01-31")?;
+    if at <= SystemTime::now() { Err("this time is in the past".into()) } else { Ok(at) }
 }
 
 /// Prints an invitation.
@@ -122,7 +126,8 @@ pub(crate) async fn revoke(
         Ok(Invitation { ticket: Some(ticket), session, .. }) => (ticket.key(), Some(short(session))),
         Ok(_) => {
             return Err(usage(
-                "this invitation lets nobody train or hear a closed session: there is nothing to revoke",
+                "there is nothing to revoke: this invitation grants no right to train or to follow a closed \
+                 session",
             ));
         }
         Err(_) => (member(dir, what, which)?, which.session.clone()),
@@ -145,8 +150,11 @@ fn member(dir: &Path, typed: &str, which: &SessionArgument) -> Result<PeerKey, C
     match fits.as_slice() {
         [one] => Ok(*one),
         [] => Err(CommandError::Failed(format!(
-            "no member's key begins with {typed:?}: `driftless members` lists them; whoever is none any more is named by the whole key"
+            "no member's key begins with {typed:?}; `driftless members` lists the keys. For a former \
+             member, give the full key"
         ))),
-        _ => Err(CommandError::Failed(format!("several members' keys begin with {typed:?}"))),
+        _ => {
+            Err(CommandError::Failed(format!("several members' keys begin with {typed:?}; give more digits")))
+        }
     }
 }

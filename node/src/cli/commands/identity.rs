@@ -12,17 +12,17 @@ use crate::cli::error::CommandError;
 use crate::cli::output::Output;
 use crate::store::Folder;
 
-/// Print this folder's key, or replace it.
+/// Print this node's public key, or replace its key pair.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless identity")]
 pub struct IdentityArguments {
-    /// Replace the key by a new one.
+    /// Generate a new key, replacing the current one.
     #[arg(long)]
     pub new: bool,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long, requires = "new")]
     pub yes: bool,
-    /// Replace it even though sessions know the old one.
+    /// Replace the key even if sessions in this folder use it.
     #[arg(long, requires = "new")]
     pub force: bool,
 }
@@ -52,8 +52,8 @@ fn replace(folder: &Folder, options: &IdentityArguments, output: Output) -> Resu
     let sessions = folder.sessions()?.len();
     if sessions > 0 && !options.force {
         return Err(CommandError::Failed(format!(
-            "{} sessions in {} know the present key: seats and membership do not follow a new one. \
-             Leave them first, or insist with --force",
+            "{} sessions in {} use the current key, and membership and voting rights do not carry over to a \
+             new one. Leave those sessions first, or use --force",
             sessions,
             folder.path().display()
         )));
@@ -73,10 +73,12 @@ fn replace(folder: &Folder, options: &IdentityArguments, output: Output) -> Resu
 
 fn confirmed(path: &Path) -> Result<bool, CommandError> {
     if !std::io::stdin().is_terminal() {
-        return Err(CommandError::Usage("there is nobody to ask: confirm with --yes".into()));
+        return Err(CommandError::Usage(
+            "cannot ask for confirmation because standard input is not a terminal; confirm with --yes".into(),
+        ));
     }
     let failed = |source| CommandError::File { path: path.to_owned(), source };
-    let question = "The present key is lost for good. Replace it? [y/N] ";
+    let question = "The current key will be deleted permanently. Replace it? [y/N] ";
     std::io::stderr().write_all(question.as_bytes()).map_err(failed)?;
     let mut answer = String::new();
     std::io::stdin().lock().read_line(&mut answer).map_err(failed)?;
@@ -84,6 +86,7 @@ fn confirmed(path: &Path) -> Result<bool, CommandError> {
 }
 
 pub(crate) fn key(text: &str) -> Result<PeerKey, String> {
-    PeerKey::from_hex(text.trim())
-        .ok_or_else(|| "this is no key; `driftless identity` prints one (64 hex digits)".into())
+    PeerKey::from_hex(text.trim()).ok_or_else(|| {
+        "this is not a key; expected the 64 hex digits that `driftless identity` prints".into()
+    })
 }

@@ -12,18 +12,21 @@ use crate::cli::hints::{dir_flag, quoted};
 use crate::cli::output::{Output, bytes};
 use crate::store::Folder;
 
-/// Check a Hugging Face folder of a GPT-2 or a Llama and keep it, for `new --from`.
+/// Validate a Hugging Face model (GPT-2, Llama, Mistral, Qwen2, Qwen3 or SmolLM3) and store a copy for `new
+/// --from`.
 #[derive(Debug, Clone, Args)]
 #[command(
     after_help = "Examples:\n  driftless import ./gpt2\n  driftless import ./SmolLM2-135M --context 1024"
 )]
 pub struct ImportArguments {
-    /// A folder with config.json and model.safetensors, or the files of model.safetensors.index.json.
+    /// A folder with config.json and either model.safetensors or the shards listed in
+    /// model.safetensors.index.json.
     pub folder: PathBuf,
-    /// Its name here [default: the folder's].
+    /// The name to store the model under [default: the folder's name].
     #[arg(long)]
     pub name: Option<String>,
-    /// Train on so many tokens at once, each of which takes memory; the model keeps its positions [default: all of them, 2048 at most].
+    /// Sequence length for training. Shorter sequences need less memory; the model's maximum context length
+    /// does not change [default: that maximum, at most 2048].
     #[arg(long, value_name = "TOKENS")]
     pub context: Option<usize>,
 }
@@ -44,12 +47,14 @@ pub(crate) fn run(options: &ImportArguments, dir: &Path, output: Output) -> Resu
     let own = || absolute.file_name().and_then(|name| name.to_str()).map(str::to_owned);
     let name = options.name.clone().or_else(own).unwrap_or_else(|| "model".into());
     if name.is_empty() || name.starts_with('.') || name.contains(['/', '\\']) {
-        return Err(CommandError::Usage(format!("--name {name:?} is no plain folder name")));
+        return Err(CommandError::Usage(format!(
+            "--name {name:?} is not a valid name: it must not be empty, begin with a dot or contain a slash"
+        )));
     }
     let kept = Folder::create(dir)?.path().join("imports").join(&name);
     if kept.exists() {
         return Err(CommandError::Failed(format!(
-            "{} exists: choose another --name, or remove it",
+            "{} already exists; choose another --name, or remove it",
             kept.display()
         )));
     }
@@ -59,8 +64,12 @@ pub(crate) fn run(options: &ImportArguments, dir: &Path, output: Output) -> Resu
     huggingface::export_with(&kept, &imported.shape, &imported.parameters, &how)?;
     let shape = imported.shape;
     let language = shape.language();
-    let language =
-        language.ok_or_else(|| CommandError::Failed(format!("a {} model was read", shape.name())))?;
+    let language = language.ok_or_else(|| {
+        CommandError::Failed(format!(
+            "cannot import a {} model: only language models can be imported",
+            shape.name()
+        ))
+    })?;
     let [layers, heads, width] = match &language.family {
         Family::Gpt(gpt) => [gpt.layers, gpt.heads, gpt.width],
         Family::Decoder(decoder) => [decoder.layers, decoder.heads, decoder.width],
@@ -80,13 +89,14 @@ pub(crate) fn run(options: &ImportArguments, dir: &Path, output: Output) -> Resu
     });
     output.result(&object, || {
         format!(
-            "imported a {} of {layers} layers and width {width}: {} parameters, {}, to train on {} tokens at once.\nFound a \
-             session with it:\n\n  driftless new NAME{} --from {} --data FILE...\n",
+            "imported a {} with {layers} layers and width {width}: {} parameters ({}), training sequence \
+             length {}.\nCreate a session from it with:\n\n  driftless new NAME{} --from {} --data FILE...\n",
             huggingface::family_name(&language.family),
             shape.parameter_count(),
             bytes(4 * shape.parameter_count() as u64),
             language.window,
-dir_flag(), quoted(kept.display())
+            dir_flag(),
+            quoted(kept.display())
         )
     });
     Ok(())

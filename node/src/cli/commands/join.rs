@@ -20,33 +20,33 @@ use crate::session::node::{JoinProgress, SessionOptions};
 /// So much of a text is shown that is not understood: an invitation is a secret.
 const SHOWN: usize = 24;
 
-/// Join a session by its invitation and train.
+/// Join a session with an invitation and start training.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless join driftless1-abc... --up 5Mbit --down 20Mbit\n  \
                         driftless join invitation.txt\n  cat invitation.txt | driftless join -\n  \
                         driftless join --list boot.example.org")]
 pub struct JoinArguments {
-    /// The invitation: its text, a file that holds it, or - for standard input.
+    /// The invitation, a file that contains it, or - to read it from standard input.
     #[arg(
         required = false,
         required_unless_present = "list",
         default_value_if("list", ArgPredicate::IsPresent, "")
     )]
     pub invitation: String,
-    /// Show the sessions that are open at an entry point of the network, each with an invitation.
+    /// List the open sessions known to this bootstrap node, each with an invitation.
     #[arg(long, value_name = "HOST", conflicts_with = "invitation")]
     pub list: Option<String>,
-    /// Own copies of the session's texts [default: fetched from its peers]; where every peer trains on data of its own,
-    /// those.
+    /// In a private session, this site's own training data. Otherwise, local copies of the session's dataset
+    /// [default: download it from peers].
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
-    /// Only follow: apply every block, contribute nothing.
+    /// Follow the session without training: keep the model up to date, but contribute nothing.
     #[arg(long)]
     pub follow: bool,
-    /// What leaves this house.
+    /// Differential privacy options.
     #[command(flatten)]
     pub privacy: PrivacyArguments,
-    /// How this node runs.
+    /// Network and compute options.
     #[command(flatten)]
     pub network: NetworkArguments,
 }
@@ -66,7 +66,7 @@ pub(crate) async fn run(options: &JoinArguments, dir: PathBuf, output: Output) -
     }
     let mut foreground = Foreground::start(&config, output).await?;
     foreground.say_started();
-    output.note("asking the invitation's peers for the session");
+    output.note("contacting the peers listed in the invitation");
     let id = invitation.session;
     let (tell, told) = watch::channel(Opening::new(id, &short(id), "asking the invitation's peers for it"));
     let mut follows = false;
@@ -75,7 +75,7 @@ pub(crate) async fn run(options: &JoinArguments, dir: PathBuf, output: Output) -
             output.note(&match parent {
                 None => format!("joining {name}"),
                 Some((session, height)) => {
-                    format!("joining {name}, which was founded on height {height} of session {session}")
+                    format!("joining {name}, which was created from height {height} of session {session}")
                 }
             });
             tell.send_modify(|opening| opening.name = name);
@@ -85,7 +85,9 @@ pub(crate) async fn run(options: &JoinArguments, dir: PathBuf, output: Output) -
             follows = true;
         }
         JoinProgress::FewRows { rows } => {
-            output.note(&format!("note: {rows} rows are few: what is learned from them weighs accordingly"));
+            output.note(&format!(
+                "note: this site has only {rows} rows, so its updates may have little weight"
+            ));
         }
         JoinProgress::Fetching { name, length } => {
             // Later ones show in the line of progress.

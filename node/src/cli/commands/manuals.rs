@@ -10,13 +10,13 @@ use crate::cli::Arguments;
 use crate::cli::error::CommandError;
 use crate::cli::output::Output;
 
-/// Print what lets a shell complete commands and flags.
+/// Print a shell completion script.
 #[derive(Debug, Clone, Args)]
 #[command(
     after_help = "Example: driftless completions bash > ~/.local/share/bash-completion/completions/driftless"
 )]
 pub struct CompletionsArguments {
-    /// Which shell.
+    /// The shell to generate the script for.
     pub shell: Shell,
 }
 
@@ -24,7 +24,7 @@ pub struct CompletionsArguments {
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless man --out ~/.local/share/man/man1")]
 pub struct ManArguments {
-    /// The folder to write.
+    /// The output folder.
     #[arg(long, value_name = "DIR")]
     pub out: PathBuf,
 }
@@ -42,7 +42,8 @@ pub(crate) fn man(ManArguments { out }: &ManArguments, output: Output) -> Result
         std::fs::create_dir_all(out).and_then(|()| clap_mangen::generate_to(Arguments::command(), out));
     written.map_err(|source| CommandError::File { path: out.clone(), source })?;
     let folder = out.display().to_string();
-    output.result(&json!({ "event": "man", "folder": folder }), || format!("the man pages are in {folder}"));
+    output
+        .result(&json!({ "event": "man", "folder": folder }), || format!("wrote the man pages to {folder}"));
     Ok(())
 }
 

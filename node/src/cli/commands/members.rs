@@ -14,16 +14,17 @@ use crate::store::held_out::{self, Figures};
 use crate::store::offline::{self, Offline};
 use crate::store::silos::{self, Silo};
 
-/// List who takes part in a session; in a federated one with steps, waits and weights of each.
+/// List the members of a session. For a federated session, also show each site's steps, waiting time and
+/// weight.
 #[derive(Debug, Clone, Args)]
 #[command(
     after_help = "Examples:\n  driftless members ward\n  driftless members D/peer-0 --json\n  driftless members ward --page ward.html"
 )]
 pub struct MembersArguments {
-    /// Which state.
+    /// The session to read.
     #[command(flatten)]
     pub state: StateArgument,
-    /// Write a page as well, to print or to keep.
+    /// Also write the list to this file as an HTML page.
     #[arg(long, value_name = "FILE")]
     pub page: Option<PathBuf>,
 }
@@ -102,7 +103,7 @@ pub(crate) fn run(options: &MembersArguments, dir: &Path, output: Output) -> Res
             state.control.counted_tokens,
             sum.unwrap_or_default()
         );
-        let page = quality_page::table(name, "who took part", &[&about], &head, &cells, "");
+        let page = quality_page::table(name, "members", &[&about], &head, &cells, "");
         let failed = |source| CommandError::File { path: path.clone(), source };
         std::fs::write(path, page).map_err(failed)?;
         output.note(&format!("wrote {}", path.display()));

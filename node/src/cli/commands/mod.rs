@@ -26,9 +26,9 @@ pub(crate) use sample::write_text;
 
 use clap::Args;
 
-/// Which session's state.
+/// Selects the session whose stored state a command reads.
 #[derive(Debug, Clone, Args)]
 pub struct StateArgument {
-    /// The session (name or beginning of its id), or a data or session folder.
+    /// The session's name or a prefix of its id, or the path of a data folder or session folder.
     pub session: Option<String>,
 }

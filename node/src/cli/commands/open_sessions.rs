@@ -32,11 +32,19 @@ pub(crate) async fn run(host: &str, output: Output) -> Result<(), CommandError> 
     addresses.into_iter().for_each(|address| control.dial(address, None));
     let listed = match timeout(ANSWER, connected(&mut events)).await {
         Ok(Some(peer)) => control.request(*DIRECTORY, peer, Vec::new()).await.ok(),
-        _ => return Err(CommandError::Failed(format!("nobody answers at {host}"))),
+        _ => {
+            return Err(CommandError::Failed(format!(
+                "no bootstrap node answers at {host}; check the address and port"
+            )));
+        }
     };
     control.shutdown().await;
     let listed = listed.and_then(|bytes| directory::from_bytes(&bytes).ok());
-    let no_list = || CommandError::Failed(format!("{host} answers, and keeps no list of sessions"));
+    let no_list = || {
+        CommandError::Failed(format!(
+            "{host} is reachable but does not list sessions; it must run with --directory"
+        ))
+    };
     let sessions: Vec<Session> = listed.ok_or_else(no_list)?.into_iter().filter_map(Session::read).collect();
     for session in &sessions {
         let Session { id, name, parameters, download, peers, invitation } = session;
@@ -48,7 +56,8 @@ pub(crate) async fn run(host: &str, output: Output) -> Result<(), CommandError> 
             let there = if *peers == 1 { "1 peer is".to_owned() } else { format!("{peers} peers are") };
             let download = bytes(*download);
             format!(
-                "{name}: {parameters} parameters, {download} to fetch first; {there} there\n  driftless join {invitation}\n"
+                "{name}: {parameters} parameters, {download} to download; {there} online\n  driftless join \
+                 {invitation}\n"
             )
         });
     }

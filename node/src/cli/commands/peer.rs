@@ -32,25 +32,25 @@ pub struct PeerArguments {
     /// The session's signed manifest.
     #[arg(long)]
     pub manifest: PathBuf,
-    /// The session's texts.
+    /// The training dataset.
     #[arg(long, num_args = 1..)]
     pub data: Vec<PathBuf>,
-    /// Compute threads.
+    /// Number of CPU threads.
     #[arg(long, default_value = "1", value_parser = threads)]
     pub threads: usize,
-    /// What to compute on.
+    /// The device to train on.
     #[arg(long, default_value_t = Device::Cpu)]
     pub device: Device,
-    /// The invitation, for its token.
+    /// The invitation, which supplies the admission token.
     #[arg(long)]
     pub invitation: PathBuf,
     /// Keep every blob.
     #[arg(long)]
     pub keep_history: bool,
-    /// Stream-0 slots between two checkpoints.
+    /// Slots of stream 0 between two checkpoints.
     #[arg(long, default_value_t = 4)]
     pub checkpoint_every: u32,
-    /// What a step takes at least, in microseconds.
+    /// Minimum duration of a step, in microseconds.
     #[arg(long, default_value_t = 0)]
     pub least_step: u64,
 }
@@ -107,7 +107,7 @@ fn listen() -> (mpsc::Receiver<Order>, oneshot::Receiver<()>) {
                     // Later orders (addresses of peers that came back) are not needed: those dial us.
                     let _ = orders.try_send(order);
                 }
-                Err(error) => tracing::warn!(%error, "an order was not understood"),
+                Err(error) => tracing::warn!(%error, "cannot parse a command from the parent process"),
             }
         }
         drop(orders);
@@ -123,7 +123,10 @@ fn read_manifest(path: &Path) -> Result<SignedManifest, CommandError> {
     let failed = |source| CommandError::File { path: path.to_owned(), source };
     let length = std::fs::metadata(path).map_err(failed)?.len();
     if length > Manifest::MAX_BYTES as u64 {
-        return Err(CommandError::Failed(format!("{}: too long for a manifest", path.display())));
+        return Err(CommandError::Failed(format!(
+            "{}: the file is too large to be a manifest",
+            path.display()
+        )));
     }
     let bytes = std::fs::read(path).map_err(failed)?;
     let wrong = |source| StoreError::Manifest { file: path.to_owned(), source };

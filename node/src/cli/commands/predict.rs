@@ -15,18 +15,18 @@ use crate::cli::settings::threads;
 use crate::engine::predictor::Predictor;
 use crate::engine::quality::likeliest;
 
-/// Write a table's rows with what a session's newest parameters make of them.
+/// Run a session's latest model on a table, and write each row with its prediction.
 #[derive(Debug, Clone, Args)]
-#[command(after_help = "Example: driftless predict ward new.csv --out told.csv")]
+#[command(after_help = "Example: driftless predict ward new.csv --out predictions.csv")]
 pub struct PredictArguments {
-    /// The session (name or beginning of its id), or a data or session folder.
+    /// The session's name or a prefix of its id, or the path of a data folder or session folder.
     pub session: String,
-    /// A table with the session's columns; that of the label may be missing.
+    /// A table with the session's columns. The label column is optional.
     pub file: PathBuf,
-    /// The file to write [default: standard output].
+    /// The output file [default: standard output].
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Compute threads.
+    /// Number of CPU threads.
     #[arg(long, value_parser = threads)]
     pub threads: Option<usize>,
 }

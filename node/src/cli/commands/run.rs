@@ -21,11 +21,11 @@ use crate::store::{Folder, SessionFolder};
 /// How often it is looked whether this machine has the address to listen on.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
-/// Resume every session of this folder.
+/// Resume all sessions in the data folder.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless run --dir ~/driftless")]
 pub struct RunArguments {
-    /// How this node runs.
+    /// Network and compute options.
     #[command(flatten)]
     pub network: NetworkArguments,
 }
@@ -38,7 +38,8 @@ pub(crate) async fn run(options: &RunArguments, dir: PathBuf, output: Output) ->
     sessions.retain(|session| !kept::has_left(session));
     if sessions.is_empty() {
         return Err(CommandError::Failed(format!(
-            "there is no session to resume in {}: `driftless new` founds one, `driftless join` joins one",
+            "there is no session to resume in {}; create one with `driftless new` or join one with \
+             `driftless join`",
             folder.path().display()
         )));
     }
@@ -85,8 +86,8 @@ async fn start(config: &Config, output: Output) -> Result<Foreground, CommandErr
         };
         if !std::mem::replace(&mut told, true) {
             output.note(&format!(
-                "waiting until this machine has the address of {address}; if it has another one now, stop this \
-                 and give it with --listen"
+                "waiting until this machine has the address of {address}; if its address has changed, stop \
+                 and pass the new one with --listen"
             ));
         }
         tokio::select! {

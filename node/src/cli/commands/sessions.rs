@@ -18,22 +18,23 @@ use crate::session::wait::Wait;
 use crate::store::offline::{self, Offline};
 use crate::store::{Folder, FolderLock, SessionFolder};
 
-/// Which session.
+/// Selects a running session.
 #[derive(Debug, Clone, Args)]
 pub struct SessionArgument {
-    /// The session: its name, or the beginning of its id [default: the only one; of status, pause and resume all].
+    /// The session's name or a prefix of its id [default: the only session; for status, pause and resume, all
+    /// sessions].
     pub session: Option<String>,
 }
 
-/// Compute again.
+/// Resume training after `pause`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless resume\n  driftless resume plays --vote")]
 pub struct ResumeArguments {
-    /// Which session.
+    /// The session.
     #[command(flatten)]
     pub which: SessionArgument,
-    /// Sign again where this peer stopped because its folder seemed to be an older copy: only if the
-    /// newer folder is gone and no other process uses this key.
+    /// Allow this peer to sign again after it stopped because its folder looked like an outdated copy. This
+    /// is safe only if the newer folder is gone and no other process uses this key.
     #[arg(long)]
     pub vote: bool,
 }
@@ -41,29 +42,31 @@ pub struct ResumeArguments {
 /// Options of `finish` and `leave`.
 #[derive(Debug, Clone, Args)]
 pub struct EndArguments {
-    /// Which session.
+    /// The session.
     #[command(flatten)]
     pub which: SessionArgument,
-    /// Do it even where others pay for it: the session cannot go on without this peer, or, after a reset, those out of
-    /// reach would have to join again.
+    /// Proceed even if it harms other members: the session cannot continue without this peer or, after a
+    /// reset, unreachable peers may have to join again.
     #[arg(long)]
     pub yes: bool,
 }
 
-/// Start the committee of an elected session anew, where too many of its voters are gone for good.
+/// Replace the voters of an elected session after too many of them have left permanently.
 ///
-/// Only the founder can; where it is gone for good, `new --from` founds a session that goes on from
-/// this one. Those voters and candidates that can be reached now get the seats, or those that you name. Whoever
-/// holds a later block than this peer stops it: peers that cannot be reached may, and would have to
-/// join again then. Whether it was done shows in `status` and in the running node's output.
+/// Only the session's creator can do this. If the creator is gone too, use `new --from` to continue in a new
+/// session. The new voters are the voters and candidates that are reachable now, or those given with
+/// --voters. The reset is cancelled if a peer shows a later block than this peer has; an unreachable peer
+/// with a later block will have to join again. The outcome appears in `status` and in the running node's
+/// output.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless reset plays --yes")]
 pub struct ResetArguments {
-    /// Which session, and whether it is meant.
+    /// The session, and the confirmation.
     #[command(flatten)]
     pub end: EndArguments,
-    /// Who gets the seats, where some can be reached and never vote: keys as `driftless identity` prints them.
-    #[arg(long, value_name = "KEY,...", value_delimiter = ',', value_parser = key)]
+    /// The keys of the new voters, as `driftless identity` prints them. Use this if some peers are reachable
+    /// but never vote.
+    #[arg(long = "voters", alias = "seats", value_name = "KEY,...", value_delimiter = ',', value_parser = key)]
     pub seats: Vec<PeerKey>,
 }
 
@@ -94,13 +97,13 @@ pub(crate) async fn tell(dir: &Path, question: Question, output: Output) -> Resu
         result => result?,
     };
     let done = match verb {
-        Verb::Pause => "stops computing; it keeps following and voting",
-        Verb::Resume => "computes again",
-        Verb::Vote => "takes part again, from the next height on",
-        Verb::Finish => "completes the slot in flight, then leaves",
-        Verb::Leave => "leaves; its folder stays",
-        Verb::Reset => "asks for a new committee: `driftless status` tells what came of it",
-        Verb::Revoke => "has members told: from the next block on they answer nothing more there",
+        Verb::Pause => "pauses training; this peer still follows the session and votes",
+        Verb::Resume => "resumes training",
+        Verb::Vote => "takes part again from the next block on",
+        Verb::Finish => "will finish the current slot, then this peer leaves",
+        Verb::Leave => "is being left; its folder is kept",
+        Verb::Reset => "is resetting its voters; `driftless status` shows the outcome",
+        Verb::Revoke => "is announcing the revocation, which takes effect with the next block",
         Verb::Status | Verb::Invite => "answered",
     };
     for object in &objects {
@@ -114,8 +117,9 @@ pub(crate) async fn reset(dir: &Path, options: &ResetArguments, output: Output) 
     let ResetArguments { end, seats } = options;
     if !end.yes {
         return Err(CommandError::Usage(
-            "a reset gives the seats to those who can be reached now, or are named with --seats. Peers that are out of reach and hold \
-             later blocks would have to join again: wait for them, or say --yes"
+            "a reset makes the peers that are reachable now, or those given with --voters, the new voters. \
+             Unreachable peers that hold later blocks would have to join again. Wait for them, or confirm \
+             with --yes"
                 .into(),
         ));
     }
@@ -144,7 +148,7 @@ pub(crate) async fn leave(dir: &Path, options: &EndArguments, output: Output) ->
     let session = offline::pick(&folder, options.which.session.as_deref())?;
     let manifest = session.manifest()?;
     if has_left(&session) {
-        return Err(CommandError::Failed(format!("this peer left {} before", manifest.manifest().name)));
+        return Err(CommandError::Failed(format!("this peer has already left {}", manifest.manifest().name)));
     }
     if !options.yes
         && let Some(others) = needed_by(&folder, &session)?
@@ -156,8 +160,9 @@ pub(crate) async fn leave(dir: &Path, options: &EndArguments, output: Output) ->
     let object = serde_json::json!({ "session": prefix, "command": "leave", "told": false });
     output.result(&object, || {
         format!(
-            "left {} here. No node is running, so the others were not told: they notice when this peer \
-             missed 8 slots. `run` does not resume the session; `join` comes back. Its folder stays: {}",
+            "left {}. No node is running, so the other members were not notified; they will notice once \
+             this peer has missed 8 slots. `run` will not resume the session, but you can `join` it again. \
+             Its folder is kept: {}",
             manifest.manifest().name,
             session.path().display()
         )
@@ -170,7 +175,8 @@ fn needed_by(folder: &Folder, session: &SessionFolder) -> Result<Option<usize>, 
     let Some(key) = folder.identity()?.map(|signer| signer.key()) else { return Ok(None) };
     let failed = |error| {
         CommandError::Failed(format!(
-            "whether the session can go on without this peer cannot be read ({error}): --yes leaves all the same"
+            "cannot determine whether the session can continue without this peer ({error}); use --yes to \
+             leave anyway"
         ))
     };
     let offline = Offline::load(session.clone()).map_err(failed)?;
@@ -186,8 +192,8 @@ fn needed_by(folder: &Folder, session: &SessionFolder) -> Result<Option<usize>, 
 /// Why `finish` and `leave` ask for `--yes`.
 pub(crate) fn needs_yes(others: usize) -> String {
     format!(
-        "without this peer's vote nothing is decided: the session ends for its {others} other members as well. \
-         --yes does it all the same; Ctrl-C only stops, and `driftless run` goes on"
+        "there is no quorum without this peer's vote, so leaving also ends the session for its {others} \
+         other members. Use --yes to leave anyway, or stop with Ctrl-C and resume later with `driftless run`"
     )
 }
 

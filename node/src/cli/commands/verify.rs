@@ -13,20 +13,21 @@ use crate::cli::output::{Output, Progress, bytes};
 use crate::store::verify::{FoundedOn, Step, Verified, verify};
 use crate::store::{Folder, SessionFolder, offline};
 
-/// Check a whole run from a folder's files: every signature, link and digest.
+/// Verify a run from the files in its folder: every signature, hash link and digest.
 ///
-/// It trusts nobody, needs no node and no network, and may run beside a node. Without --replay the
-/// chain is followed by its control pages: certificates, members, statements, snapshots, and every
-/// byte of the chain, the pages and the contributions. With --replay the states are computed again from the kept contributions, and
-/// with them the signatures under contributions, their weights and every digest. Exit code 1 if
-/// anything is wrong.
+/// Verification is offline, trusts no peer, and can run while a node is running. By default it checks
+/// certificates, membership changes, signed statements and snapshots, and hashes every byte of the chain, the
+/// pages and the contributions. With --replay it also recomputes the model states from the stored
+/// contributions, which checks their signatures, their weights and every state digest. The exit code is 1 if
+/// a problem is found.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless verify plays --replay\n  driftless verify D --json")]
 pub struct VerifyArguments {
-    /// The session (name or beginning of its id), a data or session folder, or a folder of `demo --dir`.
+    /// The session's name or a prefix of its id, or the path of a data folder, a session folder or a `demo
+    /// --dir` folder.
     pub session: Option<String>,
-    /// Compute the states again, from genesis or from the oldest snapshot that the kept contributions
-    /// reach back to.
+    /// Recompute the model states, from the initial state or from the oldest snapshot after which all
+    /// contributions are stored.
     #[arg(long)]
     pub replay: bool,
 }
@@ -66,8 +67,8 @@ pub(crate) fn run(options: &VerifyArguments, dir: &Path, output: Output) -> Resu
     }
     if problems > 0 {
         return Err(CommandError::Failed(match problems {
-            1 => "there is a problem".into(),
-            several => format!("there are {several} problems"),
+            1 => "verification found a problem".into(),
+            several => format!("verification found {several} problems"),
         }));
     }
     if folders.len() > 1 {
@@ -98,7 +99,7 @@ pub(crate) fn with_progress<T>(output: Output, work: impl FnOnce(&mut dyn FnMut(
             progress.set(done, Some(all), format!("{} of {} hashed", bytes(done), bytes(all)));
         }
         Step::State(done, all) => {
-            progress.set(done, Some(all), format!("{done} of {all} states computed again"));
+            progress.set(done, Some(all), format!("{done} of {all} states recomputed"));
         }
     };
     let result = work(&mut told);
@@ -146,17 +147,20 @@ fn verify_one(folder: &SessionFolder, replay: bool, output: Output) -> Result<Ve
 fn text_of(folder: &SessionFolder, verified: &Verified) -> String {
     let Verified { session, name, first, height, digest, contributions, .. } = verified;
     let states = match verified.replayed_from {
-        None => "states not computed again (--replay does)".to_owned(),
-        Some(0) => "all states computed again from genesis".to_owned(),
+        None => "states not recomputed (use --replay)".to_owned(),
+        Some(0) => "all states recomputed from genesis".to_owned(),
         Some(from) => format!(
-            "states computed again from height {from} on, since earlier contributions are not kept here"
+            "states recomputed from height {from} on, because earlier contributions are not stored here"
         ),
     };
     let gaps = match verified.gaps.as_slice() {
         [] => String::new(),
         gaps => {
             let gaps: Vec<String> = gaps.iter().map(ToString::to_string).collect();
-            format!(" (with gaps before {}: snapshots were taken over them)", gaps.join(", "))
+            format!(
+                " (blocks are missing before {}, where this peer caught up from a snapshot)",
+                gaps.join(", ")
+            )
         }
     };
     let problems = match verified.problems.len() {
@@ -166,15 +170,15 @@ fn text_of(folder: &SessionFolder, verified: &Verified) -> String {
     let unfollowed = match verified.unfollowed {
         0 => String::new(),
         blocks => format!(
-            "; of {blocks} blocks only links and certificates were checked, since the state before them is \
-             not kept here"
+            "; for {blocks} blocks only hash links and certificates were checked, because the preceding \
+             state is not stored here"
         ),
     };
     let voters: Vec<String> = verified.voters.iter().map(|key| key.short()).collect();
     format!(
-        "{}\n  session {session}, {name:?}, voters {}: compare the id with your invitation's\n{}  \
-         heights {first} to {height}{gaps}, {contributions} contributions, {} of files; {states}{unfollowed}\n  \
-         digest {digest}: {problems}",
+        "{}\n  session {session}, {name:?}, voters {} (check that the id matches your invitation)\n{}  \
+         heights {first} to {height}{gaps}, {contributions} contributions, {} of files; \
+         {states}{unfollowed}\n  digest {digest}: {problems}",
         text(folder.path()),
         voters.join(" "),
         verified.founded_on.as_ref().map(text_of_parent).unwrap_or_default(),
@@ -185,10 +189,10 @@ fn text_of(folder: &SessionFolder, verified: &Verified) -> String {
 fn text_of_parent(parent: &FoundedOn) -> String {
     let FoundedOn { session, height, digest, certified } = parent;
     let known = match certified {
-        true => "certified there, as its folder beside this one says",
-        false => "whether it was certified there is not known here",
+        true => "certified in that session, according to its local folder",
+        false => "not checked, because that session's certificate is not available here",
     };
-    format!("  founded on session {session} height {height} digest {digest}: {known}\n")
+    format!("  created from session {session} height {height} digest {digest}: {known}\n")
 }
 
 /// A path as text; what is not text in it is replaced.

@@ -52,12 +52,13 @@ use totals::Totals;
 
 pub use slot::run as bench_slot;
 
-/// Run a real session of several peer processes on this machine.
+/// Run a real training session with several peer processes on this machine.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless demo\n  driftless demo --peers 2 --tokens 200000\n  \
                         driftless demo --json --dir D")]
 pub struct DemoArguments {
-    /// Peer processes; the first 16 vote [default: 4; with fedcompass and fedavg 5 silos, of which the first coordinates].
+    /// Number of peer processes; the first 16 vote [default: 4; with fedcompass and fedavg 5 sites, of which
+    /// the first is the coordinator].
     #[arg(
         long,
         default_value = "4",
@@ -66,38 +67,42 @@ pub struct DemoArguments {
         value_parser = clap::value_parser!(u16).range(1..=64)
     )]
     pub peers: u16,
-    /// What is trained: gpt:tiny, gpt:small, llama:tiny, mlp:64-32-10, ... [default: gpt:tiny, or with spsa, fzoo,
-    /// fedcompass and fedavg mlp:64-32-10, handwritten digits].
+    /// The model to train: gpt:tiny, gpt:small, llama:tiny, mlp:64-32-10, ... [default: gpt:tiny; with spsa,
+    /// fzoo, fedcompass and fedavg, mlp:64-32-10 on handwritten digits].
     #[arg(long)]
     pub model: Option<String>,
-    /// Tokens (or rows) to count, all peers together, where the session ends [default: 1536000, or what the
-    /// model's learning rate is planned for if that is less].
+    /// Stop after this many tokens (or rows), summed over all peers [default: 1536000, or the length of the
+    /// model's learning rate schedule if that is shorter].
     #[arg(long, value_parser = quantity::budget)]
     pub tokens: Option<u64>,
-    /// End after so many slots, all fragments together, instead of after --tokens; silos end after the tokens of so many rounds.
+    /// Stop after this many slots (exchanges of updates), summed over all model fragments, instead of after
+    /// --tokens. Federated methods stop after the tokens of this many rounds.
     #[arg(long, conflicts_with = "tokens", value_parser = clap::value_parser!(u64).range(1..=1 << 32))]
     pub slots: Option<u64>,
-    /// How the peers train together: tern-loco, tern-loco-thin, streaming-diloco, sparse-loco, muloco, co2 or ef21; spsa or fzoo, a byte
-    /// a sample, for small models and for fine-tuning; fedcompass or fedavg: silos with rows of their own, on machines of
-    /// which the slowest takes 8 times as long as the fastest [default: tern-loco; muloco with --codec and for tables].
+    /// The distributed training method. Low-communication methods: tern-loco, tern-loco-thin,
+    /// streaming-diloco, sparse-loco, muloco, co2 or ef21. Zeroth-order methods, which send one byte per
+    /// sample and suit small models and fine-tuning: spsa or fzoo. Federated methods, in which each site has
+    /// its own rows and the slowest site is 8 times slower than the fastest: fedcompass or fedavg [default:
+    /// tern-loco; muloco with --codec and for tables].
     #[arg(long, value_name = "METHOD")]
     pub method: Option<MethodName>,
-    /// What the peers compute on, in turn: cpu, gpu, gpu:CARD. With gpu alone every other peer does, and the processor
-    /// has the rest: one model on both.
+    /// The devices to assign to the peers in turn: cpu, gpu or gpu:NAME. With a single GPU entry, every
+    /// second peer uses the GPU and the others use the CPU.
     #[arg(long, value_delimiter = ',', value_name = "DEVICE", default_value = "cpu")]
     pub device: Vec<Device>,
-    /// Inner steps between two exchanges of a fragment (H); with ef21 batches of one gradient, with fedcompass the most that
-    /// a house is given.
+    /// Local steps between two synchronizations of a model fragment (H in DiLoCo). With ef21, the number of
+    /// batches per gradient; with fedcompass, the maximum number of local steps assigned to a site.
     #[arg(long, value_name = "H")]
     pub period: Option<u32>,
-    /// Encoding of the exchanged updates: e3m0, f32, stat2, int2 to int8 (not with ef21); with tern-loco, sparse-loco and ef21 also
-    /// ternary-336, sign, top-64/4096-stat2 and the like, rand-1/64, which leave out what is sent later.
+    /// Compression of the exchanged updates. f32 is uncompressed; e3m0, stat2 and int2 to int8 are quantized
+    /// (not with ef21). tern-loco, sparse-loco and ef21 also accept codecs that rely on error feedback, such
+    /// as ternary-336, sign, top-64/4096-stat2 and rand-1/64.
     #[arg(long, value_name = "CODEC")]
     pub codec: Option<Codec>,
-    /// Texts to train on [default: a part of Shakespeare's plays].
+    /// The training dataset [default: an excerpt of Shakespeare's plays].
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
-    /// Compute threads of each peer [default: the machine's cores / peers].
+    /// CPU threads per peer [default: the number of cores divided by the number of peers].
     #[arg(long, value_parser = threads)]
     pub threads: Option<usize>,
 }
@@ -171,14 +176,16 @@ pub async fn run(
     let totals = Processes::new(stage, table, output, signals).run().await?;
     let summary = Summary::of(&totals, &dirs, &told_of_silos(&totals, &dirs)?);
     if !totals.facts.silos && losses_differ(&totals) {
-        output.note("warning: peers computed different losses of one state; the first is shown");
+        output.note(
+            "warning: peers computed different validation losses for the same state; the first is shown",
+        );
     }
     let written = dirs.first().filter(|_| !summary.rows).map(|dir| first_words(dir));
     if !output.is_json() {
         output.text(&format!("\n{}", summary.text()));
         match &written {
-            Some(Ok(text)) => output.text(&format!("\nThe model writes:\n\n{}\n", text.trim())),
-            Some(Err(error)) => output.note(&format!("no text could be written: {error}")),
+            Some(Ok(text)) => output.text(&format!("\nSample from the model:\n\n{}\n", text.trim())),
+            Some(Err(error)) => output.note(&format!("cannot generate a text sample: {error}")),
             None => {}
         }
         output.text(&format!("{}{}", if summary.rows { "\n" } else { "" }, what_next(&place, summary.rows)));
@@ -207,7 +214,8 @@ pub(crate) fn plan(options: &DemoArguments, output: Output) -> Result<Plan, Comm
     let preset = Manifest::preset(model).map_err(wrong)?;
     if preset.model.vocabulary().is_some_and(|tokens| tokens > 256) {
         return Err(CommandError::Usage(format!(
-            "{model} needs a tokenizer: the demo trains on bytes, with gpt:tiny, gpt:small or llama:tiny",
+            "{model} needs a tokenizer, but the demo uses byte-level tokens; choose gpt:tiny, gpt:small or \
+             llama:tiny",
         )));
     }
     let usual =
@@ -263,7 +271,10 @@ fn fit_fragments(method: &mut Method, slots: u64, output: Output) {
     };
     let fitting = (slots - 1).next_multiple_of((*fragments).into()) + 1;
     if fitting != slots {
-        output.note(&format!("note: to end after exactly {slots} slots the model is exchanged in one piece; --slots {fitting} keeps its {fragments} fragments"));
+        output.note(&format!(
+            "note: to stop after exactly {slots} slots, the model is exchanged in one piece; use --slots \
+             {fitting} to keep its {fragments} fragments"
+        ));
         *fragments = 1;
     }
 }
@@ -271,7 +282,7 @@ fn fit_fragments(method: &mut Method, slots: u64, output: Output) {
 fn introduce(plan: &Plan, place: &Place, output: Output) {
     let model = plan.preset.model.parameters();
     output.note(&format!(
-        "{} peers, each a process of its own, train {model} parameters on {} tokens in {}",
+        "{} peer processes train a model of {model} parameters on {} tokens, in {}",
         plan.peers,
         plan.stop_at,
         place.path().display()
@@ -280,14 +291,14 @@ fn introduce(plan: &Plan, place: &Place, output: Output) {
         let times: Vec<String> =
             silos::step_times(plan.peers).map(|time| format!("{:.0}", time.as_secs_f64() * 1e3)).collect();
         output.note(&format!(
-            "Each is a silo with rows of its own; a step takes them {} ms, and peer 0 coordinates",
+            "Each peer is a site with its own rows. Their steps take {} ms, and peer 0 is the coordinator.",
             times.join(", ")
         ));
         return;
     }
     if (2..4).contains(&plan.peers) {
         output.note(&format!(
-            "note: with {} voters all are needed: while one is away, nothing is decided",
+            "note: all {} voters are needed for a quorum, so the session pauses whenever one is offline",
             plan.peers
         ));
     }
@@ -314,7 +325,7 @@ fn what_next(place: &Place, rows: bool) -> String {
     match place {
         Place::Temporary(_) => {
             "What to try next:\n  driftless demo --dir D                 keep the peers' folders\n  \
-             driftless new NAME --data FILE...      found a session that others can join"
+             driftless new NAME --data FILE...      create a session that others can join"
                 .into()
         }
         Place::Kept(path) if rows => {

@@ -148,7 +148,9 @@ impl Processes {
         match said {
             Said::Line(line) => return self.line(index, *line),
             Said::End => return self.exited(index),
-            Said::Garbled(text) => tracing::warn!(peer = index, text, "a line of a peer is not understood"),
+            Said::Garbled(text) => {
+                tracing::warn!(peer = index, text, "cannot parse a line of a peer's output")
+            }
             Said::Log(_) => {}
         }
         Ok(())
@@ -215,14 +217,14 @@ impl Processes {
         let quick = process.started.elapsed() < QUICK || !process.progressed;
         process.quick_deaths = if quick { process.quick_deaths + 1 } else { 0 };
         if process.quick_deaths < QUICK_DEATHS {
-            self.table.note(&format!("peer {index} ended ({status}); starting it again"));
+            self.table.note(&format!("peer {index} exited ({status}); restarting it"));
             self.totals.restarted(index);
             return self.start(index);
         }
         let log = process.spec.log_tail();
         let path = process.spec.log();
         self.stop(Stopping::Failed(format!(
-            "peer {index} ended {QUICK_DEATHS} times in a row ({status}). The end of {}:\n{log}",
+            "peer {index} exited {QUICK_DEATHS} times in a row ({status}). The last lines of {}:\n{log}",
             path.display()
         )));
         Ok(())
@@ -231,9 +233,9 @@ impl Processes {
     fn interrupted(&mut self) -> Result<(), CommandError> {
         if self.stopping.is_some() {
             self.running().for_each(|child| drop(child.kill()));
-            return Err(CommandError::Failed("stopped at once".into()));
+            return Err(CommandError::Failed("stopped immediately".into()));
         }
-        self.table.note("stopping the peers; once more stops at once");
+        self.table.note("stopping the peers; press Ctrl-C again to stop immediately");
         self.stop(Stopping::Asked);
         Ok(())
     }

@@ -62,8 +62,8 @@ pub struct Stage {
 pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
     if dir.join("peer-0").exists() {
         return Err(CommandError::Failed(format!(
-            "{} holds an earlier demo: choose another --dir or remove it. \
-             `driftless sample --dir {}` looks at what it trained",
+            "{} contains an earlier demo; choose another --dir or remove it. To try the model that it \
+             trained, run `driftless sample --dir {}`",
             dir.display(),
             quoted(dir.join("peer-0").display())
         )));
@@ -72,7 +72,8 @@ pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
     let signers = dirs.iter().map(|dir| Folder::create(dir)?.identity_or_new());
     let signers = signers.collect::<Result<Vec<Signer>, _>>()?;
     let data = data(plan, dir)?;
-    let founder = signers.first().ok_or_else(|| CommandError::Usage("a demo has at least 1 peer".into()))?;
+    let founder =
+        signers.first().ok_or_else(|| CommandError::Usage("a demo needs at least 1 peer".into()))?;
     let mut seats: Vec<_> = signers.iter().take(MAX_SEATS).map(Signer::key).collect();
     seats.sort_unstable();
     let committee = match plan.silos {
@@ -155,7 +156,7 @@ fn data(plan: &Plan, dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
     }
     let example = Example::of(&shape_of(&plan.preset.model)).ok_or_else(|| {
         CommandError::Usage(
-            "this program carries no data for such a model: give some with --data, or take mlp:64-32-10, \
+            "there is no built-in dataset for this model; pass one with --data, or choose mlp:64-32-10, \
              cnn:8x1-8-10 or logistic:14"
                 .into(),
         )

@@ -24,13 +24,17 @@ pub fn parts(plan: &Plan, whole: &[PathBuf], dir: &Path) -> Result<Vec<PathBuf>,
         return match plan.data.len() == plan.peers {
             true => Ok(plan.data.clone()),
             false => Err(CommandError::Usage(format!(
-                "{} silos need a file each: {} were given",
+                "--data needs one file for each of the {} sites, but {} were given",
                 plan.peers,
                 plan.data.len()
             ))),
         };
     }
-    let path = whole.first().ok_or_else(|| CommandError::Usage("there is nothing to share out".into()))?;
+    let path = whole.first().ok_or_else(|| {
+        CommandError::Usage(
+            "there is no dataset to split among the sites; pass one file per site with --data".into(),
+        )
+    })?;
     let text = std::fs::read_to_string(path);
     let text = text.map_err(|source| CommandError::File { path: path.clone(), source })?;
     // A header is a line with anything but numbers.

@@ -75,9 +75,9 @@ pub async fn run(options: &BenchSlotArguments, output: Output) -> Result<(), Com
     );
     output.result(&report, || {
         format!(
-            "median {:.0} ms a slot ({:.0} to {:.0}), from the first announcement to the state applied \
-             everywhere; each peer sends {} a slot, {:.2} times the model; it waits for {:.0} barriers and \
-             writes {} in {:.0} ms, {:.0}% of the slot",
+            "median slot latency {:.0} ms ({:.0} to {:.0}), from the first announcement until every peer \
+             has applied the block. Per slot, each peer sends {} ({:.2} times the model size), waits for \
+             {:.0} fsyncs and writes {} in {:.0} ms ({:.0}% of the slot)",
             report.seconds * 1e3,
             report.fastest * 1e3,
             report.slowest * 1e3,

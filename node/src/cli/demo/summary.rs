@@ -111,15 +111,16 @@ impl Summary {
         let digest = self.peers.first().and_then(|peer| peer.digest).map_or(String::new(), |d| d.short());
         lines.push(match &self.difference {
             None => format!(
-                "All {} replicas are identical: {} blocks, each with one digest, the last {digest}.",
+                "All {} replicas are identical: their state digests match at each of {} blocks, and the \
+                 last is {digest}.",
                 self.peers.len(),
                 self.heights
             ),
-            Some(difference) => format!("The replicas cannot be called identical: {difference}."),
+            Some(difference) => format!("The replicas could not be confirmed identical: {difference}."),
         });
         let seconds = duration(std::time::Duration::from_secs_f64(self.seconds));
         let loss = self.validation_loss.map_or("not evaluated".into(), |loss| format!("{loss:.3}"));
-        let told = self.accuracy.map(|share| format!(", {:.1}% told right,", 100.0 * share));
+        let told = self.accuracy.map(|share| format!(", accuracy {:.1}%,", 100.0 * share));
         let (unit, tokens) = if self.rows { ("row", "rows") } else { ("byte", "tokens") };
         let (told, counted) = (told.unwrap_or_default(), self.tokens);
         lines.push(format!(
@@ -129,7 +130,7 @@ impl Summary {
             self.peers.iter().map(|peer| peer.bytes_sent).sum::<u64>() / self.peers.len().max(1) as u64;
         let overhead = self
             .wire_overhead
-            .map_or(String::new(), |overhead| format!(", {overhead:.3} times the bare updates"));
+            .map_or(String::new(), |overhead| format!(", {overhead:.3} times the size of the updates alone"));
         let factor = self.data_parallel_factor.map_or(String::new(), |factor| {
             format!("; data-parallel training sends {factor:.0} times as much")
         });
@@ -149,10 +150,9 @@ impl Summary {
         };
         let lines: Vec<String> = self.peers.iter().enumerate().filter_map(line).collect();
         let worst = self.peers.iter().filter_map(|peer| peer.accuracy).min_by(f64::total_cmp);
-        let worst =
-            worst.map(|share| format!("The silo that it serves worst has {:.1}% told right.", 100.0 * share));
+        let worst = worst.map(|share| format!("The lowest accuracy at any site is {:.1}%.", 100.0 * share));
         let head = (!lines.is_empty())
-            .then(|| format!("\n{}", columns(["silo"].iter().chain(&silos::HEAD).chain(&["right"]))));
+            .then(|| format!("\n{}", columns(["site"].iter().chain(&silos::HEAD).chain(&["acc."]))));
         head.into_iter().chain(lines).chain(worst).collect()
     }
 }

@@ -36,7 +36,8 @@ impl Foreground {
             return request.answer(match question.command {
                 Verb::Status => Ok(vec![opening.object()]),
                 _ => Err(format!(
-                    "{} does not run yet ({}): Ctrl-C stops it, and the same command goes on later",
+                    "{} is not running yet ({}); press Ctrl-C to stop it, and repeat the same command later \
+                     to resume",
                     opening.name, opening.what
                 )),
             });
@@ -53,15 +54,15 @@ impl Foreground {
             Verb::Invite => {
                 let result = match chosen.as_slice() {
                     [one] => self.invite(*one, question.guest),
-                    _ => Err("there are several sessions: name one".into()),
+                    _ => Err("several sessions are running; name one".into()),
                 };
                 return request.answer(result);
             }
             Verb::Revoke => {
                 let result = match (chosen.as_slice(), question.key) {
                     ([one], Some(key)) => self.revoke(*one, key).await,
-                    (_, None) => Err("whose place, or which invitation?".into()),
-                    _ => Err("there are several sessions: name one".into()),
+                    (_, None) => Err("name the member or invitation to revoke".into()),
+                    _ => Err("several sessions are running; name one".into()),
                 };
                 return request.answer(result);
             }
@@ -75,7 +76,7 @@ impl Foreground {
         let ends = matches!(command, Command::Finish | Command::Leave);
         let one = ends || matches!(command, Command::VoteAgain | Command::Reset);
         if one && chosen.len() > 1 {
-            return request.answer(Err("there are several sessions: name one".into()));
+            return request.answer(Err("several sessions are running; name one".into()));
         }
         let others = chosen.iter().filter_map(|session| self.sessions.get(session)?.needed_by()).max();
         if let (true, false, Some(others)) = (ends, question.yes, others) {
@@ -109,26 +110,29 @@ impl Foreground {
                         format!("{} ({})", short(*session), running.status.borrow().name)
                     })
                     .collect();
-                Err(format!("no running session is called {name:?}; there are: {}", known.join(", ")))
+                Err(format!(
+                    "no running session is called {name:?}; the running sessions are: {}",
+                    known.join(", ")
+                ))
             }
             1 => Ok(chosen),
-            _ => Err(format!("{name:?} fits several sessions")),
+            _ => Err(format!("{name:?} matches several sessions; give a longer prefix of the id")),
         }
     }
 
     async fn revoke(&self, session: Hash, key: PeerKey) -> Result<Vec<Value>, String> {
-        let running = self.sessions.get(&session).ok_or("the session is gone")?;
+        let running = self.sessions.get(&session).ok_or("the session has stopped")?;
         let status = running.status.borrow().clone();
         self.node.may_revoke(session, &status).map_err(|error| error.to_string())?;
         if key == self.node.key() {
-            return Err("this is your own key: `driftless leave` ends your part".into());
+            return Err("you cannot revoke your own key; use `driftless leave` to leave the session".into());
         }
         running.control.revoke(key).await;
         Ok(vec![json!({ "session": short(session), "command": Verb::Revoke, "key": key })])
     }
 
     fn invite(&self, session: Hash, guest: Option<Wish>) -> Result<Vec<Value>, String> {
-        let running = self.sessions.get(&session).ok_or("the session is gone")?;
+        let running = self.sessions.get(&session).ok_or("the session has stopped")?;
         let status = running.status.borrow().clone();
         let invitation = match guest {
             Some(wish) => self.node.invitation_for(wish, session, &status),

@@ -127,13 +127,13 @@ impl Foreground {
         match all.map(|address| Reach::of(&address)).min() {
             Some(Reach::World) => {}
             Some(Reach::Network) => self.output.note(
-                "note: the invitation works in this node's local network. For the rest of the world let the \
-                 router forward a port (TCP and UDP) and the next one (UDP), and name it: --listen PORT \
-                 --advertise PUBLIC-IP:PORT",
+                "note: the invitation works only in this node's local network. To accept peers from the \
+                 internet, forward a port (TCP and UDP) and the next one (UDP) on your router, and pass \
+                 --listen PORT --advertise PUBLIC-IP:PORT",
             ),
             Some(Reach::Machine) | None => self.output.note(
-                "warning: this node listens on this machine only, so the invitation works here only; \
-                 --listen and --advertise set other addresses",
+                "warning: this node listens on loopback only, so the invitation works only on this machine; \
+                 use --listen and --advertise to set other addresses",
             ),
         }
     }
@@ -143,7 +143,8 @@ impl Foreground {
         let stop_at = self.sessions.get(&status.session).and_then(|running| running.stop_at);
         if stop_at.is_some_and(|stop_at| status.status.tokens >= stop_at) {
             self.output.note(&format!(
-                "{} is complete at height {}: it is served for a moment to peers that miss its end",
+                "{} is complete at height {}; it stays online briefly so that other peers can fetch the \
+                 last blocks",
                 status.name, status.status.height
             ));
         }
@@ -189,9 +190,9 @@ impl Foreground {
                 _ = tick.tick() => self.draw(),
                 () = self.signals.next() => {
                     if self.stopping {
-                        return Err(CommandError::Failed("stopped at once".into()));
+                        return Err(CommandError::Failed("stopped immediately".into()));
                     }
-                    self.output.note("stopping; once more stops at once");
+                    self.output.note("stopping; press Ctrl-C again to stop immediately");
                     deadline.as_mut().reset(tokio::time::Instant::now() + STOP);
                     self.stop().await;
                 }
@@ -201,7 +202,7 @@ impl Foreground {
                     self.stop().await;
                 }
                 () = &mut deadline => {
-                    return Err(CommandError::Failed("an orderly stop took too long".into()));
+                    return Err(CommandError::Failed("the graceful shutdown timed out".into()));
                 }
             }
         }

@@ -37,12 +37,12 @@ impl Waits {
             }
             (Some(wait), Some(patience)) => (wait.seconds >= patience.as_secs()).then(|| {
                 self.told = matter;
-                format!("training waits: {}", wait.text())
+                format!("training is waiting: {}", wait.text())
             }),
             // What is as it should be ends what was not.
             _ => self.told.take().map(|_| match follows {
-                true => "the session goes on".into(),
-                false => "training goes on".into(),
+                true => "the session has resumed".into(),
+                false => "training has resumed".into(),
             }),
         }
     }
@@ -101,11 +101,11 @@ mod tests {
         let mut news = |matter, seconds| waits.news(Some(&wait(matter, seconds)));
         assert_eq!(news(Matter::Connecting, 9), None);
         assert_eq!(news(Matter::Round, 500), None, "every slot ends with it");
-        assert_eq!(news(Matter::Voters, 1), None, "a connection may come back at once");
-        assert_eq!(news(Matter::Voters, 4).unwrap(), "training waits: Voters");
+        assert_eq!(news(Matter::Voters, 1), None, "a connection may be restored immediately");
+        assert_eq!(news(Matter::Voters, 4).unwrap(), "training is waiting: Voters");
         assert_eq!(news(Matter::Voters, 5), None);
-        assert_eq!(news(Matter::Behind, 3).unwrap(), "training waits: Behind");
-        assert_eq!(waits.news(None).unwrap(), "training goes on");
+        assert_eq!(news(Matter::Behind, 3).unwrap(), "training is waiting: Behind");
+        assert_eq!(waits.news(None).unwrap(), "training has resumed");
         assert_eq!(waits.news(None), None);
     }
 
@@ -113,10 +113,18 @@ mod tests {
     fn who_only_follows_is_told_that_the_session_goes_on() {
         let mut waits = Waits::default();
         assert!(waits.news(Some(&wait(Matter::Voters, 4))).is_some());
-        assert_eq!(waits.news(Some(&wait(Matter::Follows, 0))).unwrap(), "the session goes on");
+        assert_eq!(waits.news(Some(&wait(Matter::Follows, 0))).unwrap(), "the session has resumed");
         assert_eq!(waits.news(Some(&wait(Matter::Follows, 900))), None);
-        assert_eq!(waits.news(Some(&wait(Matter::SlowLine, 0))).unwrap(), "SlowLine", "it may not know");
+        assert_eq!(
+            waits.news(Some(&wait(Matter::SlowLine, 0))).unwrap(),
+            "SlowLine",
+            "the user may not know yet"
+        );
         assert_eq!(waits.news(Some(&wait(Matter::SlowLine, 0))), None);
-        assert_eq!(Waits::new(true).news(Some(&wait(Matter::Uninvited, 0))), None, "it was told before");
+        assert_eq!(
+            Waits::new(true).news(Some(&wait(Matter::Uninvited, 0))),
+            None,
+            "this was already reported"
+        );
     }
 }

@@ -23,61 +23,64 @@ use crate::bandwidth::{Caps, Rate};
 use crate::engine::device::{Compute, Device, Share};
 use crate::session::node::{Listen, NodeOptions, SessionOptions};
 
-/// How a node reaches others and what it may use.
+/// Network and compute options of a node.
 #[derive(Debug, Clone, Default, Args)]
 pub struct NetworkArguments {
-    /// Where to listen: a port, IP:PORT, or a multiaddress; the data plane of the first session takes the next UDP port,
-    /// those of others the ones after it [default: any port of every interface].
+    /// The address to listen on: a port, IP:PORT or a multiaddress. Data transfers of the first session use
+    /// the next UDP port, and further sessions use the ports after that [default: any port, on all
+    /// interfaces].
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Vec<String>,
-    /// Addresses that others shall dial: IP:PORT or a multiaddress.
+    /// A public address at which other peers can reach this one: IP:PORT or a multiaddress.
     #[arg(long, value_name = "ADDRESS")]
     pub advertise: Vec<String>,
-    /// Entry points of the network: HOST:PORT or a multiaddress. Others reach this peer through them where a
-    /// router keeps them out.
+    /// A bootstrap node: HOST:PORT or a multiaddress. If this peer is behind NAT, others reach it through the
+    /// bootstrap node.
     #[arg(long, value_name = "ADDRESS")]
     pub bootstrap: Vec<String>,
     /// Do not ask a home router to forward this peer's ports (UPnP, PCP or NAT-PMP).
     #[arg(long)]
     pub no_upnp: bool,
-    /// Cap on the updates and files that each session sends, such as 5Mbit. Messages come on top;
-    /// with spsa and fzoo they are all there is. Below what the session can wait for (1Mbit, unless its founder
-    /// chose another `slowest_link`) this peer only follows; the same holds for --down.
+    /// Upload bandwidth limit per session for updates and files, such as 5Mbit. Control messages, which are
+    /// the only traffic of spsa and fzoo, are not limited. If this or --down is below the session's minimum
+    /// (`slowest_link` in the manifest, 1Mbit by default), this peer follows without training.
     #[arg(long, value_name = "RATE")]
     pub up: Option<Rate>,
-    /// Cap on the updates and files that each session receives, such as 20Mbit.
+    /// Download bandwidth limit per session for updates and files, such as 20Mbit.
     #[arg(long, value_name = "RATE")]
     pub down: Option<Rate>,
-    /// What to compute on: auto, cpu, gpu, or gpu:CARD as `driftless devices` lists them [default: auto].
+    /// The device to train on: auto, cpu, gpu, or gpu:NAME with a name or number from `driftless devices`
+    /// [default: auto].
     #[arg(long, value_name = "DEVICE")]
     pub device: Option<Device>,
-    /// Share of a graphics card's time, such as 50%, so that the rest is left to whoever uses its screen.
+    /// Limit GPU utilization to this share, such as 50%, to keep the desktop responsive.
     #[arg(long, value_name = "SHARE")]
     pub gpu_share: Option<Share>,
-    /// Keep activations in 16 bits on a graphics card, or no longer: less memory and traffic, slightly other losses.
+    /// Store activations in float16 on the GPU. This saves memory and memory bandwidth, and changes the loss
+    /// slightly.
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub gpu_f16: Option<bool>,
-    /// Compute threads [default: all cores but one].
+    /// Number of CPU threads [default: all cores but one].
     #[arg(long, value_parser = threads)]
     pub threads: Option<usize>,
-    /// Keep every contribution, so that the whole run can be verified back to its genesis.
+    /// Keep every contribution on disk, so that the whole run can be verified from the start.
     #[arg(long)]
     pub keep_history: bool,
-    /// Take a seat among the voters if this peer is elected: others have to be able to dial it (a
-    /// forwarded port, or an address of its own), and it should stay up.
-    #[arg(long)]
+    /// Offer to become a voter if elected. This peer should stay online and must be reachable, through a
+    /// public address or a forwarded port.
+    #[arg(long = "candidate", alias = "stand")]
     pub stand: bool,
-    /// Bytes that may be written in a day, such as 50GB. Contributions are written in any case;
-    /// snapshots and checkpoints get as rare as it takes, down to a fifth of it [default: 20GB].
+    /// Limit on disk writes per day, such as 50GB. Contributions are always written; snapshots and
+    /// checkpoints become less frequent as needed, but may always use a fifth of the limit [default: 20GB].
     #[arg(long, value_name = "BYTES", value_parser = size)]
     pub writes_per_day: Option<u64>,
-    /// What a step takes at least, in microseconds: a slow machine for trials.
+    /// Minimum duration of a step in microseconds, to simulate a slow machine.
     #[arg(long, hide = true, default_value_t = 0)]
     pub least_step: u64,
-    /// Not available yet: a monthly volume.
+    /// Not available yet: a monthly traffic limit.
     #[arg(long, hide = true, value_name = "BYTES")]
     pub monthly: Option<String>,
-    /// Not available yet: hours of the day.
+    /// Not available yet: the hours of the day in which to train.
     #[arg(long, hide = true, value_name = "FROM-TO")]
     pub hours: Option<String>,
 }
@@ -176,7 +179,7 @@ impl Settings {
 pub(crate) fn threads(text: &str) -> Result<usize, String> {
     match text.parse::<usize>() {
         Ok(threads @ 1..=1024) => Ok(threads),
-        _ => Err("a number of threads is 1 to 1024".into()),
+        _ => Err("the number of threads must be between 1 and 1024".into()),
     }
 }
 
@@ -224,7 +227,8 @@ pub enum ConfigError {
     },
     /// An address is none.
     #[error(
-        "{text:?} is no address to {purpose}: write a port, IP:PORT, or a multiaddress such as /ip4/0.0.0.0/udp/4001/quic-v1"
+        "{text:?} is not a valid address to {purpose}; expected a port, IP:PORT, or a multiaddress such as \
+         /ip4/0.0.0.0/udp/4001/quic-v1"
     )]
     Address {
         /// What was written.
@@ -239,7 +243,7 @@ pub enum ConfigError {
     #[error(transparent)]
     Device(#[from] GpuError),
     /// No folder was given and the platform names none.
-    #[error("there is no home folder to keep data in: give one with --dir")]
+    #[error("cannot find a home folder for the data; specify a data folder with --dir")]
     NoFolder,
 }
 

@@ -18,34 +18,34 @@ use crate::cli::output::Output;
 use crate::engine::shape_of;
 use crate::founding::terms::TermsError;
 
-/// Write a session's newest parameters as other programs read them: a language model as a Hugging Face folder, one of
-/// tables as ONNX and safetensors.
+/// Export a session's latest model: a language model as a Hugging Face folder, a tabular model as ONNX and
+/// safetensors.
 #[derive(Debug, Clone, Args)]
 #[command(
     after_help = "Examples:\n  driftless export --out gpt-tiny\n  driftless export ward --out ward-model"
 )]
 pub struct ExportArguments {
-    /// Which state.
+    /// The session to read.
     #[command(flatten)]
     pub state: StateArgument,
-    /// The folder to write.
+    /// The output folder.
     #[arg(long, value_name = "DIR")]
     pub out: PathBuf,
-    /// How a language model's numbers are written: bf16 takes half the room [default: f32].
+    /// The data type of a language model's weights; bf16 halves the file size [default: f32].
     #[arg(long, value_enum, value_name = "TYPE")]
     pub dtype: Option<NumberType>,
-    /// Write what `new --lora` trained by itself, as PEFT reads it, for those who have MODEL: its name on a hub, or its folder
-    /// [default: the model with it].
+    /// Export only the LoRA adapters, in PEFT format. MODEL is the hub name or folder of the base model
+    /// [default: merge the adapters into the model].
     #[arg(long, value_name = "MODEL")]
     pub adapters: Option<String>,
 }
 
-/// A type of numbers.
+/// The data type of exported weights.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum NumberType {
-    /// 32 bits.
+    /// float32.
     F32,
-    /// 16 bits, of which 8 say how large a number is.
+    /// bfloat16.
     Bf16,
 }
 
@@ -55,14 +55,15 @@ pub(crate) fn run(options: &ExportArguments, dir: &Path, output: Output) -> Resu
     let offline = load(dir, options.state.session.as_deref(), output)?;
     let shape = shape_of(&offline.charter.manifest.model);
     if shape.text().is_none() && (options.dtype.is_some() || options.adapters.is_some()) {
-        let what = "--dtype and --adapters are for language models: a table's model is small";
+        let what =
+            "--dtype and --adapters apply only to language models, and this session trains a tabular model";
         return Err(CommandError::Usage(what.into()));
     }
     if shape.text().is_none() && offline.charter.manifest.data.schema().is_some() {
         return table::run(&offline, &options.out, output);
     }
     if shape.text().is_none() {
-        return Err(no_text(&shape, "exported: it does not say what its columns are"));
+        return Err(no_text(&shape, "exported because the session has no table schema"));
     }
     let tokenizer = offline.tokenizer();
     let carried = offline.companions().as_deref().map(Companions::load).transpose()?.unwrap_or_default();
@@ -79,12 +80,12 @@ pub(crate) fn run(options: &ExportArguments, dir: &Path, output: Output) -> Resu
     let written = match &options.adapters {
         Some(base) => {
             huggingface::export_adapters(&options.out, &shape, &offline.parameters()?, base, &how)?;
-            "adapter_config.json and adapter_model.safetensors, as PEFT reads them"
+            "adapter_config.json and adapter_model.safetensors, which PEFT can load"
         }
         None => {
             let (shape, parameters) = offline.model(&offline.state)?;
             huggingface::export_with(&options.out, &shape, &parameters, &how)?;
-            "config.json and model.safetensors, as transformers' AutoModelForCausalLM reads them"
+            "config.json and model.safetensors, which transformers' AutoModelForCausalLM can load"
         }
     };
     model_card::write(&options.out, &offline)?;
@@ -109,7 +110,8 @@ fn check_empty(out: &Path) -> Result<(), CommandError> {
         let of_hub = name.starts_with('.') || name == model_card::CARD || name.starts_with("LICENSE");
         if !(of_hub || huggingface::is_exported(&name) || table::is_exported(&name)) {
             return Err(CommandError::Failed(format!(
-                "{}: this folder holds {name} and is no earlier export: name a new or an empty one with --out",
+                "cannot export to {}: it contains {name}, which is not part of an earlier export; give a \
+                 new or empty folder with --out",
                 out.display(),
             )));
         }

@@ -14,8 +14,8 @@ const MARK: &str = "<!-- `driftless export` writes this file anew as long as thi
 pub(super) fn opening(offline: &Offline, data: &str) -> String {
     let control = &offline.state.control;
     format!(
-        "# {}\n\nTrained with [Driftless](https://github.com/driftless/driftless) by {} on {data}: {} tokens, state \
-         `{}` of height {} in session `{}`.\n",
+        "# {}\n\nTrained with [Driftless](https://github.com/driftless/driftless) by {} on {data}: {} \
+         tokens, state `{}` at height {} of session `{}`.\n",
         plain(&offline.charter.manifest.name),
         match control.members.len() {
             1 => "one peer".to_owned(),
@@ -40,19 +40,17 @@ pub(super) fn write(out: &Path, offline: &Offline) -> Result<(), CommandError> {
 fn card(offline: &Offline) -> Result<String, CommandError> {
     let manifest = &offline.charter.manifest;
     let data = match manifest.data.is_private() {
-        true => "texts that stayed with each",
-        false => "texts that all of them have",
+        true => "a private dataset at each site",
+        false => "a shared dataset",
     };
     let beginning = match manifest.origin.pages() {
-        _ if manifest.origin.base().is_some() => {
-            "an imported model, beside whose matrices adapters were trained"
-        }
+        _ if manifest.origin.base().is_some() => "a pretrained model, fine-tuned with LoRA",
         [] => "random parameters",
-        _ if manifest.origin.parent().is_some() => "another session's state",
-        _ => "an imported model",
+        _ if manifest.origin.parent().is_some() => "the state of another session",
+        _ => "a pretrained model",
     };
     let certificate = match offline.certified()? {
-        None => "nothing was decided yet".to_owned(),
+        None => "none, since no block has been certified yet".to_owned(),
         Some(certified) => {
             let (signed, block) = (certified.certificate.precommits.len(), certified.block.hash());
             format!("block `{block}`, signed by {signed} of {} voters", offline.state.control.seats.len())
@@ -60,9 +58,9 @@ fn card(offline: &Offline) -> Result<String, CommandError> {
     };
     let training = &manifest.training;
     Ok(format!(
-        "---\nlibrary_name: transformers\npipeline_tag: text-generation\n---\n{MARK}\n{}\n| | |\n|---|---|\n| Certificate | \
-         {certificate} |\n| Began with | {beginning} |\n| Parameters | {} |\n| Learning rate, at most | {} |\n| Samples of a step, of \
-         each peer | {}, of {} tokens |\n",
+        "---\nlibrary_name: transformers\npipeline_tag: text-generation\n---\n{MARK}\n{}\n| | \
+         |\n|---|---|\n| Certificate | {certificate} |\n| Initialized from | {beginning} |\n| Parameters | \
+         {} |\n| Peak learning rate | {} |\n| Batch size per peer | {} sequences of {} tokens |\n",
         opening(offline, data),
         manifest.model.parameters(),
         training.learning_rate,

@@ -54,8 +54,8 @@ pub(super) fn run(offline: &Offline, out: &Path, output: Output) -> Result<(), C
     let object = json!({ "event": "exported", "out": out, "height": height, "digest": digest });
     output.result(&object, || {
         format!(
-            "wrote {} (height {height}, state {}): {MODEL} takes a table's columns as they are, {CARD} says what it was \
-             trained on",
+            "wrote {} (height {height}, state {}): {MODEL} takes the table's raw columns as inputs, and \
+             {CARD} is the model card",
             out.display(),
             digest.short()
         )
@@ -79,22 +79,19 @@ fn weights(offline: &Offline) -> Result<Vec<u8>, CommandError> {
 fn card(offline: &Offline, quality: Option<&Quality>) -> String {
     let manifest = &offline.charter.manifest;
     let schema = manifest.data.schema();
-    let rows = if manifest.data.is_private() {
-        "rows that stayed in each house"
-    } else {
-        "a table that all of them have"
-    };
+    let rows = if manifest.data.is_private() { "a private table at each site" } else { "a shared table" };
     let columns = schema.map(tables::lines).unwrap_or_default().join("\n");
     let opening = model_card::opening(offline, rows);
     let mut text = format!("{opening}\n## Columns\n\n```\n{columns}\n```\n");
     if let Some(quality) = quality {
         let lines = quality.lines().join("\n");
-        text.push_str(&format!("\n## On rows of one house that were not trained on\n\n```\n{lines}\n```\n"));
+        text.push_str(&format!("\n## Metrics on one site's validation set\n\n```\n{lines}\n```\n"));
     }
     text.push_str(
-        "\n## Use\n\n`model.onnx` has one input for each column, of shape (rows, 1): numbers and dates (days since 1970) as \
-         float32, NaN where nothing stands, words as text. Its outputs are `class` and `probabilities`, or `value`.\n\
-         \nThe model knows what stood in these rows, no more: it is no advice on anybody's treatment.\n",
+        "\n## Use\n\n`model.onnx` has one input per column, of shape (rows, 1). Numbers and dates (days \
+         since 1970) are float32, with NaN for a missing value; categories are strings. The outputs are \
+         `class` and `probabilities` for classification, or `value` for regression.\n\nThe model reflects \
+         only its training data. Its predictions are not medical advice.\n",
     );
     text
 }

@@ -35,7 +35,7 @@ pub(super) fn founding(
     }
     if let Some(method) = options.method.filter(|method| method.is_for_silos() && !options.table.private) {
         return Err(CommandError::Usage(format!(
-            "--method {method} is for houses that each have data of their own: add --private"
+            "--method {method} is for federated sessions, in which each site has its own data; add --private"
         )));
     }
     let imported =
@@ -46,7 +46,8 @@ pub(super) fn founding(
             }
             Some(Source::Model(imported)) if options.model.is_none() => Some(imported),
             Some(Source::Model(_)) => {
-                let reason = "the folder after --from says what is trained: leave --model out";
+                let reason =
+                    "--model cannot be used here, because the folder given with --from determines the model";
                 return Err(CommandError::Usage(reason.into()));
             }
             None => None,
@@ -76,7 +77,9 @@ pub(super) fn founding(
     {
         let known = Overrides { gamma: Some(gamma), ..Overrides::default() };
         preset = known.apply(preset)?;
-        output.note(&format!("note: by the rows' smoothness EF21 descends with gamma {gamma:e}"));
+        output.note(&format!(
+            "note: EF21 uses step size gamma = {gamma:e}, derived from the smoothness constant of the data"
+        ));
     }
     let (tokenizer, parameters, files) = match beginning {
         Some(Beginning { tokenizer, parameters, files, .. }) => (tokenizer, parameters, files),
@@ -100,7 +103,8 @@ pub(super) fn founding(
         Held::ByEach { .. } => 0,
     };
     if options.table.private {
-        output.note("The texts stay here: whoever joins brings some of its own, with --data FILE");
+        output
+            .note("The dataset stays on this machine. Each peer that joins brings its own with --data FILE.");
         data = Data::Private { max_tokens_per_slot: terms::MOST_TOKENS };
     }
     // Of others' texts it is not known how long they are.
@@ -126,7 +130,8 @@ fn refuse_epochs(options: &NewArguments) -> Result<(), CommandError> {
     match options.epochs {
         None => Ok(()),
         Some(_) => Err(CommandError::Usage(
-            "--epochs is for texts that a session begins with: --stop-at says how far any other one goes"
+            "--epochs applies only to a new session on a text dataset; use --stop-at to set the length of \
+             this one"
                 .into(),
         )),
     }
@@ -140,10 +145,10 @@ fn plan_epochs(terms: &mut Terms, tokens: u64, options: &NewArguments, is_tuned:
         let all = tokens.saturating_mul(epochs.into());
         terms.preset.training.budget_tokens = all;
         terms.stop_at = options.epochs.map(|_| all);
-        let end = if options.epochs.is_some() { "ends" } else { "falls to its least" };
+        let end = if options.epochs.is_some() { "ends" } else { "reaches its minimum" };
         let what = if options.epochs.is_some() { "the session" } else { "the learning rate" };
-        let passes = if epochs == 1 { "once".into() } else { format!("{epochs} times") };
-        output.note(&format!("note: {what} {end} after {all} tokens, {passes} through the texts"));
+        let passes = if epochs == 1 { "1 epoch".into() } else { format!("{epochs} epochs") };
+        output.note(&format!("note: {what} {end} after {all} tokens ({passes})"));
     }
     if is_tuned && options.period.is_none() {
         tuning::set_period(terms, terms.preset.training.budget_tokens, options.peers);
@@ -212,13 +217,14 @@ pub(super) fn admission(options: &NewArguments, signer: &Signer) -> Admission {
 /// `steward`, `named:KEY,...` or `elected`.
 pub(super) fn committee(text: &str, own: PeerKey) -> Result<Committee, CommandError> {
     match text.split_once(':') {
-        None if text == "steward" => Ok(Committee::Steward { key: own }),
+        None if matches!(text, "sole-voter" | "steward") => Ok(Committee::Steward { key: own }),
         None if text == "elected" => Ok(Committee::Elected { founder: own }),
         Some(("named", list)) => {
             let key = |text: &str| {
                 PeerKey::from_hex(text.trim()).ok_or_else(|| {
                     CommandError::Usage(format!(
-                        "--committee: {text:?} is no key; `driftless identity` prints one (64 hex digits)"
+                        "--committee: {text:?} is not a key; expected the 64 hex digits that `driftless \
+                         identity` prints"
                     ))
                 })
             };
@@ -230,7 +236,7 @@ pub(super) fn committee(text: &str, own: PeerKey) -> Result<Committee, CommandEr
             Ok(committee)
         }
         _ => Err(CommandError::Usage(format!(
-            "--committee is steward, named:KEY,KEY,... or elected, not {text:?}"
+            "--committee must be elected, sole-voter or named:KEY,KEY,..., not {text:?}"
         ))),
     }
 }
@@ -242,7 +248,9 @@ mod tests {
     #[test]
     fn committees_are_read_or_refused_in_words() {
         let own = Signer::from_seed([1; 32]).key();
-        assert_eq!(committee("steward", own).unwrap(), Committee::Steward { key: own });
+        for name in ["sole-voter", "steward"] {
+            assert_eq!(committee(name, own).unwrap(), Committee::Steward { key: own });
+        }
         assert_eq!(committee("elected", own).unwrap(), Committee::Elected { founder: own });
         let other = Signer::from_seed([2; 32]).key();
         let Committee::Named { keys, .. } = committee(&format!("named:{own},{other}"), own).unwrap() else {

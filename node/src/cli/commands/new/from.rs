@@ -108,7 +108,8 @@ fn with_room_for(tokenizer: &Path, model: Imported, output: Output) -> Result<Im
     if tokens > known {
         let added = tokens - known;
         output.note(&format!(
-            "note: the tokenizer has {added} tokens more than the model, which learns them from here on"
+            "note: the tokenizer has {added} more tokens than the model; embeddings are added for them and \
+             trained"
         ));
     }
     Ok(model.with_tokens(tokens))
@@ -123,7 +124,8 @@ pub(super) fn found(
 ) -> Result<Founding, CommandError> {
     let model_alone = options.lora.map(|_| "--lora").or(options.context.map(|_| "--context"));
     if let Some(option) = options.method.map(|_| "--method").or(model_alone) {
-        let reason = format!("the session after --from says how its peers train: leave {option} out");
+        let reason =
+            format!("{option} cannot be used here, because the session given with --from determines it");
         return Err(CommandError::Usage(reason));
     }
     let model = options.model.as_deref().map(Model::named).transpose();
@@ -142,7 +144,7 @@ pub(super) fn found(
     let parent = with_progress(output, |told| succession::read_parent(parent, told))?;
     if parent.missing > 0 {
         output.note(&format!(
-            "note: {} later blocks are left out: their contributions are not in the folder",
+            "note: the last {} blocks are ignored because their contributions are not stored in the folder",
             parent.missing
         ));
     }
@@ -167,8 +169,8 @@ fn warn_of_budget(manifest: &Manifest, output: Output) {
     let (counted, budget) = (manifest.origin.progress().tokens, manifest.training.budget_tokens);
     if counted >= budget {
         output.note(&format!(
-            "note: {counted} tokens were counted and the learning rate was planned for {budget}: it stays at \
-             its lowest. --tokens plans for more"
+            "note: {counted} tokens have been trained on and the learning rate schedule ends at {budget}, \
+             so the learning rate stays at its minimum. Use --tokens to extend the schedule"
         ));
     }
 }

@@ -34,7 +34,9 @@ pub(super) fn found(
     let wrong =
         |reason: &dyn std::fmt::Display| CommandError::Failed(format!("{}: {reason}", path.display()));
     if bytes.starts_with(b"DLMF") {
-        return Err(wrong(&"this is a signed manifest; `new` takes the TOML text that it was made from"));
+        return Err(wrong(
+            &"this is a signed manifest; --manifest expects the TOML file that it was made from",
+        ));
     }
     let text = String::from_utf8(bytes).map_err(|error| wrong(&error.utf8_error()))?;
     let mut table: Table = toml::from_str(&text).map_err(|error| wrong(&explain(&text, &error)))?;
@@ -70,7 +72,7 @@ pub(super) fn found(
     let files = FoundingFiles { data, tokenizer, ..FoundingFiles::default() };
     if manifest.origin != Origin::Seed {
         return Err(wrong(
-            &"a manifest file cannot name an imported model or another session; use `new --from`",
+            &"a manifest file cannot start from an imported model or another session; use `new --from`",
         ));
     }
     // A printed manifest names the genesis state of what it said before somebody changed it.
@@ -142,8 +144,9 @@ fn check_founder(manifest: &Manifest, signer: &Signer) -> Result<(), String> {
     match *founder == signer.key() {
         true => Ok(()),
         false => Err(format!(
-            "it seats {founder}, and this folder's key is {}: nobody would decide anything. Leave `committee` and \
-             `admission` out of the file, or found the session in that key's folder",
+            "the manifest names {founder} as its only voter, but this folder's key is {}, so no block could \
+             be certified. Remove `committee` and `admission` from the file, or create the session in the \
+             folder that holds that key",
             signer.key()
         )),
     }

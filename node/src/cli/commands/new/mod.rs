@@ -27,16 +27,16 @@ use crate::store::{Folder, SessionFolder};
 use founding::founding;
 use table::TableArguments;
 
-/// How many steps a slot has, and for whom it waits.
+/// Whether a slot waits for stragglers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum PacingName {
-    /// All peers the same steps, and a slot waits for them.
+    /// All peers take the same number of steps, and each slot waits for all of them.
     Uniform,
-    /// A slot does not wait for the slow.
+    /// Slots close without waiting for stragglers.
     Decoupled,
 }
 
-/// Found a session: write its manifest, print the invitation, start training.
+/// Create a session: write its manifest, print an invitation and start training.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless new shakespeare --model gpt:tiny --data shakespeare.txt\n  \
                         driftless new home --data a.txt b.txt --listen 4001 --advertise 203.0.113.7:4001\n  \
@@ -44,115 +44,125 @@ pub enum PacingName {
 pub struct NewArguments {
     /// The session's name.
     pub name: String,
-    /// What is trained: gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m or llama:360m; of tables mlp, mlp:16 (hidden
-    /// units) or linear, or with all sizes mlp:64-32-10, cnn:8x1-8-10 or logistic:14 [default: gpt:tiny; of tables mlp; or what
-    /// --from trains].
+    /// The model to train. Language models: gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m or
+    /// llama:360m. Tabular models: linear, mlp, or mlp:16 (hidden units); or with all layer sizes, such as
+    /// mlp:64-32-10, cnn:8x1-8-10 or logistic:14 [default: gpt:tiny for text, mlp for tables, or the model of
+    /// --from].
     #[arg(long, conflicts_with = "manifest")]
     pub model: Option<String>,
-    /// Texts (plain, gzip or zstd, JSON or Parquet with a column "text", or a folder of them), or tables (CSV, LIBSVM, IDX), to
-    /// train on.
+    /// The training dataset: text (plain, gzip or zstd files, JSON or Parquet with a "text" column, or a
+    /// folder of these) or tables (CSV, Excel, Parquet, LIBSVM, IDX).
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
-    /// A Hugging Face tokenizer.json [default: bytes are tokens].
+    /// A Hugging Face tokenizer.json [default: byte-level tokens].
     #[arg(long, value_name = "FILE")]
     pub tokenizer: Option<PathBuf>,
-    /// Start from a model (a Hugging Face folder of a GPT-2, Llama, Mistral, Qwen2, Qwen3 or SmolLM3, or what `import` printed), or go on from the
-    /// newest certified state of a session: its name, the beginning of its id, or its folder.
+    /// Fine-tune a pretrained model, or continue from another session. Give a Hugging Face folder (GPT-2,
+    /// Llama, Mistral, Qwen2, Qwen3 or SmolLM3), the path that `import` printed, or a session's name, id
+    /// prefix or folder.
     ///
-    /// A session's folder is verified first. The new session has the other one's model, method and data, and its numbers
-    /// unless told otherwise, takes its parameters and their momentum bit for bit, and goes on
-    /// with its samples, its count of tokens and so its learning rate. Its manifest names where it comes
-    /// from; nobody of the other session is a member or votes until they join. --stop-at and --tokens count from the
-    /// other session's beginning.
+    /// A session is verified first, and the new one starts from its latest certified state. It inherits the
+    /// model, method and dataset, and the hyperparameters unless you override them. Parameters and outer
+    /// momentum are copied bit for bit, and the position in the dataset, the token count and the learning
+    /// rate schedule continue. The new manifest records its parent. Members and voters are not inherited and
+    /// must join again. --stop-at and --tokens count from the start of the parent session.
     #[arg(long, value_name = "DIR|SESSION", conflicts_with = "manifest")]
     pub from: Option<PathBuf>,
-    /// Train on so many tokens of a model after --from at once, each of which takes memory [default: its positions, 2048 at most, or what
-    /// `import` was told].
+    /// Sequence length for fine-tuning the model of --from. Shorter sequences need less memory [default: the
+    /// model's context length, at most 2048, or the value given to `import`].
     #[arg(long, value_name = "TOKENS", requires = "from")]
     pub context: Option<usize>,
-    /// Leave a model after --from as it is, and train adapters of RANK beside its matrices (LoRA): they take a small part of the
-    /// memory and of the bytes [default rank: 16].
+    /// Fine-tune with LoRA: freeze the model of --from and train adapters of this rank, which needs far less
+    /// memory and bandwidth [default rank: 16].
     #[arg(long, value_name = "RANK", requires = "from", num_args = 0..=1, default_missing_value = "16",
         value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub lora: Option<u16>,
-    /// Who votes: elected (this key at first, then 4 to 16 of those who contribute and --stand), steward
-    /// (this key alone, for good), or named:KEY,KEY,...
+    /// Which peers vote on blocks: elected (this peer at first, then 4 to 16 contributors that run with
+    /// --candidate), sole-voter (always this peer alone), or named:KEY,KEY,...
     #[arg(long, default_value = "elected", conflicts_with = "manifest")]
     pub committee: String,
-    /// Let anyone join who reaches a peer; otherwise an invitation is needed.
+    /// Let any peer join without an invitation.
     #[arg(long, conflicts_with = "manifest")]
     pub open: bool,
-    /// How the peers train together: tern-loco, tern-loco-thin, streaming-diloco, sparse-loco, muloco, co2 or ef21; spsa or fzoo, a byte
-    /// a sample, for small models and for fine-tuning; fedcompass or fedavg for houses with data of their own
-    /// (--private), of which this one coordinates with fedcompass [default: tern-loco; muloco for tables, from 50 million parameters on,
-    /// and with --private, --codec, --combine or noise; for a model after --from streaming-diloco; a session after --from has its own].
+    /// The distributed training method. Low-communication methods: tern-loco, tern-loco-thin,
+    /// streaming-diloco, sparse-loco, muloco, co2 or ef21. Zeroth-order methods, which send one byte per
+    /// sample and suit small models and fine-tuning: spsa or fzoo. Federated methods, which need --private:
+    /// fedavg, or fedcompass with this peer as the coordinator [default: tern-loco; muloco for tables, for
+    /// models of 50 million parameters or more, and with --private, --codec, --aggregation or
+    /// --privacy-budget; streaming-diloco for fine-tuning; the parent's method when --from names a session].
     #[arg(long, value_name = "METHOD", conflicts_with = "manifest")]
     pub method: Option<MethodName>,
-    /// Inner steps between two exchanges of a fragment (H); with ef21 batches of one gradient, with fedcompass the most that
-    /// a house is given.
+    /// Local steps between two synchronizations of a model fragment (H in DiLoCo). With ef21, the number of
+    /// batches per gradient; with fedcompass, the maximum number of local steps assigned to a site.
     #[arg(long, value_name = "H", conflicts_with = "manifest")]
     pub period: Option<u32>,
-    /// Encoding of the exchanged updates: e3m0, f32, stat2, int2 to int8 (not with ef21); with tern-loco, sparse-loco and ef21 also
-    /// ternary-336, sign, top-64/4096-stat2 and the like, rand-1/64, which leave out what is sent later.
+    /// Compression of the exchanged updates. f32 is uncompressed; e3m0, stat2 and int2 to int8 are quantized
+    /// (not with ef21). tern-loco, sparse-loco and ef21 also accept codecs that rely on error feedback, such
+    /// as ternary-336, sign, top-64/4096-stat2 and rand-1/64.
     #[arg(long, value_name = "CODEC", conflicts_with = "manifest")]
     pub codec: Option<Codec>,
-    /// The step size of ef21 [default: for a logistic regression what its rows' smoothness allows].
+    /// The step size of ef21 [default: for logistic regression, derived from the smoothness constant of the
+    /// data].
     #[arg(long, conflicts_with = "manifest")]
     pub gamma: Option<f32>,
-    /// Draw each house's steps back towards the parameters that they began with (FedProx's term), by MU for each unit of learning
-    /// rate, with fedavg and fedcompass.
+    /// The coefficient of the FedProx proximal term, which pulls each site's local steps towards the global
+    /// model (fedavg and fedcompass only).
     #[arg(long, value_name = "MU", conflicts_with = "manifest")]
     pub proximal: Option<f32>,
-    /// What becomes of the updates of a slot: mean, radial-directional, median, or trimmed-mean-0.1 (without a tenth at either end), which
-    /// a few members cannot move; these two where the members are named. With fedavg and fedcompass also fedhyper-g, -sl, -cl or -g-cl:
-    /// rates grow while rounds agree.
-    #[arg(long, value_name = "HOW", conflicts_with = "manifest")]
+    /// How the updates of a slot are aggregated: mean, radial-directional, median, or trimmed-mean-0.1 (drops
+    /// 10% at each end). The last two are Byzantine-robust and need named members. fedavg and fedcompass also
+    /// accept FedHyper's adaptive learning rates: fedhyper-g, -sl, -cl or -g-cl.
+    #[arg(long = "aggregation", alias = "combine", value_name = "RULE", conflicts_with = "manifest")]
     pub combine: Option<Combine>,
-    /// Whether a slot waits for all of those drawn to it (uniform), or closes soon after half of them contributed and
-    /// counts the others later (decoupled) [default: uniform, or that of the session after --from].
+    /// Whether a slot waits for all selected peers (uniform), or closes soon after half of them have
+    /// contributed and counts the stragglers later (decoupled) [default: uniform, or the setting of the
+    /// session given with --from].
     #[arg(long, value_enum, conflicts_with = "manifest")]
     pub pacing: Option<PacingName>,
-    /// The token budget that the learning rate is planned for.
+    /// The length of the learning rate schedule, in tokens.
     #[arg(long, conflicts_with = "manifest", value_parser = quantity::count)]
     pub tokens: Option<u64>,
-    /// End after so many passes through the texts, and plan the learning rate for them [default: it goes on; of a model after --from the
-    /// rate is planned for 1].
+    /// Stop after this many epochs, and fit the learning rate schedule to them [default: never stop; when
+    /// fine-tuning, the schedule lasts 1 epoch].
     #[arg(long, value_name = "N", conflicts_with_all = ["tokens", "stop_at", "manifest"], value_parser = clap::value_parser!(u32).range(1..))]
     pub epochs: Option<u32>,
-    /// Counted tokens at which the session ends [default: it goes on].
+    /// Stop once this many tokens have been counted [default: never stop].
     #[arg(long, conflicts_with = "manifest", value_parser = quantity::count)]
     pub stop_at: Option<u64>,
-    /// AdamW's peak learning rate (under tern-loco and muloco that of embeddings, gains and biases; Muon's is in the manifest, but the same for a
-    /// model after --from); with spsa and fzoo the rate of their steps.
+    /// The peak learning rate of AdamW. With tern-loco and muloco it applies to embeddings, gains and biases;
+    /// Muon's learning rate is set in the manifest, except in fine-tuning, where this value is used for both.
+    /// With spsa and fzoo, the learning rate of their steps.
     #[arg(long, conflicts_with = "manifest")]
     pub learning_rate: Option<f32>,
-    /// Samples of an inner step.
+    /// Batch size per peer.
     #[arg(long, conflicts_with = "manifest")]
     pub batch: Option<u32>,
-    /// Take everything but the name from a TOML file, such as --print-manifest prints; seed, data, committee and
-    /// admission may be left out of it.
+    /// Read the whole configuration except the name from a TOML file, in the format of --print-manifest. The
+    /// fields seed, data, committee and admission are optional.
     #[arg(long, value_name = "FILE")]
     pub manifest: Option<PathBuf>,
-    /// Print the manifest as TOML and do nothing else.
+    /// Print the manifest as TOML and exit.
     #[arg(long)]
     pub print_manifest: bool,
-    /// What is said of a table.
+    /// Options for tabular data.
     #[command(flatten)]
     pub table: TableArguments,
-    /// Mask every house's updates, so that only the sum of a round's ever becomes known, of 3 houses at least and 10 at most
-    /// (--method fedavg, which this implies).
+    /// Use secure aggregation: updates are masked so that only the sum of each round is revealed. A round has
+    /// 3 to 10 sites. Implies --method fedavg.
     #[arg(long, requires = "private", conflicts_with_all = ["codec", "manifest", "from"])]
     pub secure_aggregation: bool,
-    /// What leaves this house.
+    /// Differential privacy options.
     #[command(flatten)]
     pub privacy: PrivacyArguments,
-    /// Contributors to plan for: whether this machine and the slowest line admitted are enough for so many.
+    /// The expected number of training peers, used to check that this machine and the slowest allowed link
+    /// are sufficient.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub peers: u32,
-    /// Found it even if it does not fit by plan, or its outer step may diverge.
+    /// Create the session even if it exceeds the estimated memory or bandwidth, or its outer optimizer may
+    /// diverge.
     #[arg(long)]
     pub force: bool,
-    /// How this node runs.
+    /// Network and compute options.
     #[command(flatten)]
     pub network: NetworkArguments,
 }
@@ -216,7 +226,7 @@ fn masked(options: &NewArguments) -> Result<NewArguments, CommandError> {
             Ok(NewArguments { method, codec, ..options.clone() })
         }
         Some(method) => Err(CommandError::Usage(format!(
-            "--secure-aggregation goes with --method fedavg: with {method} an update would be known alone"
+            "--secure-aggregation requires --method fedavg; {method} would reveal individual updates"
         ))),
     }
 }
@@ -225,7 +235,7 @@ fn masked(options: &NewArguments) -> Result<NewArguments, CommandError> {
 fn check_stability(options: &NewArguments, manifest: &Manifest, output: Output) -> Result<(), CommandError> {
     match manifest.method.check_stability() {
         Err(unstable) if !options.force => {
-            Err(CommandError::Usage(format!("{unstable}. --force founds the session all the same")))
+            Err(CommandError::Usage(format!("{unstable}. Use --force to create the session anyway")))
         }
         Err(unstable) => {
             output.note(&format!("note: {unstable}"));
@@ -242,11 +252,11 @@ fn check_name(folder: &Folder, manifest: &Manifest) -> Result<(), CommandError> 
     };
     let Some(other) = folder.sessions()?.into_iter().find(taken) else { return Ok(()) };
     let what = match kept::has_left(&other) {
-        true => "this peer left it, and its folder is still there",
+        true => "this peer left it, but its folder still exists",
         false => "`driftless run` resumes it",
     };
     Err(CommandError::Failed(format!(
-        "there is a session called {} in {}: {what}; another one needs another name",
+        "a session called {} already exists in {} ({what}); choose another name for the new one",
         manifest.name,
         folder.path().display()
     )))
@@ -257,7 +267,8 @@ fn warn_of_bytes(manifest: &Manifest, output: Output) {
     let Some(vocabulary) = manifest.model.vocabulary() else { return };
     if manifest.tokenizer.is_none() && vocabulary > 256 {
         output.note(&format!(
-            "warning: without --tokenizer bytes are tokens: 256 of the model's {vocabulary} are ever used"
+            "warning: without --tokenizer the text is tokenized as bytes, so only 256 of the model's \
+             {vocabulary} tokens are used"
         ));
     }
 }
@@ -273,17 +284,19 @@ pub(crate) fn warn_of_seats(manifest: &Manifest, output: Output) {
     if let Committee::Elected { .. } = manifest.committee {
         // In a closed session the founder says who may.
         let guests = if manifest.data.is_private() && manifest.rules >= TABLE_RULES {
-            "whom it invited with --role vote and who "
+            "were invited with --role vote and "
         } else {
             "who "
         };
         output.note(&format!(
-            "note: this peer decides alone until three others qualify for a seat: those {guests}joined with \
-             --stand, after 64 slots; until then nothing is decided while it is away"
+            "note: this peer is the only voter until three others qualify, which peers that {guests}joined \
+             with --candidate do after 64 slots; until then the session pauses whenever this peer is offline"
         ));
     }
     let seats = manifest.committee.founding_seats().len();
     if seats > 1 && manifest.committee.needs_every_seat() {
-        output.note(&format!("note: all {seats} voters are needed: while one is away, nothing is decided"));
+        output.note(&format!(
+            "note: all {seats} voters are needed for a quorum, so the session pauses whenever one is offline"
+        ));
     }
 }

@@ -24,50 +24,62 @@ const MOST_TIMES: u64 = 10;
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Tables")]
 pub struct TableArguments {
-    /// The column that is learned [default: one called label, target, class, y, diagnosis or outcome, or the last].
+    /// The column to predict [default: a column called label, target, class, y, diagnosis or outcome,
+    /// otherwise the last one].
     #[arg(long, value_name = "NAME")]
     pub label: Option<String>,
-    /// Classes of the label that other houses have and this table lacks.
+    /// Additional classes that occur at other sites but not in this table.
     #[arg(long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
     pub classes: Vec<String>,
-    /// What each column means, as TOML such as --print-manifest shows under data.table.schema [default: drawn from the rows].
+    /// A TOML file that describes the columns, in the format that --print-manifest shows under
+    /// data.table.schema [default: inferred from the data].
     #[arg(long, value_name = "FILE", conflicts_with = "label")]
     pub schema: Option<PathBuf>,
-    /// Rows with gaps: refuse them, fill in the column's middle, or drop them.
-    #[arg(long, value_enum, value_name = "WHAT")]
+    /// What to do with rows that have missing values.
+    #[arg(long = "missing", alias = "gaps", value_enum, value_name = "ACTION")]
     pub gaps: Option<GapsName>,
-    /// Let all classes count the same, however frequent they are.
+    /// Weight the loss so that all classes count equally, however frequent they are.
     #[arg(long)]
     pub balance: bool,
-    /// Keep the rows, or the texts, here: whoever joins brings its own.
+    /// Create a federated session: the training data stays on this machine, and each peer that joins brings
+    /// its own.
     #[arg(long)]
     pub private: bool,
-    /// Let every house weigh the same, however many rows it has.
-    #[arg(long, requires = "private")]
+    /// Weight all sites equally instead of by their number of rows.
+    #[arg(long = "equal-weights", alias = "equal", requires = "private")]
     pub equal: bool,
-    /// Begin when so many contribute.
-    #[arg(long, value_name = "N", requires = "private", value_parser = clap::value_parser!(u16).range(1..=256))]
+    /// Start training only when this many sites have joined.
+    #[arg(long = "min-sites", alias = "start-with", value_name = "N", requires = "private", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub start_with: Option<u16>,
 }
 
-/// What becomes of rows with gaps.
+/// What to do with rows that have missing values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum GapsName {
-    /// They are refused, by line.
+    /// Fail, and report the line number.
     Refuse,
-    /// A missing number is the column's middle, a missing word none of the list.
+    /// Impute: a missing number becomes the column's mean, and a missing category matches none of the known
+    /// ones.
     Fill,
-    /// They are left out.
+    /// Drop the row.
     Drop,
 }
 
 /// Options that only tables have.
 pub(super) fn refuse_options(options: &NewArguments) -> Result<(), CommandError> {
     let TableArguments { label, classes, schema, gaps, balance, equal, start_with, .. } = &options.table;
-    match label.is_some() || !classes.is_empty() || schema.is_some() || gaps.is_some() || *balance || *equal || start_with.is_some() {
+    match label.is_some()
+        || !classes.is_empty()
+        || schema.is_some()
+        || gaps.is_some()
+        || *balance
+        || *equal
+        || start_with.is_some()
+    {
         true => Err(CommandError::Usage(
-            "--label, --classes, --schema, --gaps, --balance, --equal and --start-with are for tables: with other names than .csv, .xlsx \
-             and the like these need --model mlp or --model linear"
+            "--label, --classes, --schema, --missing, --balance, --equal-weights and --min-sites are for \
+             tables. If the data is a table without a usual extension such as .csv or .xlsx, add --model \
+             mlp or --model linear"
                 .into(),
         )),
         false => Ok(()),
@@ -91,7 +103,9 @@ pub(super) fn found(
     let mut preset = Overrides { method, ..overrides(options) }.apply(Manifest::preset_of_rows(model))?;
     if let (None, Some(gamma)) = (options.gamma, step_size::of_rows(&preset, &data)) {
         preset = Overrides { gamma: Some(gamma), ..Overrides::default() }.apply(preset)?;
-        output.note(&format!("note: by the rows' smoothness EF21 descends with gamma {gamma:e}"));
+        output.note(&format!(
+            "note: EF21 uses step size gamma = {gamma:e}, derived from the smoothness constant of the data"
+        ));
     }
     let rows = rows(options, options.table.private, data.samples(), output)?;
     let terms = terms_of(options, preset, signer)?;
@@ -126,13 +140,15 @@ fn schema(options: &NewArguments, wanted: &Wanted, output: Output) -> Result<Sch
 /// Where the rows are, and who gets to see them.
 fn rows(options: &NewArguments, private: bool, samples: u64, output: Output) -> Result<Rows, CommandError> {
     if private {
-        output.note("The rows stay here: whoever joins brings a table of its own, with --data FILE");
+        output.note(
+            "The rows stay on this machine. Each peer that joins brings its own table with --data FILE.",
+        );
         return Ok(Rows::Houses(houses(&options.table, samples)));
     }
     let files = terms::list_files(&options.data)?;
     let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
     output.note(&format!(
-        "note: whoever joins gets {} itself; with --private the rows stay here",
+        "note: every peer that joins receives a copy of {}; use --private to keep the rows on this machine",
         names.join(" and ")
     ));
     Ok(Rows::Shared { files, samples_per_epoch: samples })
@@ -175,11 +191,11 @@ fn read_schema(path: &Path) -> Result<Schema, CommandError> {
 /// Shows what everybody in the session will know of the rows.
 fn tell(described: &Described, output: Output) {
     output.note(&format!(
-        "{} rows. What follows goes into the session's manifest, which everybody who joins gets:",
+        "{} rows. The following goes into the session's manifest, which every peer that joins receives:",
         described.rows
     ));
     tables::lines(&described.schema).iter().for_each(|line| output.note(line));
     for out in &described.left_out {
-        output.note(&format!("left out: {}, since {}", out.name, out.reason));
+        output.note(&format!("ignoring column {}: {}", out.name, out.reason));
     }
 }

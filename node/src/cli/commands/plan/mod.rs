@@ -30,74 +30,80 @@ use shown::{object, text};
 /// Milliseconds between peers where nobody said otherwise.
 const LATENCY: u64 = 25;
 
-/// Foretell what a session costs: bytes, time, memory and disk by method and role.
+/// Estimate the traffic, time, memory and disk space of a session, for each method and role.
 ///
-/// Nothing runs, and nothing is read but what is typed. Of the methods that fit one is recommended; those that do
-/// not say why. Exit code 1 if none fits. docs/plan.md tells what is counted.
+/// The estimate uses only the given options; nothing is trained or read. One of the methods that fit is
+/// recommended, and for the others the reason is given. The exit code is 1 if no method fits.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless plan --model gpt:small --peers 8 --up 20Mbit --down 100Mbit \
                         --steps-per-second 4\n  driftless plan --model gpt:gpt2 --peers 32 --tokens 10G \
                         --method muloco --method sparse-loco --memory 16GB --json")]
 pub struct PlanArguments {
-    /// What is trained: gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m or llama:360m.
+    /// The model to train: gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m or llama:360m.
     #[arg(long, default_value = "gpt:tiny")]
     pub model: String,
-    /// How the peers train together, as often as wanted [default: all methods, compared].
+    /// A training method to estimate; may be repeated [default: compare all methods].
     #[arg(long, value_name = "METHOD")]
     pub method: Vec<MethodName>,
-    /// Peers that train.
+    /// Number of training peers.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub peers: u32,
-    /// How many of them vote [default: all, at most 16].
+    /// Number of training peers that also vote [default: all, at most 16].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=16))]
     pub voters: Option<u32>,
-    /// Peers that only follow.
+    /// Number of peers that follow without training.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=4096))]
     pub followers: u32,
-    /// What each peer's line sends.
+    /// Upload bandwidth per peer.
     #[arg(long, value_name = "RATE", default_value = "20Mbit")]
     pub up: Rate,
-    /// What it receives.
+    /// Download bandwidth per peer.
     #[arg(long, value_name = "RATE", default_value = "100Mbit")]
     pub down: Rate,
-    /// What a voter's line sends, if that differs.
+    /// Upload bandwidth per voter [default: the value of --up].
     #[arg(long, value_name = "RATE")]
     pub voter_up: Option<Rate>,
-    /// What a voter's line receives, if that differs.
+    /// Download bandwidth per voter [default: the value of --down].
     #[arg(long, value_name = "RATE")]
     pub voter_down: Option<Rate>,
-    /// Milliseconds from one peer to another.
+    /// One-way latency between peers, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 25, value_parser = latency)]
     pub latency: u64,
-    /// Inner steps of a peer in a second while it waits for nothing: what `bench` measures, by batch and context.
+    /// Training steps per second of one peer when it is not waiting: the tokens per second from `bench`,
+    /// divided by batch size times sequence length.
     #[arg(long, value_name = "STEPS", default_value_t = 1.0)]
     pub steps_per_second: f64,
-    /// Tokens to count, such as 10G [default: the model's].
+    /// Total number of training tokens, such as 10G [default: the model's].
     #[arg(long, value_parser = quantity::budget)]
     pub tokens: Option<u64>,
-    /// Inner steps between two exchanges of a fragment (H) [default: the model's].
+    /// Local steps between two synchronizations of a model fragment (H in DiLoCo) [default: the model's].
     #[arg(long, value_name = "H")]
     pub period: Option<u32>,
-    /// Samples of an inner step [default: the model's].
+    /// Batch size per peer [default: the model's].
     #[arg(long)]
     pub batch: Option<u32>,
-    /// Compute threads of a peer: each has activations of its own.
+    /// CPU threads per peer; each thread stores its own activations.
     #[arg(long, default_value = "1", value_parser = threads)]
     pub threads: usize,
-    /// Memory of each peer, such as 16GB [default: as much as it takes].
+    /// Memory per peer, such as 16GB [default: unlimited].
     #[arg(long, value_name = "BYTES", value_parser = size)]
     pub memory: Option<u64>,
-    /// Disk of each peer [default: as much as it takes].
+    /// Disk space per peer [default: unlimited].
     #[arg(long, value_name = "BYTES", value_parser = size)]
     pub disk: Option<u64>,
-    /// Show what epsilon updates come to with noise of so many clips (`--privacy-noise` of `new` and `join`).
-    #[arg(long, value_name = "CLIPS")]
+    /// Also show the differential privacy cost (epsilon) for this noise multiplier (`--privacy-noise` of
+    /// `new` and `join`).
+    #[arg(long, value_name = "MULTIPLIER")]
     pub dp: Option<f64>,
 }
 
 fn latency(text: &str) -> Result<u64, String> {
     let millis = quantity::span_in(Span::millis(1), text)?.0 / 1000;
-    if millis <= 10_000 { Ok(millis) } else { Err("a latency is 10s at most, such as 25ms".into()) }
+    if millis <= 10_000 {
+        Ok(millis)
+    } else {
+        Err("the latency must be at most 10s, for example 25ms".into())
+    }
 }
 
 /// One method, planned.
@@ -155,7 +161,7 @@ fn tell_privacy(noise: f64, output: Output) -> Result<(), CommandError> {
         let epsilon = terms.epsilon(updates);
         let object = json!({"event": "privacy", "noise": noise, "updates": updates, "epsilon": epsilon, "delta": terms.delta});
         output.result(&object, || {
-            format!("{updates} updates with noise {noise}: epsilon {epsilon:.2} at delta 1e-5")
+            format!("{updates} updates with noise multiplier {noise}: epsilon {epsilon:.2} at delta 1e-5")
         });
     }
     Ok(())
@@ -197,17 +203,18 @@ pub(crate) fn check(
     }
     let reasons = misfits.join("; ");
     if options.force {
-        output.note(&format!("warning: by plan this session does not fit: {reasons}"));
+        output.note(&format!("warning: by the estimate, this session does not fit: {reasons}"));
         return Ok(());
     }
     let method = options.manifest.is_none().then(|| super::new::founding::method(options, &manifest.model));
     let near = match nearest(manifest, method, &around, limits) {
         Some(Nearest::Contributors(count)) => format!("With --peers {count} it fits"),
         Some(near) => near.to_string(),
-        None => "Nothing near it fits".into(),
+        None => "No similar configuration fits".into(),
     };
     Err(CommandError::Failed(format!(
-        "with {contributors} peers this session does not fit: {reasons}. {near}; --force founds it all the same"
+        "with {contributors} peers this session does not fit: {reasons}. {near}; use --force to create it \
+         anyway"
     )))
 }
 
@@ -215,8 +222,8 @@ fn short(manifest: &Manifest, plan: &Plan, contributors: u32) -> String {
     let needs = &plan.roles.voter;
     let size = |count: f64| bytes(count as u64);
     format!(
-        "plan: with {contributors} peers each sends {} and receives {} every {} steps ({}), and takes {} of memory \
-         and {} of disk; `driftless plan` tells more",
+        "plan: with {contributors} peers, each sends {} and receives {} every {} steps ({}), and needs {} \
+         of memory and {} of disk; see `driftless plan` for details",
         size(needs.bytes.blobs_sent * plan.blobs.len() as f64),
         size(needs.bytes.blobs_received * plan.blobs.len() as f64),
         plan.steps,
@@ -230,7 +237,7 @@ fn refusal(planned: &Planned, around: &Circumstances, limits: Limits) -> String 
     let Planned { name, manifest, misfits, .. } = planned;
     let near = match nearest(manifest, Some(*name), around, limits) {
         Some(near) => near.to_string(),
-        None => "nothing near it does".into(),
+        None => "no similar configuration fits".into(),
     };
     format!("{name} does not fit: {}. {}", misfits.join("; "), sentence(&near))
 }
@@ -267,11 +274,14 @@ fn manifest(options: &PlanArguments, name: MethodName) -> Result<Manifest, Comma
 fn circumstances(options: &PlanArguments, tokens: u64) -> Result<Circumstances, CommandError> {
     let steps = options.steps_per_second;
     if !(1e-6..=1e6).contains(&steps) {
-        return Err(CommandError::Usage("--steps-per-second is a number from 0.000001 to 1000000".into()));
+        return Err(CommandError::Usage("--steps-per-second must be between 0.000001 and 1000000".into()));
     }
     let voters = options.voters.unwrap_or(options.peers.min(MAX_SEATS as u32));
     if voters > options.peers {
-        return Err(CommandError::Usage(format!("--voters {voters}: there are {} peers", options.peers)));
+        return Err(CommandError::Usage(format!(
+            "--voters {voters} is more than the number of peers ({})",
+            options.peers
+        )));
     }
     let line = Line { up: options.up, down: options.down };
     let voter =

@@ -63,7 +63,7 @@ pub(super) fn text(options: &PlanArguments, planned: &[Planned], around: &Circum
             options.model, planned[0].plan.parameters, around.tokens
         ),
         format!(
-            "{} up, {} down, {} ms; {} steps a second of {} x {} tokens",
+            "{} up, {} down, {} ms latency; {} steps per second, batches of {} x {} tokens",
             options.up,
             options.down,
             options.latency,
@@ -74,7 +74,7 @@ pub(super) fn text(options: &PlanArguments, planned: &[Planned], around: &Circum
         String::new(),
         format!(
             "{:<18}{:>5}{:>9}{:>11}{:>14}{:>14}{:>9}{:>14}{:>7}",
-            "method", "H", "streams", "blob", "exchange", "covered", "trains", "time", "loss"
+            "method", "H", "streams", "update", "exchange", "overlap", "util.", "time", "loss"
         ),
     ];
     lines.extend(planned.iter().map(row));
@@ -98,8 +98,8 @@ pub(super) fn text(options: &PlanArguments, planned: &[Planned], around: &Circum
         let a_day = plan.roles.voter.disk.written_a_day;
         if a_day > around.writes_per_day {
             lines.push(format!(
-                "note: {name} writes {} of contributions a day, more than the {} of --writes-per-day: snapshots get \
-                 rare, and what came since them has to stay",
+                "note: {name} writes {} of contributions per day, which exceeds --writes-per-day ({}); \
+                 snapshots will be less frequent, and more contributions will stay on disk",
                 bytes(a_day),
                 bytes(around.writes_per_day)
             ));

@@ -311,7 +311,7 @@ impl Totals {
     pub fn so_far(&self) -> String {
         let height = self.heights.last_key_value().map_or(0, |(height, _)| *height);
         let digests = match self.contradictions.as_slice() {
-            [] => "with one digest for every height".to_string(),
+            [] => "with matching digests at every height".to_string(),
             [first, ..] => format!("with different digests at height {first}"),
         };
         format!("at height {height} and {} of {} tokens, {digests}", self.tokens(), self.facts.stop_at)
@@ -333,7 +333,7 @@ fn waiting_word(reason: &str) -> &'static str {
         (Waiting::Quorum, "no quorum"),
         (Waiting::CatchUp, "catching up"),
         (Waiting::Repair, "repairing"),
-        (Waiting::Barred, "an older copy"),
+        (Waiting::Barred, "outdated copy"),
         (Waiting::Turn, "no lease yet"),
     ];
     let word = words.into_iter().find(|(waiting, _)| waiting_for(*waiting) == reason);
