@@ -150,7 +150,7 @@ impl World {
             && snapshot.pages().any(|page| Hash::of(page.bytes()) != page.hash())
         {
             let (life, input) =
-                (self.peers[peer].life, Input::StateDamaged("a page changed in memory".into()));
+                (self.peers[peer].life, Input::StateDamaged("a page was corrupted in memory".into()));
             self.schedule(self.now, Happening::Input { peer, life, input: Box::new(input) });
             return Ok(());
         }
@@ -161,7 +161,7 @@ impl World {
         let order = std::iter::once(peer).chain(0..peers.len());
         let mut find = |root: &Hash| {
             let found = order.clone().find_map(|index| read(&peers[index].disk, root).ok());
-            found.ok_or_else(|| "on nobody's disk".to_owned())
+            found.ok_or_else(|| "not on any peer's disk".to_owned())
         };
         let seen = self.checkers.persisted(peers[peer].key, &record, &mut find);
         seen.map_err(|broken| self.violation(peer, broken))?;

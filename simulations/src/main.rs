@@ -1,14 +1,15 @@
-//! `driftless-sim`: Driftless in virtual time.
+//! The `driftless-sim` program: parses the command line and runs a subcommand.
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use driftless_sim::commands::{self, CommandError};
 
-/// Driftless in virtual time: the product's protocol on simulated networks and disks.
+/// A deterministic simulator for Driftless: runs the real protocol on simulated networks and disks, in
+/// virtual time.
 #[derive(Debug, Parser)]
 #[command(name = "driftless-sim", version)]
-#[command(after_help = "Exit codes: 0 done, 1 failed, 2 wrong use.")]
+#[command(after_help = "Exit codes: 0 success, 1 failure, 2 usage error.")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -16,57 +17,65 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run one simulated session and check every promise at every step
+    /// Run one simulated session and check every invariant at every step
     #[command(
         after_help = "Examples:\n  driftless-sim run simulations/scenarios/home-volunteers.toml\n  driftless-sim \
-        run --peers 4 --seed 7 --loss 200 --crashes 5\n\nA scenario leaves a folder with events, tables and \
-        report.html; docs/scenarios.md is its reference. \
-        --json prints {\"event\":\"summary\",...} as its last line. The same seed and options give the \
-        same trace."
+             run --peers 4 --seed 7 --loss 200 --crashes 5\n\nRunning a scenario writes a folder with \
+             events, tables and report.html; docs/scenarios.md describes the scenario format. With \
+             --json, the last line is {\"event\":\"summary\",...}. The same seed and options always give \
+             the same trace."
     )]
     Run(commands::run::Arguments),
     /// Run a scenario with every combination of values for some of its fields
     #[command(after_help = "Example:\n  driftless-sim sweep simulations/scenarios/lan-lab.toml --vary \
-        session.method.streaming-diloco.period=15,30 --vary seed=1,2,3\n\nFields are named by their path; \
-        peers.0.up is that of the first group of peers. Each run has its folder; sweep.csv and index.html \
-        tell of all. Started again, it goes on with the runs that are missing.")]
+         session.method.streaming-diloco.period=15,30 --vary seed=1,2,3\n\nFields are named by their \
+         path: peers.0.up is the upload bandwidth of the first group of peers. Each run gets its own \
+         folder, and sweep.csv and index.html summarize all runs. An interrupted sweep resumes with the \
+         missing runs when you start it again.")]
     Sweep(commands::sweep::Arguments),
-    /// Try random worlds until one breaks a promise, and make that one small
-    #[command(after_help = "Example:\n  driftless-sim search --seeds 1000 --first-seed 5000\n\nEach seed \
-        makes up a committee, peers, links, faults and wishes. A finding is a broken promise, a panic, or \
-        voters that do not come to the end. It is shrunk, and the command that replays it is printed.")]
+    /// Run random simulations until one violates an invariant, then shrink it
+    #[command(
+        after_help = "Example:\n  driftless-sim search --seeds 1000 --first-seed 5000\n\nEach seed generates a \
+         committee, peers, links, faults and user commands. A simulation fails if an invariant is \
+         violated, the code panics, or the voters do not finish. The failing simulation is shrunk, and \
+         the command that replays it is printed."
+    )]
     Search(commands::search::Arguments),
-    /// Let one seeded protocol bug live at a time, and search until a checker catches it
+    /// Enable one seeded protocol bug at a time, and search until a checker detects it
     #[cfg(feature = "mutants")]
     #[command(after_help = "Example:\n  driftless-sim mutants --only SkipsLock --shrink")]
     Mutants(commands::mutants::Arguments),
-    /// Write a real session down as a scenario: its terms, its peers with their speeds, who came and went
+    /// Convert a real session into a scenario: its configuration, its peers' speeds, and when they
+    /// joined and left
     #[command(
         after_help = "Example:\n  driftless demo --dir D && driftless-sim record D --out demo.toml && \
-        driftless-sim run demo.toml\n\nBlocks carry no wall clock: times are estimated from steps and speeds."
+             driftless-sim run demo.toml\n\nBlocks have no timestamps, so times are estimated from step \
+             counts and speeds."
     )]
     Record(commands::record::Arguments),
-    /// Compute a real session again: every contribution and every state of its chain
+    /// Recompute every contribution and every state of a real session
     #[command(
         after_help = "Examples:\n  driftless demo --dir D && driftless-sim replay D\n  driftless-sim replay \
-        D/peer-1 --threads 2 --certificates late\n\nIt names the first contribution or digest that differs. \
-        Contributions are the same on machines of one type only. What peers computed is in the chain where \
-        max_overrun is strict, as in a demo, and every slot counts all who were drawn."
+             D/peer-1 --threads 2 --certificates late\n\nReports the first contribution or digest that \
+             differs. Contributions are bit-identical only on the same type of machine. The chain records \
+             enough to recompute them only if max_overrun is strict, as in a demo, and every slot counts \
+             all selected peers."
     )]
     Replay(commands::replay::Arguments),
-    /// Print a hash of all that happens in each of the search's worlds
+    /// Print a hash of all events for each simulation of the search
     #[command(
-        after_help = "Example:\n  driftless-sim traces --seeds 200 > before.txt\n\nA change that only moves code leaves every line as it is."
+        after_help = "Example:\n  driftless-sim traces --seeds 200 > before.txt\n\nA refactoring that preserves \
+             behaviour leaves every line unchanged."
     )]
     Traces(commands::traces::Arguments),
-    /// Compute a trace of FedCompass's reference implementation again, event by event
+    /// Replay a trace of FedCompass's reference implementation, event by event
     #[command(
-        after_help = "Example:\n  driftless-sim replay-fedcompass simulations/traces/fedcompass.json --json\n\nThe last \
-        line has \"unequal\", \"time_deviation\" and \"model_deviation\". Exit code 1: a field differs, or a \
-        deviation is above 1e-9."
+        after_help = "Example:\n  driftless-sim replay-fedcompass simulations/traces/fedcompass.json --json\n\nThe \
+             last line has \"unequal\", \"time_deviation\" and \"model_deviation\". The exit code is 1 \
+             if a field differs or a deviation is above 1e-9."
     )]
     ReplayFedcompass(commands::replay_fedcompass::Arguments),
-    /// Make a paper's table again and print it beside the paper's figures
+    /// Reproduce a table from a paper and print it beside the published values
     #[command(subcommand)]
     Table(commands::table::Table),
 }

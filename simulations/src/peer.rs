@@ -24,7 +24,7 @@ use crate::setup::PeerSetup;
 
 /// Why a world could not be set up.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("this world cannot start: {0}")]
+#[error("cannot start the simulation: {0}")]
 pub struct SetupError(pub String);
 
 /// Bytes of one peer.

@@ -28,12 +28,12 @@ pub struct SessionFolder {
 pub enum FolderError {
     /// No session is there.
     #[error(
-        "{} is no session's folder: it holds no manifest with a chain. Name DIR/sessions/ID, a node's DIR with \
-         one session, or the folder of `driftless demo --dir`", .0.display()
+        "{} is not a session folder: it has no manifest with a chain. Specify DIR/sessions/ID, a node's \
+         DIR with one session, or the folder of `driftless demo --dir`", .0.display()
     )]
     NoSession(PathBuf),
     /// More than one is.
-    #[error("{} holds several sessions, name one of them:{}", path.display(), list(sessions))]
+    #[error("{} contains several sessions; specify one of them:{}", path.display(), list(sessions))]
     Several {
         /// The folder.
         path: PathBuf,
@@ -135,7 +135,7 @@ fn read_chain(folder: &Path, session: Hash) -> Result<Vec<CertifiedBlock>, Folde
     for (first, path) in chain_files(folder)? {
         let incomplete = |reason: String| FolderError::Chain { path: path.clone(), reason };
         if let Some(path) = torn {
-            let reason = "it is damaged: `driftless verify` says where".into();
+            let reason = "the chain is damaged: run `driftless verify` to find where".into();
             return Err(FolderError::Chain { path, reason });
         }
         let bytes = read_at_most(&path, MAX_SEGMENT)?;
@@ -147,13 +147,16 @@ fn read_chain(folder: &Path, session: Hash) -> Result<Vec<CertifiedBlock>, Folde
         let next = chain.len() as u64 + 1;
         if first != next || segment.first != next || segment.after_gap {
             return Err(incomplete(format!(
-                "it begins at height {first}, block {next} is missing: this peer took a snapshot. A peer that \
-                 was there from the beginning has the whole chain"
+                "the chain begins at height {first} and block {next} is missing, because this peer \
+                 started from a snapshot. Use the folder of a peer that has the whole chain"
             )));
         }
         for (block, height) in segment.blocks.iter().zip(next..) {
             if block.block.height != height {
-                return Err(incomplete(format!("block {} follows, {height} is next", block.block.height)));
+                return Err(incomplete(format!(
+                    "found block {} where block {height} was expected",
+                    block.block.height
+                )));
             }
         }
         chain.extend(segment.blocks);
@@ -182,7 +185,7 @@ fn read_at_most(path: &Path, limit: u64) -> Result<Vec<u8>, FolderError> {
     let failed = |source| FolderError::File { path: path.to_owned(), source };
     let about = std::fs::metadata(path).map_err(failed)?;
     if !about.is_file() || about.len() > limit {
-        return Err(failed(std::io::Error::other("it is no file, or too long")));
+        return Err(failed(std::io::Error::other("it is not a regular file, or is too large")));
     }
     std::fs::read(path).map_err(failed)
 }

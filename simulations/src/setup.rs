@@ -182,7 +182,7 @@ impl Setup {
         let Preset { model, method, training } =
             Manifest::preset(model).map_err(|error| error.to_string())?;
         let shape = shape_of(&model);
-        let example = Example::of(&shape).ok_or("there is no data for such a model")?;
+        let example = Example::of(&shape).ok_or("the simulator has no dataset for this model")?;
         let samples = driftless_compute::Data::embedded(example.bytes, &shape, [0; 32])
             .map_err(|error| error.to_string())?
             .samples();

@@ -108,7 +108,7 @@ fn whoever_comes_late_is_told_and_a_table_that_moved_is_found() {
     first.event("block");
     let mut second = other.joins(&invitation, &other.table);
     second.until("a word on that", |line| {
-        line.to_string().contains("learning rate has come down: 10% is left")
+        line.to_string().contains("learning rate has fully decayed: 10% is left")
     });
     second.signal(libc::SIGINT);
     assert_eq!(second.wait(), Some(0));

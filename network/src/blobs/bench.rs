@@ -111,7 +111,8 @@ pub async fn run(
     let mut child = server.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
     let stdout = child.stdout.take().ok_or_else(|| BenchError::Server("no output".to_owned()))?;
     let mut lines = BufReader::new(stdout).lines();
-    let hello = lines.next_line().await?.ok_or_else(|| BenchError::Server("it said nothing".to_owned()))?;
+    let hello =
+        lines.next_line().await?.ok_or_else(|| BenchError::Server("it printed nothing".to_owned()))?;
     let hello: Hello =
         serde_json::from_str(&hello).map_err(|error| BenchError::Server(format!("{error}: {hello}")))?;
     let folder = options.folder.join("getter");

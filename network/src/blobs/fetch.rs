@@ -51,7 +51,7 @@ pub struct Fetched {
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
     /// Nobody would send a blob that long.
-    #[error("{length} bytes is more than a blob may have ({MAX_BLOB})")]
+    #[error("a blob of {length} bytes exceeds the limit of {MAX_BLOB}")]
     TooLong {
         /// The expected length.
         length: u64,
@@ -67,7 +67,7 @@ pub enum FetchError {
         expected: u64,
     },
     /// All sources failed, each for its own reason.
-    #[error("blob {root} is not to be had: {}", list(failures))]
+    #[error("cannot fetch blob {root}: {}", list(failures))]
     NoSource {
         /// The blob.
         root: Hash,

@@ -140,7 +140,8 @@ impl Partial {
     pub(crate) fn finish(&self) -> Result<(), StoreError> {
         let total = tree::group_count(self.len);
         if self.held() != total {
-            let missing = io::Error::other(format!("{} of {total} groups are verified", self.held()));
+            let missing =
+                io::Error::other(format!("only {} of {total} chunk groups are verified", self.held()));
             return Err(StoreError::io(&self.data_path, missing));
         }
         let files = self.files()?;

@@ -47,28 +47,28 @@ pub enum SourceError {
     #[error("not reachable: {0}")]
     Unreachable(String),
     /// Somebody answered who does not hold the expected key.
-    #[error("somebody else answers at its address")]
+    #[error("a different peer answers at its address")]
     WrongPeer,
     /// It does not admit us.
-    #[error("it refuses us")]
+    #[error("it refused the connection")]
     Refused,
     /// It does not have the blob.
     #[error("it does not have the blob")]
     NotFound,
     /// It has a blob of that root with another length: the expected length is wrong.
-    #[error("it knows another length for this blob")]
+    #[error("it reports a different length for this blob")]
     WrongLength,
     /// It serves too many others now.
     #[error("it is busy")]
     Busy,
     /// It sent bytes that do not belong to the blob. This is proof: it lies or its disk is damaged.
-    #[error("it sent a wrong byte in group {group}")]
+    #[error("it sent corrupt data in chunk group {group}")]
     WrongByte {
         /// The 16 KiB group that failed the check.
         group: u64,
     },
     /// The stream ended before the blob did.
-    #[error("it stopped in the middle")]
+    #[error("it stopped in the middle of the transfer")]
     Truncated,
     /// Nothing arrived for too long.
     #[error("nothing arrived for {0:?}")]
@@ -77,7 +77,7 @@ pub enum SourceError {
     #[error("its disk failed")]
     Failed,
     /// It does not speak this protocol properly.
-    #[error("it broke the protocol")]
+    #[error("it violated the protocol")]
     Malformed,
     /// The connection was lost.
     #[error("connection lost: {0}")]

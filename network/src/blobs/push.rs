@@ -38,10 +38,10 @@ pub enum PushError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The other side does not want it.
-    #[error("it does not want the blob")]
+    #[error("it declined the blob")]
     Declined,
     /// An empty blob is known by everybody.
-    #[error("an empty blob is not pushed")]
+    #[error("an empty blob cannot be pushed")]
     Empty,
     /// The other side or the way to it failed.
     #[error(transparent)]

@@ -43,7 +43,7 @@ pub enum StoreError {
         folder: PathBuf,
     },
     /// The file's bytes do not hash to its name.
-    #[error("blob {root} is damaged: {} hashes to {found}", path.display())]
+    #[error("blob {root} is corrupt: {} hashes to {found}", path.display())]
     Corrupt {
         /// Its name.
         root: Hash,

@@ -35,7 +35,7 @@ pub(crate) const SEND_WINDOW: u64 = 8 << 20;
 
 /// The data plane's keys could not be turned into a TLS configuration.
 #[derive(Debug, thiserror::Error)]
-#[error("no TLS identity: {0}")]
+#[error("cannot create the TLS identity: {0}")]
 pub struct IdentityError(String);
 
 impl IdentityError {

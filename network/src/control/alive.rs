@@ -116,7 +116,7 @@ impl NetworkBehaviour for Behaviour {
             // The others' turn comes with the next looks.
             self.look.reset_immediately();
             self.awaited.remove(&connection);
-            tracing::info!(peer = %peer_id, "it does not answer: closing a connection");
+            tracing::info!(peer = %peer_id, "the peer does not answer: closing a connection");
             return Poll::Ready(ToSwarm::CloseConnection {
                 peer_id,
                 connection: CloseConnection::One(connection),

@@ -20,7 +20,7 @@ use super::wrap::leave_connections_to;
 pub(crate) struct Server(server::Behaviour, HashSet<ConnectionId>);
 
 #[derive(Debug, thiserror::Error)]
-#[error("only addresses that lead anywhere are checked")]
+#[error("only routable addresses are checked")]
 struct TooNear;
 
 impl NetworkBehaviour for Server {

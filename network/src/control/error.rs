@@ -42,13 +42,13 @@ pub enum ControlError {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SendError {
     /// The peer's queue is full: it reads more slowly than this peer writes.
-    #[error("the queue of this peer is full")]
+    #[error("the send queue for this peer is full")]
     Full,
     /// There is no connection with the peer.
-    #[error("not connected with this peer")]
+    #[error("not connected to this peer")]
     NotConnected,
     /// The message is longer than any peer would read.
-    #[error("a message of {found} bytes, at most {limit} are allowed")]
+    #[error("the message has {found} bytes, but the limit is {limit}")]
     TooLong {
         /// Its bytes.
         found: usize,
@@ -61,13 +61,13 @@ pub enum SendError {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RequestError {
     /// There is no connection with the peer.
-    #[error("not connected with this peer")]
+    #[error("not connected to this peer")]
     NotConnected,
     /// Too many requests of this peer are in progress.
     #[error("too many requests are in progress")]
     Busy,
     /// The request is longer than any peer would read.
-    #[error("a request of {found} bytes, at most {limit} are allowed")]
+    #[error("the request has {found} bytes, but the limit is {limit}")]
     TooLong {
         /// Its bytes.
         found: usize,
@@ -75,7 +75,7 @@ pub enum RequestError {
         limit: usize,
     },
     /// No reply within the time limit.
-    #[error("no reply in time")]
+    #[error("the request timed out")]
     Timeout,
     /// The other side declined to answer: it is busy or stopping, or the request was over its rate.
     #[error("the peer did not answer")]
@@ -84,10 +84,10 @@ pub enum RequestError {
     #[error("the connection closed before the reply was complete")]
     ConnectionClosed,
     /// The peer does not speak this protocol.
-    #[error("the peer does not speak the request protocol")]
+    #[error("the peer does not support the request protocol")]
     Unsupported,
     /// The reply broke the rules, for example its length limit.
-    #[error("the reply was refused: {0}")]
+    #[error("the reply is invalid: {0}")]
     BadReply(String),
     /// The control plane has stopped.
     #[error("the control plane has stopped")]

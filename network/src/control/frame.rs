@@ -60,10 +60,11 @@ where
     let Some(length) = read_prefix(io).await? else { return Ok(None) };
     if length & SAME as usize != 0 {
         let length = length & !(SAME as usize);
-        let session =
-            last.ok_or_else(|| invalid("a frame of the session before it, where none was".into()))?;
+        let session = last.ok_or_else(|| {
+            invalid("a frame refers to the previous frame's session, but there is no previous frame".into())
+        })?;
         if length > limit {
-            return Err(invalid(format!("a payload of {length} bytes, at most {limit} are allowed")));
+            return Err(invalid(format!("the payload has {length} bytes, but the limit is {limit}")));
         }
         return Ok(Some((session, read_payload(io, length).await?)));
     }
@@ -71,7 +72,7 @@ where
         return Err(invalid(format!("a frame of {length} bytes has no session id")));
     }
     if length - SESSION > limit {
-        return Err(invalid(format!("a payload of {} bytes, at most {limit} are allowed", length - SESSION)));
+        return Err(invalid(format!("the payload has {} bytes, but the limit is {limit}", length - SESSION)));
     }
     let mut session = [0; SESSION];
     io.read_exact(&mut session).await?;
@@ -130,7 +131,7 @@ impl Codec for RequestCodec {
     {
         let length = read_prefix(io).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
         if length > self.reply {
-            return Err(invalid(format!("a reply of {length} bytes, at most {} are allowed", self.reply)));
+            return Err(invalid(format!("the reply has {length} bytes, but the limit is {}", self.reply)));
         }
         read_payload(io, length).await
     }
@@ -151,7 +152,7 @@ impl Codec for RequestCodec {
     where
         T: AsyncWrite + Unpin + Send,
     {
-        let length = u32::try_from(reply.len()).map_err(|_| invalid("a reply beyond 4 GiB".into()))?;
+        let length = u32::try_from(reply.len()).map_err(|_| invalid("the reply exceeds 4 GiB".into()))?;
         io.write_all(&length.to_le_bytes()).await?;
         io.write_all(&reply).await
     }

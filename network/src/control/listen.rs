@@ -21,7 +21,7 @@ pub(crate) fn listen<B: NetworkBehaviour>(
     probe(&check(address)?).map_err(|source| refused(address, source))?;
     swarm.listen_on(address.clone()).map_err(|error| match error {
         TransportError::MultiaddrNotSupported(address) => {
-            ControlError::BadAddress { address, reason: "neither QUIC nor TCP".into() }
+            ControlError::BadAddress { address, reason: "the address is neither QUIC nor TCP".into() }
         }
         TransportError::Other(source) => refused(address, source),
     })
@@ -34,12 +34,12 @@ fn check(address: &Multiaddr) -> Result<Kind, ControlError> {
     let ip: IpAddr = match parts.next() {
         Some(Protocol::Ip4(ip)) => ip.into(),
         Some(Protocol::Ip6(ip)) => ip.into(),
-        _ => return Err(bad("it must start with /ip4/ or /ip6/ and a number")),
+        _ => return Err(bad("it must start with /ip4/ or /ip6/ and an IP address")),
     };
     let kind = match (parts.next(), parts.next()) {
         (Some(Protocol::Tcp(port)), None) => Kind::Tcp(SocketAddr::new(ip, port)),
         (Some(Protocol::Udp(port)), Some(Protocol::QuicV1)) => Kind::Quic(SocketAddr::new(ip, port)),
-        _ => return Err(bad("after the IP address comes /tcp/PORT or /udp/PORT/quic-v1")),
+        _ => return Err(bad("the IP address must be followed by /tcp/PORT or /udp/PORT/quic-v1")),
     };
     match parts.next() {
         None => Ok(kind),

@@ -60,9 +60,9 @@ fn origin_of(address: &Multiaddr) -> Origin {
 
 #[derive(Debug, thiserror::Error)]
 enum Full {
-    #[error("too many shake hands, in all or from there")]
+    #[error("too many handshakes are in progress, in total or from this address")]
     Handshakes,
-    #[error("too many are connected, in all or, of strangers, from there")]
+    #[error("too many connections, in total or from non-members at this address")]
     Connections,
 }
 

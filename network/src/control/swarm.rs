@@ -113,7 +113,7 @@ fn transport(keypair: &Keypair, meter: Arc<Meter>) -> Result<Boxed<(PeerId, Stre
     Ok(match dns::tokio::Transport::system(inner) {
         Ok(transport) => transport.boxed(),
         Err(error) => {
-            tracing::warn!(%error, "the system's resolver cannot be used: names in addresses may not resolve");
+            tracing::warn!(%error, "the system's DNS resolver cannot be used: host names in addresses may not resolve");
             let inner = sockets(keypair, meter)?;
             dns::tokio::Transport::custom(inner, dns::ResolverConfig::default(), dns::ResolverOpts::default())
                 .boxed()

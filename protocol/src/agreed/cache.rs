@@ -49,7 +49,7 @@ impl Cache {
     pub fn holdings(&self, to: Tell<'_>) {
         let signatures = entered(&self.signatures.0);
         let length = signatures.younger.len() + signatures.older.len();
-        tell(to, "signatures known to hold", length, SIGNATURES);
+        tell(to, "verified signatures", length, SIGNATURES);
         tell(to, "plans", entered(&self.plans).len(), PLANS);
     }
 

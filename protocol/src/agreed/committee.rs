@@ -54,10 +54,10 @@ impl QuorumRule {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CommitteeError {
     /// A named list is empty or has more than 16 keys.
-    #[error("a named committee has 1 to {MAX_SEATS} keys, this one has {0}")]
+    #[error("a named committee must have 1 to {MAX_SEATS} keys, but this one has {0}")]
     Size(usize),
     /// A named list is not sorted or names a key twice.
-    #[error("a named committee lists its keys in ascending order, each once")]
+    #[error("a named committee must list its keys in ascending order, without duplicates")]
     Order,
 }
 

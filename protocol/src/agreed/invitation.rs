@@ -93,28 +93,32 @@ impl std::fmt::Debug for Ticket {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvitationError {
     /// Some other text.
-    #[error("this is not an invitation: one starts with `{PREFIX}`")]
+    #[error("this is not an invitation: invitations start with `{PREFIX}`")]
     NotAnInvitation,
     /// An invitation of another format version.
-    #[error("an invitation of format {found}, this release reads 1: is it up to date?")]
+    #[error("the invitation has format {found}, but this release reads only format 1: update Driftless")]
     Version {
         /// The version, as written.
         found: String,
     },
     /// Longer than any invitation.
-    #[error("an invitation of {found} characters, at most {} are possible", Invitation::MAX_TEXT)]
+    #[error(
+        "the invitation has {found} characters, but the limit is {}: check that nothing else was pasted \
+         with it",
+        Invitation::MAX_TEXT
+    )]
     TooLong {
         /// Characters found.
         found: usize,
     },
     /// A character that no invitation has, or one too few.
-    #[error("the invitation is damaged at character {position}: was it copied whole?")]
+    #[error("the invitation is damaged at character {position}: check that it was copied whole")]
     Character {
         /// Where, counted from 1.
         position: usize,
     },
     /// A character was changed, lost or added.
-    #[error("the invitation's checksum does not match: was it copied whole?")]
+    #[error("the invitation's checksum does not match: check that it was copied whole")]
     Checksum,
     /// The checksum holds, the content does not.
     #[error(transparent)]

@@ -48,7 +48,7 @@ pub enum PageError {
         found: usize,
     },
     /// The bytes hash to another name.
-    #[error("page {expected}: its bytes hash to {found}")]
+    #[error("page {expected} is corrupt: its bytes hash to {found}")]
     Hash {
         /// The page's name.
         expected: Hash,
@@ -64,7 +64,7 @@ pub enum PageError {
         index: usize,
     },
     /// The number of pages is not the layout's.
-    #[error("{found} pages instead of {expected}")]
+    #[error("the state has {found} pages instead of {expected}")]
     Count {
         /// Pages expected.
         expected: usize,

@@ -17,7 +17,7 @@ impl<C> Decode<C> for Positions {
         let pieces = Vec::<Piece>::decode(decoder)?;
         match pieces.len() <= Positions::MAX_PIECES {
             true => Ok(Positions(pieces)),
-            false => Err(DecodeError::Other("more ranges of samples than a claim may have")),
+            false => Err(DecodeError::Other("the claim has too many sample ranges")),
         }
     }
 }

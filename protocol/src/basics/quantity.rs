@@ -13,7 +13,7 @@ pub fn size(text: &str) -> Result<u64, String> {
     let bytes = prefix(unit.strip_suffix(['B', 'b']).unwrap_or(unit)).and_then(|unit| scaled(number, unit));
     bytes
         .filter(|bytes| *bytes > 0)
-        .ok_or_else(|| "a size is a number with a unit, such as 64MiB, 0.5GB or 16G".into())
+        .ok_or_else(|| "expected a size with a unit, such as 64MiB, 0.5GB or 16G".into())
 }
 
 /// Tokens: `1500000`, `500k`, `1.5M`, `10G` or `10B`, `1e9`.
@@ -23,14 +23,14 @@ pub fn count(text: &str) -> Result<u64, String> {
     let is_fraction = unit.is_empty() && number.contains('.') && !number.contains(['e', 'E']);
     let unit = prefix(if unit.eq_ignore_ascii_case("b") { "g" } else { unit }).filter(|_| !is_fraction);
     unit.and_then(|unit| scaled(number, unit))
-        .ok_or_else(|| "a number of tokens is such as 1500000, 500k, 1.5M or 10G".into())
+        .ok_or_else(|| "expected a number of tokens, such as 1500000, 500k, 1.5M or 10G".into())
 }
 
 /// A [`count`] that a session can be planned for.
 pub fn budget(text: &str) -> Result<u64, String> {
     match count(text)? {
         tokens if (1..=1 << 60).contains(&tokens) => Ok(tokens),
-        _ => Err("a number of tokens is 1 to 2^60, such as 1.5M".into()),
+        _ => Err("the number of tokens must be 1 to 2^60, such as 1.5M".into()),
     }
 }
 
@@ -89,7 +89,7 @@ pub fn percent(text: &str) -> Result<u8, String> {
     };
     match percent {
         Some(percent @ 1..=100) => Ok(percent as u8),
-        _ => Err("a share is 1% to 100%, such as 50% or 0.5".into()),
+        _ => Err("expected a fraction from 1% to 100%, such as 50% or 0.5".into()),
     }
 }
 
@@ -131,7 +131,9 @@ pub mod field {
 
     /// Bytes in a second.
     pub fn speed<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
-        read(from, |text| super::speed(text).ok_or_else(|| "a rate is such as \"1Mbit\" or \"2MB\"".into()))
+        read(from, |text| {
+            super::speed(text).ok_or_else(|| "expected a bandwidth such as \"1Mbit\" or \"2MB\"".into())
+        })
     }
 
     /// Percent.
@@ -153,7 +155,7 @@ pub mod field {
         type Value = u64;
 
         fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-            f.write_str("a number, or one with its unit in quotes")
+            f.write_str("a number, or a quoted number with a unit")
         }
 
         fn visit_u64<E: de::Error>(self, value: u64) -> Result<u64, E> {

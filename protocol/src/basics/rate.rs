@@ -18,7 +18,7 @@ pub struct Rate(u64);
 
 /// Text that is not a [`Rate`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a rate; write for example 10Mbit, 500kbit, 2MB or unlimited")]
+#[error("{text:?} is not a valid bandwidth; write for example 10Mbit, 500kbit, 2MB or unlimited")]
 pub struct RateError {
     text: String,
 }

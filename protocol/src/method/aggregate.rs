@@ -81,10 +81,10 @@ pub enum MethodError {
     #[error(transparent)]
     Log(#[from] LogError),
     /// The values are so large that their norm is not finite.
-    #[error("the norm of its values is not finite")]
+    #[error("the update's norm is NaN or infinite")]
     Norm,
     /// The tokens up to this contribution overflow, or those of all add up to zero.
-    #[error("the tokens of the slot add up to zero or overflow")]
+    #[error("the slot's token counts add up to zero or overflow")]
     Tokens,
 }
 

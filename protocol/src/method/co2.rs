@@ -46,12 +46,12 @@ pub struct Co2 {
 /// Numbers with which a round's delay makes the outer step diverge, in the worst case.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 #[error(
-    "co2 with eta {eta} and beta {beta}{} diverges where the steps of a round reach the bottom of a valley: what is \
-     agreed comes a round late and overshoots, further each time. {}",
+    "co2 with eta {eta} and beta {beta}{} diverges when the inner steps of a round reach a minimum: the \
+     outer update is applied one round late and overshoots further each time. {}",
     if *penalty { "" } else { " and without `penalty`" },
     match nearest {
-        Some(nearest) => format!("The nearest that is stable: eta {nearest}"),
-        None => "No eta is stable with this beta: take a smaller one".into(),
+        Some(nearest) => format!("The nearest stable value is eta {nearest}"),
+        None => "No eta is stable with this beta: use a smaller beta".into(),
     }
 )]
 pub struct Unstable {
@@ -130,8 +130,8 @@ impl Co2 {
         need(within(0.0, 100.0, self.eta) && self.eta > 0.0, "eta", self.eta, "above 0 and at most 100")?;
         need(within(0.0, 0.999, self.beta), "beta", self.beta, "0 to 0.999")?;
         need(within(0.0, 1.0e6, self.phi) && self.phi > 0.0, "phi", self.phi, "above 0 and at most 1000000")?;
-        need(self.codec.is_possible(), "codec", self.codec, "one that can be named")?;
-        let lossy = "one that leaves nothing out (f32, e3m0, stat2, int2 to int8): CO2 has no error feedback";
+        need(self.codec.is_possible(), "codec", self.codec, "a codec with valid parameters")?;
+        let lossy = "a dense codec (f32, e3m0, stat2, int2 to int8), because CO2 has no error feedback";
         need(!self.codec.wants_error_feedback(), "codec", self.codec, lossy)
     }
 }
@@ -214,7 +214,7 @@ mod tests {
         }
         Co2 { beta: 0.2, penalty: true, ..CO2 }.check_stability().unwrap();
         let dilocos = Co2 { eta: 0.7, beta: 0.9, penalty: true, ..CO2 }.check_stability().unwrap_err();
-        assert!(dilocos.to_string().contains("nearest that is stable: eta 0.12"), "{dilocos}");
+        assert!(dilocos.to_string().contains("nearest stable value is eta 0.12"), "{dilocos}");
     }
 
     #[test]

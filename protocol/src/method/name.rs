@@ -34,7 +34,7 @@ pub enum MethodName {
 
 /// A name that is no method's.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("there is no method {found:?}: it is one of {}", MethodName::ALL.map(|name| name.as_str()).join(", "))]
+#[error("unknown method {found:?}: use one of {}", MethodName::ALL.map(|name| name.as_str()).join(", "))]
 pub struct UnknownMethod {
     found: String,
 }

@@ -2,7 +2,7 @@
 
 /// A method's number outside its bounds.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{field} is {found}, it must be {allowed}")]
+#[error("{field} is {found}, but it must be {allowed}")]
 pub struct MethodNumberError {
     /// The number, named as in the manifest.
     pub field: &'static str,

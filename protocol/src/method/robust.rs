@@ -50,7 +50,8 @@ const FOLLOWS: [(&str, Follows); 4] = [
 /// What cannot be read as a [`Combine`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "{found:?} is not mean, radial-directional, median, trimmed-mean-SHARE such as trimmed-mean-0.1, or fedhyper-g, -sl, -cl or -g-cl"
+    "unknown aggregation rule {found:?}: use mean, radial-directional, median, trimmed-mean-FRACTION \
+     (such as trimmed-mean-0.1), or fedhyper-g, -sl, -cl or -g-cl"
 )]
 pub struct UnknownCombine {
     found: String,

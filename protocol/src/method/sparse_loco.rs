@@ -56,6 +56,6 @@ impl SparseLoCo {
         need(period, "period", self.period, "1 to 1048576")?;
         need(within(0.0, 100.0, self.eta) && self.eta > 0.0, "eta", self.eta, "above 0 and at most 100")?;
         need(within(0.0, 1.0, self.beta), "beta", self.beta, "0 to 1")?;
-        need(self.codec.is_possible(), "codec", self.codec, "one that can be named")
+        need(self.codec.is_possible(), "codec", self.codec, "a codec with valid parameters")
     }
 }

@@ -120,8 +120,9 @@ impl StreamingDiLoCo {
         need(within(0.0, 1.0, self.alpha), "alpha", self.alpha, "0 to 1")?;
         need(within(0.0, 100.0, self.eta) && self.eta > 0.0, "eta", self.eta, "above 0 and at most 100")?;
         need(within(0.0, 0.999, self.mu), "mu", self.mu, "0 to 0.999")?;
-        need(self.codec.is_possible(), "codec", self.codec, "one that can be named")?;
-        let lossy = "one that leaves nothing out (f32, e3m0, stat2, int2 to int8) without `feedback`, which sends the rest later";
+        need(self.codec.is_possible(), "codec", self.codec, "a codec with valid parameters")?;
+        let lossy =
+            "a dense codec (f32, e3m0, stat2, int2 to int8) unless error feedback (`feedback`) is enabled";
         let whole = self.feedback.is_some_and(|kept| kept > 0.0) || !self.codec.wants_error_feedback();
         need(whole, "codec", self.codec, lossy)?;
         let feedback = self.feedback.unwrap_or_default();

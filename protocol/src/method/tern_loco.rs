@@ -53,11 +53,11 @@ impl TernLoCo {
     pub fn check(&self) -> Result<(), MethodNumberError> {
         need((1..=512).contains(&self.fragments), "fragments", self.fragments, "1 to 512")?;
         let period = (self.fragments.into()..=StreamingDiLoCo::MAX_STEPS).contains(&self.period);
-        need(period, "period", self.period, "the number of fragments to 1048576")?;
+        need(period, "period", self.period, "between the number of fragments and 1048576")?;
         need(within(0.0, 100.0, self.eta) && self.eta > 0.0, "eta", self.eta, "above 0 and at most 100")?;
         need(within(0.0, 1.0, self.gamma), "gamma", self.gamma, "0 to 1")?;
         need(self.beta >= 0.0 && self.beta + self.gamma <= 1.0, "beta", self.beta, "0 to 1 - gamma")?;
         need(self.overrun <= 8, "overrun", self.overrun, "at most 8")?;
-        need(self.codec.is_possible(), "codec", self.codec, "one that can be named")
+        need(self.codec.is_possible(), "codec", self.codec, "a codec with valid parameters")
     }
 }

@@ -297,7 +297,7 @@ fn a_failed_or_empty_outer_step_moves_nothing() {
     method.outer_step(&mut arrays, &[], Rules::plain(Codec::F32)).unwrap();
     let bad = Contribution { bytes: vec![0; 3], tokens: 1, missed: 0 };
     let (index, error) = method.outer_step(&mut arrays, &[bad], Rules::plain(Codec::F32)).unwrap_err();
-    assert_eq!((index, error.to_string()), (0, "payload has 3 bytes where 4 encode the values".into()));
+    assert_eq!((index, error.to_string()), (0, "the payload has 3 bytes, but the codec expects 4".into()));
     assert_eq!(arrays, [[1.0], [2.0]]);
 }
 

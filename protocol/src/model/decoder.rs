@@ -267,7 +267,7 @@ mod tests {
     fn impossible_settings_are_named() {
         let tiny = DecoderShape::from(LlamaShape::named("llama:tiny").unwrap());
         let refused = |shape: DecoderShape| shape.check().unwrap_err().to_string();
-        assert!(refused(DecoderShape { head_width: 33, ..tiny }).contains("33 channels"));
+        assert!(refused(DecoderShape { head_width: 33, ..tiny }).contains("head dimension is 33"));
         let scaled = |scaling| DecoderShape { rope: Rope { scaling: Some(scaling), ..tiny.rope }, ..tiny };
         assert!(refused(scaled(RopeScaling::Linear { factor: f32::NAN })).contains("rope.scaling.factor"));
         let llama3 = RopeScaling::Llama3 { factor: 8.0, low: 4.0, high: 1.0, original: 8192 };

@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn a_window_is_a_part_of_the_positions() {
         let refused = |window| LanguageShape { window, ..distilgpt2() }.check().unwrap_err().to_string();
-        assert_eq!(refused(1025), "window is 1025, it must be 1 to 1024");
-        assert_eq!(refused(0), "window is 0, it must be 1 to 1024");
+        assert_eq!(refused(1025), "window is 1025, but it must be 1 to 1024");
+        assert_eq!(refused(0), "window is 0, but it must be 1 to 1024");
     }
 }

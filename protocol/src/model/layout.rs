@@ -46,10 +46,12 @@ pub enum LayoutError {
     #[error("the engine has a tensor {0} that the model does not have")]
     Unknown(String),
     /// The engine names a tensor twice.
-    #[error("the engine has two tensors {0}")]
+    #[error("the engine has two tensors named {0}")]
     Twice(String),
     /// A tensor has another size, or does not fit into the address space.
-    #[error("tensor {name}: the engine has {found} values at {offset}, the model {expected}")]
+    #[error(
+        "tensor {name}: the engine has {found} values at offset {offset}, but the model expects {expected}"
+    )]
     Size {
         /// Which tensor.
         name: String,

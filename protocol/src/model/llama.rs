@@ -109,12 +109,12 @@ mod tests {
     fn hostile_shapes_are_refused_without_overflow() {
         let tiny = LlamaShape::named("llama:tiny").unwrap();
         let refused = |shape| Model::Llama(shape).check().unwrap_err().to_string();
-        assert_eq!(refused(LlamaShape { kv_heads: 0, ..tiny }), "kv_heads is 0, it must be 1 to 1024");
+        assert_eq!(refused(LlamaShape { kv_heads: 0, ..tiny }), "kv_heads is 0, but it must be 1 to 1024");
         assert_eq!(
             refused(LlamaShape { kv_heads: 3, ..tiny }),
-            "4 heads cannot share 3 heads of keys and values evenly"
+            "4 attention heads are not a multiple of 3 key-value heads"
         );
-        assert!(refused(LlamaShape { heads: 128, kv_heads: 1, ..tiny }).contains("even numbers"));
+        assert!(refused(LlamaShape { heads: 128, kv_heads: 1, ..tiny }).contains("even head dimension"));
         let largest = LlamaShape {
             layers: u16::MAX,
             heads: 1,

@@ -104,7 +104,7 @@ impl Tensor {
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub enum ModelError {
     /// A number outside its bounds.
-    #[error("{field} is {found}, it must be {low} to {high}")]
+    #[error("{field} is {found}, but it must be {low} to {high}")]
     Bound {
         /// Which number.
         field: &'static str,
@@ -124,7 +124,7 @@ pub enum ModelError {
         heads: u16,
     },
     /// The heads do not divide the width into pairs, which rotary positions turn.
-    #[error("heads {heads} do not divide width {width} into even numbers of channels")]
+    #[error("width {width} divided by heads {heads} must be an even head dimension for RoPE")]
     RotaryHeads {
         /// The width.
         width: u32,
@@ -132,7 +132,7 @@ pub enum ModelError {
         heads: u16,
     },
     /// Heads of keys and values do not divide those of queries.
-    #[error("{heads} heads cannot share {kv_heads} heads of keys and values evenly")]
+    #[error("{heads} attention heads are not a multiple of {kv_heads} key-value heads")]
     SharedHeads {
         /// Heads of queries.
         heads: u16,
@@ -140,10 +140,10 @@ pub enum ModelError {
         kv_heads: u16,
     },
     /// Heads of an odd width.
-    #[error("heads of {0} channels: rotary positions turn pairs of them")]
+    #[error("the head dimension is {0}, but RoPE needs an even one")]
     OddHeads(u32),
     /// A number that must be finite and above zero.
-    #[error("{field} is {found}, it must be above 0")]
+    #[error("{field} is {found}, but it must be above 0")]
     NotAboveZero {
         /// Which number.
         field: &'static str,
@@ -151,7 +151,7 @@ pub enum ModelError {
         found: f32,
     },
     /// A number that must be finite and not below zero.
-    #[error("{field} is {found}, it must be 0 or more")]
+    #[error("{field} is {found}, but it must be 0 or more")]
     Negative {
         /// Which number.
         field: &'static str,
@@ -160,10 +160,10 @@ pub enum ModelError {
     },
     /// A name that stands for no model.
     #[error(
-        "no model is called {0:?}: there are gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m and llama:360m for \
-         texts, or gpt:LAYERS-HEADS-WIDTH-CONTEXT of bytes; for tables \
-         mlp:INPUTS-HIDDEN-CLASSES, linear:INPUTS-CLASSES (1 for a value), cnn:SIDExCHANNELS-FILTERS-CLASSES and \
-         logistic:INPUTS"
+        "unknown model {0:?}: for text, use gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m, \
+         llama:360m or the byte-level gpt:LAYERS-HEADS-WIDTH-CONTEXT; for tables, use \
+         mlp:INPUTS-HIDDEN-CLASSES, linear:INPUTS-CLASSES (1 class for regression), \
+         cnn:SIDExCHANNELS-FILTERS-CLASSES or logistic:INPUTS"
     )]
     Unknown(String),
 }
@@ -339,7 +339,7 @@ mod tests {
         assert!(Model::Gpt(largest).parameters() > Model::MAX_PARAMETERS);
         let Model::Gpt(tiny) = Model::named("gpt:tiny").unwrap() else { unreachable!() };
         let refused = |shape| Model::Gpt(shape).check().unwrap_err().to_string();
-        assert_eq!(refused(GptShape { heads: 0, ..tiny }), "heads is 0, it must be 1 to 1024");
+        assert_eq!(refused(GptShape { heads: 0, ..tiny }), "heads is 0, but it must be 1 to 1024");
         assert_eq!(refused(GptShape { heads: 3, ..tiny }), "width 128 is not a multiple of heads 3");
         let wide = GptShape { layers: 512, width: 1 << 16, ..tiny };
         assert!(matches!(Model::Gpt(wide).check(), Err(ModelError::Bound { field: "parameters", .. })));

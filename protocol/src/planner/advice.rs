@@ -22,8 +22,8 @@ pub const MEASURED: [(&str, f64); 6] = [
 const TOKENS_FOR_LOSS: u32 = 7;
 
 /// What the advice rests on.
-const BASIS: &str = ". Losses are of gpt:tiny, a run so short that a round's delay is dear; \
-                     one that is r times as high is taken to cost r^7 times the tokens";
+const BASIS: &str = ". The losses were measured on gpt:tiny, in a run so short that a round of delay costs a lot; a loss \
+     r times as high is assumed to cost r^7 times the tokens";
 
 /// What is recommended.
 #[derive(Clone, PartialEq, Debug)]
@@ -53,18 +53,18 @@ pub fn recommend(plans: &[(&str, &Plan)]) -> Option<Advice> {
     let (name, plan) = plans[index];
     let slower = plan.pace.seconds / fastest;
     let time = match slower {
-        ..1.02 => "the budget takes no longer with it than with any other that fits".to_owned(),
-        _ => format!("the budget takes {slower:.2} times as long with it as with the fastest"),
+        ..1.02 => "it reaches the token budget as fast as any other method that fits".to_owned(),
+        _ => format!("it takes {slower:.2} times as long as the fastest method to reach the token budget"),
     };
     let learns = match measured_loss(name) {
-        None => "how much it learns from as many tokens was not measured".to_owned(),
-        Some(_) if plans.len() == 1 => "no other was planned that fits".to_owned(),
+        None => "its loss at equal tokens has not been measured".to_owned(),
+        Some(_) if plans.len() == 1 => "no other planned method fits".to_owned(),
         Some(loss) if loss <= lowest => {
-            format!("it learns most from as many tokens ({loss:.2} nats per byte)")
+            format!("it has the lowest loss at equal tokens ({loss:.2} nats per byte)")
         }
         Some(loss) => format!(
-            "what it learns less from as many tokens ({loss:.2} nats per byte, not {lowest:.2}) is made up for sooner \
-             than the others are through"
+            "its speed makes up for its higher loss at equal tokens ({loss:.2} nats per byte against \
+             {lowest:.2})"
         ),
     };
     let measured = measured_loss(name).filter(|_| plans.len() > 1).map_or("", |_| BASIS);

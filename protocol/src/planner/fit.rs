@@ -64,26 +64,26 @@ impl fmt::Display for Misfit {
         match self {
             Misfit::Memory { needed, limit } => {
                 let sum: Vec<String> =
-                    needed.items().map(|(what, bytes)| format!("{} {what}", size(*bytes))).collect();
+                    needed.items().map(|(what, bytes)| format!("{} {}", size(*bytes), label(what))).collect();
                 let (total, limit) = (size(needed.total()), size(*limit));
-                write!(f, "memory: {} = {total}, and there are {limit}", sum.join(" + "))
+                write!(f, "memory: {} = {total}, but only {limit} is available", sum.join(" + "))
             }
             Misfit::Disk { role, needed, limit } => {
                 let (needed, limit) = (size(*needed), size(*limit));
-                write!(f, "disk: a {} takes {needed}, and there are {limit}", role.as_str())
+                write!(f, "disk: a {} needs {needed}, but only {limit} is available", role.as_str())
             }
             Misfit::Line { role, rate, slowest } => write!(
                 f,
-                "line: a {} has {}/s, the slowest that the session admits is {}/s (`slowest_link`)",
+                "bandwidth: a {} has {}/s, but the session requires at least {}/s (`slowest_link`)",
                 role.as_str(),
                 size(*rate),
                 size(*slowest)
             ),
             Misfit::Slot { bytes, drawn, blob, slowest, longest } => write!(
                 f,
-                "slowest line: {} contributions of {} to a slot are {} with all overhead, which take {} s at the \
-                 {}/s that the session admits (`slowest_link`), and a slot ends after {longest} s at most \
-                 (`deadline.maximum`)",
+                "slowest link: a slot's {} contributions of {} total {} with overhead and take {} s at \
+                 the session's minimum bandwidth of {}/s (`slowest_link`), but a slot times out after \
+                 {longest} s (`deadline.maximum`)",
                 drawn.saturating_sub(1),
                 size(*blob),
                 size(*bytes),
@@ -126,6 +126,18 @@ pub fn misfits(manifest: &Manifest, around: &Circumstances, limits: Limits, plan
         found.push(Misfit::Slot { bytes, drawn: plan.drawn, blob, slowest, longest });
     }
     found
+}
+
+/// How a message names an item of the memory estimate. The items' own names are keys in `plan --json`.
+fn label(item: &str) -> &str {
+    match item {
+        "the model, whose adapters are trained" => "frozen base model",
+        "what is known of every member's gradient" => "EF21 gradient estimates",
+        "what was sent and may come back" => "updates in flight",
+        "theta, and where it is moved along a direction" => "perturbed parameters",
+        "what the allocator keeps" => "allocator overhead",
+        other => other,
+    }
 }
 
 /// Something near a session that fits.

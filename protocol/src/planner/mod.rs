@@ -215,7 +215,7 @@ impl Plan {
 /// If there are no voters, or more than contributors.
 pub fn plan(manifest: &Manifest, around: &Circumstances) -> Plan {
     let Peers { contributors, voters, .. } = around.peers;
-    assert!((1..=contributors).contains(&voters), "1 to all contributors vote");
+    assert!((1..=contributors).contains(&voters), "there must be 1 to `contributors` voters");
     let steps = steps(manifest, around.steps_per_second);
     let lengths = manifest.layout().fragments.into_iter().map(|fragment| fragment.len);
     let blobs: Vec<u64> = lengths.map(|values| manifest.method.usual_bytes(values as usize)).collect();

@@ -140,7 +140,7 @@ fn what_does_not_fit_says_so_in_numbers_and_names_what_does() {
     let found = misfits(&manifest, &around, limits, &plan);
     let [Misfit::Memory { .. }, Misfit::Slot { drawn: 64, .. }] = &found[..] else { panic!("{found:?}") };
     let text = found[0].to_string();
-    assert!(text.contains("optimizer moments") && text.ends_with("and there are 4.0 GB"), "{text}");
+    assert!(text.contains("optimizer moments") && text.ends_with("but only 4.0 GB is available"), "{text}");
     let text = found[1].to_string();
     assert!(text.contains("63 contributions of") && text.contains("125.0 kB/s"), "{text}");
 
@@ -212,7 +212,7 @@ fn the_advice_is_the_least_time_to_as_low_a_loss() {
     };
     let (name, reason) = chosen(100_000);
     assert_eq!(name, MethodName::TernLoCo, "{reason}");
-    assert!(reason.contains("no longer") && reason.contains("1.66"), "{reason}");
+    assert!(reason.contains("as fast as") && reason.contains("1.66"), "{reason}");
     let (name, reason) = chosen(1);
     assert_eq!(name, MethodName::TernLoCoThin, "{reason}");
     assert_eq!(recommend(&[]), None);
@@ -223,7 +223,7 @@ fn a_method_without_a_measured_loss_comes_last() {
     let plan = plan(&manifest("gpt:tiny", MethodName::MuLoCo), &unlimited(4));
     let advice = recommend(&[("new", &plan), ("sparse-loco", &plan)]).unwrap();
     assert_eq!(advice.index, 1);
-    assert!(recommend(&[("new", &plan)]).unwrap().reason.contains("not measured"));
+    assert!(recommend(&[("new", &plan)]).unwrap().reason.contains("not been measured"));
 }
 
 #[test]

@@ -305,7 +305,7 @@ impl Context {
     }
 
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "peers in reach", self.connected.len(), MAX_IN_REACH);
+        tell(to, "reachable peers", self.connected.len(), MAX_IN_REACH);
         tell(to, "voters heard", self.heard_at.len(), MAX_SEATS);
         tell(to, "outputs of one call", self.outputs.len(), self.fetched_at_most() + FEW);
         self.charter.cache.holdings(to);

@@ -25,7 +25,7 @@ pub fn observe(session: &Session) -> Result<(), String> {
 }
 
 fn within(Holding { name, length, bound }: Holding) -> Result<(), String> {
-    if length <= bound { Ok(()) } else { Err(format!("{name}: {length}, at most {bound}")) }
+    if length <= bound { Ok(()) } else { Err(format!("{name}: {length} entries, but the bound is {bound}")) }
 }
 
 /// The engine gets an order while so many are under way.
@@ -33,7 +33,11 @@ fn within(Holding { name, length, bound }: Holding) -> Result<(), String> {
 /// # Errors
 /// If it has not done the one before.
 pub fn ordered(under_way: u32) -> Result<(), String> {
-    if under_way == 0 { Ok(()) } else { Err(format!("an order for an engine that has {under_way} to do")) }
+    if under_way == 0 {
+        Ok(())
+    } else {
+        Err(format!("a command was sent to an engine that already has {under_way} in progress"))
+    }
 }
 
 #[cfg(test)]
@@ -44,7 +48,7 @@ mod tests {
     fn more_than_the_bound_and_a_second_order_are_seen() {
         let held = |length| Holding { name: "votes of a seat", length, bound: 3 };
         assert_eq!(within(held(3)), Ok(()));
-        assert_eq!(within(held(4)), Err("votes of a seat: 4, at most 3".into()));
+        assert_eq!(within(held(4)), Err("votes of a seat: 4 entries, but the bound is 3".into()));
         assert_eq!(ordered(0), Ok(()));
         assert!(ordered(1).is_err());
     }

@@ -92,7 +92,10 @@ impl Caps {
             sum += u128::from(bytes);
             let span = now.since(began).0;
             if sum * 1_000_000 > u128::from(rate) * u128::from(span) {
-                return Err(format!("{sum} bytes in {span} us ({:?}) at {rate} bytes a second", line.1));
+                return Err(format!(
+                    "{sum} bytes in {span} us ({:?}) exceed the limit of {rate} bytes per second",
+                    line.1
+                ));
             }
         }
         Ok(())
@@ -122,7 +125,7 @@ impl Caps {
         let twins = self.made_again.contains(&root);
         match given_up || twins || self.failed.is_some_and(|failed| now.since(failed) < AGAIN) {
             true => Ok(()),
-            false => Err(format!("peer {from} sent blob {}, which was here already", root.short())),
+            false => Err(format!("peer {from} sent blob {}, which this peer already had", root.short())),
         }
     }
 
@@ -179,7 +182,7 @@ impl Caps {
         if *paid - now.0 > AHEAD && !self.stopping.contains(&peer) {
             let hours = (*paid - now.0) / (DAY / 24);
             return Err(format!(
-                "a {write:?} {hours} hours before its share of {per_day} bytes a day allows it"
+                "a {write:?} came {hours} hours earlier than its share of {per_day} bytes per day allows"
             ));
         }
         let cost = u128::from(bytes) * u128::from(DAY) / share;

@@ -41,7 +41,7 @@ impl Clock {
     pub fn told(&mut self, key: PeerKey, now: Time) -> Result<(), String> {
         let stand = self.peers.entry(key).or_default();
         if now < stand.told {
-            return Err(format!("told {} us after {} us", now.0, stand.told.0));
+            return Err(format!("the clock read {} us after reading {} us", now.0, stand.told.0));
         }
         stand.told = now;
         Ok(())
@@ -54,7 +54,7 @@ impl Clock {
     pub fn stands(&mut self, key: PeerKey, end: Height) -> Result<(), String> {
         let stand = self.peers.entry(key).or_default();
         if end < stand.end {
-            return Err(format!("its chain ended at height {} and ends at {end}", stand.end));
+            return Err(format!("its chain shrank from height {} to {end}", stand.end));
         }
         stand.end = end;
         Ok(())
@@ -79,7 +79,7 @@ impl Clock {
         let durable = self.peers.get(&key).map_or(0, |stand| stand.durable);
         self.peers.insert(key, Stand { told: Time(0), end, durable });
         if end < durable {
-            return Err(format!("it wrote height {durable} durably and comes back at {end}"));
+            return Err(format!("it wrote height {durable} durably but restarted at {end}"));
         }
         Ok(())
     }
@@ -98,7 +98,7 @@ impl Clock {
             ("tokens", before.counted_tokens, after.counted_tokens),
             ("the generation", before.generation.into(), after.generation.into()),
             ("the last change of seats", before.seats_changed, after.seats_changed),
-            ("samples given out", before.pool.next, after.pool.next),
+            ("leased samples", before.pool.next, after.pool.next),
             ("convictions", before.convicted.len() as u64, after.convicted.len() as u64),
         ];
         if let Some((what, before, after)) = pairs.into_iter().find(|(_, before, after)| after < before) {

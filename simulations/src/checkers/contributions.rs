@@ -21,7 +21,7 @@ pub fn observe(charter: &Charter, before: &State, block: &Block) -> Result<(), S
         let base = before.base(&charter.manifest.method, closing.slot).digest();
         for counted in &closing.counted {
             let member = before.control.members.get(usize::from(counted.member));
-            let key = member.ok_or("a member that is none")?.key;
+            let key = member.ok_or("the contributor is not a member")?.key;
             let content = counted.announcement(closing.slot, base);
             if !key.verify(Domain::Announcement, scope, &content, &counted.signature) {
                 return Err(format!("{} did not sign what is counted for {:?}", key.short(), closing.slot));

@@ -48,12 +48,17 @@ impl CountedOnce {
         let Some(known) = after.coordination() else { return Ok(()) };
         let (kept, open) =
             (known.schedule.pending().count(), self.updates.values().filter(|merged| !**merged).count());
-        if kept == open { Ok(()) } else { Err(format!("{open} updates are to be merged, {kept} are known")) }
+        if kept == open {
+            Ok(())
+        } else {
+            Err(format!("{open} updates are waiting to be merged, but {kept} are known"))
+        }
     }
 
     fn closing(&mut self, before: &ControlPage, closing: &Closing) -> Result<(), String> {
         for counted in &closing.counted {
-            let member = before.members.get(usize::from(counted.member)).ok_or("a member that is none")?;
+            let member =
+                before.members.get(usize::from(counted.member)).ok_or("the contributor is not a member")?;
             if !self.slots.insert((member.key, closing.slot)) {
                 return Err(format!("{} is counted twice for {:?}", member.key.short(), closing.slot));
             }
@@ -70,7 +75,7 @@ impl CountedOnce {
         }
         let before = self.positions.range(..end).next_back();
         if before.is_some_and(|(_, before)| *before > start) {
-            return Err(format!("samples {start}..{end} are counted twice, in part at least"));
+            return Err(format!("some of the samples {start}..{end} are counted twice"));
         }
         self.positions.insert(start, end);
         Ok(())

@@ -65,7 +65,7 @@ impl Fold {
         let state = job.run(read).map_err(|error| error.to_string())?;
         if state.digest() != block.digest {
             return Err(format!(
-                "the fold has digest {}, not {}",
+                "replaying the chain gives digest {}, not {}",
                 state.digest().short(),
                 block.digest.short()
             ));

@@ -30,7 +30,7 @@ impl Innocent {
     /// If one of them is honest.
     pub fn convicted(&self, keys: &[PeerKey]) -> Result<(), String> {
         match keys.iter().find(|key| !self.liars.contains(key)) {
-            Some(key) => Err(format!("{} is convicted and did not lie", key.short())),
+            Some(key) => Err(format!("{} is honest but was banned", key.short())),
             None => Ok(()),
         }
     }
@@ -42,7 +42,7 @@ impl Innocent {
     pub fn persisted(&self, key: PeerKey, record: &Record) -> Result<(), String> {
         match record {
             Record::Bar(Some(bar)) if !bar.lifted && !self.restored.contains(&key) => {
-                Err(format!("it bars itself with all that it wrote: {}", bar.reason))
+                Err(format!("it stopped signing although its disk lost nothing: {}", bar.reason))
             }
             _ => Ok(()),
         }

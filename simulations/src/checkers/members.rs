@@ -55,7 +55,7 @@ impl Members {
         let (old, new) = (keys(before), keys(after));
         for key in old.difference(&new) {
             if !silent.contains(key) && !block.items.iter().any(|item| shows_out(item, scope, key)) {
-                return Err(format!("{} is no member any more, for no reason", key.short()));
+                return Err(format!("{} was removed without a reason", key.short()));
             }
         }
         let joins: Vec<&Signed<Join>> = block.items.iter().filter_map(join).collect();
@@ -68,7 +68,7 @@ impl Members {
                 None if old.contains(key) => {
                     return Err(format!("{} missed {MISSED} slots and stays a member", key.short()));
                 }
-                None => return Err(format!("{} is a member and did not ask", key.short())),
+                None => return Err(format!("{} became a member without asking to join", key.short())),
             }
         }
         self.missed.retain(|(key, _), _| new.contains(key) && joins.iter().all(|join| join.by != *key));
@@ -124,5 +124,5 @@ fn may_join(before: &ControlPage, block: &Block, scope: Scope, join: &Signed<Joi
     if recent && !convicted && join.holds(Domain::Join, scope) {
         return Ok(());
     }
-    Err(format!("{} joins at height {} by what it asked at {asked_at}", join.by.short(), block.height))
+    Err(format!("{} joins at height {} with a request from height {asked_at}", join.by.short(), block.height))
 }

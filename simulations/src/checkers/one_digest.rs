@@ -30,7 +30,7 @@ impl OneDigest {
                 self.chain.push((hash, block.digest));
                 Ok(())
             }
-            None => Err(format!("certified above height {}, the highest known", self.chain.len())),
+            None => Err(format!("a block is certified above the highest known height {}", self.chain.len())),
         }
     }
 

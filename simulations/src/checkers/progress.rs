@@ -121,8 +121,8 @@ impl Progress {
         let seconds = now.since(self.decided).0 as f64 / 1e6;
         let disturbed = now.since(self.disturbed).0 as f64 / 1e6;
         format!(
-            "no height for {seconds:.1} s, the last disturbance {disturbed:.1} s ago, though {able} of {seats} \
-             voters can decide"
+            "no new block for {seconds:.1} s, although {able} of {seats} voters can decide and the last \
+             fault was {disturbed:.1} s ago"
         )
     }
 

@@ -48,7 +48,11 @@ impl Seats {
             let scope = Scope { session: self.session, generation: reset.content.generation };
             let signed = reset.by == founder && reset.holds(Domain::Reset, scope);
             let right = signed && reset.content.seats == after;
-            return if right { Ok(after) } else { Err("a reset that is not the founder's".into()) };
+            return if right {
+                Ok(after)
+            } else {
+                Err("a reset is not signed by the session's creator".into())
+            };
         }
         self.take_roll(before, block);
         let gone: Vec<&PeerKey> = before.seats.iter().filter(|key| !after.contains(key)).collect();
@@ -57,11 +61,13 @@ impl Seats {
         came.iter().try_for_each(|key| may_come(before, block, key))?;
         let grown = came.len().saturating_sub(gone.len());
         match (before.seats.len(), after.len()) {
-            (_, 0) => Err("nobody sits".into()),
+            (_, 0) => Err("the committee is empty".into()),
             (1, 4) => Ok(after),
-            (1..4, n) | (n, 1..4) if n != before.seats.len() => Err(format!("the seats became {n}")),
+            (1..4, n) | (n, 1..4) if n != before.seats.len() => {
+                Err(format!("the committee changed to {n} seats"))
+            }
             (_, 17..) => Err("more than 16 seats".into()),
-            _ if grown > 1 => Err(format!("{grown} seats more in one block")),
+            _ if grown > 1 => Err(format!("the committee grew by {grown} seats in one block")),
             _ => Ok(after),
         }
     }
@@ -99,7 +105,7 @@ impl Seats {
             return Ok(());
         }
         Err(format!(
-            "{} lost its seat, missed in {} blocks by {} voters",
+            "{} lost its seat after being reported absent in only {} blocks by {} voters",
             key.short(),
             missed.len(),
             by.len()
@@ -108,7 +114,8 @@ impl Seats {
 }
 
 fn may_come(before: &ControlPage, block: &Block, key: &PeerKey) -> Result<(), String> {
-    let member = before.member(key).ok_or_else(|| format!("{} is no member and sits", key.short()))?;
+    let member =
+        before.member(key).ok_or_else(|| format!("{} has a seat but is not a member", key.short()))?;
     // The block itself may count it once more, and say that it stands.
     let says = |item: &Item| matches!(item, Item::Stand(word) if word.by == *key && word.content.stands);
     let stands = member.stands || block.items.iter().any(says);
@@ -118,5 +125,9 @@ fn may_come(before: &ControlPage, block: &Block, key: &PeerKey) -> Result<(), St
         return Ok(());
     }
     let counted = member.counted;
-    Err(format!("{} sits: stands {stands}, counted in {counted} slots, {recent} of the last 64", key.short()))
+    Err(format!(
+        "{} got a seat without qualifying: candidate {stands}, counted in {counted} slots, {recent} of \
+         the last 64",
+        key.short()
+    ))
 }

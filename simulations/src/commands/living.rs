@@ -1,4 +1,4 @@
-//! A world from its start to its end, and what came of it in a line.
+//! Runs a simulation to its end and summarizes the result.
 
 use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::session::event::Ending;
@@ -8,8 +8,8 @@ use super::CommandError;
 use crate::scenario::Plan;
 use crate::world::World;
 
-/// Runs the world until its voters are at the end, and everybody else who can still come there. `told` hears now and then
-/// how far it is: the world, and the tokens at which it ends.
+/// Runs the simulation until the voters have finished, and every other peer that still can. The callback
+/// is called periodically with the simulation and the token count at which it ends.
 pub(super) fn live(
     world: &mut World,
     plan: &Plan,
@@ -25,7 +25,7 @@ pub(super) fn live(
     let mut count = 0_u64;
     let done = world.run_until(Time(limit.0), |world| {
         count += 1;
-        // What is told may look at a clock.
+        // The callback may read the wall clock, which is slow.
         if count.is_multiple_of(256) {
             told(world, tokens);
         }
@@ -39,15 +39,15 @@ pub(super) fn live(
         return Ok(());
     }
     let seconds = limit.0 / 1_000_000;
-    Err(CommandError::Failed(format!("not all came to the end within {seconds} virtual seconds")))
+    Err(CommandError::Failed(format!("not all peers finished within {seconds} virtual seconds")))
 }
 
-/// What came of it.
+/// The result of a run, as JSON.
 pub(super) fn summary(seed: u64, world: &World, error: Option<&CommandError>) -> Value {
     let control = &world.certified().control;
     let digest = world.certified().digest();
     let mut losses = world.peers().iter().filter_map(|peer| peer.validation_loss());
-    // Whoever left or is off may be behind.
+    // A peer that left or is switched off may be behind.
     let mut complete = world.peers().iter().filter(|peer| peer.ending() == Some(Ending::Complete));
     let identical = complete.all(|peer| peer.head() == Some((control.height, digest)));
     let traffic = world.peers().iter().map(|peer| peer.traffic());

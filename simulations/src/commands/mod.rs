@@ -1,6 +1,6 @@
-//! The commands of `driftless-sim`.
+//! The subcommands of `driftless-sim`, and the errors and output helpers that they share.
 
-/// `println!` that ends the program where nothing can be written, instead of panicking.
+/// Like `println!`, but exits instead of panicking if the output cannot be written.
 macro_rules! say {
     ($($text:tt)*) => {{
         use std::io::Write as _;
@@ -24,19 +24,19 @@ pub mod traces;
 
 use crate::session_folder::FolderError;
 
-/// Why a command did not do what it was asked to.
+/// Why a command failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// Asked for something that there is not: exit code 2.
+    /// A usage error: exit code 2.
     #[error("{0}")]
     Usage(String),
-    /// It went wrong: exit code 1.
+    /// The command ran and failed: exit code 1.
     #[error("{0}")]
     Failed(String),
 }
 
 impl CommandError {
-    /// A folder that was not meant is wrong use; one that is damaged is not.
+    /// Naming the wrong folder is a usage error; a damaged folder is a failure.
     fn from_folder(error: FolderError) -> CommandError {
         match error {
             FolderError::NoSession(_) | FolderError::Several { .. } => CommandError::Usage(error.to_string()),
@@ -45,16 +45,16 @@ impl CommandError {
     }
 }
 
-/// A reader that has had enough, as `head`, is no failure.
+/// Exits after a failed write. A closed pipe, as with `head`, is not a failure.
 fn output_failed(error: &std::io::Error) -> ! {
     if error.kind() == std::io::ErrorKind::BrokenPipe {
         std::process::exit(0);
     }
-    eprintln!("error: standard output is not complete: {error}");
+    eprintln!("error: cannot write to standard output: {error}");
     std::process::exit(1)
 }
 
-/// Worlds at a time: so many as the machine has cores, unless somebody says otherwise.
+/// The number of simulations to run in parallel: one per CPU core unless specified.
 fn threads(wished: Option<usize>) -> usize {
     wished.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, Into::into))
 }

@@ -1,4 +1,4 @@
-//! `driftless-sim mutants`: does the search find bugs?
+//! `driftless-sim mutants`: mutation testing, which checks that the search detects seeded bugs.
 
 use driftless_protocol::basics::mutant::Mutant;
 use serde_json::json;
@@ -6,33 +6,33 @@ use serde_json::json;
 use super::{CommandError, threads};
 use crate::search::{Draw, quietly, search, shrink};
 
-/// Which bugs, and how far to look.
+/// Arguments of `mutants`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// Worlds to try for each
+    /// Number of simulations to try for each bug
     #[arg(long, default_value_t = 2_000)]
     pub seeds: u64,
-    /// The first world's seed
+    /// Seed of the first simulation
     #[arg(long, default_value_t = 0)]
     pub first_seed: u64,
-    /// These alone
+    /// Test only these bugs
     #[arg(long, value_delimiter = ',')]
     pub only: Vec<String>,
-    /// Worlds at a time [default: the machine's cores]
+    /// Number of simulations to run in parallel [default: the number of CPU cores]
     #[arg(long)]
     pub threads: Option<usize>,
-    /// Make what is found small
+    /// Shrink each failing simulation
     #[arg(long)]
     pub shrink: bool,
-    /// One JSON object per line on standard output
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
 }
 
-/// Lets each of them live in the same worlds.
+/// Enables each bug in turn and searches the same simulations for it.
 ///
 /// # Errors
-/// An unknown name, or one that no world catches.
+/// A name is unknown, or no simulation detects a bug.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     quietly();
     let threads = threads(arguments.threads);
@@ -60,14 +60,14 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     if lived.is_empty() {
         return Ok(());
     }
-    Err(CommandError::Failed(format!("no world catches {}", lived.join(", "))))
+    Err(CommandError::Failed(format!("no simulation detected {}", lived.join(", "))))
 }
 
 fn chosen(names: &[String]) -> Result<Vec<Mutant>, CommandError> {
     let known = || Mutant::ALL.iter().map(|mutant| format!("{mutant:?}")).collect::<Vec<_>>().join(", ");
     let named = |name: &String| {
         let mutant = Mutant::ALL.into_iter().find(|mutant| format!("{mutant:?}") == *name);
-        mutant.ok_or_else(|| CommandError::Usage(format!("no mutant is called {name:?}: {}", known())))
+        mutant.ok_or_else(|| CommandError::Usage(format!("unknown mutant {name:?}: use one of {}", known())))
     };
     if names.is_empty() { Ok(Mutant::ALL.to_vec()) } else { names.iter().map(named).collect() }
 }

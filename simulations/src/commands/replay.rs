@@ -1,4 +1,4 @@
-//! `driftless-sim replay`: a real session computed again, contribution by contribution.
+//! `driftless-sim replay`: recomputes a real session, contribution by contribution.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -9,39 +9,39 @@ use super::CommandError;
 use crate::replay::{Certificates, Options, Progress, Report, Verdict, replay};
 use crate::session_folder::SessionFolder;
 
-/// What to compute again.
+/// Arguments of `replay`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// A session's folder, a node's with one session, or a folder of `driftless demo --dir`
+    /// A session folder, a node's folder with one session, or the folder of `driftless demo --dir`
     pub session: PathBuf,
-    /// Compute threads of an engine: they change no bit
+    /// Compute threads per engine; the results do not depend on it
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub threads: u16,
-    /// When certificates arrive: before anything more is trained, or when they are waited for
+    /// When certificates arrive: before any further training, or only once a peer waits for them
     #[arg(long, value_enum, default_value_t)]
     pub certificates: Moment,
-    /// One JSON object per line on standard output
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
 }
 
-/// The moments as they are typed.
+/// The values of `--certificates`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum Moment {
-    /// Before anything more is trained.
+    /// Before any further training.
     #[default]
     Early,
-    /// When nothing more can be trained without them.
+    /// Only when training cannot continue without them.
     Late,
 }
 
-/// How often a line tells how far it is.
+/// The interval between progress lines.
 const TELL: Duration = Duration::from_secs(5);
 
-/// Computes it again and prints what came of it.
+/// Replays the session and prints the result.
 ///
 /// # Errors
-/// No session, one that cannot be computed again, or a difference.
+/// The folder has no session, the session cannot be replayed, or the replay differs from the chain.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let folder = SessionFolder::read(&arguments.session).map_err(CommandError::from_folder)?;
     let threads = usize::from(arguments.threads);
@@ -64,7 +64,8 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         say!("{}", object(&report, arguments, all, begun));
     } else {
         say!(
-            "{} of {all} heights: {} contributions and {} digests equal, {} steps a peer, {threads} threads",
+            "replayed {} of {all} heights: {} contributions and {} digests match, {} steps per peer, \
+             {threads} threads",
             report.heights,
             report.contributions,
             report.digests,
@@ -75,7 +76,8 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         Verdict::Equal => Ok(()),
         Verdict::Differs(difference) => Err(CommandError::Failed(difference.to_string())),
         Verdict::Unknowable { height, reason } => Err(CommandError::Failed(format!(
-            "from height {height} on the chain does not tell what the peers computed: {reason}"
+            "from height {height} on, the chain does not record enough to recompute the peers' work: \
+             {reason}"
         ))),
     }
 }
@@ -86,7 +88,8 @@ fn line(progress: &Progress, begun: Instant) -> String {
     let left = seconds * (of - height) as f64 / *height as f64;
     let rate = *steps as f64 / seconds;
     format!(
-        "height {height} of {of}, {counted_tokens} tokens, {rate:.1} steps a second of all peers, {left:.0} s left"
+        "height {height} of {of}, {counted_tokens} tokens, {rate:.1} steps per second across all peers, \
+         {left:.0} s left"
     )
 }
 

@@ -1,4 +1,5 @@
-//! `driftless-sim replay-fedcompass`: what FedCompass's reference did, computed again.
+//! `driftless-sim replay-fedcompass`: checks our scheduler against a trace of FedCompass's reference
+//! implementation.
 
 use std::path::PathBuf;
 
@@ -10,20 +11,20 @@ use crate::federated::trace::Trace;
 /// The largest deviation that rounding explains.
 const ALLOWED: f64 = 1e-9;
 
-/// What to compute again.
+/// Arguments of `replay-fedcompass`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// A trace (fedcompass-trace/1)
+    /// A trace file in the format fedcompass-trace/1
     pub trace: PathBuf,
-    /// One JSON object as the last line
+    /// Print one JSON object as the last line
     #[arg(long)]
     pub json: bool,
 }
 
-/// Computes a trace again and prints how far it is from that.
+/// Replays a trace and prints the deviation from it.
 ///
 /// # Errors
-/// No trace, or one that says something else than comes of it.
+/// The file is not a trace, or the replay differs from it.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let usage = |error: &dyn std::fmt::Display| {
         CommandError::Usage(format!("{}: {error}", arguments.trace.display()))
@@ -40,16 +41,17 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         );
     } else {
         say!(
-            "{events} events, {unequal} unequal fields, times within {:e} s, the model within {:e}",
+            "{events} events, {unequal} mismatched fields, largest deviation {:e} s in time and {:e} in \
+             the model",
             found.time,
             found.model
         );
     }
     match found.first {
         Some(first) => Err(CommandError::Failed(format!("{unequal} fields differ, the first: {first}"))),
-        None if found.time > ALLOWED || found.model > ALLOWED => {
-            Err(CommandError::Failed(format!("times or the model deviate by more than {ALLOWED:e}")))
-        }
+        None if found.time > ALLOWED || found.model > ALLOWED => Err(CommandError::Failed(format!(
+            "the times or the model deviate from the trace by more than {ALLOWED:e}"
+        ))),
         None => Ok(()),
     }
 }

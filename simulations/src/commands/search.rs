@@ -1,4 +1,4 @@
-//! `driftless-sim search`: many worlds, until one breaks a promise.
+//! `driftless-sim search`: runs random simulations until one violates an invariant.
 
 use std::time::Instant;
 
@@ -8,31 +8,31 @@ use serde_json::json;
 use super::{CommandError, threads};
 use crate::search::{Cut, Draw, Finding, quietly, search, shrink, try_out};
 
-/// Where to look.
+/// Arguments of `search`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// Worlds to try
+    /// Number of simulations to try
     #[arg(long, default_value_t = 100)]
     pub seeds: u64,
-    /// The first world's seed
+    /// Seed of the first simulation
     #[arg(long, default_value_t = 0)]
     pub first_seed: u64,
-    /// Worlds at a time [default: the machine's cores]
+    /// Number of simulations to run in parallel [default: the number of CPU cores]
     #[arg(long)]
     pub threads: Option<usize>,
-    /// Of one world, its first so many peers
+    /// With --seeds 1: keep only this many peers
     #[arg(long)]
     pub peers: Option<usize>,
-    /// Of one world, the faults of these numbers, or none
+    /// With --seeds 1: keep only the faults with these indices, or `none`
     #[arg(long, value_parser = numbers, value_name = "NUMBERS")]
     pub faults: Option<Numbers>,
-    /// Of one world, the wishes of these numbers, or none
-    #[arg(long, value_parser = numbers, value_name = "NUMBERS")]
+    /// With --seeds 1: keep only the user commands with these indices, or `none`
+    #[arg(long = "commands", alias = "wishes", value_parser = numbers, value_name = "NUMBERS")]
     pub wishes: Option<Numbers>,
-    /// Of one world, the tokens at which its session ends
+    /// With --seeds 1: end the session after this many tokens
     #[arg(long, value_parser = quantity::count)]
     pub tokens: Option<u64>,
-    /// One JSON object per line on standard output
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
 }
@@ -45,7 +45,7 @@ fn numbers(text: &str) -> Result<Numbers, String> {
     if text == "none" {
         return Ok(Numbers(Vec::new()));
     }
-    let parse = |part: &str| part.trim().parse().map_err(|_| format!("{part:?} is no number"));
+    let parse = |part: &str| part.trim().parse().map_err(|_| format!("{part:?} is not a number"));
     text.split(',').map(parse).collect::<Result<_, _>>().map(Numbers)
 }
 
@@ -56,16 +56,20 @@ impl Arguments {
     }
 }
 
-/// Searches; a part of one world is tried alone.
+/// Runs the search, or a single reduced simulation.
 ///
 /// # Errors
-/// A finding: the smallest world that has it, and how to run it again.
+/// A simulation failed. The error has the command that replays its smallest failing version.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     quietly();
     let cut = arguments.cut();
     if cut != Cut::default() {
         if arguments.seeds != 1 {
-            return Err(CommandError::Usage("a part of a world is of one: add --seeds 1".into()));
+            return Err(CommandError::Usage(
+                "--peers, --faults, --commands and --tokens select a part of a single simulation: add \
+                 --seeds 1"
+                    .into(),
+            ));
         }
         return one(arguments, &cut);
     }
@@ -76,7 +80,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         if done.is_multiple_of(every) {
             let rate = done as f64 / begun.elapsed().as_secs_f64().max(1e-3);
             let left = (arguments.seeds - done) as f64 / rate;
-            eprintln!("{done} of {} worlds, {rate:.1} a second, {left:.0} s left", arguments.seeds);
+            eprintln!("{done} of {} simulations, {rate:.1} per second, {left:.0} s left", arguments.seeds);
         }
     };
     let end = arguments.first_seed.saturating_add(arguments.seeds);
@@ -88,13 +92,14 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
             &json!({"event": "summary", "first_seed": arguments.first_seed, "seeds": arguments.seeds,
             "findings": 0, "seeds_per_second": rate, "threads": threads}),
             &format!(
-                "{} worlds from seed {} on keep every promise; {rate:.1} a second on {threads} threads",
+                "all invariants held in {} simulations from seed {} on; {rate:.1} per second on {threads} \
+                 threads",
                 arguments.seeds, arguments.first_seed
             ),
         );
         return Ok(());
     };
-    eprintln!("seed {seed}: {finding}\nmaking it smaller");
+    eprintln!("seed {seed}: {finding}\nshrinking the failing simulation");
     let (cut, finding) = shrink(&Draw::new(seed), finding, &mut |cut| eprintln!(" {}", cut.options()));
     fail(arguments, seed, &cut, &finding)
 }
@@ -106,7 +111,7 @@ fn one(arguments: &Arguments, cut: &Cut) -> Result<(), CommandError> {
             say(
                 arguments,
                 &json!({"event": "summary", "first_seed": seed, "seeds": 1, "findings": 0}),
-                &format!("the world of seed {seed} keeps every promise, cut like this"),
+                &format!("all invariants held in the reduced simulation of seed {seed}"),
             );
             Ok(())
         }

@@ -1,25 +1,25 @@
-//! `driftless-sim traces`: hashes that show whether a change of the code changed what peers do.
+//! `driftless-sim traces`: prints hashes that show whether a code change altered the peers' behaviour.
 
 use serde_json::json;
 
 use super::CommandError;
 use crate::search::{Draw, trace};
 
-/// Which worlds.
+/// Arguments of `traces`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// Worlds of `search`, from its first
+    /// Number of simulations, which are the first ones that `search` runs
     #[arg(long, default_value_t = 200)]
     pub seeds: u64,
-    /// One JSON object per line on standard output
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
 }
 
-/// Prints a line for each world.
+/// Prints a line for each simulation.
 ///
 /// # Errors
-/// A world in which a promise breaks.
+/// A simulation violates an invariant.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     for seed in 0..arguments.seeds {
         let trace = trace(&Draw::new(seed))

@@ -29,7 +29,8 @@ impl CpuEngine {
     /// A model that the engine cannot have, or for which there is no such data.
     pub fn new(charter: &Charter) -> Result<CpuEngine, EngineFailure> {
         let shape = shape_of(&charter.manifest.model);
-        let example = Example::of(&shape).ok_or_else(|| other("there is no data for such a model"))?;
+        let example =
+            Example::of(&shape).ok_or_else(|| other("the simulator has no dataset for this model"))?;
         CpuEngine::on(charter, Data::embedded(example.bytes, &shape, charter.manifest.seed), 1)
     }
 

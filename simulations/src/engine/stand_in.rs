@@ -157,7 +157,7 @@ impl Engine for StandIn {
     }
 
     fn load(&mut self, bytes: &[u8]) -> Result<(), EngineFailure> {
-        let wrong = || EngineFailure::Other("the checkpoint has another length".into());
+        let wrong = || EngineFailure::Other("the checkpoint has the wrong length".into());
         let (steps, values) = bytes.split_first_chunk().ok_or_else(wrong)?;
         let (values, []) = values.as_chunks::<4>() else { return Err(wrong()) };
         if values.len() != self.theta.len() {

@@ -189,7 +189,7 @@ impl Run<'_> {
     fn next(&mut self) -> (f64, usize, Vec<f32>) {
         let at = |client: &usize| self.under_way[*client].as_ref().map_or(f64::INFINITY, |(at, _)| *at);
         let client = (0..CLIENTS).min_by(|one, other| at(one).total_cmp(&at(other))).unwrap_or(0);
-        let (at, update) = self.under_way[client].take().expect("somebody always trains");
+        let (at, update) = self.under_way[client].take().expect("at least one client is always training");
         (at, client, update)
     }
 

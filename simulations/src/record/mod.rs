@@ -46,7 +46,7 @@ pub enum RecordError {
         reason: Invalid,
     },
     /// The session's terms are none that the simulator has.
-    #[error("the simulator cannot have this session: {0}")]
+    #[error("this session cannot be simulated: {0}")]
     Scenario(#[from] ScenarioError),
 }
 

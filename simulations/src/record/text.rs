@@ -46,22 +46,25 @@ fn head(text: &mut String, charter: &Charter, history: &History) -> std::fmt::Re
     writeln!(text, "#")?;
     writeln!(
         text,
-        "# Blocks carry no wall clock. Times are estimated from steps and certified speeds: a slot of"
+        "# Blocks have no timestamps. Times are estimated from steps and certified speeds: a slot of"
     )?;
     writeln!(
         text,
-        "# stream 0 takes what the slowest peer that it counts needed for its steps; nothing else"
+        "# stream 0 lasts as long as its slowest counted peer needed for its steps, and nothing else"
     )?;
     writeln!(
         text,
-        "# takes time. Followers, links and restarts leave no trace in the chain: they are not here."
+        "# takes time. The chain does not record followers, links or restarts, so they are omitted."
     )?;
     writeln!(
         text,
-        "# Peers have other keys than the real ones, and train on the simulator's embedded text."
+        "# Peers have different keys from the real ones, and train on the simulator's embedded text."
     )?;
     if matches!(manifest.committee, Committee::Elected { .. }) {
-        writeln!(text, "# The committee was elected; here the founder votes from the beginning to the end.")?;
+        writeln!(
+            text,
+            "# The real committee was elected; here the session's creator is the only voter throughout."
+        )?;
     }
     let about = format!(
         "Recorded from a real session: {} peers, {height} heights, about {} seconds.",
@@ -74,7 +77,7 @@ fn head(text: &mut String, charter: &Charter, history: &History) -> std::fmt::Re
     match manifest.stop_at.map(|stop_at| stop_at.saturating_sub(begun)) {
         Some(tokens) if tokens <= counted => writeln!(text, "tokens = {tokens}")?,
         _ => {
-            writeln!(text, "# The session was not at its end: this is how far it came.")?;
+            writeln!(text, "# The session had not finished: this is its progress so far.")?;
             writeln!(text, "tokens = {}", counted.max(1))?;
         }
     }
@@ -115,7 +118,7 @@ fn peer(text: &mut String, index: usize, stay: &Stay, usual: Option<u32>) -> std
             let count = stay.speeds.len();
             writeln!(
                 text,
-                "# Peer {index} was {key}: {least:.2} to {most:.2} steps a second in {count} slots."
+                "# Peer {index} was {key}: {least:.2} to {most:.2} steps per second in {count} slots."
             )?;
         }
         _ => writeln!(text, "# Peer {index} was {key}: its speed was never certified.")?,
@@ -134,7 +137,10 @@ fn peer(text: &mut String, index: usize, stay: &Stay, usual: Option<u32>) -> std
             writeln!(text, "leave = \"{}\"", moment(at))
         }
         Some((height, at, End::Convicted)) => {
-            writeln!(text, "# It contradicted itself and was expelled at height {height}; here it leaves.")?;
+            writeln!(
+                text,
+                "# It signed conflicting messages and was banned at height {height}; here it leaves."
+            )?;
             writeln!(text, "leave = \"{}\"", moment(at))
         }
         // Of a voter that never comes back, the simulator would wait for the end.

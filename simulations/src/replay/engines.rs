@@ -17,26 +17,25 @@ impl Engines<'_> {
         let manifest = &folder.charter.manifest;
         let no = |what: &'static str| Err(ReplayError::Unfit(what));
         if manifest.data.is_private() {
-            return no("its data is private: the folder has nobody else's");
+            return no("its dataset is private, so the folder does not have the other peers' data");
         }
         if manifest.data.schema().is_some() {
-            return no("its table is described column by column, which the node alone reads");
+            return no("its table has a column schema, which only the node can read");
         }
         if manifest.method.overrun_steps() > 0 {
-            return no(
-                "its max_overrun is not strict: how far a peer trained before a certificate came is not in the \
-                 chain (`driftless demo` and max_overrun = \"strict\" are)",
-            );
+            return no("its max_overrun is not strict, so the chain does not record how far a peer trained \
+                 before a certificate arrived (use `driftless demo` or max_overrun = \"strict\")");
         }
         if matches!(manifest.pacing, Pacing::Proportional { .. }) {
             return no(
-                "its pacing is proportional: the speeds that a peer measured are not all in the chain",
+                "its pacing is proportional, and the chain does not record all the speeds that peers \
+                 measured",
             );
         }
         if manifest.method.one_byte().is_some() {
             return no(
-                "its peers followed lists of samples while a batch ran, which are not in the chain; its states \
-                 can be computed again (`driftless verify --replay`)",
+                "its peers applied lists of samples during a batch, which the chain does not record; you \
+                 can still recompute its states with `driftless verify --replay`",
             );
         }
         if manifest.origin.parent().is_some() {
@@ -46,7 +45,7 @@ impl Engines<'_> {
             return no("it starts from an imported model");
         }
         if manifest.tokenizer.is_some() {
-            return no("it has a tokenizer: only texts whose bytes are the tokens are read");
+            return no("it has a tokenizer, and only byte-level text is supported");
         }
         Ok(Engines { folder })
     }

@@ -155,15 +155,16 @@ impl Replay {
         let slot = format!("slot {ordinal} of stream {stream}");
         if counted < drawn {
             return Some(format!(
-                "{slot} counts {counted} of {drawn} peers: when the others heard that it closed without them is \
-                 not in the chain"
+                "{slot} counts {counted} of {drawn} peers, and the chain does not record when the others \
+                 learned that it closed without them"
             ));
         }
         let keys =
             closing.counted.iter().filter_map(|c| self.state.control.members.get(usize::from(c.member)));
         let unknown = keys.map(|member| member.key).find(|key| !self.peers.iter().any(|p| p.key == *key))?;
         Some(format!(
-            "{slot} counts {}, which joined later: with which parameters is not in the chain",
+            "{slot} counts {}, which joined later, and the chain does not record which parameters it \
+             started from",
             unknown.short()
         ))
     }
@@ -212,7 +213,8 @@ impl Replay {
             aggregation.parts.iter().filter_map(move |part| of(part.member)?.contribution(aggregation.slot))
         });
         let blobs: BTreeMap<Hash, Vec<u8>> = made.map(|made| (made.root, made.bytes.clone())).collect();
-        let mut read = |root: &Hash| blobs.get(root).cloned().ok_or_else(|| "not made here".to_owned());
+        let mut read =
+            |root: &Hash| blobs.get(root).cloned().ok_or_else(|| "not produced by the replay".to_owned());
         let job = CandidateJob::new(0, self.charter.clone(), self.state.clone(), plan);
         job.run(&mut read).map_err(|reason| ReplayError::Candidate { height, reason })
     }

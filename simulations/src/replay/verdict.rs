@@ -8,13 +8,13 @@ use driftless_protocol::basics::identity::Hash;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     /// More than the chain decides what its peers computed.
-    #[error("this session cannot be computed again: {0}")]
+    #[error("this session cannot be replayed: {0}")]
     Unfit(&'static str),
     /// The genesis state is another one here.
-    #[error("the genesis state is not the manifest's")]
+    #[error("the genesis state does not match the manifest")]
     Genesis,
     /// No engine for it.
-    #[error("the engine: {0}")]
+    #[error("the engine failed: {0}")]
     Engine(String),
     /// No quorum signed a block.
     #[error("block {0} has no valid certificate")]
@@ -107,7 +107,7 @@ impl std::fmt::Display for Difference {
             }
             _ => write!(f, "height {height}: the digest of the state")?,
         }
-        write!(f, " is {found}, recorded was {recorded}")
+        write!(f, " is {found}, but the chain recorded {recorded}")
     }
 }
 
@@ -116,7 +116,7 @@ impl std::fmt::Display for Difference {
 pub(super) fn told(root: Option<Hash>, work: &Work) -> String {
     let Work { steps, tokens, samples, speed: _ } = work;
     let first = samples.iter().next().unwrap_or_default();
-    let samples = format!("{} samples in {} pieces from {first}", samples.len(), samples.pieces().len());
+    let samples = format!("{} samples in {} ranges from {first}", samples.len(), samples.pieces().len());
     let root = root.map_or("no blob".into(), |root| root.to_string());
     format!("{root} ({steps} steps, {tokens} tokens, {samples})")
 }

@@ -62,7 +62,7 @@ pub(super) fn charts(world: &World) -> Vec<Chart> {
     let losses = losses(world);
     let against = |x: fn(&Loss) -> f64| {
         let training = losses.iter().filter_map(|point| Some((x(point), point.training?))).collect();
-        vec![Line { name: "training, mean of peers".into(), points: training }]
+        vec![Line { name: "training loss, mean over peers".into(), points: training }]
     };
     let chart = |name, title, x, y, lines| Chart { name, title, x, y, kind: Kind::Lines(lines) };
     let heights = world.decided().iter().zip(1u32..);
@@ -80,7 +80,7 @@ pub(super) fn charts(world: &World) -> Vec<Chart> {
         ),
         Chart {
             name: "counted",
-            title: "Who was counted, on stream 0",
+            title: "Counted contributions on stream 0",
             x: "slot",
             y: "peer",
             kind: Kind::Cells { rows: world.peers().len(), cells: counted(world) },

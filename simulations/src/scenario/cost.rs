@@ -22,17 +22,17 @@ const MAX_LOSS: f64 = 1_000.0;
 impl CostForm {
     pub fn model(&self) -> Result<CostModel, ScenarioError> {
         if !(1..=MAX_PARAMETERS).contains(&self.parameters) {
-            return Err(wrong("cost-model.parameters", format!("1 to {MAX_PARAMETERS}")));
+            return Err(wrong("cost-model.parameters", format!("must be 1 to {MAX_PARAMETERS}")));
         }
         if !self.loss.iter().all(|(_, loss)| (0.0..=MAX_LOSS).contains(loss)) {
-            return Err(wrong("cost-model.loss", format!("nats: 0 to {MAX_LOSS}")));
+            return Err(wrong("cost-model.loss", format!("losses must be 0 to {MAX_LOSS} nats")));
         }
         let points: Vec<(u64, u64)> =
             self.loss.iter().map(|(tokens, loss)| (*tokens, (loss * 1e6).round() as u64)).collect();
         let losses = LossCurve::new(&points).ok_or_else(|| {
             wrong(
                 "cost-model.loss",
-                "points [tokens, nats], at least one, with more tokens from one to the next",
+                "must be one or more points [tokens, nats], in increasing order of tokens",
             )
         })?;
         Ok(CostModel { parameters: self.parameters, losses })

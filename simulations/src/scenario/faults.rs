@@ -116,16 +116,19 @@ impl FaultForm {
         wishes: &mut Vec<Wish>,
     ) -> Result<(), ScenarioError> {
         if self.span().is_some_and(|(at, until)| until <= at) {
-            return Err(wrong("faults", "`until` has to come after `at`"));
+            return Err(wrong("faults", "`until` must be later than `at`"));
         }
         let count = regions.len();
         let there = |peer: usize| match peer < count {
             true => Ok(peer),
-            false => Err(wrong("faults", format!("there is no peer {peer}: they are 0 to {}", count - 1))),
+            false => Err(wrong(
+                "faults",
+                format!("there is no peer {peer}: peers are numbered 0 to {}", count - 1),
+            )),
         };
         match self {
             FaultForm::PowerCut { peers, .. } if peers.is_empty() => {
-                return Err(wrong("faults", "a power cut is one of `peers`, such as [0, 3]"));
+                return Err(wrong("faults", "a power cut needs `peers`, such as [0, 3]"));
             }
             FaultForm::PowerCut { at, peers, down } => {
                 for peer in peers {
@@ -134,7 +137,10 @@ impl FaultForm {
                 }
             }
             FaultForm::Crashes { count: cuts, .. } if *cuts > MAX_CRASHES => {
-                return Err(wrong("faults", format!("at most {MAX_CRASHES} crashes, not {cuts}")));
+                return Err(wrong(
+                    "faults",
+                    format!("at most {MAX_CRASHES} crashes are allowed, not {cuts}"),
+                ));
             }
             FaultForm::Crashes { count: cuts, until, down } => {
                 let seed = random.below(u64::MAX);
@@ -152,7 +158,7 @@ impl FaultForm {
                 faults.push((moment(*at), Fault::Loss(per_mille("faults", *share)?)));
             }
             FaultForm::Slow { factor, .. } if !FACTORS.contains(factor) => {
-                return Err(wrong("faults", "a slow step takes 1 to 1000 times as long"));
+                return Err(wrong("faults", "the slowdown factor must be 1 to 1000"));
             }
             FaultForm::Slow { at, until, peer, factor } => {
                 let (peer, lasting) = (there(*peer)?, *until - *at);

@@ -228,7 +228,7 @@ fn per_mille(field: &str, share: f64) -> Result<u32, ScenarioError> {
     match share {
         0.0 => Ok(0),
         0.001..=1.0 => Ok((share * 1000.0).round() as u32),
-        _ => Err(wrong(field, "a share of messages is 0, or 0.001 to 1")),
+        _ => Err(wrong(field, "the fraction of messages must be 0, or 0.001 to 1")),
     }
 }
 

@@ -134,35 +134,41 @@ impl PeersForm {
     ) -> Result<Vec<PeerSetup>, ScenarioError> {
         let field = |name: &str| format!("peers[{index}].{name}");
         if !(0.0..=0.9).contains(&self.spread) {
-            return Err(wrong(&field("spread"), "a share of the step: 0 to 0.9"));
+            return Err(wrong(&field("spread"), "must be a fraction of the step time from 0 to 0.9"));
         }
         if !(0.0..=0.9).contains(&self.jitter) {
-            return Err(wrong(&field("jitter"), "a share of the step: 0 to 0.9"));
+            return Err(wrong(&field("jitter"), "must be a fraction of the step time from 0 to 0.9"));
         }
         if self.slow_every.is_some_and(|Duration(mean)| mean < Span::seconds(1)) {
-            return Err(wrong(&field("slow-every"), "at least a second"));
+            return Err(wrong(&field("slow-every"), "must be at least a second"));
         }
         if self.drift_ppm > MAX_DRIFT {
-            return Err(wrong(&field("drift-ppm"), format!("0 to {MAX_DRIFT} millionths, fast or slow")));
+            return Err(wrong(
+                &field("drift-ppm"),
+                format!("must be 0 to {MAX_DRIFT} parts per million, fast or slow"),
+            ));
         }
         if !FACTORS.contains(&self.slow_factor) {
-            return Err(wrong(&field("slow-factor"), "1 to 1000 times as long"));
+            return Err(wrong(&field("slow-factor"), "must be 1 to 1000"));
         }
         if self.step == Span::ZERO || self.step > Span::seconds(24 * 3600) {
-            return Err(wrong(&field("step"), "a step takes time, and at most a day"));
+            return Err(wrong(&field("step"), "must be above zero and at most a day"));
         }
         for (name, rate) in [("up", &self.up), ("down", &self.down)] {
             if rate.limit().is_some_and(|limit| limit < SLOWEST_LINE) {
-                return Err(wrong(&field(name), "at least 1kbit"));
+                return Err(wrong(&field(name), "must be at least 1kbit"));
             }
         }
         if self.fails_every.is_some_and(|Duration(mean)| mean < Span::seconds(1))
             || self.repair < Span::millis(1)
         {
-            return Err(wrong(&field("fails-every"), "at least a second, and repair at least 1ms"));
+            return Err(wrong(&field("fails-every"), "must be at least a second, and `repair` at least 1ms"));
         }
         if self.role == Role::Voter && !matches!(self.reach, ReachForm::Dialable) {
-            return Err(wrong(&field("reach"), "voters have to reach each other: a voter is dialable"));
+            return Err(wrong(
+                &field("reach"),
+                "a voter must be dialable, because voters have to reach each other",
+            ));
         }
         let spread = (self.step.0 as f64 * self.spread) as u64;
         let peer = |number: u64| PeerSetup {

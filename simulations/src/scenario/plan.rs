@@ -46,10 +46,13 @@ impl Scenario {
     pub fn plan(&self) -> Result<Plan, ScenarioError> {
         let count = self.peers.iter().fold(0, |sum: usize, group| sum.saturating_add(group.count));
         if !(1..=MAX_PEERS).contains(&count) {
-            return Err(wrong("peers", format!("1 to {MAX_PEERS} in all, not {count}")));
+            return Err(wrong(
+                "peers",
+                format!("there must be 1 to {MAX_PEERS} peers in total, not {count}"),
+            ));
         }
         if self.limit > MAX_LIMIT {
-            return Err(wrong("limit", "at most a year (8760h)"));
+            return Err(wrong("limit", "must be at most a year (8760h)"));
         }
         let engine = self.engine()?;
         let mut setup = self.terms()?;
@@ -63,15 +66,15 @@ impl Scenario {
             regions.extend(std::iter::repeat_n(group.region.clone(), group.count));
         }
         match setup.peers.iter().filter(|peer| peer.seat).count() {
-            0 => return Err(wrong("peers", "somebody has to vote: give a group role = \"voter\"")),
+            0 => return Err(wrong("peers", "at least one peer must vote: give a group role = \"voter\"")),
             2.. if self.committee == CommitteeForm::Elected => {
-                let reason = "an elected committee begins with one voter; the others are candidates";
+                let reason = "an elected committee must begin with one voter; make the others candidates";
                 return Err(wrong("committee", reason));
             }
             _ if self.committee == CommitteeForm::Elected && count > CROWD => {
                 let reason = format!(
-                    "of more than {CROWD} peers not all know each other, and who will be elected is not known \
-                     when they meet: name the voters"
+                    "with more than {CROWD} peers, not all peers are connected to each other, so the \
+                     voters must be known in advance: use a named committee"
                 );
                 return Err(wrong("committee", reason));
             }
@@ -99,9 +102,10 @@ impl Scenario {
     /// What trains.
     pub(super) fn engine(&self) -> Result<EngineKind, ScenarioError> {
         match &self.cost_model {
-            Some(_) if self.model.is_some() => {
-                Err(wrong("cost-model", "either `model` is trained or `cost-model` is counted with"))
-            }
+            Some(_) if self.model.is_some() => Err(wrong(
+                "cost-model",
+                "specify either `model` (real training) or `cost-model` (estimates only), not both",
+            )),
             Some(cost) => Ok(EngineKind::Cost(cost.model()?)),
             None => Ok(Setup::engine(self.model.is_some())),
         }
@@ -123,10 +127,16 @@ impl Scenario {
         setup.manifest.stop_at = Some(self.tokens);
         setup.manifest.training.budget_tokens = self.tokens;
         if self.session.contains_key("committee") {
-            return Err(wrong("session.committee", "the peers with role = \"voter\" are the committee"));
+            return Err(wrong(
+                "session.committee",
+                "cannot be set here: the peers with role = \"voter\" form the committee",
+            ));
         }
         if self.session.contains_key("stop_at") {
-            return Err(wrong("session.stop_at", "`tokens` says when the session ends"));
+            return Err(wrong(
+                "session.stop_at",
+                "cannot be set here: use `tokens` to say when the session ends",
+            ));
         }
         let placeholder = Committee::Steward { key: setup.signers()[0].key() };
         let manifest = Manifest { committee: placeholder, ..setup.manifest };

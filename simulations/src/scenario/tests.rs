@@ -131,13 +131,13 @@ fn wrong_scenarios_say_what_to_write_instead() {
     let out = error(&format!("{SMALL}\n[session]\nmax_lag = 0\n"));
     assert!(out.contains("max_lag"), "{out}");
     let nobody = error(&SMALL.replace("voter", "follower"));
-    assert!(nobody.contains("has to vote"), "{nobody}");
+    assert!(nobody.contains("must vote"), "{nobody}");
     let peer = error(&format!("{SMALL}\n[[faults]]\nkind = \"flip\"\nat = \"1s\"\npeer = 3\n"));
     assert!(peer.contains("no peer 3"), "{peer}");
     let past = "kind = \"full-disk\"\nat = \"9s\"\nuntil = \"5s\"\npeer = 0\n";
-    assert!(error(&format!("{SMALL}\n[[faults]]\n{past}")).contains("`until` has to come after `at`"));
+    assert!(error(&format!("{SMALL}\n[[faults]]\n{past}")).contains("`until` must be later than `at`"));
     let share = error(&format!("{SMALL}\n[network]\nduplicated = 1.5\n"));
-    assert!(share.contains("network.duplicated: a share"), "{share}");
+    assert!(share.contains("network.duplicated: the fraction"), "{share}");
     let factor = error(&format!("{SMALL}slow-factor = 0\n"));
     assert!(factor.contains("peers[0].slow-factor: 1 to 1000"), "{factor}");
     assert!(error(&format!("{SMALL}slow-evry = \"1s\"\n")).contains("`slow-every`?"));

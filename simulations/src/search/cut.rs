@@ -54,7 +54,7 @@ impl Cut {
             text.push_str(&format!(" --faults {}", list(faults)));
         }
         if let Some(wishes) = &self.wishes {
-            text.push_str(&format!(" --wishes {}", list(wishes)));
+            text.push_str(&format!(" --commands {}", list(wishes)));
         }
         if let Some(tokens) = self.tokens {
             text.push_str(&format!(" --tokens {tokens}"));

@@ -54,8 +54,8 @@ impl Finding {
 impl std::fmt::Display for Finding {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Finding::Violation(_, text) => write!(f, "a promise is broken: {text}"),
-            Finding::Stuck(text) => write!(f, "not at the end after {} s\n{text}", END.0 / 1_000_000),
+            Finding::Violation(_, text) => write!(f, "an invariant is violated: {text}"),
+            Finding::Stuck(text) => write!(f, "not finished after {} s\n{text}", END.0 / 1_000_000),
             Finding::Panic(text) => write!(f, "panicked: {text}"),
         }
     }
@@ -163,5 +163,5 @@ pub fn quietly() {
 
 fn message(payload: &(dyn std::any::Any + Send)) -> String {
     let text = payload.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| payload.downcast_ref::<String>().cloned()).unwrap_or_else(|| "without words".into())
+    text.or_else(|| payload.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no message".into())
 }

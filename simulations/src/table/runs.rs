@@ -69,7 +69,7 @@ pub fn session(setup: Setup, progress: &Progress) -> Result<Outcome, String> {
     let loss = peers.iter().find_map(|peer| Some((peer.validation_loss()?, peer.disk())));
     let (loss, disk) = match (evaluated, loss) {
         (Err(violation), _) => return Err(violation.to_string()),
-        (Ok(_), None) => return Err("the session did not come to its end".into()),
+        (Ok(_), None) => return Err("the session did not finish".into()),
         (Ok(_), Some(found)) => found,
     };
     let closings = disk.blocks().values().flat_map(|certified| certified.block.closings());

@@ -144,7 +144,7 @@ impl World {
         let next = self.peers[peer].session.as_ref().and_then(|session| session.next_timeout());
         match next {
             Some(next) if next <= now && self.peers[peer].held.is_none() => {
-                let what = "a timer that is due stays due: the driver would spin".into();
+                let what = "a timer is still due after it fired, so the driver would spin".into();
                 Err(self.violation(peer, Promise::Driver.broken(what)))
             }
             _ => Ok(()),
@@ -183,7 +183,8 @@ impl World {
         }
         self.peers[to].traffic.messages_received += bytes.len() as u64;
         let message = if reply { Message::from_reply_bytes(bytes) } else { Message::from_bytes(bytes) };
-        let undecodable = |error| Promise::Driver.broken(format!("sent what does not decode: {error}"));
+        let undecodable =
+            |error| Promise::Driver.broken(format!("sent a message that cannot be decoded: {error}"));
         let message = message.map_err(|error| self.violation(from, undecodable(error)))?;
         let answer = match &message {
             Message::GetBlocks { from } => Message::Blocks(self.peers[to].disk.block_reply(*from)),

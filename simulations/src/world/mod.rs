@@ -123,7 +123,9 @@ impl World {
         let manifest = Manifest { genesis: genesis.digest(), slowest_link, ..charter.manifest };
         let charter = Arc::new(Charter::new(manifest).map_err(|error| refused(&error))?);
         if setup.peers.iter().any(|peer| peer.seat && peer.reach != Reach::Dialable) {
-            return Err(SetupError("voters have to reach each other: a peer with a seat is dialable".into()));
+            return Err(SetupError(
+                "every voter must be dialable, because voters have to reach each other".into(),
+            ));
         }
         let reach = setup.peers.iter().map(|peer| peer.reach).collect();
         let mut network = Network::new(setup.seed, reach, setup.link);

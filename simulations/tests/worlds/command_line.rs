@@ -55,8 +55,8 @@ fn wrong_use_is_exit_code_2_with_what_to_do() {
     let cases: [(&[&str], &str); 8] = [
         (&["run", "missing.toml"], "missing.toml"),
         (&["run", &partition, "--peers", "3"], "cannot be used with"),
-        (&["record", "."], "is no session's folder"),
-        (&["replay", "missing"], "is no session's folder"),
+        (&["record", "."], "is not a session folder"),
+        (&["replay", "missing"], "is not a session folder"),
         (&["record", ".", "--json"], "--out"),
         (&["sweep", &partition], "--vary"),
         (&["sweep", &partition, "--vary", "sed=1,2"], "`seed`?"),

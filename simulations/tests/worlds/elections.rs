@@ -138,7 +138,7 @@ fn six_of_sixteen_pause_the_session_and_a_reset_brings_it_back() {
     let other = (1..16).find(|peer| !gone.contains(peer)).unwrap();
     world.command(world.now(), other, Command::Reset);
     within(&mut world, 5, |_| false);
-    let refused = |event: &Event| matches!(event, Event::Warning(text) if text.contains("founder"));
+    let refused = |event: &Event| matches!(event, Event::Warning(text) if text.contains("creator"));
     assert!(told(&world, other, refused) && height(&world) == paused);
     world.command(world.now(), 0, Command::Reset);
     assert!(within(&mut world, 30, |world| height(world) > paused + 10));

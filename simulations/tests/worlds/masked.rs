@@ -85,7 +85,7 @@ fn a_sum_of_two_is_never_made() {
     // Of five houses three are needed to know the masks: the sum is given up, and two learn nothing from each other.
     let gone = world.now();
     let warned = |world: &World| {
-        told(world, 0, |event| matches!(event, Event::Warning(text) if text.contains("counted nothing")))
+        told(world, 0, |event| matches!(event, Event::Warning(text) if text.contains("counted no updates")))
     };
     assert!(until(&mut world, 190_000, warned), "{}", report(&world));
     assert!(world.now() >= gone + Span::seconds(60));

@@ -33,11 +33,11 @@ fn a_peer_whose_state_is_wrong_rebuilds_it_names_the_page_and_comes_to_the_end()
         let peer = [2, 4][seed as usize % 2];
         let mut world = with_a_flipped_bit(seed, peer);
         complete(&mut world, 240);
-        assert!(warned(&world, peer, "nothing is said meanwhile"), "seed {seed}\n{}", report(&world));
+        assert!(warned(&world, peer, "rebuilding the state"), "seed {seed}\n{}", report(&world));
         assert!(warned(&world, peer, "1 of its pages were wrong; array"), "seed {seed}\n{}", report(&world));
         assert!(world.certified().control.convicted.is_empty());
         let others = (0..5).filter(|other| *other != peer);
-        assert!(others.into_iter().all(|other| !warned(&world, other, "nothing is said meanwhile")));
+        assert!(others.into_iter().all(|other| !warned(&world, other, "rebuilding the state")));
     }
 }
 
@@ -90,7 +90,7 @@ fn a_peer_that_computes_something_else_halts() {
         assert!(status.halted.is_some(), "seed {seed}\n{}", report(&world));
         let warnings = world.peers()[3].events().iter();
         let rebuilt = warnings.filter(
-            |(_, event)| matches!(event, Event::Warning(text) if text.contains("nothing is said meanwhile")),
+            |(_, event)| matches!(event, Event::Warning(text) if text.contains("rebuilding the state")),
         );
         // Blocks since the newest snapshot are computed again, and are wrong too.
         assert!((1..=2).contains(&rebuilt.count()), "seed {seed}\n{}", report(&world));

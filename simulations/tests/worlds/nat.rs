@@ -60,5 +60,5 @@ fn a_seat_that_nobody_can_dial_is_no_world() {
     let mut setup = Setup::small(1, 4);
     setup.peers[1].reach = Reach::BehindNat;
     let refused = World::new(setup).err().map(|error| error.to_string());
-    assert!(refused.is_some_and(|text| text.contains("a peer with a seat is dialable")));
+    assert!(refused.is_some_and(|text| text.contains("must be dialable")));
 }

@@ -152,8 +152,7 @@ fn audited(seed: u64, audit: f32, lie: Option<Lie>) -> World {
 
 /// What peers found when they measured samples again.
 fn doubts(world: &World) -> usize {
-    let doubts =
-        |(_, event): &&(_, Event)| matches!(event, Event::Warning(text) if text.contains("measured again"));
+    let doubts = |(_, event): &&(_, Event)| matches!(event, Event::Warning(text) if text.contains("failed an audit: recomputing"));
     world.peers().iter().map(|peer| peer.events().iter().filter(doubts).count()).sum()
 }
 

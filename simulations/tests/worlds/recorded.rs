@@ -92,7 +92,7 @@ fn a_recorded_session_has_its_terms_peers_and_times_and_runs() {
     let recorded = record(&folder).unwrap();
     assert_eq!((recorded.heights, recorded.peers), (world.certified().control.height, 5));
     let text = &recorded.text;
-    assert!(text.contains("no wall clock") && text.contains("It joined at height"), "{text}");
+    assert!(text.contains("no timestamps") && text.contains("It joined at height"), "{text}");
 
     let plan = Scenario::parse(text).and_then(|scenario| scenario.plan()).unwrap();
     let (found, known) = (&plan.setup.manifest, world.charter().manifest.clone());

@@ -147,8 +147,12 @@ impl Transcript {
                 "peer {peer} signs nothing more, and its folder is no copy: {text}"
             ));
         }
-        let grave =
-            ["contradicted itself", "two certified blocks", "the certified block of height", "is rebuilt"];
+        let grave = [
+            "equivocated",
+            "a second certified block",
+            "the certified block at height",
+            "rebuilding the state",
+        ];
         match grave.iter().any(|words| text.contains(words)) {
             true => Failure::broken(format!("peer {peer} warns: {text}")),
             false => Ok(()),
@@ -210,7 +214,7 @@ mod tests {
     fn warnings_that_break_a_promise_are_known() {
         let mut transcript = Transcript::new(2);
         transcript.take(0, &warning("blob 12 could not be read")).unwrap();
-        assert!(transcript.take(0, &warning("ab contradicted itself: it signed two")).is_err());
+        assert!(transcript.take(0, &warning("ab equivocated: it signed two")).is_err());
         let barred = warning("an older copy. It signs nothing more");
         assert!(transcript.take(0, &barred).is_err());
         transcript.may_be_barred = Some(1);

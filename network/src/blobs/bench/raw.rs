@@ -46,7 +46,7 @@ pub(super) fn serve(store: Arc<BlobStore>) -> Result<SocketAddr, BenchError> {
                     let store = store.clone();
                     tokio::spawn(async move {
                         if let Err(error) = send_file(&store, send, recv).await {
-                            tracing::warn!(%error, "a bare stream ended early");
+                            tracing::warn!(%error, "a raw stream ended early");
                         }
                     });
                 }

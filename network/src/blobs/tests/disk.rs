@@ -55,7 +55,7 @@ fn a_flipped_byte_is_found_wherever_it_is() {
         let error = store.read(&root).unwrap_err();
         assert!(matches!(&error, StoreError::Corrupt { root: named, path, .. }
             if *named == root && *path == store.path(&root)));
-        assert!(error.to_string().contains("is damaged"), "{error}");
+        assert!(error.to_string().contains("is corrupt"), "{error}");
         assert!(matches!(store.open_blob(&root), Err(StoreError::Corrupt { .. })));
         flip(&store.path(&root), at);
     }

@@ -194,7 +194,7 @@ impl ConnectionHandler for Handler {
             ConnectionEvent::DialUpgradeError(DialUpgradeError { error, .. }) => match error {
                 StreamUpgradeError::NegotiationFailed => {
                     self.outbound = Outbound::Refused;
-                    self.report = Some(Heard::Violation(format!("it does not speak {PROTOCOL}")));
+                    self.report = Some(Heard::Violation(format!("the peer does not support {PROTOCOL}")));
                 }
                 _ => self.failed(),
             },

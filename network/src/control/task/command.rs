@@ -142,7 +142,7 @@ impl Task {
             && let Some(key) = key_of(&id.source)
             && self.limiter.strike(key, REJECT_STRIKES, self.started.elapsed())
         {
-            self.ban(id.source, "it passes on invalid messages");
+            self.ban(id.source, "it forwards invalid messages");
         }
     }
 

@@ -21,7 +21,7 @@ impl Task {
             self.shared.dropped.over_rate.fetch_add(1, Ordering::Relaxed);
         }
         if let (Admission::Ban, Some(peer)) = (admission, peer_of(&from)) {
-            self.ban(peer, "it sends far more than its rate");
+            self.ban(peer, "it far exceeds its rate limit");
         }
         admission == Admission::Accept
     }

@@ -54,7 +54,7 @@ impl Task {
                 .addresses(vec![address.clone()])
                 .build(),
             Some(None) => {
-                let reason = DialFailure::Unreachable("the expected key is no ed25519 key".into());
+                let reason = DialFailure::Unreachable("the expected key is not an ed25519 key".into());
                 self.offer(ControlEvent::DialFailed { peer: expect, addresses: vec![address], reason });
                 return;
             }
@@ -174,7 +174,7 @@ impl Task {
 
     /// Shuts a peer out for a while.
     pub(super) fn ban(&mut self, peer: PeerId, reason: &str) {
-        tracing::warn!(%peer, reason, "shutting a peer out for a while");
+        tracing::warn!(%peer, reason, "temporarily banning a peer");
         if self.banned.len() < BANS {
             self.banned.insert(peer, self.now() + self.shared.limits.ban);
             self.swarm.behaviour_mut().blocked.block_peer(peer);
@@ -258,12 +258,12 @@ impl Task {
             Introduced::InItsPlace => {
                 // Gossipsub tells its topics on a peer's first connection only: beside those with the last process, the present
                 // one would never hear them.
-                tracing::info!(peer = %peer_id, "it was started again: connecting anew");
+                tracing::info!(peer = %peer_id, "the peer restarted: reconnecting");
                 let _ = self.swarm.disconnect_peer_id(peer_id);
                 return;
             }
             Introduced::TooEarly => {
-                tracing::info!(peer = %peer_id, "two processes run with its key: this one has to wait for its turn");
+                tracing::info!(peer = %peer_id, "two processes use the peer's key: this one has to wait for its turn");
                 self.swarm.close_connection(connection_id);
                 return;
             }

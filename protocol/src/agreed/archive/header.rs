@@ -43,7 +43,7 @@ pub enum HeaderError {
     #[error("it is not a {0:?} file")]
     Kind(Kind),
     /// A format of another release.
-    #[error("version {0} is unknown here")]
+    #[error("format version {0} is not supported by this release")]
     Version(u8),
     /// A file of another session.
     #[error("it belongs to session {}", .0.short())]

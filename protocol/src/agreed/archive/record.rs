@@ -55,13 +55,13 @@ impl Prefix {
     /// The block, if prefix and body are as they were written.
     pub fn open(&self, session: Hash, body: &[u8]) -> Result<CertifiedBlock, String> {
         if !self.fits(session, body) {
-            return Err("its bytes do not have the hash in the record".into());
+            return Err("the record's bytes do not match its checksum".into());
         }
         let block: CertifiedBlock =
             wire::decode("certified block", body, LARGEST).map_err(|error| error.to_string())?;
         match block.block.height {
             height if height == self.height => Ok(block),
-            height => Err(format!("the record of height {} holds block {height}", self.height)),
+            height => Err(format!("the record for height {} contains block {height}", self.height)),
         }
     }
 }

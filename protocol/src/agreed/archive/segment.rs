@@ -26,10 +26,10 @@ pub struct Segment {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SegmentError {
     /// Less than a header.
-    #[error("it is shorter than a header")]
+    #[error("the file is too short to contain a header")]
     Short,
     /// Damage to the header.
-    #[error("its header does not have the hash in it")]
+    #[error("the file's header does not match its checksum")]
     Header,
     /// Another file.
     #[error(transparent)]

@@ -149,20 +149,20 @@ pub(crate) fn check_reset(
     reset: &Signed<Reset>,
 ) -> Result<(), &'static str> {
     let Committee::Elected { founder } = charter.manifest.committee else {
-        return Err("only elected committees are reset");
+        return Err("only an elected committee can be reset");
     };
     let mut keys = reset.content.seats.clone();
     keys.sort_unstable();
     keys.dedup();
     if !(1..=MAX_SEATS).contains(&keys.len()) || keys.len() != reset.content.seats.len() {
-        return Err("a reset seats 1 to 16 keys, each once");
+        return Err("a reset must name 1 to 16 distinct keys");
     }
     if reset.content.generation <= generation {
-        return Err("the reset's generation is not higher");
+        return Err("the reset's generation is not higher than the current one");
     }
     let scope = Scope { session: charter.session, generation: reset.content.generation };
     if reset.by != founder || !reset.holds(Domain::Reset, scope) {
-        return Err("the reset is not the founder's");
+        return Err("the reset is not signed by the session's creator");
     }
     Ok(())
 }

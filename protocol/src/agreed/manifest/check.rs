@@ -60,29 +60,50 @@ impl Manifest {
         if let Some(method) = self.method.one_byte() {
             let most = method.most_contributors();
             let listed = self.max_contributors <= most;
-            let found = format!("{}, with {} samples a step each", self.max_contributors, method.samples);
-            need(listed, "max_contributors", found, "64 at most, and 512 samples a step of all together")?;
+            let found =
+                format!("{}, with {} samples per peer and step", self.max_contributors, method.samples);
+            need(
+                listed,
+                "max_contributors",
+                found,
+                "at most 64, with at most 512 samples per step across all peers",
+            )?;
             let uniform = self.pacing == Pacing::Uniform;
-            need(uniform, "pacing", "another", "uniform: all take the same steps together")?;
+            need(
+                uniform,
+                "pacing",
+                "something else",
+                "uniform, because all peers take the same steps together",
+            )?;
             let mean = self.combine == Combine::Mean;
-            need(mean, "combine", self.combine, "mean: a step is the sum of its samples")?;
+            need(mean, "combine", self.combine, "mean, because a step is the sum of its samples")?;
             let plain = self.clip.is_none();
-            need(plain, "clip", "given", "left out: bytes are clipped to three medians of their step")?;
+            need(
+                plain,
+                "clip",
+                "set",
+                "omitted, because this method already clips samples to three times their step's median",
+            )?;
         }
         if self.method.fedcompass().is_some() {
             let steward = matches!(self.committee, Committee::Steward { .. });
-            need(steward, "committee", "one of several", "a steward with fedcompass: one clock times all")?;
-            let held = "private, or a table whose rows stay in their houses";
-            need(self.data.is_private(), "data", "shared by all", held)?;
+            need(
+                steward,
+                "committee",
+                "several voters",
+                "a sole voter (`steward`) with fedcompass, which times all clients by one clock",
+            )?;
+            let held = "private, or a table whose rows stay at their sites";
+            need(self.data.is_private(), "data", "shared by all peers", held)?;
             need(
                 self.pacing == Pacing::Uniform,
                 "pacing",
-                "another",
-                "uniform: the schedule gives the steps",
+                "something else",
+                "uniform, because the fedcompass scheduler assigns the steps",
             )?;
             let mean = self.combine == Combine::Mean || self.combine.follows().is_some();
-            need(mean, "combine", self.combine, "mean, or one of fedhyper's, with fedcompass")?;
-            need(self.clip.is_none(), "clip", "given", "left out with fedcompass")?;
+            need(mean, "combine", self.combine, "mean or one of the fedhyper rules with fedcompass")?;
+            need(self.clip.is_none(), "clip", "set", "omitted with fedcompass")?;
         }
         self.check_masks()?;
         let snapshots = (1..=1 << 20).contains(&self.snapshot_every);
@@ -114,7 +135,7 @@ impl Manifest {
         self.method.check()?;
         let fragments = self.method.fragments();
         let blocks = fragments <= self.model.layers();
-        need(blocks, "method.fragments", fragments, "at most the model's layers")?;
+        need(blocks, "method.fragments", fragments, "at most the model's number of layers")?;
         match self.model.vocabulary() {
             Some(vocabulary) => {
                 let bytes = self.tokenizer.is_some() || vocabulary >= 256;
@@ -122,7 +143,7 @@ impl Manifest {
             }
             None => {
                 let none = self.tokenizer.is_none();
-                need(none, "tokenizer", "given", "left out: the model is of tables, not of texts")?;
+                need(none, "tokenizer", "set", "omitted, because the model takes tabular data, not text")?;
             }
         }
         need(within(1e-6, 1.0, self.init_scale), "init_scale", self.init_scale, "0.000001 to 1")?;
@@ -130,7 +151,12 @@ impl Manifest {
         let largest = self.layout().fragments.iter().map(|fragment| fragment.len).max().unwrap_or(0);
         let values = usize::try_from(largest).unwrap_or(usize::MAX);
         let blob = self.method.blob_bytes(values);
-        need(blob <= limits::BLOB, "a fragment's blob", blob, "at most 2^40 bytes: use more fragments")?;
+        need(
+            blob <= limits::BLOB,
+            "the size of a fragment's blob",
+            blob,
+            "at most 2^40 bytes: use more fragments",
+        )?;
         self.check_estimates()
     }
 
@@ -147,46 +173,71 @@ impl Manifest {
             method,
             "method.codec",
             "masked",
-            "another one, or that of fedavg: rounds of all, and their mean",
+            "another codec, because secure aggregation works only with the method fedavg",
         )?;
-        need(self.data.is_private(), "method.codec", "masked", "another one: the data are no secret")?;
+        need(
+            self.data.is_private(),
+            "method.codec",
+            "masked",
+            "another codec, because secure aggregation requires private data",
+        )?;
         let most = usize::from(self.max_contributors);
-        need(most <= masking::MOST, "max_contributors", most, "at most 10 with masks")?;
-        need(self.pacing == Pacing::Uniform, "pacing", "another", "uniform with masks")?;
-        need(self.combine == Combine::Mean, "combine", self.combine, "mean with masks")?;
-        need(self.clip.is_none(), "clip", "given", "left out with masks: each house clips its own updates")
+        need(most <= masking::MOST, "max_contributors", most, "at most 10 with secure aggregation")?;
+        need(self.pacing == Pacing::Uniform, "pacing", "something else", "uniform with secure aggregation")?;
+        need(self.combine == Combine::Mean, "combine", self.combine, "mean with secure aggregation")?;
+        need(
+            self.clip.is_none(),
+            "clip",
+            "set",
+            "omitted with secure aggregation, where each site clips its own updates",
+        )
     }
 
     /// Model and columns belong together.
     fn check_schema(&self) -> Result<(), ManifestError> {
         let Some(schema) = self.data.schema() else { return Ok(()) };
         let Some((inputs, outputs)) = self.model.row() else {
-            return need(false, "model", "one of texts", "one of tables: the data has columns");
+            return need(
+                false,
+                "model",
+                "a language model",
+                "a tabular model, because the dataset is a table",
+            );
         };
         need(
             inputs as usize == schema.inputs(),
-            "the model's inputs",
+            "the model's number of inputs",
             inputs,
-            "as many as the columns give",
+            "the number of features that the columns encode to",
         )?;
-        need(outputs as usize == schema.outputs(), "the model's outputs", outputs, "as many as the label has")
+        need(
+            outputs as usize == schema.outputs(),
+            "the model's number of outputs",
+            outputs,
+            "the number of outputs that the label needs",
+        )
     }
 
     /// What is known of the members' gradients has to fit into a list of pages that others are told of.
     fn check_estimates(&self) -> Result<(), ManifestError> {
         let Some(members) = self.method.estimates() else { return Ok(()) };
         let seats = self.committee.founding_seats().len();
-        need(seats <= usize::from(members), "method.members", members, "at least the founding seats")?;
+        need(
+            seats <= usize::from(members),
+            "method.members",
+            members,
+            "at least the number of initial voters",
+        )?;
         let mean = self.combine == Combine::Mean;
-        need(mean, "combine", self.combine, "mean with ef21: its proof is of the mean")?;
+        need(mean, "combine", self.combine, "mean with ef21, whose convergence proof assumes the mean")?;
         let pages = page_count(1 + usize::from(members), std::iter::once(self.model.parameters()));
         let parameters = self.model.parameters();
-        let found = format!("{members}, which with {parameters} parameters are {pages} pages");
+        let found = format!("{members}, which with {parameters} parameters needs {pages} pages of state");
         need(
             pages <= MAX_PAGES,
             "method.members",
             found,
-            "so few that all pages are at most 262144 (256 GiB)",
+            "small enough for the state to fit in 262144 pages (256 GiB)",
         )
     }
 
@@ -202,22 +253,32 @@ impl Manifest {
                 has_room,
                 "combine",
                 self.combine,
-                "mean, or the method one without outer momentum, as fedavg is",
+                "mean, unless the method has no outer momentum (such as fedavg)",
             )?;
             let plain = !follows.has_own_rates() || self.training.optimizer == Optimizer::Sgd;
-            return need(plain, "training.optimizer", "another", "sgd where a rate follows single steps");
+            return need(
+                plain,
+                "training.optimizer",
+                "something else",
+                "sgd with a fedhyper rule that adapts the learning rate at every step",
+            );
         }
         if matches!(self.combine, Combine::Mean | Combine::RadialDirectional) {
             return Ok(());
         }
         let found = self.combine;
-        need(found.is_possible(), "combine", found, "one that trims at most 0.49 at either end")?;
+        need(found.is_possible(), "combine", found, "a trimmed mean that trims at most 0.49 at each end")?;
         let named = matches!(self.committee, Committee::Named { .. });
-        need(named, "combine", found, "mean where the members are not named")?;
+        need(named, "combine", found, "mean unless the committee is named")?;
         let dense = self.method.codec().is_some_and(|codec| codec.is_dense());
-        need(dense, "combine", found, "mean where contributions leave values out: most medians would be 0")?;
+        need(dense, "combine", found, "mean with a sparse codec, where most medians would be 0")?;
         let kept = self.method.feedback().is_some();
-        need(!kept, "combine", found, "mean with error feedback: nobody knows what of an update was taken")
+        need(
+            !kept,
+            "combine",
+            found,
+            "mean with error feedback, because a peer cannot know how much of its update a robust rule kept",
+        )
     }
 
     fn check_origin(&self) -> Result<(), ManifestError> {
@@ -225,19 +286,19 @@ impl Manifest {
         files.into_iter().try_for_each(check_file)?;
         let is_adapted = self.model.language().is_some_and(|model| model.adapters.is_some());
         let has_base = self.origin.base().is_some();
-        let which = "given where a model's adapters are trained, else left out";
+        let which = "set when LoRA adapters are trained, and omitted otherwise";
         need(is_adapted == has_base, "origin.model.base", has_base, which)?;
         let pages = self.origin.pages().len();
         match self.origin.parent() {
             None if self.origin == Origin::Seed || is_adapted => {
-                need(pages == 0, "origin.model.pages", pages, "none where adapters begin")
+                need(pages == 0, "origin.model.pages", pages, "empty when LoRA adapters are trained")
             }
             None => need((1..=8000).contains(&pages), "origin.imported", pages, "1 to 8000 page roots"),
             Some(parent) => {
                 let lengths = self.layout().fragments.into_iter().map(|fragment| fragment.len);
                 let expected = page_count(self.arrays(), lengths);
                 let found = format!("a list of {pages} roots");
-                let all = "that of all the model's pages, at most 8000";
+                let all = "a list of all the model's pages (at most 8000)";
                 // Of estimates, whose number is the parent's, only the digest is needed.
                 let whole = match self.method.estimates() {
                     None => expected == pages as u64,
@@ -251,14 +312,14 @@ impl Manifest {
 }
 
 fn check_parent(parent: &Parent, stop_at: Option<u64>) -> Result<(), ManifestError> {
-    need(parent.height > 0, "origin.session.height", parent.height, "that of a certified block")?;
+    need(parent.height > 0, "origin.session.height", parent.height, "the height of a certified block")?;
     let parts = "the hash of its control page and its pages";
     need(parent.adds_up(), "origin.session.digest", parent.digest, parts)?;
     let position = parent.position <= MAX_COUNT;
     need(position, "origin.session.position", parent.position, "at most 2^60")?;
     need(parent.tokens <= MAX_COUNT, "origin.session.tokens", parent.tokens, "at most 2^60")?;
     let goes_on = stop_at.is_none_or(|stop_at| stop_at > parent.tokens);
-    let beyond = "more than the tokens of the session that it was founded on";
+    let beyond = "more than the tokens already trained in the session that this one resumes from";
     need(goes_on, "stop_at", stop_at.unwrap_or_default(), beyond)
 }
 
@@ -325,8 +386,8 @@ fn check_files(files: &[DataFile], samples: u64) -> Result<(), ManifestError> {
     need((1..=512).contains(&files.len()), "data.public.files", files.len(), "1 to 512 files")?;
     files.iter().try_for_each(check_file)?;
     let names: BTreeSet<&str> = files.iter().map(|file| file.name.as_str()).collect();
-    let found = "a list that names a file twice";
-    need(names.len() == files.len(), "data.public.files", found, "a list with each name once")
+    let found = "a list with a duplicate file name";
+    need(names.len() == files.len(), "data.public.files", found, "a list without duplicate names")
 }
 
 fn check_file(file: &DataFile) -> Result<(), ManifestError> {

@@ -247,10 +247,13 @@ impl Default for DeadlineBounds {
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub enum ManifestError {
     /// The bytes do not start like a manifest.
-    #[error("manifest: these bytes are not a Driftless manifest")]
+    #[error("manifest: the file is not a Driftless manifest")]
     NotAManifest,
     /// A manifest of another format version.
-    #[error("manifest: format version {found}, this release reads {}", signed::FORMAT)]
+    #[error(
+        "manifest: it has format version {found}, but this release reads only version {}: update Driftless",
+        signed::FORMAT
+    )]
     Version {
         /// Its version.
         found: u8,
@@ -259,10 +262,10 @@ pub enum ManifestError {
     #[error(transparent)]
     Wire(#[from] WireError),
     /// The signature is not the founder's over this content.
-    #[error("manifest: the founder's signature does not hold")]
+    #[error("manifest: the creator's signature is invalid")]
     Signature,
     /// A manifest, but of another session.
-    #[error("manifest: it belongs to session {}, not {}", found.short(), wanted.short())]
+    #[error("manifest: it belongs to session {}, not to session {}", found.short(), wanted.short())]
     Session {
         /// The session wanted.
         wanted: Hash,
@@ -273,7 +276,7 @@ pub enum ManifestError {
     #[error("manifest: {0}")]
     Toml(String),
     /// A field is outside its bounds.
-    #[error("manifest: {field} is {found}, it must be {allowed}")]
+    #[error("manifest: {field} is {found}, but it must be {allowed}")]
     Field {
         /// Which field.
         field: &'static str,

@@ -158,7 +158,12 @@ impl Schema {
         need(known, "data.table.schema.columns", count, "1 to 8192 columns")?;
         check_names("data.table.schema.columns", self.columns.iter().map(|column| &column.name))?;
         let apart = self.columns.iter().all(|column| column.name != self.label.name);
-        need(apart, "data.table.schema.label.name", &self.label.name, "another than those of the columns")?;
+        need(
+            apart,
+            "data.table.schema.label.name",
+            &self.label.name,
+            "different from the names of the input columns",
+        )?;
         check_names("data.table.schema.label.name", std::iter::once(&self.label.name))?;
         for column in &self.columns {
             match &column.holds {
@@ -186,8 +191,13 @@ impl Kind {
 impl Scale {
     fn check(&self) -> Result<(), ManifestError> {
         let sound = self.middle.is_finite() && self.spread.is_finite() && self.spread > 0.0;
-        let found = format!("middle {}, spread {}", self.middle, self.spread);
-        need(sound, "a scale in data.table.schema", found, "finite, with a spread above 0")
+        let found = format!("mean {}, standard deviation {}", self.middle, self.spread);
+        need(
+            sound,
+            "a scale in data.table.schema",
+            found,
+            "finite, with a standard deviation (`spread`) above 0",
+        )
     }
 
     /// A value as models take it.
@@ -218,7 +228,7 @@ fn check_names<'a>(
     sorted.sort_unstable();
     let twice = sorted.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| pair[0]);
     let found = twice.map_or(String::new(), |name| format!("a list with {name:?} twice"));
-    need(twice.is_none(), field, found, "a list with each name once")
+    need(twice.is_none(), field, found, "a list without duplicate names")
 }
 
 #[cfg(test)]
@@ -287,20 +297,22 @@ mod tests {
             manifest.data = Data::Table { schema, rows };
             manifest.check().unwrap_err().to_string()
         };
-        assert!(refused(|manifest, _| manifest.rules = RULES).contains("rules is 4, it must be 5"));
-        assert!(refused(|_, schema| drop(schema.columns.pop())).contains("the model's inputs is 4"));
-        assert!(refused(|_, schema| schema.columns[1].name = "age".into()).contains("with each name once"));
+        assert!(refused(|manifest, _| manifest.rules = RULES).contains("rules is 4, but it must be 5"));
+        assert!(refused(|_, schema| drop(schema.columns.pop())).contains("number of inputs is 4"));
+        assert!(
+            refused(|_, schema| schema.columns[1].name = "age".into()).contains("without duplicate names")
+        );
         assert!(
             refused(|_, schema| schema.label.name = "age".into())
-                .contains("another than those of the columns")
+                .contains("different from the names of the input columns")
         );
         assert!(
             refused(|_, schema| schema.columns[0].holds = Kind::Number(Scale { middle: 0.0, spread: 0.0 }))
-                .contains("with a spread above 0")
+                .contains("standard deviation")
         );
         assert!(
             refused(|manifest, _| manifest.model = Model::named("gpt:tiny").unwrap())
-                .contains("one of tables")
+                .contains("a tabular model")
         );
     }
 }

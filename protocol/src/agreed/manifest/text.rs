@@ -15,7 +15,7 @@ impl Manifest {
     pub fn from_toml(text: &str) -> Result<Manifest, ManifestError> {
         if text.len() > Manifest::MAX_BYTES {
             let limit = Manifest::MAX_BYTES;
-            let too_long = format!("{} bytes of TOML, at most {limit} are allowed", text.len());
+            let too_long = format!("the TOML has {} bytes, but the limit is {limit}", text.len());
             return Err(ManifestError::Toml(too_long));
         }
         let manifest: Manifest =

@@ -31,7 +31,7 @@ pub struct CandidateJob {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CandidateError {
     /// A blob could not be read.
-    #[error("blob {root} of {member}: {reason}")]
+    #[error("cannot read blob {root} of member {member}: {reason}")]
     Missing {
         /// Whose blob.
         member: PeerKey,
@@ -41,7 +41,7 @@ pub enum CandidateError {
         reason: String,
     },
     /// A blob does not decode to a finite update.
-    #[error("the contribution of {member} to {slot:?}: {reason}")]
+    #[error("the contribution of {member} to {slot:?} is unusable: {reason}")]
     Contribution {
         /// Whose contribution.
         member: PeerKey,
@@ -52,7 +52,8 @@ pub enum CandidateError {
     },
     /// This peer measured a step again, and found something else: its own doubt, which others need not share.
     #[error(
-        "the contribution of {member} to {slot:?}: step {step} was measured again, and says something else"
+        "the contribution of {member} to {slot:?} failed an audit: recomputing step {step} gave a \
+         different result"
     )]
     Doubted {
         /// Whose contribution.
@@ -66,7 +67,7 @@ pub enum CandidateError {
     },
     /// A page of the parent state changed in memory since its hash was taken. (Estimates count as arrays
     /// after the others.)
-    #[error("a page of the state changed in memory (array {array}, fragment {fragment}, page {page})")]
+    #[error("a page of the state was corrupted in memory (array {array}, fragment {fragment}, page {page})")]
     Damaged {
         /// Which array.
         array: usize,
@@ -76,10 +77,12 @@ pub enum CandidateError {
         page: usize,
     },
     /// This thread rounds or flushes small numbers otherwise than all others do.
-    #[error("this thread's floating point settings are not the standard ones: a library changed them")]
+    #[error(
+        "this thread's floating-point settings are not the IEEE 754 defaults: a library has changed them"
+    )]
     FloatEnvironment,
     /// The aggregate moves the outer state out of the finite numbers.
-    #[error("the outer step of {0:?} is not finite")]
+    #[error("the outer step of {0:?} produced NaN or infinity")]
     NotFinite(Slot),
 }
 
@@ -207,7 +210,7 @@ impl CandidateJob {
             | Method::Co2(Co2 { codec, .. }) => {
                 manifest.method.outer_step(&mut arrays, &contributions, manifest.aggregation(*codec))
             }
-            Method::FedCompass(_) => unreachable!("its sessions have no slots"),
+            Method::FedCompass(_) => unreachable!("sessions of this method have no slots"),
         };
         stepped.map_err(|(index, reason)| {
             let member = aggregation.parts[index].member;

@@ -44,7 +44,7 @@ impl Ground<'_> {
             let ascending = previous.is_none_or(|last| last < counted.member);
             previous = Some(counted.member);
             check_counted(self.charter, self.control, self.scope, slot, base, &drawn, counted)
-                .and(ascending.then_some(()).ok_or("members are not ascending"))
+                .and(ascending.then_some(()).ok_or("the members are not in ascending order"))
                 .map_err(|reason| Invalid::Contribution { slot, member, reason })?;
         }
         Ok(drawn)
@@ -85,26 +85,27 @@ pub(crate) fn check_counted(
     drawn: &[PeerKey],
     counted: &Counted,
 ) -> Result<(), &'static str> {
-    let member = control.members.get(usize::from(counted.member)).ok_or("no such member")?;
+    let member = control.members.get(usize::from(counted.member)).ok_or("the contributor is not a member")?;
     if drawn.binary_search(&member.key).is_err() {
-        return Err("the member was not drawn for this slot");
+        return Err("the member was not selected for this slot");
     }
     check_work(charter, slot, &counted.work, member)?;
-    let (_, length) = counted.payload.blob().ok_or("this method sends blobs")?;
+    let (_, length) =
+        counted.payload.blob().ok_or("the payload is inline, but this method requires a blob")?;
     match &counted.payload {
         Payload::Masked { sealed, .. } if charter.is_masked() => sealed.check(&member.key, drawn)?,
-        _ if charter.is_masked() => return Err("it is not masked"),
-        Payload::Masked { .. } => return Err("it is masked"),
+        _ if charter.is_masked() => return Err("secure aggregation requires a masked update"),
+        Payload::Masked { .. } => return Err("the update is masked, but secure aggregation is off"),
         Payload::Blob { .. } | Payload::Inline(_) => {}
     }
     let values = charter.lengths[usize::from(slot.stream)];
     let method = &charter.manifest.method;
     let expected = method.codec_after(member.counted).map(|codec| codec.encoded_len(values));
     if expected.is_some_and(|expected| length != expected) {
-        return Err("the blob's length is not the codec's");
+        return Err("the blob's length does not match the codec");
     }
     if method.one_byte().is_some_and(|method| method.steps_of(length) != Some(counted.work.steps)) {
-        return Err("the blob's length is not that of its steps");
+        return Err("the blob's length does not match the number of steps");
     }
     let Some(base) = base.filter(|_| !Mutant::TakesStaleBase.lives()) else { return Ok(()) };
     let announcement = counted.announcement(slot, base);
@@ -115,7 +116,7 @@ pub(crate) fn check_counted(
         &announcement,
         &counted.signature,
     ) {
-        return Err("the signature does not hold for this slot and base");
+        return Err("the signature is invalid for this slot and base parameters");
     }
     Ok(())
 }
@@ -128,41 +129,41 @@ pub(super) fn check_work(
 ) -> Result<(), &'static str> {
     let training = &charter.manifest.training;
     if work.steps == 0 || work.tokens == 0 {
-        return Err("no work is claimed");
+        return Err("the contribution claims no work");
     }
     if u64::from(work.steps) > charter.largest_claim() {
-        return Err("more steps are claimed than its leases allow");
+        return Err("the contribution claims more steps than its leases allow");
     }
     let per_step = u64::from(training.batch) * charter.tokens_per_sample();
     if work.tokens > u64::from(work.steps) * per_step {
-        return Err("more tokens are claimed than the steps hold");
+        return Err("the contribution claims more tokens than its steps can contain");
     }
     if let Some(Weight::Rows { .. }) = charter.manifest.data.houses().map(|houses| houses.weight) {
         let declared = work.samples.pieces();
         return match declared {
             [Piece { start: 0, samples: 1.. }] => Ok(()),
-            _ => Err("it does not say how many rows it has"),
+            _ => Err("the contribution does not report the site's number of rows"),
         };
     }
     match charter.manifest.data.held() {
         Held::ByEach { max_tokens_per_slot } if work.tokens > max_tokens_per_slot => {
-            Err("more tokens are claimed than the manifest allows")
+            Err("the contribution claims more tokens than the manifest allows")
         }
         Held::ByAll { .. } if slot.stream == 0 => check_lease(charter, work, member),
         _ if work.samples.is_empty() => Ok(()),
-        _ => Err("samples are claimed where none are leased"),
+        _ => Err("the contribution claims samples, but this session leases none"),
     }
 }
 
 fn check_lease(charter: &Charter, work: &Work, member: &Member) -> Result<(), &'static str> {
     if work.samples.is_empty() {
-        return Err("no samples were used");
+        return Err("the contribution used no samples");
     }
     if !work.samples.are_distinct() {
-        return Err("a sample was used twice");
+        return Err("the contribution used a sample twice");
     }
     if !work.samples.are_in(&member.positions()) {
-        return Err("samples were used that are not leased");
+        return Err("the contribution used samples that are not leased to the member");
     }
     // Whoever used every other sample would leave crumbs to all others. A claim that is under way cuts a lease in two.
     let most = member.leases.len() + charter.manifest.method.window() as usize;
@@ -171,13 +172,13 @@ fn check_lease(charter: &Charter, work: &Work, member: &Member) -> Result<(), &'
         // Who measures a step again has to know what it was measured on: a step's samples have their place.
         let batch = u64::from(charter.manifest.training.batch);
         if work.samples.len() < u64::from(work.steps) * batch {
-            return Err("fewer samples are claimed than its steps have");
+            return Err("the contribution claims fewer samples than its steps require");
         }
         if member.positions().first(work.samples.len()).joined() != work.samples {
-            return Err("samples were used out of turn");
+            return Err("the contribution used samples out of order");
         }
     }
-    if left > most { Err("its leases are cut into too many pieces") } else { Ok(()) }
+    if left > most { Err("the contribution splits its leases into too many ranges") } else { Ok(()) }
 }
 
 /// Weight = min(claimed tokens, leased tokens, 2 x the slot's median of those two). Stream 0 names

@@ -55,28 +55,31 @@ pub(crate) fn check_update(
     update: &Signed<Announcement>,
 ) -> Result<(), &'static str> {
     let Announcement { slot, base: trained_from, payload, work } = &update.content;
-    let known = control.coordination().ok_or("no updates are taken in this session")?;
-    let member = control.member(&update.by).ok_or("the key is no member")?;
-    let client = known.assignment(&update.by).ok_or("it was given no steps")?;
+    let known = control.coordination().ok_or("this session does not accept asynchronous updates")?;
+    let member = control.member(&update.by).ok_or("the key is not a member")?;
+    let client = known.assignment(&update.by).ok_or("no steps were assigned to the member")?;
     if *slot != (Slot { stream: 0, ordinal: client.next_update }) {
         return Err("it is not the member's next update");
     }
     if *trained_from != base(client.base) {
-        return Err("it was trained from other parameters than the member was given");
+        return Err("the update was trained from other parameters than those assigned to the member");
     }
     if work.steps != client.steps {
-        return Err("it has other steps than the member was given");
+        return Err("the update's number of steps differs from the number assigned");
     }
     check_work(charter, *slot, work, member)?;
-    let Payload::Blob { length, .. } = payload else { return Err("this method sends blobs") };
-    let codec = charter.manifest.method.codec().ok_or("this method sends blobs")?;
+    let Payload::Blob { length, .. } = payload else {
+        return Err("the payload is inline, but this method requires a blob");
+    };
+    let codec =
+        charter.manifest.method.codec().ok_or("the payload is inline, but this method requires a blob")?;
     if *length != codec.encoded_len(charter.lengths[0]) {
-        return Err("the blob's length is not the codec's");
+        return Err("the blob's length does not match the codec");
     }
     let signatures = &charter.cache.signatures;
     match signatures.holds(&update.by, Domain::Announcement, scope, &update.content, &update.signature) {
         true => Ok(()),
-        false => Err("the signature does not hold"),
+        false => Err("the signature is invalid"),
     }
 }
 
@@ -120,7 +123,7 @@ pub(super) fn pass(
 ) -> Result<(), &'static str> {
     let (rules, known) = parts(charter, control)?;
     if at < known.time {
-        return Err("the coordinator's time goes back");
+        return Err("the coordinator's clock went backwards");
     }
     known.time = at;
     let now = seconds(at);
@@ -170,5 +173,5 @@ fn parts<'a>(
 ) -> Result<(Rules, &'a mut Coordination), &'static str> {
     let rules = charter.manifest.method.fedcompass().map(FedCompass::rules);
     let known = control.federation.as_mut().and_then(|federation| federation.coordination.as_mut());
-    rules.zip(known).ok_or("no updates are taken in this session")
+    rules.zip(known).ok_or("this session does not accept asynchronous updates")
 }

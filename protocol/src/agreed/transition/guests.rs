@@ -18,23 +18,26 @@ pub fn check_guest(
     admittance: &Admittance,
     joiner: PeerKey,
 ) -> Result<Grant, &'static str> {
-    let founder = charter.token_issuer().ok_or("nobody is invited to this session")?;
+    let founder = charter.token_issuer().ok_or("this session does not use invitations")?;
     let issuers = std::iter::once(founder).chain(control.delegates().iter().copied());
     let granted = admittance.grant_by(charter.session, issuers, joiner);
     // Other sessions have members that know of no such tickets.
     let granted = granted.filter(|(grant, _)| *grant == Grant::default() || charter.is_closed());
-    let (grant, issuer) = granted.ok_or("the invitation is not the issuer's, or was given to another key")?;
+    let (grant, issuer) =
+        granted.ok_or("the invitation is not signed by its issuer, or was issued to another key")?;
     if charter.is_closed() {
         check_ticket(control, &admittance.ticket, joiner)?;
     }
     let is_delegate = control.delegates().binary_search(&joiner).is_ok();
     match control.ticket_used_by(&admittance.ticket) {
-        _ if grant.role == Role::Invite && issuer != founder => Err("only the founder lets others invite"),
+        _ if grant.role == Role::Invite && issuer != founder => {
+            Err("only the session's creator can allow others to invite")
+        }
         _ if grant.role == Role::Invite && !is_delegate && control.delegates().len() >= MAX_DELEGATES => {
-            Err("enough members may invite already")
+            Err("the limit on members who may invite has been reached")
         }
         None if grant.guest == Guest::One && control.used().len() >= MAX_USED => {
-            Err("too many invitations were used")
+            Err("the limit on used invitations has been reached")
         }
         _ => Ok(grant),
     }
@@ -47,7 +50,7 @@ pub fn check_ticket(control: &ControlPage, ticket: &PeerKey, joiner: PeerKey) ->
         return Err("the invitation was revoked");
     }
     match control.ticket_used_by(ticket) {
-        Some(user) if user != joiner => Err("another key used the invitation"),
+        Some(user) if user != joiner => Err("the invitation was already used by another key"),
         _ => Ok(()),
     }
 }
@@ -107,14 +110,14 @@ pub(super) fn revoked(
     let key = word.content.key;
     let scope = Scope { session: charter.session, generation: 0 };
     if !charter.is_closed() || !may_invite(charter, control, &word.by) {
-        return Err("only who invites to a closed session can revoke");
+        return Err("only a member who may invite to a closed session can revoke");
     }
     if charter.token_issuer() == Some(key) {
-        return Err("the founder cannot be shown out");
+        return Err("the session's creator cannot be removed");
     }
     let is_known = control.has_part(&key) || may_invite(charter, control, &key);
     if charter.token_issuer() != Some(word.by) && is_known {
-        return Err("only the founder shows members out");
+        return Err("only the session's creator can remove members");
     }
-    if word.holds(Domain::Revocation, scope) { Ok(key) } else { Err("the signature does not hold") }
+    if word.holds(Domain::Revocation, scope) { Ok(key) } else { Err("the signature is invalid") }
 }

@@ -34,7 +34,7 @@ pub fn summed<'a>(control: &'a ControlPage, closing: &'a Closing) -> Vec<Masked<
 pub(super) fn check_turn(before: &ControlPage, items: &[Item]) -> Result<(), Invalid> {
     let goes_on = matches!(items.first(), Some(Item::Reset(_) | Item::Unmask(_) | Item::Close(_)));
     match before.gathered() {
-        Some(_) if !goes_on => Err(Invalid::Masked("a sum is to be unmasked, or given up, first")),
+        Some(_) if !goes_on => Err(Invalid::Masked("the pending sum must first be unmasked or abandoned")),
         _ => Ok(()),
     }
 }
@@ -42,10 +42,10 @@ pub(super) fn check_turn(before: &ControlPage, items: &[Item]) -> Result<(), Inv
 /// The first block.
 pub(super) fn gather(charter: &Charter, control: &mut ControlPage, closing: &Closing) -> Result<(), Invalid> {
     if !charter.is_masked() {
-        return Err(Invalid::Masked("this session has none"));
+        return Err(Invalid::Masked("this session does not use secure aggregation"));
     }
     if closing.counted.len() < FEWEST {
-        return Err(Invalid::Masked("a sum of so few tells each of them what the others sent"));
+        return Err(Invalid::Masked("a sum of so few updates would reveal them to the other contributors"));
     }
     control.more().gathered = Some(closing.clone());
     Ok(())
@@ -62,11 +62,11 @@ pub(super) fn unmask(
     let ascending = told.windows(2).all(|pair| pair[0].by < pair[1].by);
     let theirs = told.iter().all(|word| is_word(charter, scope, before, word));
     if !ascending || !theirs || told.len() > MOST {
-        return Err(Invalid::Masked("what is told of the masks is not the houses' word"));
+        return Err(Invalid::Masked("the unmasking data is not signed by the sites"));
     }
     let told: Vec<_> = told.iter().map(|word| (word.by, word.content.parts.clone())).collect();
     masking::recover(&summed(before, closing), &told)
-        .ok_or(Invalid::Masked("what is told of the masks is not enough, or wrong"))
+        .ok_or(Invalid::Masked("the unmasking data is incomplete or wrong"))
 }
 
 /// Whether a house says so of the sum in this state.
@@ -87,6 +87,6 @@ pub(super) fn check_close(
         // Nobody is to blame that it came to nothing.
         _ if closing.counted.is_empty() && !is_unmasked => Ok(Vec::new()),
         Some(gathered) if gathered == closing && is_unmasked => Ok(drawn),
-        _ => Err(Invalid::Masked("the slot does not close with what was gathered")),
+        _ => Err(Invalid::Masked("the slot must close with exactly the contributions that were gathered")),
     }
 }

@@ -57,7 +57,7 @@ pub enum Invalid {
     #[error("slot {0:?} is not open")]
     SlotNotOpen(Slot),
     /// A contribution that may not be counted.
-    #[error("the contribution of {member:?} to {slot:?}: {reason}")]
+    #[error("the contribution of {member:?} to {slot:?} is invalid: {reason}")]
     Contribution {
         /// The slot.
         slot: Slot,
@@ -75,16 +75,16 @@ pub enum Invalid {
         reason: &'static str,
     },
     /// The seats that the block names are not those after it.
-    #[error("the block does not name the seats after it")]
+    #[error("the block does not list the resulting voters")]
     Seats,
     /// The updates that the block says it merges are not those that its schedule has come to.
-    #[error("the block does not name the updates that it merges")]
+    #[error("the block does not list the updates that it merges")]
     Merged,
     /// Masked contributions are summed in two blocks, and this is not the next of them.
-    #[error("masked contributions: {0}")]
+    #[error("secure aggregation: {0}")]
     Masked(&'static str),
     /// The digest in the block is not that of the state after it.
-    #[error("the state after the block has digest {found}, the block says {claimed}")]
+    #[error("the state after the block has digest {found}, but the block claims {claimed}")]
     Digest {
         /// The block's digest.
         claimed: Hash,

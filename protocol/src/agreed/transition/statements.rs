@@ -29,10 +29,10 @@ pub(crate) fn check_join(
     join: &Signed<Join>,
 ) -> Result<Option<Grant>, &'static str> {
     if control.index_of(&join.by).is_some() {
-        return Err("the key is a member already");
+        return Err("the key is already a member");
     }
     if control.convicted.binary_search(&join.by).is_ok() {
-        return Err("the key was convicted");
+        return Err("the key is banned: it was revoked or signed conflicting messages");
     }
     let most = charter.manifest.method.estimates().map_or(MAX_MEMBERS, usize::from);
     if control.members.len() >= most {
@@ -43,15 +43,15 @@ pub(crate) fn check_join(
     }
     let mut granted = None;
     if charter.token_issuer().is_some() {
-        let admittance = join.content.admittance.as_ref().ok_or("an invitation is needed")?;
+        let admittance = join.content.admittance.as_ref().ok_or("an invitation is required")?;
         let grant = check_guest(charter, control, admittance, join.by)?;
         if grant.role == Role::Follow {
-            return Err("the invitation lets its bearer follow only");
+            return Err("the invitation only allows following, not training");
         }
         granted = Some(grant);
     }
     if !charter.cache.signatures.holds(&join.by, Domain::Join, scope, &join.content, &join.signature) {
-        return Err("the signature does not hold");
+        return Err("the signature is invalid");
     }
     Ok(granted)
 }
@@ -79,12 +79,12 @@ pub(crate) fn check_leave(
     at: Height,
     leave: &Signed<Leave>,
 ) -> Result<(), &'static str> {
-    let member = control.member(&leave.by).ok_or("the key is no member")?;
+    let member = control.member(&leave.by).ok_or("the key is not a member")?;
     if !is_recent(at, leave.content.height, LEAVE_AGE) || leave.content.height < member.joined {
-        return Err("the farewell is too old");
+        return Err("the request to leave is too old");
     }
     if !leave.holds(Domain::Leave, scope) {
-        return Err("the signature does not hold");
+        return Err("the signature is invalid");
     }
     Ok(())
 }
@@ -114,19 +114,19 @@ pub(crate) fn check_evidence(
         // It may be an invitation, or somebody's who is still to come.
         Evidence::Revoked(word) => (revoked(charter, control, word)?, true),
         _ => {
-            let key = guilty(scope, evidence).ok_or("the evidence proves nothing")?;
+            let key = guilty(scope, evidence).ok_or("the evidence does not show conflicting signatures")?;
             (key, control.has_part(&key))
         }
     };
     if !known {
-        return Err("the key has no part in this session");
+        return Err("the key does not take part in this session");
     }
     if control.convicted.binary_search(&key).is_ok() {
-        return Err("the key was convicted before");
+        return Err("the key is already banned");
     }
     // Voters always: there are few, and what they sign counts.
     if control.convicted.len() >= MAX_CONVICTED && !control.seats.contains(&key) {
-        return Err("too many keys were convicted");
+        return Err("the limit on banned keys has been reached");
     }
     Ok(key)
 }
@@ -155,21 +155,21 @@ pub(crate) fn check_stand(
     word: &Signed<Stand>,
 ) -> Result<(), &'static str> {
     if !matches!(charter.manifest.committee, Committee::Elected { .. }) {
-        return Err("nobody is elected in this session");
+        return Err("this session has no elections");
     }
-    let member = control.member(&word.by).ok_or("the key is no member")?;
+    let member = control.member(&word.by).ok_or("the key is not a member")?;
     if member.stands == word.content.stands {
-        return Err("nothing new");
+        return Err("the statement changes nothing");
     }
     if word.content.stands && !may_stand(charter, control, &word.by) {
-        return Err("its invitation gives it no seat");
+        return Err("the member's invitation does not allow it to vote");
     }
     let height = word.content.height;
     if !is_recent(at, height, JOIN_AGE) || height < member.stood {
-        return Err("the word is too old");
+        return Err("the statement is too old");
     }
     if !word.holds(Domain::Stand, scope) {
-        return Err("the signature does not hold");
+        return Err("the signature is invalid");
     }
     Ok(())
 }
@@ -181,7 +181,7 @@ pub(super) fn stand(
     word: &Signed<Stand>,
 ) -> Result<(), &'static str> {
     check_stand(charter, scope, control, control.height, word)?;
-    let index = control.index_of(&word.by).ok_or("the key is no member")?;
+    let index = control.index_of(&word.by).ok_or("the key is not a member")?;
     control.members[index].stands = word.content.stands;
     // This word is not taken a second time.
     control.members[index].stood = word.content.height + 1;
@@ -198,15 +198,15 @@ pub(super) fn book_roll(
     roll: &Signed<Roll>,
 ) -> Result<(), &'static str> {
     if !matches!(charter.manifest.committee, Committee::Elected { .. }) {
-        return Err("no roll is called in this session");
+        return Err("this session has no roll calls");
     }
     if roll.content.height != control.height {
-        return Err("the roll is of another height");
+        return Err("the roll call is for another height");
     }
-    let author = before.seat_of(&roll.by).ok_or("the roll's author has no seat")?;
+    let author = before.seat_of(&roll.by).ok_or("the roll call's author is not a voter")?;
     let present = &roll.content.present;
     if present.windows(2).any(|pair| pair[0].0 >= pair[1].0) {
-        return Err("the seats are not ascending");
+        return Err("the seats are not in ascending order");
     }
     let presence = Presence { height: before.height, block: parent };
     let there = |(seat, signature): &(u8, _)| {
@@ -216,7 +216,7 @@ pub(super) fn book_roll(
         })
     };
     if !present.iter().all(there) || !roll.holds(Domain::Roll, scope) {
-        return Err("a signature does not hold");
+        return Err("a signature is invalid");
     }
     let present: Vec<u8> = present.iter().map(|(seat, _)| *seat).collect();
     // By now seats may be vacant, but none has another number than before.
@@ -238,7 +238,7 @@ pub(super) fn reset(
         return Err("the reset follows another block");
     }
     if seats.iter().any(|key| control.convicted.binary_search(key).is_ok()) {
-        return Err("the reset seats a convicted key");
+        return Err("the reset makes a banned key a voter");
     }
     control.generation = *generation;
     control.seats.clone_from(seats);

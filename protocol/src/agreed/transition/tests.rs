@@ -61,7 +61,7 @@ fn a_member_that_one_closing_shows_out_is_counted_by_the_next() {
     let work = Work { samples: Positions::range(0, 1), ..work };
     let counted = Counted { member: index as u16, payload, work, signature };
     let refused = check(&charter, parent, &[Item::Close(Closing { slot, counted: vec![counted] })]);
-    let reason = "samples are claimed where none are leased";
+    let reason = "the contribution claims samples, but this session leases none";
     assert_eq!(refused.unwrap_err(), Invalid::Contribution { slot, member: Some(silent), reason });
 }
 
@@ -222,25 +222,34 @@ fn an_issuer_lets_in_whom_it_meant_and_shows_out_again() {
 
     let genesis = (*charter.genesis_state().control).clone();
     let with_ward = follow(&genesis, join(&ward, &one, &genesis)).unwrap();
-    assert_eq!(follow(&with_ward, join(&lab, &one, &with_ward)), Err("another key used the invitation"));
+    assert_eq!(
+        follow(&with_ward, join(&lab, &one, &with_ward)),
+        Err("the invitation was already used by another key")
+    );
     let leave = Leave { height: with_ward.height };
     let without = follow(&with_ward, Item::Leave(ward.seal(Domain::Leave, scope, leave))).unwrap();
-    assert_eq!(follow(&without, join(&lab, &one, &without)), Err("another key used the invitation"));
+    assert_eq!(
+        follow(&without, join(&lab, &one, &without)),
+        Err("the invitation was already used by another key")
+    );
     let again = follow(&without, join(&ward, &one, &without)).unwrap();
     assert!(again.index_of(&ward.key()).is_some());
     assert_eq!(ControlPage::from_bytes(&again.to_bytes()), Ok(again.clone()));
 
-    let foreign = "the invitation is not the issuer's, or was given to another key";
+    let foreign = "the invitation is not signed by its issuer, or was issued to another key";
     assert_eq!(follow(&genesis, join(&ward, &lab_only, &genesis)), Err(foreign));
     assert!(follow(&genesis, join(&lab, &lab_only, &genesis)).is_ok());
 
     let shown_out = follow(&again, revoke(&founder, ward.key())).unwrap();
     assert_eq!(shown_out.index_of(&ward.key()), None);
-    assert_eq!(follow(&shown_out, join(&ward, &anybody, &shown_out)), Err("the key was convicted"));
+    assert_eq!(
+        follow(&shown_out, join(&ward, &anybody, &shown_out)),
+        Err("the key is banned: it was revoked or signed conflicting messages")
+    );
     let withdrawn = follow(&again, revoke(&founder, anybody.key())).unwrap();
     assert!(withdrawn.index_of(&ward.key()).is_some(), "who is in stays in");
     assert_eq!(follow(&withdrawn, join(&lab, &anybody, &withdrawn)), Err("the invitation was revoked"));
-    let only = "only who invites to a closed session can revoke";
+    let only = "only a member who may invite to a closed session can revoke";
     assert_eq!(follow(&again, revoke(&ward, founder.key())), Err(only));
     assert!(follow(&again, revoke(&founder, founder.key())).is_err());
 
@@ -248,7 +257,7 @@ fn an_issuer_lets_in_whom_it_meant_and_shows_out_again() {
         Ticket::granting(Grant { guest: Guest::Key(lab.key()), role }, &founder, session, serial)
     };
     let [follows, votes] = [as_role(Role::Follow, 4), as_role(Role::Vote, 5)];
-    let only = "the invitation lets its bearer follow only";
+    let only = "the invitation only allows following, not training";
     assert_eq!(follow(&genesis, join(&lab, &follows, &genesis)), Err(only));
     let both = follow(&genesis, join(&lab, &votes, &genesis)).unwrap();
     let both = follow(&both, join(&ward, &anybody, &both)).unwrap();
@@ -263,9 +272,9 @@ fn an_issuer_lets_in_whom_it_meant_and_shows_out_again() {
     assert_eq!(follow(&genesis, join(&ward, &theirs, &genesis)), Err(foreign));
     let with_both = follow(&with_lab, join(&ward, &theirs, &with_lab)).unwrap();
     assert_eq!(ControlPage::from_bytes(&with_both.to_bytes()), Ok(with_both.clone()));
-    let only = "only the founder lets others invite";
+    let only = "only the session's creator can allow others to invite";
     assert_eq!(follow(&with_lab, join(&ward, &by_lab(Role::Invite, 2), &with_lab)), Err(only));
-    let only = "only the founder shows members out";
+    let only = "only the session's creator can remove members";
     assert_eq!(follow(&with_both, revoke(&lab, ward.key())), Err(only));
     let withdrawn = follow(&with_lab, revoke(&lab, theirs.key())).unwrap();
     assert_eq!(follow(&withdrawn, join(&ward, &theirs, &withdrawn)), Err("the invitation was revoked"));

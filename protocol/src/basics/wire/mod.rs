@@ -12,7 +12,7 @@ use bincode::{Decode, Encode, config};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// More bytes than this kind of message may have.
-    #[error("{what}: {found} bytes, at most {limit} are allowed")]
+    #[error("{what} has {found} bytes, but the limit is {limit}")]
     TooLong {
         /// The kind of message.
         what: &'static str,
@@ -22,7 +22,7 @@ pub enum WireError {
         limit: usize,
     },
     /// The bytes are not an encoding of this type.
-    #[error("{what}: malformed ({reason})")]
+    #[error("{what} is malformed ({reason})")]
     Malformed {
         /// The kind of message.
         what: &'static str,
@@ -30,7 +30,7 @@ pub enum WireError {
         reason: String,
     },
     /// The value decodes, but from other bytes than its canonical encoding.
-    #[error("{what}: not the canonical encoding")]
+    #[error("{what} is not canonically encoded")]
     NotCanonical {
         /// The kind of message.
         what: &'static str,
@@ -82,7 +82,7 @@ pub fn decode_large<T: Decode<()>>(what: &'static str, bytes: &[u8], limit: usiz
     let malformed = |reason: String| WireError::Malformed { what, reason };
     let (value, read) = decode_front(bytes).map_err(|error| malformed(error.to_string()))?;
     if read != bytes.len() {
-        return Err(malformed(format!("{} bytes follow the value", bytes.len() - read)));
+        return Err(malformed(format!("{} unexpected bytes follow the value", bytes.len() - read)));
     }
     Ok(value)
 }

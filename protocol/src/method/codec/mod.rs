@@ -76,13 +76,13 @@ pub enum Codec {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CodecError {
     /// A value to encode is NaN or infinite.
-    #[error("value {index} is not finite: it cannot be sent")]
+    #[error("value {index} is NaN or infinite and cannot be encoded")]
     ValueNotFinite {
         /// Which value.
         index: usize,
     },
     /// The payload has another length than its number of values implies.
-    #[error("payload has {found} bytes where {expected} encode the values")]
+    #[error("the payload has {found} bytes, but the codec expects {expected}")]
     Length {
         /// Bytes that the values take.
         expected: u64,
@@ -90,7 +90,7 @@ pub enum CodecError {
         found: u64,
     },
     /// A decoded value would be NaN or infinite.
-    #[error("payload holds a value that is not finite at index {index}")]
+    #[error("the payload has a NaN or infinite value at index {index}")]
     PayloadNotFinite {
         /// Which value.
         index: usize,
@@ -102,10 +102,10 @@ pub enum CodecError {
         block: usize,
     },
     /// Bits past the last value are set.
-    #[error("the bits after the last value are not zero")]
+    #[error("the padding bits after the last value are not zero")]
     Padding,
     /// The places of kept values are not ones that an encoder writes.
-    #[error("chunk {chunk}: the places of its values do not ascend within it")]
+    #[error("chunk {chunk}: the indices are not ascending or are out of range")]
     Places {
         /// Which chunk.
         chunk: usize,

@@ -8,8 +8,9 @@ use super::{Codec, RandK, Ternary, TopK};
 /// A name that no codec has.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "there is no codec {0:?}: it may be f32, e3m0, int2 to int8, sign, stat2, top-K/N with N from 2 to 65536 \
-     (then -whole, -stat2 or -whole-stat2 if wanted), rand-K/N, ternary-16 to ternary-768, or masked"
+    "unknown codec {0:?}: use f32, e3m0, int2 to int8, sign, stat2, top-K/N with N from 2 to 65536 \
+     (optionally followed by -whole, -stat2 or -whole-stat2), rand-K/N, ternary-16 to ternary-768, or \
+     masked"
 )]
 pub struct UnknownCodec(String);
 

@@ -68,9 +68,10 @@ impl Ef21 {
         need(gamma, "gamma", self.gamma, "above 0 and at most 1000000")?;
         need(within(0.0, 1.0, self.eta) && self.eta > 0.0, "eta", self.eta, "above 0 and at most 1")?;
         need((1..=4096).contains(&self.members), "members", self.members, "1 to 4096")?;
-        need(self.codec.is_possible(), "codec", self.codec, "one that can be named")?;
-        let allowed = "a contraction (top-k, rand-k, sign, stat2, e3m0, f32): what int2 to int8 round at random may \
-                       be longer than what was to be sent, and g_j would not come near the gradient";
+        need(self.codec.is_possible(), "codec", self.codec, "a codec with valid parameters")?;
+        let allowed = "a contractive compressor (top-k, rand-k, sign, stat2, e3m0, f32): the stochastic rounding \
+             error of int2 to int8 can exceed the input, so the estimate g_j would not converge to the \
+             gradient";
         need(self.codec.is_contraction(), "codec", self.codec, allowed)
     }
 }

@@ -226,5 +226,5 @@ fn numbers_out_of_their_bounds_are_refused_with_the_reason() {
     refuses(Ef21 { eta: 0.0, ..good.clone() }, "eta");
     refuses(Ef21 { members: 0, ..good.clone() }, "members");
     let reason = refuses(Ef21 { codec: Codec::Uniform { bits: 4 }, ..good }, "codec");
-    assert!(reason.contains("a contraction"), "{reason}");
+    assert!(reason.contains("a contractive compressor"), "{reason}");
 }

@@ -76,9 +76,9 @@ impl Sealed {
             && self.parts.len() == houses
             && self.parts.iter().all(|parts| parts.len() == houses);
         if !whole || !ascending || houses > MOST || !has(house) {
-            return Err("what it tells of its masks is not whole");
+            return Err("its masking data is incomplete");
         }
-        if drawn.iter().all(has) { Ok(()) } else { Err("it shares no mask with somebody who was drawn") }
+        if drawn.iter().all(has) { Ok(()) } else { Err("it shares no mask with one of the selected members") }
     }
 }
 

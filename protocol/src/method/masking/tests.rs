@@ -118,7 +118,7 @@ fn what_does_not_fit_the_others_is_refused() {
     let keys = keys(&houses);
     let (_, sealed) = masked(&houses[0], &keys[..3], &update(0), 1);
     assert!(sealed.check(&keys[0], &keys[..2]).is_ok(), "somebody left");
-    assert!(sealed.check(&keys[0], &keys).unwrap_err().contains("no mask with somebody"));
+    assert!(sealed.check(&keys[0], &keys).unwrap_err().contains("shares no mask"));
     assert!(sealed.check(&keys[3], &keys[..3]).is_err());
     let cut = Sealed { parts: sealed.parts[1..].to_vec(), ..sealed.clone() };
     assert!(cut.check(&keys[0], &keys[..3]).is_err());

@@ -16,13 +16,13 @@ pub struct Log {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LogError {
     /// Fewer bytes than the bits of the steps.
-    #[error("too short to say which steps it is of")]
+    #[error("the payload is too short to list its steps")]
     Short,
     /// A step beyond the batch's.
-    #[error("a step is named that the batch has not")]
+    #[error("the payload lists a step that is not in the batch")]
     Steps,
     /// Not the samples of the steps that are named.
-    #[error("{found} bytes of samples, the steps that are named have {expected}")]
+    #[error("the payload has {found} bytes of samples, but the listed steps need {expected}")]
     Length {
         /// Bytes that there should be.
         expected: usize,

@@ -56,8 +56,8 @@ impl Coordinating {
     }
 
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "updates that arrive", self.updates.len(), MAX_MEMBERS);
-        tell(to, "updates that are refused", self.refused.len(), MAX_MEMBERS);
+        tell(to, "incoming updates", self.updates.len(), MAX_MEMBERS);
+        tell(to, "rejected updates", self.refused.len(), MAX_MEMBERS);
     }
 
     /// A new head: the clock goes on, and what it names is not waited for any more.
@@ -80,8 +80,9 @@ impl Coordinating {
         }
         self.warned = true;
         cx.warn(format!(
-            "one silo delivered {most} updates and another {least}, so its rows count for more: steps take less time here \
-             than the way between silos. With more steps for each update (--period), or with --method fedavg, all count alike"
+            "one site delivered {most} updates and another only {least}, so the first site's rows have \
+             more weight: training an update takes less time than sending it between sites. To weight the \
+             sites equally, use more steps per update (--period) or --method fedavg"
         ));
     }
 

@@ -131,7 +131,7 @@ impl Collect {
 
     pub fn holdings(&self, cx: &Context, to: Tell<'_>) {
         tell(to, "blobs held", self.blobs.held.len(), cx.held_at_most());
-        tell(to, "blobs asked for", self.blobs.fetching.len(), cx.fetched_at_most());
+        tell(to, "requested blobs", self.blobs.fetching.len(), cx.fetched_at_most());
         self.slots.holdings(&cx.charter, to);
         self.coordinating.holdings(to);
         self.unmasking.holdings(to);

@@ -35,7 +35,7 @@ pub(in crate::session) struct Unmasking {
 
 impl Unmasking {
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "words about masks", self.told.len(), MAX_TOLD);
+        tell(to, "unmasking messages", self.told.len(), MAX_TOLD);
     }
 
     /// A new head: what was told of the one before is over.
@@ -100,8 +100,9 @@ impl Unmasking {
         let nothing = cx.charter.is_masked() && block.closings().any(|closing| closing.counted.is_empty());
         if nothing && !std::mem::replace(&mut self.warned, true) {
             cx.warn(format!(
-                "a round counted nothing: with masks at least {FEWEST} houses have to contribute, or the sum would tell them what \
-                 the others sent. What they learned counts in the next one"
+                "a round counted no updates: secure aggregation needs at least {FEWEST} contributing \
+                 sites, or the sum would reveal their updates to each other. Their work is carried over \
+                 to the next round"
             ));
         }
     }

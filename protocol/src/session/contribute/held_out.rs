@@ -21,7 +21,7 @@ pub(in crate::session) struct Figures {
 
 impl Figures {
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "houses that told of their rows", self.heard.len(), MAX_MEMBERS);
+        tell(to, "sites that reported validation metrics", self.heard.len(), MAX_MEMBERS);
     }
 
     /// From now on, where houses have rows of their own.

@@ -239,7 +239,7 @@ impl Contribute {
         if let EngineFailure::Lost(_) = failure {
             // What a merge that failed left of the residual is not known either.
             self.training.align(&cx.state);
-            cx.warn(format!("{failure}: training goes on from the outer parameters"));
+            cx.warn(format!("{failure}: training resumes from the outer parameters"));
         }
         match order {
             Order::Save(..) => self.orders.saved = true,
@@ -247,7 +247,7 @@ impl Contribute {
             _ if stopping => {}
             Order::Evaluate => {
                 self.orders.evaluated = true;
-                cx.warn(format!("the validation loss is not known: {failure}"));
+                cx.warn(format!("cannot compute the validation loss: {failure}"));
             }
             _ if matches!(failure, EngineFailure::Lost(_)) => {}
             Order::Train | Order::Encode { .. } | Order::Change | Order::Measure(_) => {
@@ -255,7 +255,7 @@ impl Contribute {
             }
             Order::Restore => {
                 self.training.start_over(&cx.state);
-                cx.warn(format!("the checkpoint is not used: {failure}"));
+                cx.warn(format!("ignoring the checkpoint: {failure}"));
             }
         }
     }
@@ -272,7 +272,7 @@ impl Contribute {
                 self.training.restore(saved, &cx.state, counted_since);
                 self.orders.restore = Some(engine);
             }
-            Err(error) => cx.warn(format!("the checkpoint is not used: {error}")),
+            Err(error) => cx.warn(format!("ignoring the checkpoint: {error}")),
         }
     }
 }
@@ -301,13 +301,14 @@ fn explain(now: Time, cx: &Context, catch_up: &CatchUp, waiting: Waiting) -> Wai
 pub(in crate::session) fn stop_training(cx: &mut Context, training: &mut Training, failure: &EngineFailure) {
     if let EngineFailure::Spent(what) = failure {
         training.stop(Waiting::Spent);
-        return cx
-            .warn(format!("training stopped: {what}. Nothing more leaves, and this peer goes on following"));
+        return cx.warn(format!(
+            "training stopped: {what}. This peer sends no more updates and keeps following the session"
+        ));
     }
     training.stop(Waiting::Stopped);
     cx.warn(format!(
-        "training stopped: {failure}. Nothing of it left this peer, which goes on following and \
-             voting. `driftless resume` starts again from the outer parameters; if it happens \
-             again, the learning rate is too high for this data"
+        "training stopped: {failure}. The bad values were not sent, and this peer keeps following and \
+         voting. Run `driftless resume` to restart from the outer parameters; if this happens again, the \
+         learning rate is too high for this data"
     ));
 }

@@ -93,7 +93,7 @@ impl Candidates {
 
     pub fn holdings(&self, to: Tell<'_>) {
         tell(to, "candidate states", self.ready.len(), MAX_READY);
-        tell(to, "proposals being judged", self.checking.len(), MAX_CHECKING);
+        tell(to, "proposals being validated", self.checking.len(), MAX_CHECKING);
     }
 
     pub fn is_running(&self) -> bool {

@@ -95,7 +95,9 @@ impl Decide {
                 if valid {
                     self.candidates.keep(hash, state);
                 } else {
-                    cx.warn(format!("the proposed digest of height {height} is not ours: voting nil"));
+                    cx.warn(format!(
+                        "the digest proposed for height {height} differs from this peer's: voting nil"
+                    ));
                 }
                 self.voting.consensus.validity(now, hash, valid);
             }
@@ -106,7 +108,7 @@ impl Decide {
                 }
             }
             Err(error) => {
-                cx.warn(format!("the proposal of height {height} is not valid: {error}"));
+                cx.warn(format!("the proposal for height {height} is invalid: {error}"));
                 self.voting.consensus.validity(now, hash, false);
             }
         }

@@ -102,7 +102,7 @@ impl Pending {
             return;
         };
         if !matches!(evidence, Evidence::Revoked(_)) {
-            cx.warn(format!("{} contradicted itself: it signed two contents for one thing", key.short()));
+            cx.warn(format!("{} equivocated: it signed two conflicting messages", key.short()));
         }
         self.evidence.push(evidence);
     }

@@ -54,10 +54,10 @@ impl Decide {
                 }
                 // Statements were checked one by one; together they may collide (a full session).
                 Err(transition::Invalid::Statement { item, reason }) => {
-                    cx.warn(format!("own proposal leaves out a statement: {reason}"));
+                    cx.warn(format!("leaving a statement out of this peer's proposal: {reason}"));
                     items.remove(item);
                 }
-                Err(invalid) => return cx.warn(format!("no proposal: {invalid}")),
+                Err(invalid) => return cx.warn(format!("cannot propose a block: {invalid}")),
             }
         }
     }

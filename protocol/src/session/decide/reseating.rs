@@ -19,8 +19,8 @@ pub(super) fn seats_of_those_in_reach(now: Time, cx: &Context) -> Result<Vec<Pee
     let heard: Vec<PeerKey> = control.seats.iter().filter(there).copied().collect();
     if heard.len() >= cx.charter.quorum(control.seats.len()) {
         return Err(format!(
-            "{} of {} voters answer, which is a quorum: they can decide. If some of them answer and never \
-                 vote, name those who shall: `driftless reset --seats KEY,...`",
+            "{} of {} voters are reachable, which is a quorum, so no reset is needed. If some of them are \
+             reachable but never vote, name the new voters with `driftless reset --seats KEY,...`",
             heard.len(),
             control.seats.len()
         ));
@@ -41,16 +41,16 @@ pub(super) fn seats_of_chosen(cx: &Context, mut chosen: Vec<PeerKey>) -> Result<
     chosen.sort_unstable();
     chosen.dedup();
     if !(1..=MAX_SEATS).contains(&chosen.len()) {
-        return Err(format!("a committee has 1 to {MAX_SEATS} seats, not {}", chosen.len()));
+        return Err(format!("a committee must have 1 to {MAX_SEATS} seats, not {}", chosen.len()));
     }
     if let Some(key) = chosen.iter().find(|key| !is_of_session(cx, key) || is_convicted(cx, key)) {
-        return Err(format!("{} is no member of this session", key.short()));
+        return Err(format!("{} is not a member of this session", key.short()));
     }
     let here = |key: &&PeerKey| **key == cx.me || cx.connected.contains(key);
     let (here, quorum) = (chosen.iter().filter(here).count(), cx.charter.quorum(chosen.len()));
     if here < quorum {
         return Err(format!(
-            "{here} of the {} chosen voters can be reached, and {quorum} are needed to decide",
+            "only {here} of the {} chosen voters are reachable, but a quorum needs {quorum}",
             chosen.len()
         ));
     }

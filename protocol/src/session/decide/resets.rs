@@ -77,12 +77,13 @@ pub(in crate::session) fn plan_reset(
 ) -> Result<Signed<Reset>, String> {
     let control = &cx.state.control;
     let Committee::Elected { founder } = cx.charter.manifest.committee else {
-        return Err("the voters of this session are named in its manifest and stay".into());
+        return Err("the voters of this session are fixed by its manifest and cannot be changed".into());
     };
     if founder != cx.me {
         return Err(format!(
-            "only the session's founder ({}) can. If it is gone for good, anybody who has this session's \
-                 folder may stop and found a new one that goes on from it: `driftless new NAME --from {}`",
+            "only the session's creator ({}) can reset the voters. If the creator is gone for good, any \
+             peer with this session's folder can stop and create a new session that resumes from it: \
+             `driftless new NAME --from {}`",
             founder.short(),
             cx.charter.session.short()
         ));
@@ -91,13 +92,13 @@ pub(in crate::session) fn plan_reset(
     let highest = catch_up.credible_to(|peer| is_of_session(cx, peer));
     if catch_up.has_more(height) || !readiness.knows_itself() || readiness.listening {
         return Err(format!(
-            "this peer is at height {height} and still finds out what came after it; ask again in a minute"
+            "this peer is at height {height} and is still checking for later blocks; try again in a minute"
         ));
     }
     if highest > height {
         return Err(format!(
-            "this peer is at height {height}, and a member it reaches tells of height {highest}: that is \
-                 fetched first; ask again then"
+            "this peer is at height {height}, but another member reports height {highest}; try again once \
+             this peer has caught up"
         ));
     }
     let seats = match chosen {
@@ -127,8 +128,8 @@ pub(in crate::session) fn judge_reset(
         && election::check_reset(&cx.charter, 0, reset).is_ok()
     {
         return Err(format!(
-            "the founder signed two resets of generation {generation}: which one holds is for people to \
-                 say. This peer stops here; ask the founder"
+            "the session's creator signed two conflicting resets of generation {generation}. This peer \
+             cannot choose between them and has stopped; ask the creator which one is valid"
         ));
     }
     if election::check_reset(&cx.charter, cx.state.control.generation, reset).is_err() {

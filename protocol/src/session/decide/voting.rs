@@ -168,7 +168,7 @@ impl Decide {
             return Ok(false);
         }
         if let Err(error) = self.voting.consensus.replay(now, wal) {
-            return Err(format!("the log of votes cannot be replayed ({error})"));
+            return Err(format!("the vote log cannot be replayed ({error})"));
         }
         Ok(true)
     }

@@ -148,7 +148,7 @@ impl Session {
                 self.jump(now, block, *state);
             }
             Ok(_) => {}
-            Err(error) => self.cx.warn(format!("the snapshot could not be put together: {error}")),
+            Err(error) => self.cx.warn(format!("cannot assemble the snapshot: {error}")),
         }
     }
 

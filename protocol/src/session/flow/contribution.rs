@@ -183,7 +183,7 @@ impl Session {
     /// A contribution turned out not to be usable: propose without it.
     fn exclude(&mut self, error: &CandidateError) {
         let Session { cx, contribute, collect, stepping, .. } = self;
-        cx.warn(format!("left out: {error}"));
+        cx.warn(format!("contribution excluded: {error}"));
         match error {
             CandidateError::Doubted { member, slot, step, signed } => {
                 stepping.doubt(

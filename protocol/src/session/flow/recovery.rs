@@ -144,7 +144,7 @@ impl Session {
     pub(in crate::session) fn reset_committee(&mut self, now: Time, chosen: Option<Vec<PeerKey>>) {
         let Session { cx, follow, restart, .. } = self;
         match plan_reset(now, cx, restart.readiness(), &follow.catch_up, chosen) {
-            Err(reason) => cx.warn(format!("no reset: {reason}")),
+            Err(reason) => cx.warn(format!("the reset was not made: {reason}")),
             Ok(reset) => self.take_reset(now, reset),
         }
     }

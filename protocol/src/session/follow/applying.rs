@@ -65,7 +65,10 @@ impl Follow {
         }
         let next = self.catch_up.next_block(cx.height())?.clone();
         if next.block.parent != cx.head {
-            cx.warn(format!("two certified blocks of height {}: ours stays", cx.height()));
+            cx.warn(format!(
+                "received a second certified block for height {}: keeping the first",
+                cx.height()
+            ));
             self.catch_up.drop_block(next.block.height);
             return None;
         }
@@ -102,7 +105,8 @@ impl Follow {
                 Ok(checked) => plan.insert(checked),
                 Err(invalid) => {
                     let found = format!(
-                        "the certified block of height {height} is not valid on this peer's state ({invalid})"
+                        "the certified block at height {height} is not valid on this peer's state \
+                         ({invalid})"
                     );
                     return Some(Err((height, found)));
                 }
@@ -148,9 +152,9 @@ pub(in crate::session) fn compare_digests(
         }
         Ok(state) => {
             let (own, certified) = (state.digest().short(), digest.short());
-            format!("height {height} has digest {own} here, a quorum certified {certified}")
+            format!("this peer computed digest {own} for height {height}, but a quorum certified {certified}")
         }
-        Err(error) => format!("the certified block of height {height} fails ({error})"),
+        Err(error) => format!("the certified block at height {height} cannot be applied ({error})"),
     };
-    Err((height, format!("the state of this peer is wrong: {found}")))
+    Err((height, format!("this peer's state is wrong: {found}")))
 }

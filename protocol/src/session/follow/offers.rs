@@ -28,7 +28,7 @@ impl Follow {
         self.sitting(cx).keep_leading(&cx.charter, &mut offer.seatings);
         if self.is_of_another_chain(cx, &offer) {
             cx.warn(format!(
-                "the snapshot of {} is not of the chain that this peer was invited to",
+                "the snapshot from {} does not belong to the chain that this peer was invited to",
                 from.short()
             ));
             return self.catch_up.no_snapshot();
@@ -50,7 +50,7 @@ impl Follow {
             }
             Err(OfferError::NotNewer(_)) => self.catch_up.no_snapshot(),
             Err(error) => {
-                cx.warn(format!("the snapshot of {} is of no use: {error}", from.short()));
+                cx.warn(format!("the snapshot from {} cannot be used: {error}", from.short()));
                 self.catch_up.no_snapshot();
             }
         }

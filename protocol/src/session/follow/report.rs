@@ -46,9 +46,10 @@ fn warn_if_late(cx: &mut Context) {
         percent => format!("{percent}%"),
     };
     cx.warn(format!(
-            "the session's learning rate has come down: {left} is left of what this peer would have taught it at the start. \
-             `driftless new --from` founds one that goes on with a rate of its own"
-        ));
+        "the session's learning rate has fully decayed: {left} is left of its peak value, so further \
+             training has little effect. Use `driftless new --from` to create a session that resumes from \
+             this one with a new learning rate schedule"
+    ));
 }
 
 /// Bytes of all contributions that a block counts.

@@ -60,9 +60,10 @@ impl Snapshots {
         if let Some(bytes) = cx.writes.excess(now) {
             let (day, budget) = (bytes / 1_000_000_000, cx.options.writes_per_day / 1_000_000_000);
             cx.warn(format!(
-                "contributions alone are {day} GB of writing a day, too much for the {budget} GB of \
-                 --writes-per-day: snapshots and checkpoints are as rare as they may be, contributions \
-                 cannot be left out. Allow more, or train in a session with a longer period (H)"
+                "contributions alone write {day} GB to disk per day, too much for the {budget} GB allowed \
+                 by --writes-per-day. Snapshots and checkpoints are already as rare as possible, and \
+                 contributions must be stored. Raise the limit, or join a session with a longer period \
+                 (H)"
             ));
         }
         self.counted.insert(height, certified.block.blobs().collect());

@@ -47,8 +47,8 @@ impl Doubts {
     }
 
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "members that are suspected", self.suspected.len(), MAX_MEMBERS);
-        tell(to, "members that are distrusted", self.distrusted.len(), MAX_MEMBERS);
+        tell(to, "suspected members", self.suspected.len(), MAX_MEMBERS);
+        tell(to, "distrusted members", self.distrusted.len(), MAX_MEMBERS);
     }
 }
 
@@ -75,7 +75,7 @@ impl Stepping {
     pub fn dispute_distrusted(&mut self, slots: &mut Slots, slot: Slot) {
         self.doubts.forget(slot.ordinal);
         for member in self.doubts.distrusted.keys() {
-            slots.dispute(slot, *member, "its samples were made up lately".into(), false);
+            slots.dispute(slot, *member, "its recent samples failed an audit".into(), false);
         }
     }
 

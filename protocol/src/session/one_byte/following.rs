@@ -28,7 +28,7 @@ impl Stepping {
         let Measurement { bytes, loss, .. } = found;
         training.measured();
         if bytes.is_empty() {
-            cx.warn(format!("step {step}: a loss is not finite, nothing of it is sent"));
+            cx.warn(format!("step {step}: a loss is NaN or infinite, so nothing is sent for this step"));
         } else {
             cx.event(Event::Trained { step: training.step(), loss, speed: training.speed() });
         }

@@ -100,7 +100,7 @@ impl Stepping {
 
     pub fn holdings(&self, method: Option<&OneByte>, drawn: usize, to: Tell<'_>) {
         self.doubts.holdings(to);
-        tell(to, "members told of lists", self.told.len(), drawn);
+        tell(to, "members notified of lists", self.told.len(), drawn);
         let ahead = |method: &OneByte| drawn * (method.staleness + 1) as usize;
         let most = method.map_or(0, ahead);
         tell(to, "samples that are not listed", self.waiting.len(), most);

@@ -63,12 +63,16 @@ impl Restart {
         let before = Sitting { since: 0, generation: cx.state.control.generation, seats: Vec::new() };
         if block.reset().is_some() && before.certifies(&cx.charter, certified) {
             let height = cx.height();
-            self.halt(cx, training, format!(
-                "the founder reset the committee at height {}, and others went on from there, without what \
-                 this peer holds up to height {height}. To follow them, move this session's folder away and \
-                 join again",
-                block.height - 1
-            ));
+            self.halt(
+                cx,
+                training,
+                format!(
+                    "the session's creator reset the committee at height {}, and other peers continued from \
+                 there without the blocks that this peer has up to height {height}. To follow them, move \
+                 this session's folder away and join again",
+                    block.height - 1
+                ),
+            );
         }
     }
 }

@@ -209,8 +209,8 @@ impl Restart {
         let last = last_open(cx).max(self.recall.met_slot);
         if self.recall.contribute_after < last {
             cx.warn(
-                "this key signed contributions that are not in this folder: the slots that are open now are \
-                 left out, so as not to contradict them"
+                "this key signed contributions that are not in this folder: skipping the slots that are \
+                 open now, to avoid signing conflicting ones"
                     .into(),
             );
             self.recall.contribute_after = last;

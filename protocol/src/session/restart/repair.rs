@@ -73,10 +73,10 @@ impl Restart {
             return false;
         }
         if self.repair.tried == Some(height) {
-            self.halt(cx, training, format!("{found}, also after the state was rebuilt"));
+            self.halt(cx, training, format!("{found}, even after the state was rebuilt"));
             return false;
         }
-        cx.warn(format!("{found}: it is rebuilt, and nothing is said meanwhile"));
+        cx.warn(format!("{found}: rebuilding the state; this peer signs nothing until that is done"));
         self.repair.tried = Some(height);
         self.repair.suspect = Some(cx.state.clone());
         self.repair.stage = Stage::Reads;
@@ -99,7 +99,7 @@ impl Restart {
                 self.repair.stage = Stage::Replays;
                 return Some((snapshot, recovered));
             }
-            Ok((None, _)) => self.ask_others(cx, catch_up, "it holds no snapshot"),
+            Ok((None, _)) => self.ask_others(cx, catch_up, "there is no snapshot on it"),
             Err(error) => self.ask_others(cx, catch_up, &error),
         }
         None
@@ -107,7 +107,7 @@ impl Restart {
 
     fn ask_others(&mut self, cx: &mut Context, catch_up: &mut CatchUp, error: &str) {
         cx.warn(format!(
-            "the state cannot be rebuilt from this disk ({error}): waiting for a snapshot of the others"
+            "the state cannot be rebuilt from this disk ({error}): waiting for a snapshot from other peers"
         ));
         self.repair.stage = Stage::NeedsOthers;
         catch_up.only_snapshots(true);
@@ -128,7 +128,7 @@ impl Restart {
         }
         catch_up.only_snapshots(false);
         if self.repair.suspect.take().is_some() {
-            cx.warn(format!("the state was replaced by that of height {}", cx.height()));
+            cx.warn(format!("the state was replaced by the state at height {}", cx.height()));
         }
     }
 }
@@ -159,11 +159,11 @@ fn difference(wrong: &State, right: &State) -> String {
     let control = wrong.control != right.control;
     if names.is_empty() && !control {
         return format!(
-            "the state of height {height} was right, so a computation went wrong: it is done again"
+            "the state at height {height} was correct, so a computation went wrong and is being repeated"
         );
     }
     let mut text =
-        format!("the state of height {height} is whole again: {} of its pages were wrong", names.len());
+        format!("the state at height {height} has been repaired: {} of its pages were wrong", names.len());
     for name in names.iter().take(NAMED) {
         let _ = write!(text, "; {name}");
     }
@@ -173,7 +173,7 @@ fn difference(wrong: &State, right: &State) -> String {
     if control {
         text.push_str("; and the control page");
     }
-    text + ". This machine's memory is not to be trusted: a memory test tells more"
+    text + ". This machine's memory may be faulty: run a memory test"
 }
 
 fn same(a: &Page, b: &Page) -> bool {

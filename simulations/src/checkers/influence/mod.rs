@@ -84,7 +84,10 @@ impl Influence {
             let part = |part: &Part| (part.member, part.tokens, part.weight);
             let parts: Vec<(PeerKey, u64, u64)> = parts.iter().map(part).collect();
             if parts != weights {
-                return Err(format!("{:?} is moved by other weights than it counts", closing.slot));
+                return Err(format!(
+                    "{:?} is aggregated with weights that differ from its counted work",
+                    closing.slot
+                ));
             }
         }
         tokens += self.updates(block, after)?;
@@ -101,7 +104,11 @@ impl Influence {
         for merged in block.merged() {
             let rate = f64::from(f32::from_bits(merged.rate));
             if !(rate > 0.0 && rate <= method.alpha + 1e-6) || merged.steps > method.most_steps {
-                return Err(format!("{} weighs {rate} for {} steps", merged.member.short(), merged.steps));
+                return Err(format!(
+                    "{} has weight {rate} for {} steps",
+                    merged.member.short(),
+                    merged.steps
+                ));
             }
         }
         let clients = after.coordination().into_iter().flat_map(|known| &known.schedule.clients);
@@ -133,7 +140,10 @@ impl Influence {
             let distinct = drawn.windows(2).all(|pair| pair[0] < pair[1]);
             let members: Vec<&Member> = drawn.iter().filter_map(|key| before.member(key)).collect();
             if !distinct || members.len() != drawn.len() || drawn.len() != before.members.len().min(most) {
-                return Err(format!("{} drawn for ordinal {ordinal}, at most {most} members", drawn.len()));
+                return Err(format!(
+                    "{} were selected for ordinal {ordinal}, but the limit is {most} members",
+                    drawn.len()
+                ));
             }
             let is_new = |member: &&Member| member.counted < NEWCOMER;
             let newcomers = members.into_iter().filter(is_new).count();
@@ -141,7 +151,8 @@ impl Influence {
             let share = most.div_ceil(SHARE).max(most.saturating_sub(established));
             if before.members.len() > most && newcomers > share {
                 return Err(format!(
-                    "{newcomers} newcomers among {most} drawn for ordinal {ordinal}, at most {share}"
+                    "{newcomers} newcomers among {most} selected for ordinal {ordinal}, but the limit is \
+                     {share}"
                 ));
             }
         }
@@ -162,16 +173,17 @@ impl Influence {
         let mut claims = Vec::new();
         for counted in &closing.counted {
             let member = before.members.get(usize::from(counted.member));
-            let member = member.ok_or_else(|| format!("{slot:?} counts a member that is none"))?;
+            let member =
+                member.ok_or_else(|| format!("{slot:?} counts a contributor that is not a member"))?;
             let wrong = |what: &str| Err(format!("{} in {slot:?}: {what}", member.key.short()));
             if !seen.insert(member.key) {
                 return wrong("counted twice");
             }
             if !drawn.contains(&member.key) {
-                return wrong("counted and was not drawn");
+                return wrong("counted without being selected");
             }
             if before.convicted.contains(&member.key) {
-                return wrong("counted after it was convicted");
+                return wrong("counted after it was banned");
             }
             match self.claim(closing, counted, member) {
                 Ok(tokens) => claims.push((member.key, tokens, u64::from(counted.work.steps))),
@@ -207,10 +219,10 @@ impl Influence {
         let context = u64::from(manifest.model.context());
         let slots = u64::from(manifest.max_lag) + 2;
         if u64::from(work.steps) > slots * u64::from(self.largest_steps()) {
-            return Err("more steps than its leases live");
+            return Err("more steps than its leases allow");
         }
         if work.tokens > u64::from(work.steps) * u64::from(manifest.training.batch) * context {
-            return Err("more tokens than its steps hold");
+            return Err("more tokens than its steps can contain");
         }
         let leased: u64 = member.leases.iter().map(|lease| u64::from(lease.samples)).sum();
         match manifest.data.held() {
@@ -223,7 +235,7 @@ impl Influence {
                 let mut used: Vec<u64> = work.samples.iter().collect();
                 used.sort_unstable();
                 if used.windows(2).any(|pair| pair[0] == pair[1]) {
-                    return Err("a sample twice");
+                    return Err("a sample used twice");
                 }
                 let of = |position: &u64, lease: &Lease| {
                     position.checked_sub(lease.start).is_some_and(|at| at < u64::from(lease.samples))
@@ -239,7 +251,10 @@ impl Influence {
     fn members(&self, block: &Block, after: &ControlPage) -> Result<(), String> {
         let joins = block.items.iter().filter(|item| matches!(item, Item::Join(_))).count();
         if joins > ADMITTED || after.members.len() > MEMBERS {
-            return Err(format!("{joins} members join, of {} then", after.members.len()));
+            return Err(format!(
+                "{joins} members join in one block, out of {} in total",
+                after.members.len()
+            ));
         }
         let target = match self.charter.manifest.data.held() {
             Held::ByAll { .. } => {
@@ -257,7 +272,7 @@ impl Influence {
                 return Err(format!("{} leases {leased} samples of {target}", member.key.short()));
             }
             if after.convicted.contains(&member.key) {
-                return Err(format!("{} was convicted and is a member", member.key.short()));
+                return Err(format!("{} was banned but is still a member", member.key.short()));
             }
         }
         let distinct = after.members.windows(2).all(|pair| pair[0].key < pair[1].key);

@@ -71,8 +71,8 @@ fn claims_beyond_the_lease_are_seen() {
     let first = |work: &Work| work.samples.pieces()[0];
     assert!(broken(&|work| work.samples.push(Piece { start: 1 << 40, samples: 1 })).contains("not lease"));
     assert!(broken(&|work| work.samples.push(Piece { samples: 1, ..first(work) })).contains("twice"));
-    assert!(broken(&|work| work.tokens = 49).contains("than its steps hold"));
-    assert!(broken(&|work| work.steps = 37).contains("leases live"));
+    assert!(broken(&|work| work.tokens = 49).contains("than its steps can contain"));
+    assert!(broken(&|work| work.steps = 37).contains("leases allow"));
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn weights_are_at_most_twice_the_median() {
     let more = ControlPage { counted_tokens: 64, ..after.clone() };
     assert!(observe(&more, &aggregations).unwrap_err().contains("64 tokens are counted"));
     aggregations[0].parts[0].tokens = 48;
-    assert!(observe(&after, &aggregations).unwrap_err().contains("other weights"));
+    assert!(observe(&after, &aggregations).unwrap_err().contains("weights that differ"));
 }
 
 #[test]
@@ -112,13 +112,13 @@ fn whoever_is_counted_twice_or_was_not_drawn_or_was_convicted_is_seen() {
         influence.observe(Step { before, block: &block, after, aggregations: &aggregations })
     };
     before.draws = vec![Draw { ordinal: 0, members: Some(keys[1..].to_vec()) }];
-    assert!(observe(&before, &after).unwrap_err().contains("not drawn"));
+    assert!(observe(&before, &after).unwrap_err().contains("without being selected"));
     before.draws = vec![Draw { ordinal: 0, members: Some(keys.clone()) }];
     assert_eq!(observe(&before, &after), Ok(()));
     let convicted = ControlPage { convicted: vec![keys[2]], ..before.clone() };
-    assert!(observe(&convicted, &after).unwrap_err().contains("convicted"));
+    assert!(observe(&convicted, &after).unwrap_err().contains("banned"));
     let stays = ControlPage { convicted: vec![keys[1]], ..after.clone() };
-    assert!(observe(&before, &stays).unwrap_err().contains("is a member"));
+    assert!(observe(&before, &stays).unwrap_err().contains("is still a member"));
 }
 
 #[test]

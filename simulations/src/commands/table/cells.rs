@@ -1,4 +1,4 @@
-//! The cells of a table about learning: independent runs on a few threads.
+//! Runs the cells of a training table, which are independent of each other, on several threads.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc;
@@ -8,35 +8,37 @@ use std::time::Duration;
 use crate::commands::CommandError;
 use crate::table::Progress;
 
-/// What every table about learning takes.
+/// Options shared by all tables that train a model.
 #[derive(Debug, clap::Args)]
 pub struct Choice {
-    /// One JSON object per line on standard output
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
-    /// Seeds, each a run of every cell
+    /// Random seeds; every cell is run once with each
     #[arg(long, value_delimiter = ',', default_value = "1,2,3")]
     pub seeds: Vec<u64>,
-    /// Rows by name; all if not given
+    /// Names of the rows to run [default: all]
     #[arg(long, value_delimiter = ',')]
     pub rows: Vec<String>,
-    /// Runs at a time
+    /// Number of runs in parallel
     #[arg(long, default_value_t = 2)]
     pub threads: usize,
 }
 
 impl Choice {
     /// # Errors
-    /// There is nothing to run, or nobody to run it.
+    /// There are no seeds or no threads.
     pub fn check(&self) -> Result<(), CommandError> {
         match self.seeds.is_empty() || self.threads == 0 {
-            true => Err(CommandError::Usage("seeds and threads must not be nothing".into())),
+            true => {
+                Err(CommandError::Usage("--seeds must not be empty, and --threads must be at least 1".into()))
+            }
             false => Ok(()),
         }
     }
 }
 
-/// How often a line tells how far it is.
+/// The interval between progress lines.
 const TELL: Duration = Duration::from_secs(10);
 
 /// The rows of these names; all if none is given.
@@ -53,13 +55,14 @@ pub(super) fn rows<R>(
     }
     let unknown = |wanted: &String| {
         let known: Vec<&str> = all.iter().map(&name).collect();
-        CommandError::Usage(format!("there is no row {wanted:?}, there are: {}", known.join(", ")))
+        CommandError::Usage(format!("unknown row {wanted:?}: use one of {}", known.join(", ")))
     };
     let named = |wanted: &String| all.iter().find(|row| name(row) == wanted).ok_or_else(|| unknown(wanted));
     names.iter().map(named).collect()
 }
 
-/// Runs every cell with every seed, and gives the results in the order of both. This thread tells how far they are.
+/// Runs every cell with every seed, and returns the results ordered by cell and seed. The calling thread
+/// reports progress.
 ///
 /// # Errors
 /// The first run that failed.
@@ -109,7 +112,7 @@ pub(super) fn mean(values: impl ExactSizeIterator<Item = f64>) -> f64 {
     values.sum::<f64>() / count
 }
 
-/// The figures of a cell's seeds, side by side.
+/// Formats a cell's results for all seeds, side by side.
 pub(super) fn each(values: &[f64]) -> String {
     values.iter().map(|value| format!("{value:.3}")).collect::<Vec<_>>().join(" / ")
 }
@@ -120,7 +123,7 @@ mod tests {
 
     use super::*;
 
-    /// Seeds were listed in the order in which their runs ended.
+    /// The order of results must not depend on the order in which the runs finish.
     #[test]
     fn results_keep_their_order_though_the_first_run_ends_late() {
         let choice = Choice { json: false, seeds: vec![2, 1], rows: Vec::new(), threads: 2 };

@@ -11,50 +11,50 @@ use crate::commands::{CommandError, threads};
 use crate::table::chaos::{Cell, FAILURES, Outcome, PEERS, REQUIRED, Terms};
 use crate::timesheet::Timesheet;
 
-/// What to run.
+/// Arguments of `table chaos`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// One JSON object per line on standard output
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
-    /// Peers; all voters up to 16
+    /// Numbers of peers; up to 16 of them vote
     #[arg(long, value_delimiter = ',', default_values_t = PEERS)]
     pub peers: Vec<usize>,
-    /// Minutes between two failures of one peer
+    /// Mean minutes between two failures of one peer (MTBF)
     #[arg(long, value_delimiter = ',', default_values_t = FAILURES.map(|span| span.0 / 60_000_000))]
     pub minutes: Vec<u64>,
-    /// Decides when who fails
+    /// Random seed for the failures
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Virtual minutes of every run
-    #[arg(long, default_value_t = 60)]
+    /// Duration of each run in virtual minutes
+    #[arg(long = "duration", alias = "lasting", value_name = "MINUTES", default_value_t = 60)]
     pub lasting: u64,
-    /// With decoupled pacing: a slot closes soon after half of those drawn contributed
+    /// Use decoupled pacing: a slot closes soon after half of the selected peers have contributed
     #[arg(long)]
     pub decoupled: bool,
-    /// How the peers train together
+    /// Training method
     #[arg(long, default_value_t = MethodName::TernLoCo)]
     pub method: MethodName,
-    /// Runs at a time [default: the machine's cores]
+    /// Number of runs in parallel [default: the number of CPU cores]
     #[arg(long)]
     pub threads: Option<usize>,
 }
 
-/// What others report of heavy failures: resilient DiLoCo with a synchronizer in the middle, and
-/// synchronous training.
+/// Published goodput under heavy failures: resilient DiLoCo with a central synchronizer, and synchronous
+/// training.
 const PUBLISHED: (f64, f64) = (0.88, 0.27);
 
 /// Runs the table and prints it.
 ///
 /// # Errors
-/// Senseless numbers, or a broken promise.
+/// An argument is out of range, or an invariant is violated.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let wrong = |what: &str| Err(CommandError::Usage(what.into()));
     if !arguments.peers.iter().all(|peers| (1..=2_000).contains(peers)) {
-        return wrong("1 to 2000 peers");
+        return wrong("--peers must be 1 to 2000");
     }
     if !arguments.minutes.iter().chain([&arguments.lasting]).all(|minutes| (1..=10_000).contains(minutes)) {
-        return wrong("1 to 10000 minutes");
+        return wrong("--minutes and --duration must be 1 to 10000");
     }
     let (seed, decoupled) = (arguments.seed, arguments.decoupled);
     let terms = Terms { seed, lasting: Span::seconds(60 * arguments.lasting), decoupled };
@@ -64,7 +64,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Independent worlds, the largest first, on a few threads.
+/// Runs the independent simulations on several threads, the largest first.
 fn run_all(
     arguments: &Arguments,
     terms: Terms,
@@ -93,19 +93,19 @@ fn run_all(
 
 fn name(cell: Cell) -> String {
     match cell.failures {
-        Some(mean) => format!("{} peers, a failure in {} min", cell.peers, mean.0 / 60_000_000),
-        None => format!("{} peers, undisturbed", cell.peers),
+        Some(mean) => format!("{} peers, MTBF {} min", cell.peers, mean.0 / 60_000_000),
+        None => format!("{} peers, no failures", cell.peers),
     }
 }
 
-/// Rows with failures; at the end how many are as good as they have to be.
+/// Prints the rows with failures, then how many of them reach the goal.
 fn print(arguments: &Arguments, terms: Terms, outcomes: &BTreeMap<Cell, (Outcome, Timesheet)>) {
     if !arguments.json {
-        say!("goodput: counted tokens, of those that a session without failures counts in the same time");
+        say!("goodput: counted tokens, relative to a session without failures that runs for the same time");
         say!(
             "{:>6}{:>12}{:>10}{:>9}{:>9}{:>14}",
             "peers",
-            "failure in",
+            "MTBF",
             "failures",
             "heights",
             "ours",
@@ -146,8 +146,8 @@ fn print(arguments: &Arguments, terms: Terms, outcomes: &BTreeMap<Cell, (Outcome
         print_timesheets(outcomes);
         let (resilient, synchronous) = (percent(PUBLISHED.0), percent(PUBLISHED.1));
         say!(
-            "published, under heavy failures: resilient DiLoCo with a synchronizer in the middle {resilient}, \
-             synchronous {synchronous}; ours has none in the middle"
+            "published goodput under heavy failures: resilient DiLoCo with a central synchronizer \
+             {resilient}, synchronous training {synchronous}; Driftless has no central synchronizer"
         );
     }
     say!("{}", json!({"table": "chaos", "cells": required, "reached": reached, "goal": REQUIRED.0}));
@@ -155,7 +155,7 @@ fn print(arguments: &Arguments, terms: Terms, outcomes: &BTreeMap<Cell, (Outcome
 
 fn print_timesheets(outcomes: &BTreeMap<Cell, (Outcome, Timesheet)>) {
     let names = Timesheet::default().columns().map(|(name, _)| format!("{name:>12}"));
-    say!("{:<32}{}", "of all peers' time", names.concat());
+    say!("{:<32}{}", "share of all peers' time", names.concat());
     for (cell, (_, sheet)) in outcomes {
         let all: f64 = sheet.columns().iter().map(|(_, seconds)| seconds).sum();
         let shares = sheet.columns().map(|(_, seconds)| format!("{:>12}", percent(seconds / all)));

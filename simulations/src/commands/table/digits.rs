@@ -7,7 +7,7 @@ use crate::commands::CommandError;
 use crate::table::Progress;
 use crate::table::digits::{Expected, PERIODS, ROWS, Row, rows};
 
-/// What to run.
+/// Arguments of `table digits`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     /// Seeds, rows, threads.
@@ -59,6 +59,6 @@ fn print_cell(as_json: bool, row: &Row, period: u32, expected: Expected, mean: f
             "accuracy": mean, "accuracies": found, "expected": wanted, "holds": holds});
         return say!("{line}");
     }
-    let verdict = if holds { "" } else { "  DOES NOT HOLD" };
+    let verdict = if holds { "" } else { "  OUT OF TOLERANCE" };
     say!("{:<20}{period:>6}{mean:>10.3}{wanted:>12}  {}{verdict}", row.name, cells::each(found));
 }

@@ -1,4 +1,4 @@
-//! `driftless-sim table ef21`: EF21's two steps.
+//! `driftless-sim table ef21`: compares the step sizes of EF21 and EF21-W.
 
 use serde_json::json;
 
@@ -6,16 +6,16 @@ use super::cells;
 use crate::commands::CommandError;
 use crate::table::ef21::{CASES, holds};
 
-/// What to run.
+/// Arguments of `table ef21`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// One JSON object per line on standard output
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
-    /// Rows by name; all if not given
+    /// Names of the rows to run [default: all]
     #[arg(long, value_delimiter = ',')]
     pub rows: Vec<String>,
-    /// Chooses who takes part where not all do
+    /// Random seed for partial participation
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
 }
@@ -43,7 +43,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
             say!("{line}");
         } else {
             let rounds = |found: Option<u32>| found.map_or("none".to_owned(), |rounds| rounds.to_string());
-            let verdict = if verdicts.contains(&false) { "  DOES NOT HOLD" } else { "" };
+            let verdict = if verdicts.contains(&false) { "  OUT OF TOLERANCE" } else { "" };
             say!(
                 "{:<10}{:>10.3}{ratio:>10.3}{:>8}{plain:>10}{:>8}{weighted:>10}{verdict}",
                 case.name,

@@ -1,4 +1,4 @@
-//! `driftless-sim table federated`: FedCompass beside other federated schedules.
+//! `driftless-sim table federated`: compares FedCompass with other federated schedulers.
 
 use serde_json::json;
 
@@ -8,7 +8,7 @@ use crate::federated::race::{Course, Schedulers};
 use crate::table::Progress;
 use crate::table::federated::{COMPARED_AT, OTHERS, ROWS, Row};
 
-/// What to run.
+/// Arguments of `table federated`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     /// Seeds, rows, threads.
@@ -46,19 +46,20 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// What came of a schedule with clients of one kind.
+/// The result of one scheduler with one kind of clients.
 struct Found {
     name: &'static str,
-    /// Seconds to the accuracy that is to be reached, by seed.
+    /// Seconds until the target accuracy, for each seed.
     seconds: Vec<f64>,
-    /// Times FedCompass's, with the reference's figure and whether it is as required.
+    /// The time relative to FedCompass's, the reference value, and whether it is within its bound.
     ratio: (f64, Option<f64>, Option<bool>),
-    /// After [`COMPARED_AT`] seconds, likewise.
+    /// The accuracy after [`COMPARED_AT`] seconds, the reference value, and whether it is within its
+    /// bound.
     accuracy: (f64, Option<f64>, Option<bool>),
 }
 
 impl Found {
-    /// Of the schedule at this place: 0 is FedCompass, then the others.
+    /// The result of the scheduler with index `at`. FedCompass has index 0.
     fn of(at: usize, row: &Row, courses: &[Vec<Course>]) -> Found {
         let other = at.checked_sub(1);
         let reaches = |place: usize| courses.iter().map(move |course| course[place].reaches(row.goal()));
@@ -93,7 +94,7 @@ impl Found {
         let known = |number: Option<f64>, digits: usize| {
             number.map_or_else(String::new, |number| format!("{number:.digits$}"))
         };
-        let verdict = if self.verdicts().all(|holds| holds) { "" } else { "  DOES NOT HOLD" };
+        let verdict = if self.verdicts().all(|holds| holds) { "" } else { "  OUT OF TOLERANCE" };
         say!(
             "{:<14}{name:<12}{:>6.2}{:>11}{:>10.3}{:>11}{verdict}",
             row.name,

@@ -7,7 +7,7 @@ use crate::commands::CommandError;
 use crate::table::Progress;
 use crate::table::fedhyper::{ROWS, holds};
 
-/// What to run.
+/// Arguments of `table fedhyper`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     /// Seeds, rows, threads.
@@ -28,7 +28,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         row.run(rate, seed).inspect(|_| progress.add(1)).map_err(|error| format!("{}: {error}", row.name))
     })?;
     if !choice.json {
-        say!("rule            rate  accuracy  reference");
+        say!("rule              lr  accuracy  reference");
     }
     let mut reached = 0;
     for ((row, (rate, expected)), found) in accuracies {
@@ -40,7 +40,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
                 "accuracy": mean, "accuracies": found, "expected": expected, "holds": holds});
             say!("{line}");
         } else {
-            let verdict = if holds { "" } else { "  DOES NOT HOLD" };
+            let verdict = if holds { "" } else { "  OUT OF TOLERANCE" };
             say!("{:<14}{rate:>6}{mean:>10.3}{expected:>11.3}{verdict}", row.name);
         }
     }

@@ -1,8 +1,8 @@
-//! Loss against bytes, and the line through the rows that no other beats in both.
+//! Plots loss against bytes sent, with the Pareto frontier.
 
 use plotters::prelude::*;
 
-/// A row's name, its bytes a token and its loss.
+/// A row's name, its bytes per token and its loss.
 pub(super) type Point<'a> = (&'a str, (f64, f64));
 
 fn frontier(points: &[Point<'_>]) -> Vec<(f64, f64)> {
@@ -34,8 +34,8 @@ pub(super) fn svg(title: &str, points: &[Point<'_>]) -> Result<String, Box<dyn s
             .build_cartesian_2d((bytes.0 / 2.5..bytes.1 * 8.0).log_scale(), loss.0 - 0.04..loss.1 + 0.04)?;
         let font = ("sans-serif", 15);
         let mut mesh = chart.configure_mesh();
-        mesh.x_desc("encoded bytes a token")
-            .y_desc("nats per byte")
+        mesh.x_desc("encoded bytes per token")
+            .y_desc("loss (nats per byte)")
             .label_style(font)
             .max_light_lines(0)
             .draw()?;

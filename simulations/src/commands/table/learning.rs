@@ -1,4 +1,5 @@
-//! `driftless-sim table streaming-diloco-learning`: real runs on real text.
+//! `driftless-sim table streaming-diloco-learning`: trains Streaming DiLoCo on real text and compares
+//! its loss with a reference.
 
 use driftless_protocol::basics::quantity;
 use serde_json::json;
@@ -9,17 +10,17 @@ use crate::table::Progress;
 use crate::table::learning::{REQUIRED, ROWS, Row, TOKENS, Terms};
 use crate::table::runs::Outcome;
 
-/// What to run.
+/// Arguments of `table streaming-diloco-learning`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     /// Seeds, rows, threads.
     #[command(flatten)]
     pub choice: Choice,
-    /// Tokens of every run
+    /// Tokens per run
     #[arg(long, default_value_t = TOKENS, value_parser = quantity::count)]
     pub tokens: u64,
-    /// Share of the tokens over which the inner rate warms up
-    #[arg(long, default_value_t = 0.1)]
+    /// Fraction of the tokens over which the inner learning rate warms up
+    #[arg(long = "warmup", alias = "warm-up", value_name = "FRACTION", default_value_t = 0.1)]
     pub warm_up: f32,
 }
 
@@ -31,10 +32,10 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let choice = &arguments.choice;
     let rows = cells::rows(&ROWS, |row| row.name, &choice.rows)?;
     if !(0.0..=1.0).contains(&arguments.warm_up) {
-        return Err(CommandError::Usage("the warm-up is a share: 0 to 1".into()));
+        return Err(CommandError::Usage("--warmup must be a fraction from 0 to 1".into()));
     }
     if arguments.tokens == 0 {
-        return Err(CommandError::Usage("tokens must not be nothing".into()));
+        return Err(CommandError::Usage("--tokens must be at least 1".into()));
     }
     let terms = Terms { tokens: arguments.tokens, warm_up: arguments.warm_up };
     let progress = Progress::new(arguments.tokens * (rows.len() * choice.seeds.len()) as u64);
@@ -55,7 +56,8 @@ fn tell_cell(arguments: &Arguments, row: &Row, seed: u64, outcome: Outcome) {
     }
 }
 
-/// Rows with a reference: all, within the required distance, within twice that.
+/// Prints the rows, and how many are within the tolerance of their reference and within twice the
+/// tolerance.
 fn print(arguments: &Arguments, rows: &[(&Row, Vec<f64>)]) {
     let (mut cells, mut one, mut two) = (0, 0, 0);
     if !arguments.choice.json {
@@ -80,7 +82,7 @@ fn print(arguments: &Arguments, rows: &[(&Row, Vec<f64>)]) {
     );
 }
 
-/// What four bits cost beside 32, where both rows were run.
+/// Prints the loss that 4-bit quantization adds relative to f32, if both rows were run.
 fn print_pair(arguments: &Arguments, row: &Row, losses: &[f64], rows: &[(&Row, Vec<f64>)]) {
     let Some(exact) = row.name.strip_suffix("-e3m0").map(|stem| format!("{stem}-f32")) else { return };
     let Some((exact, beside)) = rows.iter().find(|(row, _)| row.name == exact) else { return };
@@ -89,7 +91,7 @@ fn print_pair(arguments: &Arguments, row: &Row, losses: &[f64], rows: &[(&Row, V
         true => {
             say!("{}", json!({"event": "codec", "row": row.name, "beside": exact.name, "mean": mean}))
         }
-        false => say!("{:<22} {mean:>+7.3}  beside {}", row.name, exact.name),
+        false => say!("{:<22} {mean:>+7.3}  relative to {}", row.name, exact.name),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `driftless-sim table one-byte`: gradients of one byte on handwritten digits.
+//! `driftless-sim table one-byte`: one-byte zeroth-order gradients on handwritten digits.
 
 use serde_json::json;
 
@@ -7,13 +7,13 @@ use crate::commands::CommandError;
 use crate::table::Progress;
 use crate::table::one_byte::ROWS;
 
-/// What to run.
+/// Arguments of `table one-byte`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     /// Seeds, rows, threads.
     #[command(flatten)]
     pub choice: Choice,
-    /// Every rate of a row, not only the best known
+    /// Try every learning rate of a row, not only the best known
     #[arg(long)]
     pub grid: bool,
 }
@@ -34,7 +34,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         row.run(rate, seed, &progress).map_err(|error| format!("{}: {error}", row.name))
     })?;
     if !choice.json {
-        say!("row            rate  accuracy    loss   reference");
+        say!("row              lr  accuracy    loss   reference");
     }
     let (mut cells, mut reached) = (0, 0);
     for row in rows {

@@ -1,4 +1,4 @@
-//! Runs that were made before: a table of hours goes on where it stopped.
+//! A file of finished runs, so that a table that takes hours can resume where it stopped.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -17,18 +17,19 @@ pub(super) struct Run {
     pub seed: u64,
     #[serde(flatten)]
     pub outcome: Outcome,
-    /// The manifest's id: with another number, text or seed it is another run.
+    /// The manifest's id, which changes with any hyperparameter, the dataset or the seed.
     pub session: Hash,
 }
 
-/// JSON Lines that are only ever added to.
+/// An append-only JSON Lines file.
 pub(super) struct Results {
     file: File,
     runs: Vec<Run>,
 }
 
 impl Results {
-    /// A line that was cut off is passed over; a file of something else is left alone.
+    /// Opens the file. A truncated line is skipped; a file with other content is refused and left
+    /// unchanged.
     pub fn open(path: &Path) -> io::Result<Results> {
         let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
         let (mut text, mut runs) = (String::new(), Vec::new());
@@ -39,7 +40,7 @@ impl Results {
                 Err(error) if error.is_eof() => {}
                 Err(_) => {
                     return Err(io::Error::other(format!(
-                        "line {number} is no run of this table: name another file"
+                        "line {number} is not a result of this table: specify another file"
                     )));
                 }
             }

@@ -1,13 +1,13 @@
-//! `driftless-sim table streaming-diloco-traffic`: what a whole training sends.
+//! `driftless-sim table streaming-diloco-traffic`: the total traffic of a training run.
 
 use serde_json::json;
 
 use crate::table::traffic::ROWS;
 
-/// How to print it.
+/// Arguments of `table streaming-diloco-traffic`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// One JSON object per line on standard output
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
 }
@@ -15,7 +15,10 @@ pub struct Arguments {
 /// Computes the table and prints it beside the paper's.
 pub fn run(arguments: &Arguments) {
     if !arguments.json {
-        say!("2^40 units, paper and ours, of a model with 1.27e9 parameters; one peer's blobs in GB");
+        say!(
+            "total traffic in units of 2^40 (paper, ours) for a model with 1.27e9 parameters, and one \
+             peer's updates in GB"
+        );
         say!(
             "{:>12}{:>22}{:>26}{:>8}{:>10}",
             "tokens",

@@ -1,20 +1,20 @@
-//! `driftless-sim table streaming-diloco-4`: bandwidth for a compute utilization.
+//! `driftless-sim table streaming-diloco-4`: the bandwidth needed for a given compute utilization.
 
 use serde_json::json;
 
 use crate::commands::CommandError;
 use crate::table::utilization::{Bits, Cell, ROWS, Row, TARGETS};
 
-/// What to compute.
+/// Arguments of `table streaming-diloco-4`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     /// Bits per parameter in full precision
     #[arg(long, default_value_t = 16.0)]
     pub bits: f64,
-    /// Bits per parameter of the last row of each size
+    /// Bits per parameter in the quantized row of each model size
     #[arg(long, default_value_t = 4.0)]
     pub few_bits: f64,
-    /// One JSON object per line on standard output
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
 }
@@ -22,15 +22,17 @@ pub struct Arguments {
 /// Computes the table and prints it beside the paper's.
 ///
 /// # Errors
-/// Bits that are no number of bits.
+/// A number of bits is out of range.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let bits = Bits { full: arguments.bits, few: arguments.few_bits };
     if ![bits.full, bits.few].iter().all(|bits| (0.01..=64.0).contains(bits)) {
-        return Err(CommandError::Usage("bits per parameter are 0.01 to 64".into()));
+        return Err(CommandError::Usage("--bits and --few-bits must be 0.01 to 64".into()));
     }
     if !arguments.json {
         let targets = TARGETS.map(|target| format!("{:>19}", format!("{:.0}%", 100.0 * target)));
-        say!("Gbit/s for a compute utilization: paper, ours, (grid steps between them)");
+        say!(
+            "Gbit/s needed for each compute utilization: the paper's, ours, and the grid steps between them"
+        );
         say!("{:<6}{:<18}{}", "size", "method", targets.concat());
     }
     let mut all = Vec::new();

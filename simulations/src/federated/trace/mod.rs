@@ -61,10 +61,10 @@ struct Client {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TraceError {
     /// No trace.
-    #[error("it is no trace of FedCompass ({SCHEMA}): {0}")]
+    #[error("the file is not a FedCompass trace ({SCHEMA}): {0}")]
     Malformed(String),
     /// One with settings that the schedule does not have.
-    #[error("{field} is {found}, it must be {allowed}")]
+    #[error("{field} is {found}, but it must be {allowed}")]
     Field {
         /// Which.
         field: &'static str,
@@ -108,7 +108,7 @@ impl Trace {
         let clients = trace.clients.len();
         need((1..=255).contains(&clients), "clients", clients.to_string(), "a list of 1 to 255")?;
         let names: BTreeSet<&str> = trace.clients.iter().map(|client| client.id.as_str()).collect();
-        need(names.len() == clients, "clients.id", format!("{names:?}"), "another for each client")?;
+        need(names.len() == clients, "clients.id", format!("{names:?}"), "unique for each client")?;
         for client in &trace.clients {
             let steps = !client.step_time.is_empty() && client.step_time.iter().all(|time| *time > 0.0);
             need(steps, "step_time", format!("{:?}", client.step_time), "a list of times above 0")?;

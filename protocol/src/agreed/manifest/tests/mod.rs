@@ -159,11 +159,11 @@ fn a_person_may_leave_out_what_has_a_default() {
     let far = complain("admission =", "zzz = 1\nadmission =");
     assert!(!far.contains("did you mean"), "{far}");
     let model = complain("gpt:tiny", "gpt:tinny");
-    assert!(model.contains("no model is called \"gpt:tinny\""), "{model}");
+    assert!(model.contains("unknown model \"gpt:tinny\""), "{model}");
     let span = complain("admission =", "heartbeat = \"60\"\nadmission =");
     assert!(span.contains("expected a duration such as \"60s\""), "{span}");
     let bound = complain("alpha = 0.5", "alpha = 1.5");
-    assert_eq!(bound, "manifest: method: alpha is 1.5, it must be 0 to 1");
+    assert_eq!(bound, "manifest: method: alpha is 1.5, but it must be 0 to 1");
     let missing = complain("tau = 1", "");
     assert!(missing.contains("missing field `tau`"), "{missing}");
     let twice = complain("tau = 1", "tau = 1\ntau = 2");
@@ -264,7 +264,7 @@ fn a_valid_signature_over_an_invalid_manifest_is_refused() {
     let signed = founder().seal(crate::basics::identity::Domain::Manifest, scope, bad);
     let bytes = [b"DLMF\x02", &wire::encode(&signed)[..]].concat();
     let error = SignedManifest::from_bytes(&bytes).unwrap_err();
-    assert_eq!(error.to_string(), "manifest: max_lag is 0, it must be 1 to 64");
+    assert_eq!(error.to_string(), "manifest: max_lag is 0, but it must be 1 to 64");
 }
 
 #[test]
@@ -319,7 +319,7 @@ fn every_bound_is_checked_and_named() {
     for max_lag in [1, 2] {
         let error = overlapping(max_lag).unwrap_err().to_string();
         let said = format!(
-            "manifest: max_lag is {max_lag}, it must be at least 3 where two slots are open at a time"
+            "manifest: max_lag is {max_lag}, but it must be at least 3 where two slots are open at a time"
         );
         assert_eq!(error, said);
     }
@@ -405,10 +405,10 @@ fn a_codec_that_leaves_values_out_is_refused_where_nothing_sends_them_later() {
     }
     for codec in ["sign", "top-64/4096-stat2", "rand-1/8"] {
         let error = Manifest::from_toml(&with(codec)).unwrap_err().to_string();
-        assert!(error.contains("without `feedback`"), "{codec}: {error}");
+        assert!(error.contains("error feedback"), "{codec}: {error}");
     }
     let error = Manifest::from_toml(&with("top-5/4")).unwrap_err().to_string();
-    assert!(error.contains("there is no codec"), "{error}");
+    assert!(error.contains("unknown codec"), "{error}");
     // Numbers that came in bytes and that no text can name.
     refused("codec", |m| {
         let Method::StreamingDiLoCo(numbers) = &mut m.method else { unreachable!() };

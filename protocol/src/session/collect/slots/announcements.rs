@@ -66,12 +66,12 @@ impl Slots {
             return Verdict::Refused("the slot is closed");
         }
         let Some(index) = ground.state.control.index_of(&signed.by) else {
-            return Verdict::Refused("the author is no member");
+            return Verdict::Refused("the author is not a member");
         };
         let Some(open) = self.open.get_mut(&slot) else {
             if slot.ordinal <= next + self.window {
                 if !signed.holds(Domain::Announcement, ground.scope()) {
-                    return Verdict::Refused("the signature does not hold");
+                    return Verdict::Refused("the signature is invalid");
                 }
                 self.early.insert((slot.stream, signed.by), signed.clone());
                 return Verdict::Early;
@@ -91,7 +91,7 @@ impl Slots {
         let (control, scope) = (&ground.state.control, ground.scope());
         let checked = match announcement.base == base || Mutant::TakesStaleBase.lives() {
             true => check_counted(ground.charter, control, scope, slot, Some(base), &open.drawn, &counted),
-            false => Err("taken against other outer parameters"),
+            false => Err("the update was computed against different outer parameters"),
         };
         if let Err(reason) = checked {
             let drawn = open.drawn.binary_search(&signed.by).is_ok();
@@ -189,6 +189,6 @@ fn judge_second(scope: Scope, entry: &Entry, signed: &Signed<Announcement>) -> V
     let evidence = Evidence::Announcements(Box::new([entry.announcement.clone(), signed.clone()]));
     match crate::agreed::transition::guilty(scope, &evidence) {
         Some(_) => Verdict::Contradiction(evidence),
-        None => Verdict::Refused("the signature does not hold"),
+        None => Verdict::Refused("the signature is invalid"),
     }
 }

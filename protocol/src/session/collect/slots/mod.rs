@@ -152,13 +152,13 @@ impl Slots {
         tell(to, "contributions to a slot", fullest(|open| open.entries.len()), contributors);
         // Those who are away when it opens, or when this peer comes back, and then those who are drawn.
         let excused = 2 * MAX_GONE + contributors;
-        tell(to, "members nobody waits for", fullest(|open| open.excused.len()), excused);
+        tell(to, "members that are not waited for", fullest(|open| open.excused.len()), excused);
         tell(to, "contributors that are refused", fullest(|open| open.refused.len()), contributors);
         tell(to, "contributors that are always late", fullest(|open| open.late.len()), contributors);
         tell(to, "contributors that are disputed", fullest(|open| open.disputed.len()), contributors);
         tell(to, "early announcements", self.early.len(), streams * MAX_MEMBERS);
-        tell(to, "peers that are away", self.gone.len(), MAX_GONE);
-        tell(to, "peers that began anew", self.behind.len(), MAX_GONE);
+        tell(to, "absent peers", self.gone.len(), MAX_GONE);
+        tell(to, "restarted peers", self.behind.len(), MAX_GONE);
         tell(to, "peers that are always late", self.late.len(), MAX_GONE);
         let times = self.deadlines.iter().map(DeadlineEstimator::observed).max().unwrap_or(0);
         let missed = self.missed.values().map(|missed| missed.missing.len()).max().unwrap_or(0);

@@ -185,7 +185,7 @@ impl Training {
         tell(to, "changes of theta", changes, MAX_CHANGES);
         tell(to, "own leases", self.leases.len(), MAX_LEASE_PIECES);
         let open = self.streams.len() * self.charter.manifest.method.window() as usize;
-        tell(to, "draws of this peer", self.drawn.len(), open);
+        tell(to, "slots this peer is selected for", self.drawn.len(), open);
     }
 
     /// Whether theta is never anything but the outer parameters: what was computed at some is of no use once

@@ -69,7 +69,7 @@ impl Audits {
 
     /// Tells how much is held, in a batch of `steps` steps of `drawn` members.
     pub fn holdings(&self, steps: usize, drawn: usize, to: Tell<'_>) {
-        tell(to, "samples measured again", self.done.len(), steps * drawn);
+        tell(to, "audited samples", self.done.len(), steps * drawn);
         tell(to, "members to be checked", self.due.len(), drawn);
     }
 }

@@ -14,13 +14,13 @@ use crate::session::message::SnapshotOffer;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OfferError {
     /// It is not newer than the state at hand.
-    #[error("the snapshot is of height {0}, not newer than ours")]
+    #[error("the snapshot is at height {0}, which is not newer than this peer's state")]
     NotNewer(Height),
     /// No quorum signed its block.
     #[error("the snapshot's block is not certified")]
     NotCertified,
     /// Control page and pages do not hash to the block's digest.
-    #[error("the snapshot's pages do not have its block's digest")]
+    #[error("the snapshot's pages do not match its block's digest")]
     Digest,
     /// The control page does not decode, or the number of pages is not the layout's.
     #[error("the snapshot is malformed: {0}")]
@@ -55,7 +55,7 @@ pub fn check_offer(
         return Err(OfferError::Digest);
     }
     if control.height != height || control.closed.len() != usize::from(charter.manifest.method.streams()) {
-        return Err(OfferError::Malformed("the control page is of another height or method".into()));
+        return Err(OfferError::Malformed("the control page belongs to another height or method".into()));
     }
     Ok(())
 }

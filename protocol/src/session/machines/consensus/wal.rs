@@ -121,7 +121,7 @@ pub enum ReplayError {
     #[error("the log must be replayed before the height is entered")]
     AlreadyEntered,
     /// The log is ahead of the chain: the folder is not what it was.
-    #[error("the log is of height {height}, generation {generation}, ahead of the chain")]
+    #[error("the vote log is at height {height}, generation {generation}, which is ahead of the chain")]
     Ahead {
         /// The log's height.
         height: Height,
@@ -129,19 +129,19 @@ pub enum ReplayError {
         generation: u32,
     },
     /// A record does not belong where it stands, or its signature or author is wrong.
-    #[error("record {index} of the log does not belong to this height, session or key")]
+    #[error("record {index} of the vote log does not belong to this height, session or key")]
     Foreign {
         /// Position in the log.
         index: usize,
     },
     /// A record needs a block body that no record before it has.
-    #[error("record {index} of the log refers to a block that the log does not have")]
+    #[error("record {index} of the vote log refers to a block that is not in the log")]
     NoBody {
         /// Position in the log.
         index: usize,
     },
     /// The replay would say something else than what was signed before.
-    #[error("the log holds another {kind:?} of this key for attempt {attempt}")]
+    #[error("the vote log contains a different {kind:?} by this key for attempt {attempt}")]
     Mismatch {
         /// The attempt.
         attempt: Attempt,
@@ -149,7 +149,9 @@ pub enum ReplayError {
         kind: StatementKind,
     },
     /// The replay does not say something that was signed before.
-    #[error("the log holds a {kind:?} for attempt {attempt} that its own inputs do not lead to")]
+    #[error(
+        "the vote log contains a {kind:?} for attempt {attempt} that does not follow from the logged inputs"
+    )]
     Unexplained {
         /// The attempt.
         attempt: Attempt,

@@ -160,7 +160,9 @@ impl<E: Engine> Worker<E> {
     }
 
     fn codec(&self) -> Result<Codec, EngineFailure> {
-        self.method.codec().ok_or_else(|| EngineFailure::Other("this method sends no differences".into()))
+        self.method
+            .codec()
+            .ok_or_else(|| EngineFailure::Other("this method does not send parameter differences".into()))
     }
 
     fn lengths(&self) -> impl Iterator<Item = usize> {
@@ -244,11 +246,11 @@ impl<E: Engine> Worker<E> {
     fn put_back(&mut self, slot: Slot) -> Result<WorkDone, EngineFailure> {
         let other = |reason: &str| EngineFailure::Other(reason.into());
         let sent = self.sent.iter().find(|(sent, _)| *sent == slot);
-        let (_, bytes) = sent.ok_or_else(|| other("what was sent is not known any more"))?;
+        let (_, bytes) = sent.ok_or_else(|| other("the update that was sent is no longer available"))?;
         let (bytes, fragment) = (bytes.clone(), usize::from(slot.stream));
         let mut theta = self.read(fragment)?;
         let added = self.codec()?.decode_add(&bytes, -1.0, &mut theta);
-        added.map_err(|error| other(&format!("what was sent does not decode: {error}")))?;
+        added.map_err(|error| other(&format!("the update that was sent cannot be decoded: {error}")))?;
         self.write(fragment, &theta)
     }
 

@@ -97,7 +97,8 @@ impl Steps {
             return Ok(());
         }
         let rate = engine.learning_rate(progress);
-        let rate = rate.ok_or_else(|| EngineFailure::Other("this engine tells no learning rate".into()))?;
+        let rate =
+            rate.ok_or_else(|| EngineFailure::Other("this engine does not report a learning rate".into()))?;
         let all = ranges.iter().zip(&self.outer).zip(factors);
         // After a restart in the middle of a round nobody knows where it began.
         for ((ranges, outer), factor) in all.filter(|((_, outer), _)| !outer.is_empty()) {
