@@ -139,12 +139,12 @@ fn wrong_scenarios_say_what_to_write_instead() {
     let share = error(&format!("{SMALL}\n[network]\nduplicated = 1.5\n"));
     assert!(share.contains("network.duplicated: the fraction"), "{share}");
     let factor = error(&format!("{SMALL}slow-factor = 0\n"));
-    assert!(factor.contains("peers[0].slow-factor: 1 to 1000"), "{factor}");
+    assert!(factor.contains("peers[0].slow-factor: must be 1 to 1000"), "{factor}");
     assert!(error(&format!("{SMALL}slow-evry = \"1s\"\n")).contains("`slow-every`?"));
     assert!(error(&format!("{SMALL}jitter = 1.0\n")).contains("peers[0].jitter"));
-    assert!(error(&format!("{SMALL}drift-ppm = 501\n")).contains("peers[0].drift-ppm: 0 to 500"));
+    assert!(error(&format!("{SMALL}drift-ppm = 501\n")).contains("peers[0].drift-ppm: must be 0 to 500"));
     let voter = error(&format!("{SMALL}reach = \"behind-nat\"\n"));
-    assert!(voter.contains("peers[0].reach: voters have to reach each other"), "{voter}");
+    assert!(voter.contains("peers[0].reach: a voter must be dialable"), "{voter}");
     assert!(error(&format!("{SMALL}reach = \"behind-nut\"\n")).contains("`behind-nat`?"));
     assert!(error(&SMALL.replace("100ms", "0s")).contains("peers[0].step"));
     assert!(error(&SMALL.replace("100ms", "fast")).contains("duration"));
