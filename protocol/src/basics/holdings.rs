@@ -1,26 +1,26 @@
-//! How much a session holds beside what it may hold, so that whoever drives it can watch that every
-//! map and queue is bounded.
+//! Reports the size of each of a session's maps and queues together with its bound, so that a driver can
+//! check that memory use is bounded.
 //!
-//! A bound follows from constants and from the manifest, never from what is held; each part names the
-//! one that it enforces. Not told: what came from the own disk and is given away as it is replayed, and
-//! the names of the contributions that blocks counted since the oldest snapshot, of which there are as
-//! many as the disk keeps contributions.
+//! A bound follows from constants and the manifest, never from the contents; each part of the session
+//! reports the bound that it enforces. Two things are not reported: records loaded from disk, which are
+//! released as they are replayed, and the hashes of the contributions counted since the oldest snapshot,
+//! which are as many as the contributions kept on disk.
 
-/// What one map or queue holds.
+/// The size and bound of one map or queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Holding {
-    /// What is held.
+    /// What the collection contains.
     pub name: &'static str,
-    /// How many there are; of maps of one kind the fullest counts.
+    /// The number of entries. Of several maps of one kind, the largest is reported.
     pub length: usize,
-    /// How many there may be.
+    /// The largest allowed number of entries.
     pub bound: usize,
 }
 
-/// Hears of every holding.
+/// A callback that receives each [`Holding`].
 pub type Tell<'a> = &'a mut dyn FnMut(Holding);
 
-/// Tells of one holding.
+/// Reports one collection to the callback.
 pub(crate) fn tell(to: Tell<'_>, name: &'static str, length: usize, bound: usize) {
     to(Holding { name, length, bound });
 }

@@ -18,7 +18,7 @@ macro_rules! bytes32 {
         pub struct $name(pub [u8; 32]);
 
         impl $name {
-            /// The first eight hex digits, for people.
+            /// The first eight hex digits, for display.
             pub fn short(&self) -> String {
                 data_encoding::HEXLOWER.encode(&self.0[..4])
             }
@@ -91,11 +91,11 @@ impl fmt::Debug for Signature {
     }
 }
 
-/// What a signature is about. The discriminants are part of the wire format.
+/// The domain separator of a signature. The discriminants are part of the wire format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Domain {
-    /// The founder's signature over a manifest.
+    /// The creator's signature over a manifest.
     Manifest = 1,
     /// A contribution to a slot.
     Announcement = 2,
@@ -105,33 +105,34 @@ pub enum Domain {
     Vote = 4,
     /// A request to become a member.
     Join = 5,
-    /// A member's farewell.
+    /// A request to leave.
     Leave = 6,
-    /// An issuer's word for an invitation's ticket.
+    /// An issuer's signature on an invitation's ticket.
     Ticket = 7,
-    /// A ticket's word for a joiner.
+    /// A ticket's signature on the key that joins with it.
     Admittance = 8,
-    /// A member's word whether it would take a seat.
+    /// A member's statement of whether it is a candidate for a seat.
     Stand = 9,
-    /// A voter's word that it is there.
+    /// A voter's statement that it is online.
     Presence = 10,
-    /// Whom a proposer heard.
+    /// A roll call: the voters that a proposer heard from.
     Roll = 11,
-    /// The founder's word for a new committee.
+    /// The creator's appointment of a new committee.
     Reset = 12,
-    /// What a voter draws its spot checks from; never sent.
+    /// The seed of a voter's random audits; never sent.
     Audit = 13,
-    /// An issuer's word for a ticket that lets in one key alone, or as something else than a contributor.
+    /// An issuer's signature on a ticket that is restricted to one key, or to a role other than
+    /// contributor.
     TicketWithTerms = 14,
-    /// An issuer takes back an invitation, or a key's place.
+    /// An issuer's revocation of an invitation or of a member.
     Revocation = 16,
-    /// What a house draws its masks from; never sent.
+    /// The seed of a site's masks; never sent.
     Masks = 17,
-    /// A house's parts of the masks that are left over in a sum.
+    /// A site's shares of the masks that remain in a sum.
     Unmasking = 18,
-    /// How a model does on a house's own rows.
+    /// Validation metrics on a site's own rows.
     HeldOut = 19,
-    /// The founder's word for those who are left when somebody is shown out; a secret of theirs.
+    /// The secret that the creator shares with the remaining members after one is removed.
     Circle = 20,
 }
 
@@ -144,8 +145,8 @@ pub struct Scope {
     pub generation: u32,
 }
 
-/// Whether this build's signatures are hashes that anybody can make: for searching many worlds in which
-/// nobody does.
+/// Whether this build replaces signatures with forgeable hashes. This speeds up searches over many
+/// simulations, in which no peer forges.
 pub const SIGNATURES_ARE_CHEAP: bool = cfg!(feature = "cheap-signatures");
 
 /// A peer's secret key.
@@ -158,12 +159,12 @@ impl Signer {
         Signer(SigningKey::from_bytes(&seed))
     }
 
-    /// The seed: whoever has it is this peer.
+    /// The secret seed. Anyone who has it can act as this peer.
     pub fn seed(&self) -> [u8; 32] {
         self.0.to_bytes()
     }
 
-    /// The public half.
+    /// The public key.
     pub fn key(&self) -> PeerKey {
         PeerKey(self.0.verifying_key().to_bytes())
     }
@@ -213,22 +214,22 @@ impl PeerKey {
 /// A statement with its author and signature.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Signed<T> {
-    /// Who says so.
+    /// The author.
     pub by: PeerKey,
-    /// What is said.
+    /// The statement.
     pub content: T,
     /// `by`'s signature.
     pub signature: Signature,
 }
 
 impl<T: Encode> Signed<T> {
-    /// Whether the signature holds in `domain` and `scope`.
+    /// Whether the signature is valid in `domain` and `scope`.
     pub fn holds(&self, domain: Domain, scope: Scope) -> bool {
         self.by.verify(domain, scope, &self.content, &self.signature)
     }
 }
 
-/// What stands for a signature in a build that has none.
+/// The hash that replaces a signature with the feature `cheap-signatures`.
 fn cheap(key: &PeerKey, bytes: &[u8]) -> Signature {
     let mut signature = [0; 64];
     blake3::Hasher::new_keyed(&key.0).update(bytes).finalize_xof().fill(&mut signature);
@@ -269,7 +270,7 @@ mod tests {
     #[test]
     fn two_peers_agree_on_a_secret() {
         let [one, other] = [[1; 32], [2; 32]].map(Signer::from_seed);
-        // As libsodium has it, with both keys converted to Curve25519.
+        // The expected value is libsodium's, with both keys converted to Curve25519.
         let secret = "4181d7302557342bdb6d061c4b1eebea828ecb625c3368b7111680793307220b";
         assert_eq!(one.agree(&other.key()).map(Hash), Hash::from_hex(secret));
         assert_eq!(other.agree(&one.key()), one.agree(&other.key()));

@@ -1,4 +1,5 @@
-//! What all other rooms speak in: keys and hashes, time, rates, slots, sample positions, the encoding of bytes.
+//! Basic types that all other modules use: keys and hashes, time, bandwidth, slots, sample positions and
+//! the wire encoding.
 
 pub mod holdings;
 pub mod identity;

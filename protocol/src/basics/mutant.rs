@@ -1,31 +1,32 @@
-//! Seeded protocol bugs, one of which lives at a time: does the simulator's search find them?
+//! Seeded protocol bugs for mutation testing. One is enabled at a time, to check that the simulator's
+//! search detects it.
 //!
-//! Only a build with the feature `mutants` has them; in every other build nothing is left of them.
+//! They exist only in builds with the feature `mutants`; all other builds compile them out.
 
-/// Whether this build has them.
+/// Whether this build contains the seeded bugs.
 pub const ARE_HERE: bool = cfg!(feature = "mutants");
 
 /// A protocol bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(not(feature = "mutants"), allow(dead_code))]
 pub enum Mutant {
-    /// More than half of the seats decide where two thirds have to.
+    /// A simple majority decides where two thirds are required.
     HalfDecides,
-    /// A vote leaves before it is durable.
+    /// A vote is sent before it is durable.
     VotesBeforeFsync,
-    /// A voter whose lock makes it prevote nil prevotes what is proposed.
+    /// A locked voter prevotes for the proposal when it should prevote nil.
     SkipsLock,
     /// A restart does not replay the log of the running height.
     ForgetsVotes,
     /// A restart forgets what it signed for open slots.
     ForgetsContributions,
-    /// A peer that comes back does not ask what it said.
+    /// A restarted peer does not ask the voters what it signed.
     AsksNobody,
-    /// What a peer meets of its own key bars it from nothing.
+    /// A peer keeps signing after it sees statements by its own key that it does not remember.
     ShrugsAtItself,
-    /// A proposal leaves and is not in the log.
+    /// A proposal is sent without being logged.
     ForgetsProposals,
-    /// The next lease is of the same samples.
+    /// The next lease repeats the same samples.
     LeasesTwice,
     /// Samples that were counted stay leased.
     KeepsLeases,
@@ -33,25 +34,25 @@ pub enum Mutant {
     TakesStaleBase,
     /// A state that does not have the certified digest is kept.
     KeepsWrongState,
-    /// A proposal is voted for whatever its digest.
+    /// Voters vote for a proposal without checking its digest.
     BelievesProposers,
-    /// Blocks are applied whatever their certificate.
+    /// Blocks are applied without checking their certificate.
     BelievesCertificates,
-    /// Votes and proposals are said once.
+    /// Votes and proposals are never retransmitted.
     SaysOnce,
-    /// Two votes of one key are a contradiction, whatever they are about.
+    /// Any two votes by one key count as equivocation.
     ConvictsVoters,
-    /// Seats are given to whoever asks for one.
+    /// Any member that asks for a seat gets one.
     SeatsAnybody,
-    /// Own contributions stay when their slot is closed.
+    /// A peer keeps its own contributions after their slot has closed.
     HoardsAnnouncements,
-    /// A contribution weighs what it claims, however much more that is than the others'.
+    /// A contribution's weight is not capped relative to the others'.
     WeighsClaims,
-    /// Newcomers are drawn like everybody else.
+    /// The share of newcomers among the selected members is not limited.
     DrawsNewcomers,
-    /// Whoever missed three slots has to go.
+    /// A member is removed after missing only three slots.
     ShowsOutEarly,
-    /// Snapshots and checkpoints are written whatever that wears out.
+    /// Snapshots and checkpoints ignore the daily write budget.
     WritesAlways,
 }
 
@@ -61,7 +62,7 @@ mod living {
 
     use super::Mutant;
 
-    /// The number of the mutant that lives, from 1 on; 0 for none.
+    /// The number of the enabled mutant, counted from 1; 0 if none is enabled.
     static LIVING: AtomicU8 = AtomicU8::new(0);
 
     impl Mutant {
@@ -91,7 +92,7 @@ mod living {
             Mutant::WritesAlways,
         ];
 
-        /// From now on this one lives in every session of the process, or none does.
+        /// Enables this mutant in every session of the process, or disables all of them.
         pub fn release(mutant: Option<Mutant>) {
             LIVING.store(mutant.map_or(0, |mutant| mutant as u8 + 1), Ordering::Relaxed);
         }

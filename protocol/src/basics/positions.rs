@@ -1,7 +1,8 @@
-//! Positions of the order of training samples: what a lease allows, and what a contribution used.
+//! Ranges of positions in the shuffled order of training samples: those that a lease allows, and those
+//! that a contribution used.
 //!
-//! An announcement names the positions that it used: else an expired range could be replaced by a new one under an old
-//! signature, and two contributions of one peer could not be under way.
+//! An announcement lists the positions that it used. Otherwise an expired range could be replaced by a
+//! new one under an old signature, and a peer could not have two contributions in flight.
 
 use bincode::de::Decoder;
 use bincode::error::DecodeError;
@@ -12,7 +13,7 @@ use bincode::{Decode, Encode};
 pub struct Positions(Vec<Piece>);
 
 impl<C> Decode<C> for Positions {
-    /// What came from outside is short: everybody who checks it compares range with range.
+    /// Limits the number of ranges, because validation compares every range with every other.
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Positions, DecodeError> {
         let pieces = Vec::<Piece>::decode(decoder)?;
         match pieces.len() <= Positions::MAX_PIECES {
@@ -23,12 +24,12 @@ impl<C> Decode<C> for Positions {
 }
 bincode::impl_borrow_decode!(Positions);
 
-/// Neighbouring positions.
+/// A range of consecutive positions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Piece {
     /// The first (epoch x samples per epoch + position).
     pub start: u64,
-    /// How many.
+    /// The number of positions.
     pub samples: u32,
 }
 
@@ -37,7 +38,7 @@ impl Piece {
         self.start.saturating_add(u64::from(self.samples))
     }
 
-    /// What of it lies outside `other`: before and behind.
+    /// The parts of this range before and after `other`.
     fn without(self, other: Piece) -> impl Iterator<Item = Piece> {
         let part = |start: u64, end: u64| Piece { start, samples: end.saturating_sub(start) as u32 };
         let before = part(self.start, self.end().min(other.start));
@@ -52,7 +53,7 @@ impl Piece {
 }
 
 impl Positions {
-    /// The most ranges that are read. Leases have fewer.
+    /// The largest number of ranges that is decoded. Leases have fewer.
     pub const MAX_PIECES: usize = 32;
 
     /// The same positions in as few ranges as possible, ascending.
@@ -88,7 +89,7 @@ impl Positions {
         self.0.iter().flat_map(|piece| piece.start..piece.end())
     }
 
-    /// Adds a range behind the others.
+    /// Appends a range.
     pub fn push(&mut self, piece: Piece) {
         match self.0.last_mut() {
             _ if piece.samples == 0 => {}
@@ -123,7 +124,7 @@ impl Positions {
         self.without(others).is_empty()
     }
 
-    /// Whether each comes once, and none is beyond what can be counted. What came from outside is asked this
+    /// Whether no position is repeated and no range overflows. Untrusted input must pass this check
     /// first.
     pub fn are_distinct(&self) -> bool {
         let mut sorted = self.0.clone();

@@ -1,7 +1,8 @@
-//! Sizes, counts, speeds, times and shares as people type them: one way for flags and for TOML files.
+//! Parses sizes, counts, bandwidths, durations and percentages, in the same way for flags and TOML
+//! files.
 //!
-//! A number may have a fraction, an exponent and underscores, and a space before its unit. What could mean two
-//! things is refused: a comma, and a speed that does not tell bits from bytes.
+//! A number may have a fraction, an exponent and underscores, and a space before its unit. Ambiguous
+//! input is rejected: a comma, or a bandwidth that does not say whether it is in bits or bytes.
 
 use serde::de::{self, Deserializer, Visitor};
 
@@ -34,7 +35,7 @@ pub fn budget(text: &str) -> Result<u64, String> {
     }
 }
 
-/// Bytes in a second: `5Mbit`, `5mbit/s`, `5Mbps` and `5Mb/s` are bits, `2MB` and `2MiB/s` bytes.
+/// Bytes per second: `5Mbit`, `5mbit/s`, `5Mbps` and `5Mb/s` are in bits, `2MB` and `2MiB/s` in bytes.
 pub(super) fn speed(text: &str) -> Option<u64> {
     let (number, unit) = split(text);
     let bare = ["/s", "/sec", "ps"].iter().find_map(|second| unit.strip_suffix(second)).unwrap_or(unit);
@@ -93,7 +94,7 @@ pub fn percent(text: &str) -> Result<u8, String> {
     }
 }
 
-/// What comes before the last unit, and that unit.
+/// Splits off the last unit.
 fn split(text: &str) -> (&str, &str) {
     let text = text.trim();
     text.split_at(text.trim_end_matches(|c: char| c.is_alphabetic() || matches!(c, '/' | '%')).len())
@@ -115,7 +116,8 @@ fn scaled(number: &str, unit: u64) -> Option<u64> {
     (0.0..u64::MAX as f64).contains(&value).then(|| value.round() as u64)
 }
 
-/// The same in files, for `deserialize_with`: a whole number as it is, anything else as if it was typed.
+/// The same parsers for `deserialize_with`. An integer is taken as it is; anything else is parsed like a
+/// flag's value.
 pub mod field {
     use super::*;
 
@@ -129,7 +131,7 @@ pub mod field {
         read(from, super::size).map(T::from)
     }
 
-    /// Bytes in a second.
+    /// Bytes per second.
     pub fn speed<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
         read(from, |text| {
             super::speed(text).ok_or_else(|| "expected a bandwidth such as \"1Mbit\" or \"2MB\"".into())
@@ -167,7 +169,7 @@ pub mod field {
         }
 
         fn visit_f64<E: de::Error>(self, value: f64) -> Result<u64, E> {
-            // 1.0 is a whole share, 1e6 a whole number.
+            // As a fraction 1.0 means 100%, and as a count 1e6 is an integer.
             self.0(&format!("{value:?}")).or_else(|_| self.visit_str(&value.to_string()))
         }
 

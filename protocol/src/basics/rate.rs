@@ -1,4 +1,4 @@
-//! Speeds as people write them: of a user's caps, of a simulated line.
+//! A bandwidth with a human-readable form, used for bandwidth limits and simulated links.
 
 use std::fmt;
 use std::str::FromStr;
@@ -59,7 +59,7 @@ impl TryFrom<String> for Rate {
 }
 
 impl From<Rate> for String {
-    /// Exact, where the text for people may be rounded.
+    /// The exact value; the `Display` form may be rounded.
     fn from(rate: Rate) -> String {
         rate.limit().map_or_else(|| rate.to_string(), |bytes| format!("{bytes}B"))
     }

@@ -1,4 +1,4 @@
-//! What names one exchange.
+//! The identifier of a slot, which is one exchange of updates on one stream.
 
 use bincode::{Decode, Encode};
 

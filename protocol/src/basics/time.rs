@@ -1,4 +1,4 @@
-//! Integer time of the core. Nothing here reads a clock: a driver passes `Time` in.
+//! Integer time types. The protocol never reads a clock: its driver passes `Time` in.
 
 use std::ops::{Add, AddAssign, Sub};
 

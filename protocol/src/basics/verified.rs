@@ -1,25 +1,27 @@
-//! A cache of valid signatures for threads that run many peers: checking each at every peer is nearly half of a simulation's work.
+//! A per-thread cache of valid signatures, for threads that run many peers. Verifying each signature at
+//! every peer would be nearly half of a simulation's work.
 //!
-//! It changes no result, and a thread has none unless it asks.
+//! The cache never changes a result, and is off unless a thread enables it.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use super::identity::{Hash, PeerKey, Signature};
 
-/// Then it begins anew: all peers hear a statement soon after each other.
+/// The cache is cleared at this size. That costs little, because all peers receive a statement at about
+/// the same time.
 const KEPT: usize = 1 << 14;
 
 thread_local! {
     static VALID: RefCell<Option<BTreeSet<Hash>>> = const { RefCell::new(None) };
 }
 
-/// From now on this thread checks a valid signature once.
+/// Enables the cache on this thread.
 pub fn cache_on_this_thread() {
     VALID.set(Some(BTreeSet::new()));
 }
 
-/// What `check` says of a signature, unless it is known to hold.
+/// The result of `check`, which is skipped if the signature is cached as valid.
 pub(super) fn cached(
     key: &PeerKey,
     bytes: &[u8],

@@ -1,14 +1,14 @@
-//! What is agreed of a slot's contributions.
+//! Aggregates a slot's contributions into one update, with optional norm clipping.
 //!
-//! The mean here, other ways in [`robust`].
+//! The weighted mean is here; the Byzantine-robust rules are in [`robust`].
 //!
-//! Source: the weighted mean of Douillard et al. 2025, arXiv 2501.18512, equation 2 (weights by
-//! tokens are ours); clipping and capped weights are ours (DESIGN, "Who is counted").
+//! Source: the weighted mean of Douillard et al. 2025, arXiv 2501.18512, equation 2. Weighting by
+//! tokens, clipping and capped weights are ours.
 //!
-//! Contributions are decoded and added in the order given, which is that of the members' keys,
-//! with weights `tokens as f32 / total as f32`. Norms are measured on decoded values by a fixed tree. A
-//! contribution whose norm is not finite is refused: then every value is below 1.9e19, and no
-//! number of outer steps that can happen brings the state to infinity.
+//! Contributions are decoded and added in the given order, which is that of the members' keys, with
+//! weights `tokens as f32 / total as f32`. Norms are computed from the decoded values with a fixed
+//! reduction tree. A contribution whose norm is not finite is rejected. Every value is therefore below
+//! 1.9e19, and no feasible number of outer steps makes the state infinite.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -18,15 +18,15 @@ use super::norm::{decoded_norm, norm};
 use super::one_byte::LogError;
 use super::robust::{self, Combine};
 
-/// Updates that are no longer have no direction: of values whose squares are no numbers of f32 any more, the norm is too
-/// small, and what is divided by it too long.
+/// Updates with a smaller norm are treated as having no direction: their squares underflow in f32, so
+/// the computed norm is too small and dividing by it would inflate them.
 const SHORTEST: f32 = 1.0e-12;
 
-/// Norms are clipped to `factor` times their median, the lower of two.
+/// Norms are clipped to `factor` times their lower median.
 #[derive(Clone, Copy, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Clip {
-    /// How many medians a norm may have.
+    /// The clipping threshold, as a multiple of the median norm.
     pub factor: f32,
 }
 
@@ -37,7 +37,7 @@ pub struct Contribution {
     pub bytes: Vec<u8>,
     /// Its weight.
     pub tokens: u64,
-    /// Slots its author was drawn for since it was last counted, and missed.
+    /// The number of slots that its author was selected for and missed since it was last counted.
     pub missed: u32,
 }
 
@@ -46,28 +46,28 @@ pub struct Contribution {
 pub struct Rules {
     /// How contributions are encoded.
     pub codec: Codec,
-    /// What becomes of them.
+    /// The aggregation rule.
     pub combine: Combine,
     /// Whether and how norms are clipped.
     pub clip: Option<Clip>,
-    /// The most missed slots that widen a clip.
+    /// The largest number of missed slots that raises a clipping threshold.
     pub max_lag: u32,
 }
 
 impl Rules {
-    /// The mean, and nothing is clipped.
+    /// The mean without clipping.
     pub const fn plain(codec: Codec) -> Rules {
         Rules { codec, combine: Combine::Mean, clip: None, max_lag: 0 }
     }
 }
 
-/// What became of the contributions, in their order.
+/// The norm and weight of each contribution, in their order.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Aggregate {
     /// Norms of the decoded values.
     pub norms: Vec<f32>,
-    /// The factor applied to each: its clip, times its share of the tokens where the mean is taken; its share
-    /// over its norm where that of directions is.
+    /// The factor applied to each contribution: for the mean, its clipping factor times its share of the
+    /// tokens; for the mean of directions, its share divided by its norm.
     pub weights: Vec<f32>,
 }
 
@@ -77,7 +77,7 @@ pub enum MethodError {
     /// The payload does not decode.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// It is no log of a batch of steps.
+    /// The payload is not a valid log of a batch of steps.
     #[error(transparent)]
     Log(#[from] LogError),
     /// The values are so large that their norm is not finite.
@@ -88,10 +88,10 @@ pub enum MethodError {
     Tokens,
 }
 
-/// Writes what the rules make of `contributions` into `out`, whose length is the fragment's.
+/// Writes the aggregate of `contributions` into `out`, which is as long as the fragment.
 ///
-/// Without contributions that is zero: such a slot takes no outer step. On an error `out` holds nothing
-/// of use.
+/// Without contributions the result is zero, and the slot takes no outer step. After an error the
+/// contents of `out` are unspecified.
 pub fn aggregate(
     rules: Rules,
     contributions: &[Contribution],
@@ -112,7 +112,7 @@ pub fn aggregate(
         Combine::Mean | Combine::FedHyper(_) => {
             shares.iter().zip(&clips).map(|(share, clip)| share * clip).collect()
         }
-        // Directions: what has no length has none.
+        // Normalize each update; one of zero length has no direction.
         Combine::RadialDirectional => {
             let unit = |(share, norm): (&f32, &f32)| if *norm > SHORTEST { share / norm } else { 0.0 };
             shares.iter().zip(&norms).map(unit).collect()
@@ -129,7 +129,7 @@ pub fn aggregate(
     Ok(Aggregate { norms, weights })
 }
 
-/// Makes a mean of directions so long; opposite ones that cancel out stay 0.
+/// Rescales a mean of directions to `length`. If the directions cancelled out, it stays 0.
 fn set_length(direction: &mut [f32], length: f32) {
     let norm = norm(direction);
     if norm > 0.0 {
@@ -162,7 +162,7 @@ fn shares(contributions: &[Contribution]) -> Result<Vec<f32>, (usize, MethodErro
     Ok(contributions.iter().map(|one| one.tokens as f32 / total as f32).collect())
 }
 
-/// By how much each is scaled down, whose bounds are so many medians wider.
+/// The clipping factor of each norm. `wider` raises each threshold by that many medians.
 pub(super) fn clips(clip: Option<Clip>, wider: impl Iterator<Item = u32>, norms: &[f32]) -> Vec<f32> {
     let Some(clip) = clip else { return vec![1.0; norms.len()] };
     let median = median(norms.to_vec()).unwrap_or(0.0);
@@ -173,7 +173,7 @@ pub(super) fn clips(clip: Option<Clip>, wider: impl Iterator<Item = u32>, norms:
     wider.zip(norms).map(scale).collect()
 }
 
-/// The value in the middle, the lower of two: half of all do not say how large the others may be.
+/// The lower median, so that exactly half of the contributors cannot raise the threshold.
 pub(super) fn median(mut sizes: Vec<f32>) -> Option<f32> {
     sizes.sort_unstable_by(f32::total_cmp);
     sizes.get(sizes.len().checked_sub(1)? / 2).copied()
@@ -211,10 +211,10 @@ mod tests {
     fn directions_and_lengths_are_averaged_apart() {
         let rules = Rules { combine: Combine::RadialDirectional, ..rules(None) };
         let mut mean = [9.0; 2];
-        // East with length 3, north with 1, as many tokens: north-east, 2 long.
+        // East with length 3 and north with length 1, equally weighted, give north-east with length 2.
         aggregate(rules, &[part(&[3.0, 0.0], 1, 0), part(&[0.0, 1.0], 1, 0)], &mut mean).unwrap();
         assert!((mean[0] - 2.0f32.sqrt()).abs() < 1e-6 && mean[0].to_bits() == mean[1].to_bits(), "{mean:?}");
-        // Alike it is the mean; opposite it is nothing; and nothing has no direction.
+        // Parallel updates give their mean, opposite ones give zero, and a zero update has no direction.
         aggregate(rules, &[part(&[3.0, 0.0], 3, 0), part(&[1.0, 0.0], 1, 0)], &mut mean).unwrap();
         assert_eq!(mean, [2.5, 0.0]);
         aggregate(rules, &[part(&[3.0, 0.0], 1, 0), part(&[-1.0, 0.0], 1, 0)], &mut mean).unwrap();
@@ -244,7 +244,7 @@ mod tests {
         let long_gone = [part(&[1.0], 1, 0), part(&[2.0], 1, 0), part(&[64.0], 2, 99)];
         let weights = aggregate(rules(Some(2.0)), &long_gone, &mut mean).unwrap().weights;
         assert_eq!(weights[2], 0.5 * (20.0 / 64.0));
-        // Of two or four, half do not outvote the others.
+        // With two or four contributions, half of them cannot raise the median.
         let four = [part(&[1.0], 1, 0), part(&[2.0], 1, 0), part(&[64.0], 1, 0), part(&[64.0], 1, 0)];
         let weights = aggregate(rules(Some(2.0)), &four, &mut mean).unwrap().weights;
         assert_eq!(weights, [0.25, 0.25, 0.25 * (4.0 / 64.0), 0.25 * (4.0 / 64.0)]);

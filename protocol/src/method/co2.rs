@@ -1,7 +1,8 @@
-//! CO2.
+//! CO2: local training whose outer update is applied one round late, so that communication fully
+//! overlaps with computation.
 //!
-//! Source: Sun et al., ICLR 2024, "CO2: efficient distributed training with full communication-computation
-//! overlap", arXiv 2401.16265, algorithm 1.
+//! Source: Sun et al., ICLR 2024, "CO2: efficient distributed training with full
+//! communication-computation overlap", arXiv 2401.16265, algorithm 1.
 //!
 //! | paper | here |
 //! |---|---|
@@ -9,13 +10,13 @@
 //! | m_t | the replicated array 1 |
 //! | x_t - x_i[t,tau] | what is sent for slot t, through `codec` |
 //! | tau (inner steps) | `period` |
-//! | outer rate alpha, momentum beta, clipping phi | `eta`, `beta`, `phi` |
+//! | outer learning rate alpha, momentum beta, clipping phi | `eta`, `beta`, `phi` |
 //! | staleness gap penalty Lambda_t | `penalty` |
 //!
-//! A peer starts round t at x_t, whatever it sent before, and trains on while round t - 1 is decided:
-//! `m <- beta m + mean / Lambda; m <- clamp(m, -phi, phi); x_(t+1) = x_t - eta m` with the mean of what
-//! was sent for round t - 1. Two slots are open at a time, and the first two start at the same parameters.
-//! The penalty is `1 + |x_t - x_(t-1)| / |mean|`, and 1 where either norm is 0.
+//! A peer starts round t at x_t, whatever it sent before, and keeps training while round t - 1 is
+//! decided: `m <- beta m + mean / Lambda; m <- clamp(m, -phi, phi); x_(t+1) = x_t - eta m` with the mean
+//! of what was sent for round t - 1. Two slots are open at a time, and the first two start at the same
+//! parameters. The penalty is `1 + |x_t - x_(t-1)| / |mean|`, and 1 where either norm is 0.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -25,7 +26,7 @@ use super::norm::norm;
 use super::numbers::{need, within};
 use super::{MethodNumberError, StreamingDiLoCo, SyncSchedule};
 
-/// The method's numbers.
+/// The method's hyperparameters.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Co2 {
@@ -35,15 +36,16 @@ pub struct Co2 {
     pub eta: f32,
     /// Outer momentum.
     pub beta: f32,
-    /// The most that a value of the momentum may be, up or down.
+    /// The bound to which each value of the momentum is clipped.
     pub phi: f32,
-    /// Whether what comes a round late weighs less the more the parameters moved meanwhile.
+    /// Whether to apply the staleness gap penalty, which shrinks a delayed update the more the
+    /// parameters have moved in the meantime.
     pub penalty: bool,
     /// Encoding of the differences.
     pub codec: Codec,
 }
 
-/// Numbers with which a round's delay makes the outer step diverge, in the worst case.
+/// Hyperparameters with which the one-round delay makes the outer step diverge in the worst case.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 #[error(
     "co2 with eta {eta} and beta {beta}{} diverges when the inner steps of a round reach a minimum: the \
@@ -63,17 +65,18 @@ pub struct Unstable {
 }
 
 impl Co2 {
-    /// Replicated arrays: the outer parameters, their momentum, the outer parameters before.
+    /// Replicated arrays: the outer parameters, their momentum, and the previous outer parameters.
     pub const ARRAYS: usize = 3;
     /// Slots that are open at a time.
     pub const WINDOW: u32 = 2;
 
-    /// One exchange of everything each period.
+    /// The whole model is exchanged once per period.
     pub fn schedule(&self) -> SyncSchedule {
         SyncSchedule { first: self.period, stagger: self.period, period: self.period }
     }
 
-    /// Moves `[x, momentum, x before]` by the mean of a slot, or on where nothing was counted.
+    /// Applies a slot's mean to `[x, momentum, previous x]`. Without a mean, only the momentum moves
+    /// them.
     pub fn step(&self, arrays: &mut [Vec<f32>], mean: Option<&[f32]>) {
         let [x, momentum, before] = arrays else { panic!("CO2 has three arrays") };
         let Some(mean) = mean else { return before.copy_from_slice(x) };
@@ -85,11 +88,12 @@ impl Co2 {
         }
     }
 
-    /// Whether the outer step is stable however far the inner steps of a round go.
+    /// Checks that the outer step is stable however much progress the inner steps of a round make.
     ///
-    /// Where those take a share c of the way to the bottom, x follows `z^2 - (1 + beta) z + beta + eta c /
-    /// Lambda = 0`: without a penalty it is stable exactly if `eta c < 1 - beta`. The penalty is not constant
-    /// while x oscillates, so the recursion itself is followed. The worst c is 1, where all of x moves alike.
+    /// If they cover a fraction c of the distance to the minimum, x follows
+    /// `z^2 - (1 + beta) z + beta + eta c / Lambda = 0`. Without a penalty, that is stable exactly if
+    /// `eta c < 1 - beta`. The penalty is not constant while x oscillates, so the recursion is simulated
+    /// instead. The worst case is c = 1, with all of x moving alike.
     pub fn check_stability(&self) -> Result<(), Unstable> {
         let &Co2 { eta, beta, penalty, .. } = self;
         if self.converges(f64::from(eta)) {
@@ -101,7 +105,7 @@ impl Co2 {
         Err(Unstable { eta, beta, penalty, nearest })
     }
 
-    /// Whether a value that the inner steps take to 0 in every round gets there.
+    /// Whether a value converges if the inner steps of every round take it to 0.
     fn converges(&self, eta: f64) -> bool {
         /// Enough for a root of .999.
         const ROUNDS: usize = 20_000;
@@ -109,7 +113,8 @@ impl Co2 {
         sizes.find(|size| !(1.0e-8..=1.0e8).contains(size)).is_some_and(|size| size < 1.0)
     }
 
-    /// Where a value is after each round, and was before, whose inner steps take it a share `c` of the way to 0.
+    /// The current and previous value after each round, if the inner steps cover a fraction `c` of the
+    /// distance to 0.
     fn recursion(&self, eta: f64, c: f64) -> impl Iterator<Item = (f64, f64)> + use<> {
         let (beta, penalty) = (f64::from(self.beta), self.penalty);
         let (mut x, mut momentum, mut before) = (1.0f64, 0.0, 1.0f64);
@@ -123,7 +128,7 @@ impl Co2 {
         })
     }
 
-    /// Refuses numbers that no session can run with.
+    /// Checks that the hyperparameters are within their bounds.
     pub fn check(&self) -> Result<(), MethodNumberError> {
         let period = (1..=StreamingDiLoCo::MAX_STEPS).contains(&self.period);
         need(period, "period", self.period, "1 to 1048576")?;
@@ -136,11 +141,11 @@ impl Co2 {
     }
 }
 
-/// Lambda: how much less weighs what comes a round late.
+/// Lambda, the staleness gap penalty by which the delayed update is divided.
 fn penalty(x: &[f32], before: &[f32], mean: &[f32]) -> f32 {
     let moved: Vec<f32> = x.iter().zip(before).map(|(x, before)| x - before).collect();
     let (moved, update) = (norm(&moved), norm(mean));
-    // A ratio that is not finite is of norms that no session has: the update then counts for nothing.
+    // The ratio can only be infinite for unrealistic norms, and then the update has no effect.
     if moved == 0.0 || update == 0.0 { 1.0 } else { 1.0 + moved / update }
 }
 
@@ -180,13 +185,13 @@ mod tests {
             let determinant = q * -q + p * r;
             let (u, v) = ((r * -q + p * s) / determinant, (q * s - r * r) / determinant);
             let discriminant = (u * u / 4.0 - v).max(0.0);
-            // A double root moves with the root of an error.
+            // The error of a double root is the square root of the input's error.
             assert!((u / 2.0 - f64::midpoint(1.0, b)).abs() < 1.0e-6, "{} at beta {beta}", u / 2.0);
             assert!(discriminant < 1.0e-9, "{discriminant}");
         }
     }
 
-    /// On many values at once, whose norms the penalty takes, each with its own phase.
+    /// Uses many values with different phases, since the penalty depends on their norms.
     #[test]
     fn the_penalty_makes_larger_steps_stable() {
         let diverges = |eta: f64, beta: f32| {
@@ -204,11 +209,12 @@ mod tests {
             }
             panic!("neither at eta {eta}, beta {beta}")
         };
-        // Where a recursion of 64 normal values in f64 turns, in another language.
+        // The stability limits come from an independent f64 simulation with 64 normally distributed
+        // values.
         for (beta, turns) in [(0.0f32, 1.728), (0.2, 1.322), (0.5, 0.757), (0.9, 0.126)] {
             let refused = Co2 { eta: 3.0, beta, penalty: true, ..CO2 }.check_stability().unwrap_err();
             let nearest = refused.nearest.unwrap();
-            // Just below, a value gets there too slowly to be told.
+            // Just below the limit, convergence is too slow to detect.
             assert!(nearest <= turns && turns < nearest + 0.015, "{nearest} at beta {beta}");
             assert!(!diverges(nearest, beta) && diverges(nearest + 0.02, beta), "beta {beta}");
         }

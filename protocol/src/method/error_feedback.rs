@@ -1,41 +1,41 @@
-//! Error feedback: what an encoding leaves out is kept by its sender, and sent later.
+//! Error feedback: the sender keeps the compression error as a residual and adds it to its next update.
 //!
 //! Source: Seide et al. 2014 (EF14), in the form of SparseLoCo, arXiv 2508.15706, algorithm 1:
 //! `e <- beta e + delta; sent = C(e); e <- e - sent`. With beta = 1 it is EF14.
 //!
-//! The residual moves when the certificate comes, not when the bytes leave: a contribution that is not
-//! counted has not been, and the next one, whose delta holds the same work again, is taken as if
-//! nothing had been sent.
+//! The residual is updated when the certificate arrives, not when the update is sent. If a contribution
+//! is not counted, the next delta contains the same work again, so it is encoded as if nothing had been
+//! sent.
 
 use super::codec::{Codec, CodecError};
 
-/// What the contributions to one fragment left out. It is the sender's own, and nobody else needs it.
+/// The error-feedback residual of one fragment. It is local to the sender.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Residual {
     /// As of the last counted contribution.
     counted: Vec<f32>,
-    /// What it will be, once the contribution that was sent last is counted.
+    /// The residual that takes effect once the last contribution is counted.
     sent: Option<Vec<f32>>,
 }
 
 impl Residual {
-    /// Nothing was left out of `values` values yet.
+    /// A zero residual of `values` values.
     pub fn new(values: usize) -> Residual {
         Residual { counted: vec![0.0; values], sent: None }
     }
 
-    /// One that was kept.
+    /// A residual restored from a checkpoint.
     pub fn kept(values: Vec<f32>) -> Residual {
         Residual { counted: values, sent: None }
     }
 
-    /// What was left out, as of the last counted contribution.
+    /// The residual as of the last counted contribution.
     pub fn values(&self) -> &[f32] {
         &self.counted
     }
 
-    /// Appends the encoding of `beta` times the residual plus `delta` to `out`; what is random in it
-    /// follows from `noise`. Whatever was sent before is not counted any more. On an error nothing is
+    /// Appends the encoding of `beta` times the residual plus `delta` to `out`; `noise` seeds any
+    /// randomness. Any earlier pending contribution is treated as not counted. On an error nothing is
     /// appended.
     ///
     /// # Panics
@@ -59,12 +59,12 @@ impl Residual {
         Ok(())
     }
 
-    /// What the contribution that was sent last left out, until it is counted.
+    /// The residual of the last contribution, until that is counted.
     pub(crate) fn pending(&self) -> &[f32] {
         self.sent.as_deref().unwrap_or_default()
     }
 
-    /// The contribution that was sent last is counted.
+    /// Commits the pending residual, because the last contribution was counted.
     pub fn counted(&mut self) {
         if let Some(rest) = self.sent.take() {
             self.counted = rest;
@@ -164,7 +164,8 @@ mod tests {
     }
 
     proptest! {
-        /// Of plain error feedback nothing is lost: what was sent and what is left add up to what came.
+        /// Plain error feedback loses nothing: the sent values plus the residual equal the sum of the
+        /// inputs.
         #[test]
         fn nothing_is_lost(deltas in prop::collection::vec(prop::collection::vec(-100i16..100, 8), 1..20)) {
             let mut residual = Residual::new(8);

@@ -1,49 +1,51 @@
 //! FedHyper: learning rates that follow the hypergradient.
 //!
-//! Source: Wang, Wang and Li 2024, arXiv 2310.03156. A rate grows while one round's update points where the last one did, and
-//! shrinks when it turns back.
+//! Source: Wang, Wang and Li 2024, arXiv 2310.03156. A learning rate grows while successive rounds'
+//! updates point the same way, and shrinks when they oppose each other.
 //!
 //! | paper | here |
 //! |---|---|
-//! | FedHyper-G: the server's rate alpha_t | [`Rate::global`] |
-//! | FedHyper-SL: the clients' rate beta_t, set by the server | [`Rate::local`] |
-//! | FedHyper-CL: a client's own rate at each local step | [`OwnRate`] |
+//! | FedHyper-G: the server's learning rate alpha_t | [`Rate::global`] |
+//! | FedHyper-SL: the clients' learning rate beta_t, set by the server | [`Rate::local`] |
+//! | FedHyper-CL: a client's own learning rate at each local step | [`OwnRate`] |
 //!
-//! A session says with [`Follows`] which of them it has.
+//! [`Follows`] selects which of them a session adapts.
 //!
-//! The paper's inner products grow with the rate's square and the number of parameters, so that they do nothing at small rates
-//! and diverge at large ones ([`Signal::Product`]). Cosines do not ([`Signal::Cosine`]).
+//! The paper's inner products grow with the square of the learning rate and the number of parameters, so
+//! that they do nothing at small learning rates and diverge at large ones ([`Signal::Product`]). Cosines
+//! do not ([`Signal::Cosine`]).
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-/// Which rates follow a session's rounds, by the cosine.
+/// Which learning rates a session adapts, using the cosine signal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Follows {
-    /// What a round moves the parameters by (G).
+    /// The server's learning rate (G).
     Global,
     /// The learning rate of all members (SL).
     ServerLocal,
     /// That of each member, at each of its steps (CL).
     ClientLocal,
-    /// The first and the last.
+    /// Both G and CL.
     GlobalAndClientLocal,
 }
 
 impl Follows {
-    /// Whether members have to know of the rounds to train.
+    /// Whether members need the history of rounds to train.
     pub fn concerns_members(self) -> bool {
         self != Follows::Global
     }
 
-    /// Whether each member has a rate of its own.
+    /// Whether each member has its own learning rate.
     pub fn has_own_rates(self) -> bool {
         matches!(self, Follows::ClientLocal | Follows::GlobalAndClientLocal)
     }
 
-    /// Moves the outer parameters by what is agreed of a round, old minus new. The other of the `arrays` is what is known of the
-    /// rounds: the last update's direction, as long as the rate is, and zero before the first.
+    /// Applies a round's aggregated update (old minus new) to the outer parameters. The second of the
+    /// `arrays` holds the history: the last update's direction, scaled to a norm equal to the relative
+    /// learning rate. It is zero before the first round.
     pub(crate) fn step(self, arrays: &mut [Vec<f32>], eta: f32, update: &[f32]) {
         let [outer, rounds] = arrays else { panic!("{} arrays, not two", arrays.len()) };
         let rate = self.follow(rounds, update);
@@ -71,7 +73,7 @@ impl Follows {
     }
 }
 
-/// The rate that is known of the rounds, relative to the first.
+/// The learning rate stored in the history array, relative to the initial one.
 pub fn rate(rounds: &[f32]) -> f64 {
     match dot(rounds, rounds) {
         0.0 => 1.0,
@@ -83,7 +85,7 @@ fn grown(rate: f64, cosine: f64) -> f64 {
     rate * (1.0 + GAIN * cosine)
 }
 
-/// What is measured of two updates.
+/// How the agreement of two updates is measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Signal {
     /// The cosine of the angle between them.
@@ -93,20 +95,20 @@ pub enum Signal {
     Product,
 }
 
-/// How much a rate follows a cosine: the server's rates, and a client's at each step.
+/// The gains by which the cosine changes a learning rate: at the server, and at each step of a client.
 const GAIN: f64 = 0.1;
 const OWN_GAIN: f64 = 0.05;
-/// A rate stays within these factors of where it began: the server's, the clients'.
+/// Learning rates stay within these factors of their initial values: the server's and the clients'.
 const GLOBAL_RANGE: f64 = 5.0;
 const LOCAL_RANGE: f64 = 10.0;
-/// A client's own rate changes by this factor at most in a step.
+/// The largest factor by which a client's learning rate changes in one step.
 const OWN_STEP: f64 = 1.1;
-/// How much of the last round a client's own rate heeds.
+/// The weight of the last round's update in a client's hypergradient.
 const EPSILON: f64 = 0.1;
 /// Values whose products are added up before their sum is added to the others.
 const BLOCK: usize = 4096;
 
-/// A rate that follows rounds.
+/// A learning rate that adapts once per round.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Rate {
     signal: Signal,
@@ -128,7 +130,7 @@ impl Rate {
         Rate { signal, first, range: LOCAL_RANGE, value: first, last: None }
     }
 
-    /// A round's update, before any rate: what it changes the parameters by. Returns the new rate.
+    /// Adapts to a round's unscaled parameter change, and returns the new learning rate.
     pub fn follow(&mut self, delta: &[f32]) -> f64 {
         if let Some(last) = &self.last {
             let grown = match self.signal {
@@ -142,7 +144,7 @@ impl Rate {
     }
 }
 
-/// A client's rate within a round.
+/// A client's learning rate within a round.
 #[derive(Clone, PartialEq, Debug)]
 pub struct OwnRate {
     signal: Signal,
@@ -152,12 +154,13 @@ pub struct OwnRate {
 }
 
 impl OwnRate {
-    /// It begins each round at the round's rate.
+    /// Starts a round at that round's learning rate.
     pub fn new(signal: Signal, first: f64) -> OwnRate {
         OwnRate { signal, first, value: first, last: None }
     }
 
-    /// The rate for a step with this gradient, after a round of so many clients that changed the parameters by `round`.
+    /// The learning rate for a step with this gradient. `round` has the last round's parameter change
+    /// and number of clients.
     pub fn follow(&mut self, gradient: &[f32], round: Option<(&[f32], usize)>) -> f64 {
         if let Some(last) = &self.last {
             let with_round =
@@ -186,7 +189,7 @@ fn dot(one: &[f32], other: &[f32]) -> f64 {
     one.chunks(BLOCK).zip(other.chunks(BLOCK)).map(block).fold(0.0, |sum, block| sum + block)
 }
 
-/// 0 where one of them has no length.
+/// The cosine similarity, or 0 if either vector is zero.
 fn cosine(one: &[f32], other: &[f32]) -> f64 {
     let lengths = dot(one, one).sqrt() * dot(other, other).sqrt();
     if lengths > 0.0 { dot(one, other) / lengths } else { 0.0 }
@@ -214,7 +217,7 @@ mod tests {
         near(rates(Rate::local(Signal::Product, 0.01), turning), [0.01, 0.02, 0.01]);
     }
 
-    /// The same rule, with all that is replicated of it. An update of nothing leaves the rate as it is.
+    /// The same rule on the replicated state. A zero update leaves the learning rate unchanged.
     #[test]
     fn a_session_knows_the_rate_by_the_length_of_the_last_direction() {
         let turning = [[1.0, 0.0], [0.0, 0.0], [1.0, 1.0], [-1.0, 0.0]];

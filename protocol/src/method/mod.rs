@@ -1,8 +1,8 @@
-//! Methods: what a peer computes between slots, how it is encoded, how it is aggregated and how
-//! the outer state moves. One file per paper; everything here is arithmetic over slices.
+//! Training methods: what a peer computes between slots, how updates are compressed and aggregated, and
+//! how the outer step is taken. One file per paper; everything here is arithmetic over slices.
 //!
-//! Replicated values come from plain f32 multiplication, addition, division and square root in a
-//! fixed order: no fused multiply-add and nothing transcendental, so that all machines agree.
+//! Replicated values come from plain f32 multiplication, addition, division and square root in a fixed
+//! order: no fused multiply-add and nothing transcendental, so that all machines agree.
 
 pub mod aggregate;
 pub mod co2;
@@ -84,7 +84,7 @@ impl Method {
             | Method::OneByte(_)
             | Method::TernLoCo(_) => 1,
             Method::Co2(_) => Co2::WINDOW,
-            // Updates come when they come: there are no slots.
+            // Updates are asynchronous, so there are no slots.
             Method::FedCompass(_) => 0,
         }
     }
@@ -115,7 +115,7 @@ impl Method {
         }
     }
 
-    /// The encoding of contributions; none where they are no differences of parameters.
+    /// The codec of contributions; `None` if they are not parameter differences.
     pub fn codec(&self) -> Option<Codec> {
         match self {
             Method::StreamingDiLoCo(method) => Some(method.codec),
@@ -128,7 +128,7 @@ impl Method {
         }
     }
 
-    /// The encoding of a member's next contribution, by how many of its were counted.
+    /// The codec of a member's next contribution, given how many of its contributions were counted.
     pub fn codec_after(&self, counted: u32) -> Option<Codec> {
         match self {
             Method::Ef21(_) if counted == 0 => Some(Ef21::FIRST),
@@ -141,7 +141,8 @@ impl Method {
         self.codec().map_or_else(|| "a byte a sample".into(), |codec| codec.to_string())
     }
 
-    /// The numbers of the methods whose slots are batches of steps in which everybody takes part.
+    /// The hyperparameters if this is a one-byte method, whose slots are batches of steps that all
+    /// members take together.
     pub fn one_byte(&self) -> Option<&OneByte> {
         match self {
             Method::OneByte(method) => Some(method),
@@ -149,7 +150,7 @@ impl Method {
         }
     }
 
-    /// The numbers of the method whose members are given their steps one by one.
+    /// The hyperparameters if this is FedCompass.
     pub fn fedcompass(&self) -> Option<&FedCompass> {
         match self {
             Method::FedCompass(method) => Some(method),
@@ -157,7 +158,7 @@ impl Method {
         }
     }
 
-    /// The most bytes of a contribution to a fragment of so many values.
+    /// The largest size in bytes of a contribution to a fragment of `values` values.
     pub fn blob_bytes(&self, values: usize) -> u64 {
         if let Method::OneByte(method) = self {
             return method.blob_bytes();
@@ -166,12 +167,14 @@ impl Method {
         codecs.map(|codec| codec.encoded_len(values)).max().unwrap_or(0)
     }
 
-    /// Bytes of a contribution to a fragment of so many values, but for a member's first where that is another.
+    /// The usual size in bytes of a contribution to a fragment of `values` values. A member's first may
+    /// differ.
     pub fn usual_bytes(&self, values: usize) -> u64 {
         self.codec().map_or_else(|| self.blob_bytes(values), |codec| codec.encoded_len(values))
     }
 
-    /// Members of whose gradients something is replicated, at most; none where nothing is.
+    /// The largest number of members whose gradient estimates are replicated; `None` if the method has
+    /// no estimates.
     pub fn estimates(&self) -> Option<u16> {
         match self {
             Method::Ef21(method) => Some(method.members),
@@ -179,8 +182,7 @@ impl Method {
         }
     }
 
-    /// What a contributor keeps, at each contribution, of what the ones before left out; none where it
-    /// keeps no residual at all.
+    /// The decay factor of the error-feedback residual; `None` without error feedback.
     pub fn feedback(&self) -> Option<f32> {
         match self {
             Method::StreamingDiLoCo(method) => method.feedback,
@@ -216,7 +218,7 @@ impl Method {
         }
     }
 
-    /// Steps between a contribution and the use of what was agreed.
+    /// Steps between sending a contribution and merging the aggregated result.
     pub fn tau(&self) -> u32 {
         match self {
             Method::StreamingDiLoCo(method) => method.tau,
@@ -232,22 +234,24 @@ impl Method {
         }
     }
 
-    /// Steps that a peer trains on, past `tau`, without the certificate that it waits for.
+    /// Steps past `tau` that a peer keeps training while it waits for a certificate.
     pub fn overrun_steps(&self) -> u32 {
         match self {
             Method::StreamingDiLoCo(method) => method.overrun_steps(),
             Method::TernLoCo(method) => method.overrun.saturating_mul(method.period),
-            // The next difference is taken against what the certificate brings.
+            // The next difference needs the parameters that the certificate brings.
             _ => 0,
         }
     }
 
-    /// Whether a peer trains on while a contribution is due and cannot be made: where a merge keeps all steps since the last.
+    /// Whether a peer keeps training while a due contribution cannot be made yet. This requires a merge
+    /// that preserves all steps since the last one.
     pub fn trains_on(&self) -> bool {
         matches!(self, Method::TernLoCo(method) if method.overrun > 0)
     }
 
-    /// Slots whose samples a member holds: those under way, and what it may train while they are decided.
+    /// The number of slots for which a member leases samples: those in flight, and those it may train
+    /// for while they are decided.
     pub fn leased_slots(&self) -> u32 {
         match self {
             Method::TernLoCo(method) => 1 + method.overrun.max(1),
@@ -255,7 +259,8 @@ impl Method {
         }
     }
 
-    /// The share of what a contribution left out that stays in the contributor's parameters, where any does.
+    /// The fraction of the residual that stays in the contributor's parameters, if the method keeps any
+    /// there.
     pub fn kept_in_theta(&self) -> Option<f32> {
         match self {
             Method::TernLoCo(method) => Some(method.gamma),
@@ -289,7 +294,7 @@ impl Method {
         }
     }
 
-    /// Lets nobody train on without the certificate that it waits for.
+    /// Makes peers pause when a certificate is late, instead of training ahead.
     pub fn set_strict(&mut self) {
         match self {
             Method::StreamingDiLoCo(method) => method.max_overrun = Overrun::Strict,
@@ -298,7 +303,7 @@ impl Method {
         }
     }
 
-    /// Refuses numbers with which the outer step may diverge, whatever is trained.
+    /// Rejects hyperparameters with which the outer step may diverge on any model.
     pub fn check_stability(&self) -> Result<(), Unstable> {
         match self {
             Method::Co2(method) => method.check_stability(),
@@ -306,7 +311,7 @@ impl Method {
         }
     }
 
-    /// Refuses numbers that no session can run with.
+    /// Checks that the hyperparameters are within their bounds.
     pub fn check(&self) -> Result<(), MethodNumberError> {
         match self {
             Method::StreamingDiLoCo(method) => method.check(),

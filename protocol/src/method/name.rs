@@ -1,38 +1,38 @@
-//! Methods as people name them.
+//! The method names that users choose from, and their properties.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::model::Model;
 
-/// What a founder may choose.
+/// A method that a session's creator can choose.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MethodName {
     /// Streaming DiLoCo.
     StreamingDiLoCo,
     /// SparseLoCo.
     SparseLoCo,
-    /// MuLoCo: Streaming DiLoCo with Muon inside and 2 bits outside.
+    /// MuLoCo: Streaming DiLoCo with Muon as the inner optimizer and 2-bit updates.
     MuLoCo,
     /// CO2.
     Co2,
-    /// One byte per sample, slopes between two points.
+    /// One byte per sample, with two-sided finite differences.
     Spsa,
-    /// One byte per sample, rises in units of their spread.
+    /// One byte per sample, with one-sided differences normalized by their standard deviation.
     Fzoo,
     /// EF21.
     Ef21,
     /// FedCompass.
     FedCompass,
-    /// FedAvg: rounds of all, each as many steps, and their mean.
+    /// FedAvg: synchronous rounds with equal steps, averaged.
     FedAvg,
     /// TernLoCo with MuLoCo's bytes, spent on three times as many exchanges.
     TernLoCo,
-    /// TernLoCo with an eighth of those, for thin lines.
+    /// TernLoCo with an eighth of those bytes, for slow links.
     TernLoCoThin,
 }
 
-/// A name that is no method's.
+/// An unknown method name.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("unknown method {found:?}: use one of {}", MethodName::ALL.map(|name| name.as_str()).join(", "))]
 pub struct UnknownMethod {
@@ -55,32 +55,35 @@ impl MethodName {
         MethodName::TernLoCoThin,
     ];
 
-    /// What a session has whose founder does not choose: it goes with every model, dense codec, way of combining, and with noise.
+    /// The general default. It works with every model, dense codec and aggregation rule, and with
+    /// differential privacy.
     pub const DEFAULT: MethodName = MethodName::MuLoCo;
 
-    /// The same where none of these is asked for: TernLoCo for language models with the presets of gpt:tiny and gpt:small,
-    /// on which it was measured.
+    /// The default if no such option is requested: TernLoCo for language models with the presets of
+    /// gpt:tiny and gpt:small, on which it was measured.
     pub fn best_for(model: &Model) -> MethodName {
         let measured = model.is_of_texts() && model.parameters() < 50_000_000;
         if measured { MethodName::TernLoCo } else { MethodName::DEFAULT }
     }
 
-    /// Whether it is for models that were trained before: gradients of one byte say too little for a beginning.
+    /// Whether it is only for fine-tuning. One-byte gradients carry too little information to train from
+    /// scratch.
     pub const fn is_fine_tuning(self) -> bool {
         matches!(self, MethodName::Spsa | MethodName::Fzoo)
     }
 
-    /// Whether a coordinator gives members their steps: it is for houses that name one, and is not held against the others.
+    /// Whether a coordinator assigns the members' steps. Such a method is for federated sites and is not
+    /// compared with the others.
     pub const fn is_federated(self) -> bool {
         matches!(self, MethodName::FedCompass)
     }
 
-    /// Whether it is meant for houses that each have data of their own.
+    /// Whether it is meant for sites that each have their own data.
     pub const fn is_for_silos(self) -> bool {
         matches!(self, MethodName::FedCompass | MethodName::FedAvg)
     }
 
-    /// Those that any session may have.
+    /// The methods that any session may use.
     pub fn general() -> impl Iterator<Item = MethodName> {
         MethodName::ALL.into_iter().filter(|name| !name.is_for_silos())
     }

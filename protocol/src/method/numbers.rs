@@ -1,14 +1,14 @@
-//! The bounds of a method's numbers.
+//! Range checks for hyperparameters, and their error type.
 
-/// A method's number outside its bounds.
+/// A hyperparameter that is out of range.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{field} is {found}, but it must be {allowed}")]
 pub struct MethodNumberError {
-    /// The number, named as in the manifest.
+    /// The hyperparameter's name in the manifest.
     pub field: &'static str,
     /// Its value.
     pub found: String,
-    /// What it may be.
+    /// The allowed values.
     pub allowed: &'static str,
 }
 
@@ -21,7 +21,7 @@ pub(super) fn need(
     if holds { Ok(()) } else { Err(MethodNumberError { field, found: found.to_string(), allowed }) }
 }
 
-/// NaN is within nothing.
+/// NaN is outside every range.
 pub(super) fn within(low: f32, high: f32, value: f32) -> bool {
     low <= value && value <= high
 }

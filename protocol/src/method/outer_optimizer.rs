@@ -1,8 +1,8 @@
-//! How the outer parameters move along the agreed mean difference.
+//! The outer optimizers, which apply the aggregated difference (the outer gradient) to the outer
+//! parameters.
 //!
-//! Source: Douillard et al. 2025, arXiv 2501.18512, section 2 and algorithm 2 (OuterOpt); the
-//! form of Nesterov's momentum is torch's and optax's:
-//! `b <- mu b + delta; outer <- outer - eta (delta + mu b)`.
+//! Source: Douillard et al. 2025, arXiv 2501.18512, section 2 and algorithm 2 (OuterOpt); the form of
+//! Nesterov's momentum is torch's and optax's: `b <- mu b + delta; outer <- outer - eta (delta + mu b)`.
 //!
 //! | paper | here |
 //! |---|---|
@@ -10,7 +10,7 @@
 //! | outer momentum | `momentum` (b) |
 //! | outer learning rate, momentum | `eta`, `mu` |
 
-/// An outer optimizer with its numbers.
+/// An outer optimizer with its hyperparameters.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum OuterOptimizer {
     /// Gradient descent with Nesterov's momentum; `mu` = 0 is plain descent.

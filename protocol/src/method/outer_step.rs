@@ -1,4 +1,4 @@
-//! How each method moves the replicated arrays at a certificate.
+//! Each method's outer step, which updates the replicated arrays when a slot closes.
 
 use super::Method;
 use super::aggregate::{self, Contribution, MethodError, Rules};
@@ -36,8 +36,8 @@ impl Method {
         Ok(())
     }
 
-    /// Moves a fragment's replicated arrays by what is agreed of a slot's contributions, of the members' g_j
-    /// where the method has them.
+    /// Applies a slot's aggregate to a fragment's replicated arrays. With EF21, that is the mean of the
+    /// members' g_j.
     ///
     /// # Panics
     /// If `arrays` are not [`Method::arrays`] many, or differ in length.
@@ -60,7 +60,7 @@ impl Method {
         }
     }
 
-    /// Whether one of the replicated arrays is the outer parameters at first; the others are zero.
+    /// Whether this replicated array is initialized to the outer parameters. The others start at zero.
     pub fn starts_as_outer(&self, array: usize) -> bool {
         array == 0 || (matches!(self, Method::Co2(_)) && array == 2)
     }
@@ -70,8 +70,8 @@ impl Method {
         self.window() > 1
     }
 
-    /// Which of the replicated arrays a slot's contributions are taken against, where the next of its stream
-    /// to close is `next`: with two slots open, those of the first start at the parameters before.
+    /// The replicated array that a slot's differences are relative to, if `next` is the next slot of its
+    /// stream to close. With two slots open, the first is relative to the previous parameters.
     pub fn base_array(&self, ordinal: u32, next: u32) -> usize {
         match self {
             Method::Co2(_) if ordinal == next => 2,

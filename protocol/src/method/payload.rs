@@ -1,4 +1,4 @@
-//! What stands for a contribution in announcements, blocks and schedules.
+//! The reference to a contribution's data that announcements, blocks and schedules carry.
 
 use bincode::{Decode, Encode};
 
@@ -17,13 +17,13 @@ pub enum Payload {
     },
     /// A few bytes in the block itself. No method sends these: logs of steps are blobs too.
     Inline(Vec<u8>),
-    /// A blob under masks.
+    /// A blob masked for secure aggregation.
     Masked {
         /// Its BLAKE3 root.
         root: Hash,
         /// Its length in bytes.
         length: u64,
-        /// What its author tells the others of the masks.
+        /// The encrypted shares of its masks, for the other sites.
         sealed: Box<Sealed>,
     },
 }

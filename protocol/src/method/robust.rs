@@ -1,11 +1,12 @@
-//! Coordinate-wise median and trimmed mean: what a few members send cannot move a value beyond what the others sent.
+//! Aggregation rules, including the Byzantine-robust coordinate-wise median and trimmed mean, with which
+//! a minority cannot move a value outside the range of the others' values.
 //!
 //! Source: Yin et al. 2018, "Byzantine-robust distributed learning: towards optimal statistical rates",
 //! arXiv 1803.01498, definitions 1 and 2.
 //!
-//! Every member counts as one, whatever its tokens. Values are sorted and added from the lowest up, so that the order
-//! of the contributions does not matter and all machines get the same bits. The payloads are decoded chunk by
-//! chunk: memory is one chunk of each contribution.
+//! Every member counts as one, whatever its tokens. Values are sorted and added from the lowest up, so
+//! that the order of the contributions does not matter and all machines get the same bits. The payloads
+//! are decoded chunk by chunk: memory is one chunk of each contribution.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,7 +18,7 @@ use super::Contribution;
 use super::codec::Codec;
 use super::fedhyper::Follows;
 
-/// How the contributions to a slot become one.
+/// The aggregation rule for a slot's contributions.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Combine {
@@ -26,20 +27,21 @@ pub enum Combine {
     Mean,
     /// The median of each value.
     Median,
-    /// The mean of what is left of each value's lowest and highest.
+    /// The mean of each coordinate without its lowest and highest values.
     TrimmedMean {
-        /// Share of the contributions that is left out at either end, rounded down.
+        /// The fraction of the contributions that is dropped at each end, rounded down.
         trim: f32,
     },
-    /// The mean of the directions, as long as the updates are in the mean, both weighted by tokens: peers that
-    /// go different ways do not make each other's steps short (Douillard et al. 2026, arXiv 2604.21428).
+    /// Radial-directional averaging: the mean of the directions, scaled to the mean norm, both weighted
+    /// by tokens. Updates that point different ways do not shorten the step (Douillard et al. 2026,
+    /// arXiv 2604.21428).
     RadialDirectional,
-    /// Their mean, while rates follow how much the slots agree.
+    /// The mean, with FedHyper's adaptive learning rates.
     #[serde(rename = "fedhyper")]
     FedHyper(Follows),
 }
 
-/// The names of FedHyper's rates.
+/// The names of FedHyper's variants.
 const FOLLOWS: [(&str, Follows); 4] = [
     ("fedhyper-g", Follows::Global),
     ("fedhyper-sl", Follows::ServerLocal),
@@ -47,7 +49,7 @@ const FOLLOWS: [(&str, Follows); 4] = [
     ("fedhyper-g-cl", Follows::GlobalAndClientLocal),
 ];
 
-/// What cannot be read as a [`Combine`].
+/// An unknown name of a [`Combine`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "unknown aggregation rule {found:?}: use mean, radial-directional, median, trimmed-mean-FRACTION \
@@ -58,7 +60,7 @@ pub struct UnknownCombine {
 }
 
 impl Combine {
-    /// The largest share that is left out at either end.
+    /// The largest fraction that may be trimmed at each end.
     pub const MAX_TRIM: f32 = 0.49;
 
     /// Whether the share that is trimmed leaves something.
@@ -69,7 +71,7 @@ impl Combine {
         }
     }
 
-    /// Which rates follow the slots.
+    /// Which learning rates FedHyper adapts, if it is used.
     pub fn follows(self) -> Option<Follows> {
         match self {
             Combine::FedHyper(follows) => Some(follows),
@@ -77,7 +79,7 @@ impl Combine {
         }
     }
 
-    /// One value of sorted ones.
+    /// Reduces one coordinate's sorted values.
     fn reduce(self, sorted: &[f32]) -> f32 {
         let count = sorted.len();
         match self {
@@ -129,8 +131,8 @@ impl FromStr for Combine {
     }
 }
 
-/// Writes what `combine` makes of `contributions`, each times its scale, into `out`. Their payloads are
-/// checked, at least one of them is there, and the codec sends every value.
+/// Writes the aggregate of `contributions`, each times its scale, into `out`. The payloads must be
+/// checked, there must be at least one, and the codec must be dense.
 pub(super) fn combine(
     combine: Combine,
     codec: Codec,
@@ -204,8 +206,8 @@ mod tests {
     }
 
     proptest! {
-        /// Fewer than half of the members, whatever they send, move a median nowhere outside of what the others
-        /// sent; nor, up to the share that is trimmed, a trimmed mean. Whoever comes first does not matter.
+        /// A minority cannot move the median outside the range of the others' values, nor can the
+        /// trimmed fraction move a trimmed mean. The order of contributions does not matter.
         #[test]
         fn a_few_liars_stay_within_what_the_others_sent(
             honest in prop::collection::vec(prop::collection::vec(-1e3f32..1e3, 300), 5),
@@ -214,7 +216,7 @@ mod tests {
             codec in prop::sample::select(vec![Codec::F32, Codec::E3M0, Codec::Statistical]),
         ) {
             let mut rows: Vec<Vec<f32>> = honest.iter().chain(&lies).cloned().collect();
-            // What the others' contributions say, decoded.
+            // The other contributions, decoded.
             let decode = |part: &Contribution| {
                 let mut values = vec![0.0; 300];
                 codec.decode_into(&part.bytes, &mut values).unwrap();

@@ -1,4 +1,4 @@
-//! SparseLoCo.
+//! SparseLoCo: local training with top-k sparsified, quantized updates and error feedback.
 //!
 //! Source: Sarfi et al. 2025, "Communication efficient LLM pre-training with SparseLoCo", arXiv
 //! 2508.15706, algorithm 1.
@@ -9,13 +9,13 @@
 //! | Delta_r = theta - theta_r | [`subtract`](super::streaming_diloco::subtract) |
 //! | e_r, beta | [`Residual`](super::Residual), `beta` |
 //! | Q(TopK(.)) | `codec` |
-//! | outer rate alpha, H | `eta`, `period` |
+//! | outer learning rate alpha, H | `eta`, `period` |
 //!
-//! A peer adds its difference to what the last contributions left out, sends the largest values of the
-//! sum, and keeps the rest: `e <- beta e + delta; sent = Q(TopK(e)); e <- e - sent`. The agreed mean moves
-//! the outer parameters, `outer <- outer - eta mean(sent)`, over all contributors and not over those
-//! who sent that coordinate, and everybody goes on from them: `theta <- outer`. So a peer waits for the
-//! certificate of each contribution.
+//! A peer adds its difference to its error-feedback residual, sends the largest values of the sum, and
+//! keeps the rest: `e <- beta e + delta; sent = Q(TopK(e)); e <- e -
+//! sent`. The agreed mean moves the outer parameters, `outer <- outer - eta mean(sent)`, over all
+//! contributors and not over those who sent that coordinate, and every peer continues from them:
+//! `theta <- outer`. So a peer waits for the certificate of each contribution.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ use super::codec::{Codec, TopK};
 use super::numbers::{need, within};
 use super::{MethodNumberError, StreamingDiLoCo, SyncSchedule};
 
-/// The method's numbers.
+/// The method's hyperparameters.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SparseLoCo {
@@ -32,7 +32,7 @@ pub struct SparseLoCo {
     pub period: u32,
     /// Outer learning rate (the paper's alpha).
     pub eta: f32,
-    /// What is kept of the residual at each contribution; 0 is no error feedback, to compare with.
+    /// The decay factor of the residual; 0 disables error feedback, for comparison.
     pub beta: f32,
     /// Encoding of what is sent.
     pub codec: Codec,
@@ -45,12 +45,12 @@ impl SparseLoCo {
     /// 64 x 64 of a matrix, ours are runs of the flat fragment.)
     pub const CODEC: Codec = Codec::TopK(TopK { keep: 64, of: 4096, whole: false, statistical: true });
 
-    /// One exchange of everything each period.
+    /// The whole model is exchanged once per period.
     pub fn schedule(&self) -> SyncSchedule {
         SyncSchedule { first: self.period, stagger: self.period, period: self.period }
     }
 
-    /// Refuses numbers that no session can run with.
+    /// Checks that the hyperparameters are within their bounds.
     pub fn check(&self) -> Result<(), MethodNumberError> {
         let period = (1..=StreamingDiLoCo::MAX_STEPS).contains(&self.period);
         need(period, "period", self.period, "1 to 1048576")?;

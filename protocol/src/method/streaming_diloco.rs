@@ -1,4 +1,5 @@
-//! Streaming DiLoCo.
+//! Streaming DiLoCo: local training that synchronizes one fragment of the model at a time, overlapped
+//! with computation.
 //!
 //! Source: Douillard et al. 2025, "Streaming DiLoCo with overlapping communication: towards a
 //! distributed free lunch", arXiv 2501.18512, algorithm 2 and equations 1 to 3.
@@ -12,10 +13,10 @@
 //! | H, tau, alpha | `period`, `tau`, `alpha` |
 //! | fragment p of P, its offset t_p | stream of `fragments`, [`SyncSchedule`] |
 //!
-//! When fragment p is due, a peer publishes `delta = outer - theta` and trains on. `tau` steps
+//! When fragment p is due, a peer publishes `delta = outer - theta` and keeps training. `tau` steps
 //! later the agreed mean has moved `outer`, and theta is pulled towards it:
-//! `theta <- alpha theta + (1 - alpha) outer`. The difference is taken against the *outer copy*,
-//! not against the local parameters H steps ago. Inner optimizer state is never sent or reset.
+//! `theta <- alpha theta + (1 - alpha) outer`. The difference is taken against the *outer copy*, not
+//! against the local parameters H steps ago. Inner optimizer state is never sent or reset.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -24,7 +25,7 @@ use super::codec::Codec;
 use super::numbers::{need, within};
 use super::{MethodNumberError, OuterOptimizer};
 
-/// The method's numbers.
+/// The method's hyperparameters.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StreamingDiLoCo {
@@ -34,7 +35,7 @@ pub struct StreamingDiLoCo {
     pub period: u32,
     /// Inner steps between publishing a difference and using the agreed result.
     pub tau: u32,
-    /// Share of the local parameters that a merge keeps: 0 takes the outer ones, 1 never listens.
+    /// The fraction of the local parameters that a merge keeps: 0 takes the outer ones, 1 ignores them.
     pub alpha: f32,
     /// Outer learning rate.
     pub eta: f32,
@@ -42,11 +43,11 @@ pub struct StreamingDiLoCo {
     pub mu: f32,
     /// Encoding of the differences.
     pub codec: Codec,
-    /// Error feedback: what is kept, at each contribution, of what the ones before left out (MuLoCo,
-    /// arXiv 2505.23725; 1 forgets nothing). Without it nothing is kept, as in the paper.
+    /// The decay factor of the error-feedback residual (MuLoCo, arXiv 2505.23725); 1 keeps all of it.
+    /// `None` disables error feedback, as in the Streaming DiLoCo paper.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feedback: Option<f32>,
-    /// How long a peer trains on without the result it waits for.
+    /// How long a peer keeps training while the result that it waits for is late.
     pub max_overrun: Overrun,
 }
 
@@ -62,7 +63,7 @@ pub enum Overrun {
     Steps(u32),
 }
 
-/// When fragments are due, in local steps: a value of its own so that tests can set it.
+/// When fragments are due, in local steps. It is a separate type so that tests can set it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SyncSchedule {
     /// Steps before fragment 0 is due for the first time.
@@ -110,7 +111,7 @@ impl StreamingDiLoCo {
         }
     }
 
-    /// Refuses numbers that no session can run with.
+    /// Checks that the hyperparameters are within their bounds.
     pub fn check(&self) -> Result<(), MethodNumberError> {
         need((1..=512).contains(&self.fragments), "fragments", self.fragments, "1 to 512")?;
         need((1..=Self::MAX_STEPS).contains(&self.period), "period", self.period, "1 to 1048576")?;

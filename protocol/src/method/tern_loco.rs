@@ -1,6 +1,6 @@
-//! TernLoCo: frequent exchanges of less than a bit a parameter, behind training that does not stop for them.
+//! TernLoCo: frequent exchanges of less than one bit per parameter, overlapped with training.
 //!
-//! Ours. It has the fragments of Streaming DiLoCo, Muon inside as MuLoCo, and SparseLoCo's outer step and error feedback;
+//! This method is ours. It combines Streaming DiLoCo's fragments, MuLoCo's Muon, and SparseLoCo's outer step and error feedback;
 //! docs/methods.md has what it was measured on.
 //!
 //! ```text
@@ -9,9 +9,9 @@
 //! ```
 //!
 //! After a certificate theta is `outer - gamma e` and all steps taken since the contribution. That has two effects:
-//! - A share `gamma` of what was left out stays in the peer's own parameters. With none it learns the same again and overshoots;
+//! - A share `gamma` of the residual stays in the peer's own parameters. With none it learns the same again and overshoots;
 //!   with all of it peers drift apart. `beta` is remembered beside them, and the rest is forgotten.
-//! - No step is lost to a late certificate, so peers train on while voters or contributors are awaited.
+//! - No step is lost to a late certificate, so peers keep training while voters or contributors are awaited.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ use super::codec::Codec;
 use super::numbers::{need, within};
 use super::{MethodNumberError, StreamingDiLoCo, SyncSchedule};
 
-/// The method's numbers.
+/// The method's hyperparameters.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TernLoCo {
@@ -30,13 +30,13 @@ pub struct TernLoCo {
     pub period: u32,
     /// Outer learning rate.
     pub eta: f32,
-    /// Share of what was left out that stays in the peer's parameters.
+    /// The fraction of the residual that stays in the peer's parameters.
     pub gamma: f32,
-    /// Share of it that is added to the next difference.
+    /// The fraction of the residual that is added to the next difference.
     pub beta: f32,
     /// Encoding of what is sent.
     pub codec: Codec,
-    /// Periods that a peer trains on without the certificate that it waits for.
+    /// The number of periods that a peer keeps training while a certificate is late.
     pub overrun: u32,
 }
 
@@ -49,7 +49,7 @@ impl TernLoCo {
         SyncSchedule::spread(self.period, self.fragments)
     }
 
-    /// Refuses numbers that no session can run with.
+    /// Checks that the hyperparameters are within their bounds.
     pub fn check(&self) -> Result<(), MethodNumberError> {
         need((1..=512).contains(&self.fragments), "fragments", self.fragments, "1 to 512")?;
         let period = (self.fragments.into()..=StreamingDiLoCo::MAX_STEPS).contains(&self.period);

@@ -1,7 +1,7 @@
-//! Streaming DiLoCo (Douillard et al. 2025), as far as it is arithmetic.
+//! Tests of the arithmetic of Streaming DiLoCo (Douillard et al. 2025).
 //!
-//! `Replica` drives the pure functions as a session does: a difference leaves when its fragment
-//! is due, the outer arrays move, and `tau` steps later theta is merged.
+//! `Replica` drives the pure functions as a session does: a difference is sent when its fragment is due,
+//! the outer arrays move, and `tau` steps later theta is merged.
 
 use super::streaming_diloco::{merge, rebase, subtract};
 use super::*;
@@ -166,8 +166,8 @@ impl Toy {
         (0..Toy::SIZE).map(|i| (i as f32 * 0.37).sin() * 0.1).collect()
     }
 
-    /// AdamW, betas .9 and .99, weight decay .1, rate .01, on a smooth loss that differs by peer
-    /// and step.
+    /// AdamW, betas .9 and .99, weight decay .1, learning rate .01, on a smooth loss that differs by
+    /// peer and step.
     fn step(&mut self, peer: usize, step: u64, theta: &mut [&mut f32]) {
         self.steps += 1;
         let (c1, c2) = (1.0 - 0.9f32.powi(self.steps), 1.0 - 0.99f32.powi(self.steps));
@@ -260,7 +260,7 @@ fn alpha_1_is_isolated_training_bitwise() {
             assert_eq!(bits(&mut theta.iter().flatten()), bits(&mut alone.iter()));
         }
     });
-    // It sent, and the outer state moved; it only never listened.
+    // The peer contributed and the outer state moved, but the peer never merged it.
     assert_ne!(replica.outer[0][0], start[0]);
 }
 

@@ -1,5 +1,5 @@
-//! A decoder-only transformer with RMS norms, rotary positions, SwiGLU, and keys and values that heads share: what Llama,
-//! Mistral, Qwen and SmolLM have in common, and by which settings they differ.
+//! The shape of a decoder-only transformer with RMSNorm, RoPE, SwiGLU and grouped-query attention. It
+//! covers Llama, Mistral, Qwen and SmolLM, with settings for their differences.
 //!
 //! Names and shapes of tensors are Hugging Face's.
 
@@ -8,29 +8,29 @@ use serde::{Deserialize, Serialize};
 
 use super::{Init, LlamaShape, ModelError, Placement, Tensor, within};
 
-/// The numbers and settings of such a model.
+/// The dimensions and settings of such a model.
 #[derive(Clone, Copy, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DecoderShape {
     /// Transformer blocks (L).
     pub layers: u16,
-    /// Heads of queries of a block (H).
+    /// Query heads per block (H).
     pub heads: u16,
-    /// Heads of keys and of values (K); each serves H / K heads of queries.
+    /// Key-value heads (K); each serves H / K query heads.
     pub kv_heads: u16,
-    /// Channels of a head (D).
+    /// The head dimension (D).
     pub head_width: u32,
     /// Width of the residual stream (C).
     pub width: u32,
-    /// Width of the gate, and of what it gates (I).
+    /// The intermediate size of the feed-forward network (I).
     pub hidden: u32,
-    /// Positions that the model was made for.
+    /// The largest context length.
     pub context: u32,
-    /// Tokens (V).
+    /// The vocabulary size (V).
     pub vocabulary: u32,
-    /// How positions become angles.
+    /// The RoPE settings.
     pub rope: Rope,
-    /// What norms add to the mean square, in billionths: 10,000 is 1e-5.
+    /// The epsilon of RMSNorm, in billionths: 10,000 is 1e-5.
     pub epsilon: u32,
     /// Whether the output head is the token embedding.
     pub tied: bool,
@@ -38,43 +38,44 @@ pub struct DecoderShape {
     pub biases: bool,
     /// Whether each head of queries and keys is normalised, as Qwen3's.
     pub head_norms: bool,
-    /// How many positions a token sees of those before it, where these are not all.
+    /// The size of the sliding attention window, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sliding: Option<u32>,
 }
 
-/// Rotary positions.
+/// Settings of rotary position embeddings (RoPE).
 #[derive(Clone, Copy, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rope {
     /// The base of the angles.
     pub theta: u32,
-    /// Every so-manieth block knows no positions, as SmolLM3's fourth; 0 where all do.
+    /// Every n-th block has no position embedding, as every fourth in SmolLM3; 0 if all blocks have one.
     #[serde(default)]
     pub skipped: u16,
-    /// What was done to the angles so that the model sees more positions.
+    /// The frequency scaling that extends the context length.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scaling: Option<RopeScaling>,
 }
 
-/// A change of rotary angles.
+/// A scaling of the RoPE frequencies.
 #[derive(Clone, Copy, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum RopeScaling {
-    /// All are divided.
+    /// All frequencies are divided by a factor.
     Linear {
-        /// By this.
+        /// The scaling factor.
         factor: f32,
     },
-    /// Slow ones are divided, fast ones are not, and those between are in part: Llama 3's.
+    /// Llama 3's scaling: low frequencies are divided by a factor, high ones are unchanged, and those
+    /// between are interpolated.
     Llama3 {
-        /// By this.
+        /// The scaling factor.
         factor: f32,
-        /// Priorities within the original positions up to which an angle is slow.
+        /// Rotations within the original context length up to which a frequency counts as low.
         low: f32,
-        /// From which on it is fast.
+        /// Rotations within the original context length from which a frequency counts as high.
         high: f32,
-        /// The original positions.
+        /// The original context length.
         original: u32,
     },
 }
@@ -143,7 +144,7 @@ impl DecoderShape {
         (u64::from(self.heads) + 2 * u64::from(self.kv_heads)) * u64::from(self.head_width)
     }
 
-    /// Values of one position in a block that a training step keeps.
+    /// The activations per position and block that a training step keeps.
     pub(crate) fn kept_by_block(&self) -> u64 {
         let [width, hidden, heads] = [self.width.into(), self.hidden.into(), u64::from(self.heads)];
         let before_norms = if self.head_norms { self.row() } else { 0 };

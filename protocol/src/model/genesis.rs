@@ -1,13 +1,15 @@
-//! The outer parameters that every session starts from: a pure function of its seed.
+//! Deterministic weight initialization: a session's initial outer parameters are a pure function of its
+//! seed.
 //!
-//! Each tensor has a ChaCha8 stream of its own: the key is the seed, the stream number the first
-//! 8 bytes (little-endian) of BLAKE3 of its name. Value i takes words 12i to 12i + 11 and keeps
-//! their upper 24 bits: `(sum of the twelve / 2^24 - 6) * scale` has mean 0 and variance 1 before
-//! the scale and is near enough to a normal distribution. The sum is an integer, so the only
-//! roundings are its conversion to f32 and the product with the scale: nothing transcendental.
+//! Each tensor has a ChaCha8 stream of its own: the key is the seed, the stream number the first 8 bytes
+//! (little-endian) of BLAKE3 of its name. Value i takes words 12i to 12i + 11 and keeps their upper 24
+//! bits: `(sum of the twelve / 2^24 - 6) * scale` has mean 0 and variance 1 before the scale and is near
+//! enough to a normal distribution. The sum is an integer, so the only roundings are its conversion to
+//! f32 and the product with the scale: nothing transcendental.
 //!
-//! Residual projections are scaled by 1 / sqrt(2 x layers) on top; biases are 0, gains 1. The scale of models of
-//! tables is sqrt(2 / inputs of the layer): a quotient and a root, rounded alike on every machine.
+//! Residual projections are scaled by 1 / sqrt(2 x layers) on top; biases are 0, gains 1. The scale of
+//! tabular models is sqrt(2 / inputs of the layer): a quotient and a root, rounded alike on every
+//! machine.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
@@ -17,7 +19,7 @@ use crate::model::{Init, Placement, Tensor};
 
 /// Words that make one value.
 const WORDS: usize = 12;
-/// Values drawn at a time.
+/// Values sampled at a time.
 const BATCH: usize = 256;
 
 /// The outer parameters of every fragment.

@@ -1,14 +1,14 @@
-//! A decoder-only transformer in GPT-2's form.
+//! The shape and tensors of a GPT-2 style transformer.
 //!
-//! Names and order are Hugging Face's GPT-2 (without the prefix `transformer.`), so that exports
-//! and imports need no table.
+//! Names and order are Hugging Face's GPT-2 (without the prefix `transformer.`), so that exports and
+//! imports need no table.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use super::{Init, ModelError, Placement, Tensor, within};
 
-/// The numbers of a GPT-2 style model. The output head is tied to `wte`.
+/// The dimensions of a GPT-2 style model. The output head is tied to `wte`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GptShape {
@@ -18,9 +18,9 @@ pub struct GptShape {
     pub heads: u16,
     /// Width of the residual stream (C).
     pub width: u32,
-    /// Positions (T).
+    /// The context length (T).
     pub context: u32,
-    /// Tokens (V); 256 for bytes.
+    /// The vocabulary size (V); 256 for bytes.
     pub vocabulary: u32,
 }
 

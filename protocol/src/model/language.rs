@@ -1,45 +1,45 @@
-//! Language models that were trained before, as a session goes on with them: whole or, by adapters, in a small part.
+//! The shape of a pretrained language model for fine-tuning, either in full or with LoRA adapters.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use super::{DecoderShape, GptShape, Init, ModelError, Placement, Tensor, within};
 
-/// A language model, the part of its positions that is trained on, and what of it is trained.
+/// A language model, its training sequence length, and which of its parameters are trained.
 #[derive(Clone, Copy, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LanguageShape {
     /// The model.
     pub family: Family,
-    /// Tokens of a training sample (T): at most the positions that the model knows.
+    /// The training sequence length (T), at most the model's context length.
     pub window: u32,
-    /// What is trained in the place of the model's own parameters, which stay as they are.
+    /// LoRA adapters, which are trained while the model's own parameters stay frozen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adapters: Option<Adapters>,
 }
 
-/// Which model.
+/// The model's architecture.
 #[derive(Clone, Copy, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Family {
-    /// In GPT-2's form.
+    /// GPT-2 style.
     Gpt(GptShape),
-    /// In Llama's.
+    /// Llama style.
     Decoder(DecoderShape),
 }
 
-/// LoRA (Hu et al. 2021, arXiv 2106.09685): to each matrix W of a block comes alpha / rank x B A.
+/// LoRA (Hu et al. 2021, arXiv 2106.09685): alpha / rank x B A is added to each matrix W of a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Adapters {
     /// Rows of A and columns of B.
     pub rank: u16,
-    /// How strongly they count, times the rank.
+    /// LoRA's alpha; the adapters are scaled by alpha / rank.
     pub alpha: u16,
 }
 
 impl Family {
-    /// Positions that the model knows.
+    /// The model's context length.
     fn positions(&self) -> u32 {
         match self {
             Family::Gpt(shape) => shape.context,
@@ -93,7 +93,7 @@ impl LanguageShape {
         within(&[("adapters.rank", rank.into(), 1, 1024), ("adapters.alpha", alpha.into(), 1, 1 << 14)])
     }
 
-    /// What is trained.
+    /// The trainable tensors.
     pub(super) fn tensors(&self) -> Vec<Tensor> {
         let Some(Adapters { rank, .. }) = self.adapters else { return self.family.tensors() };
         let is_stored_turned = matches!(self.family, Family::Gpt(_));
@@ -110,7 +110,7 @@ impl LanguageShape {
                 init,
                 placement: tensor.placement,
             };
-            // As wide as PEFT's: uniform up to 1 / sqrt(inputs) has a third of its square.
+            // The same variance as PEFT's initialization, which is uniform up to 1 / sqrt(inputs).
             let wide = Init::He { inputs: inputs.saturating_mul(6) };
             let rank = u32::from(rank);
             Some([named("A", [rank, inputs], wide), named("B", [outputs, rank], Init::Zero)])

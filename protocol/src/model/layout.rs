@@ -1,15 +1,15 @@
-//! Which parameters make up which fragment.
+//! Partitions a model's parameters into fragments, which are exchanged separately.
 //!
-//! Blocks are dealt out in strides (block i goes to fragment i mod P); the rows of the embeddings
-//! are cut into P equal contiguous ranges, the last takes the remainder; the final norm goes with
-//! the last fragment. A fragment is one flat array in tensor order.
+//! Blocks are dealt out in strides (block i goes to fragment i mod P); the rows of the embeddings are
+//! cut into P equal contiguous ranges, the last takes the remainder; the final norm goes with the last
+//! fragment. A fragment is one flat array in tensor order.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::model::{Placement, Tensor};
 
-/// The cut of a model into fragments.
+/// The partition of a model into fragments.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Layout {
     /// The fragments, one per stream of the method.
@@ -55,7 +55,7 @@ pub enum LayoutError {
     Size {
         /// Which tensor.
         name: String,
-        /// Its place in the engine.
+        /// Its offset in the engine.
         offset: usize,
         /// The engine's number of values.
         found: usize,

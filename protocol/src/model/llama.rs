@@ -1,31 +1,31 @@
-//! A Llama: a [`DecoderShape`] with the usual settings, whose heads divide its width.
+//! The shape of a Llama model: a [`DecoderShape`] with the usual settings, whose heads divide its width.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use super::{DecoderShape, ModelError, within};
 
-/// The numbers of a Llama style model.
+/// The dimensions of a Llama style model.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LlamaShape {
     /// Transformer blocks (L).
     pub layers: u16,
-    /// Heads of queries of a block (H).
+    /// Query heads per block (H).
     pub heads: u16,
-    /// Heads of keys and of values (K); each serves H / K heads of queries.
+    /// Key-value heads (K); each serves H / K query heads.
     pub kv_heads: u16,
     /// Width of the residual stream (C).
     pub width: u32,
-    /// Width of the gate, and of what it gates (I).
+    /// The intermediate size of the feed-forward network (I).
     pub hidden: u32,
-    /// Positions (T).
+    /// The context length (T).
     pub context: u32,
-    /// Tokens (V); 256 for bytes.
+    /// The vocabulary size (V); 256 for bytes.
     pub vocabulary: u32,
-    /// The base of the rotary positions.
+    /// The base frequency of RoPE.
     pub theta: u32,
-    /// What norms add to the mean square, in billionths: 10,000 is 1e-5.
+    /// The epsilon of RMSNorm, in billionths: 10,000 is 1e-5.
     pub epsilon: u32,
     /// Whether the output head is the token embedding.
     pub tied: bool,

@@ -1,4 +1,5 @@
-//! Which tensors a model has: names, shapes, how they start and where they go.
+//! Model architectures as the protocol sees them: each tensor's name, shape, initialization and
+//! fragment.
 //!
 //! The engine keeps its own copy of the same list; `layout.rs` matches the two by name.
 
@@ -24,7 +25,7 @@ pub use small::{CnnShape, DenseShape, LogisticShape, MlpShape};
 #[derive(Clone, Copy, PartialEq, Debug, Encode, Decode, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Model {
-    /// A decoder-only transformer in GPT-2's form, on texts.
+    /// A GPT-2 style language model.
     Gpt(GptShape),
     /// Dense layers, on rows of features.
     Mlp(MlpShape),
@@ -32,15 +33,15 @@ pub enum Model {
     Cnn(CnnShape),
     /// Logistic regression of two classes.
     Logistic(LogisticShape),
-    /// A decoder-only transformer in Llama's form, on texts.
+    /// A Llama style language model.
     Llama(LlamaShape),
-    /// Dense layers or none, to classes or a value, on rows of described columns.
+    /// A linear model or MLP for classification or regression, on a table with a schema.
     Dense(DenseShape),
-    /// A transformer that was trained before, on texts.
+    /// A pretrained language model.
     Language(LanguageShape),
 }
 
-/// How a tensor starts.
+/// How a tensor is initialized.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Init {
     /// Normal, times the manifest's scale.
@@ -49,7 +50,7 @@ pub enum Init {
     Residual,
     /// Normal, times sqrt(2 / inputs), whatever the manifest's scale (He et al. 2015).
     He {
-        /// Values that one output adds up.
+        /// The fan-in.
         inputs: u32,
     },
     /// All zeros.
@@ -74,11 +75,11 @@ pub enum Placement {
 pub struct Tensor {
     /// Hugging Face's name, or PyTorch's.
     pub name: String,
-    /// Its extents.
+    /// Its dimensions.
     pub shape: Vec<u32>,
-    /// How it starts.
+    /// How it is initialized.
     pub init: Init,
-    /// Where it goes.
+    /// Which fragments it belongs to.
     pub placement: Placement,
 }
 
@@ -123,7 +124,7 @@ pub enum ModelError {
         /// The heads.
         heads: u16,
     },
-    /// The heads do not divide the width into pairs, which rotary positions turn.
+    /// The width divided by the heads is not even, as RoPE requires.
     #[error("width {width} divided by heads {heads} must be an even head dimension for RoPE")]
     RotaryHeads {
         /// The width.
@@ -131,12 +132,12 @@ pub enum ModelError {
         /// The heads.
         heads: u16,
     },
-    /// Heads of keys and values do not divide those of queries.
+    /// The number of query heads is not a multiple of the key-value heads.
     #[error("{heads} attention heads are not a multiple of {kv_heads} key-value heads")]
     SharedHeads {
-        /// Heads of queries.
+        /// Query heads.
         heads: u16,
-        /// Heads of keys and of values.
+        /// Key-value heads.
         kv_heads: u16,
     },
     /// Heads of an odd width.
@@ -158,7 +159,7 @@ pub enum ModelError {
         /// Its value.
         found: f32,
     },
-    /// A name that stands for no model.
+    /// An unknown model name.
     #[error(
         "unknown model {0:?}: for text, use gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m, \
          llama:360m or the byte-level gpt:LAYERS-HEADS-WIDTH-CONTEXT; for tables, use \
@@ -179,7 +180,7 @@ fn within(bounds: &[(&'static str, u64, u64, u64)]) -> Result<(), ModelError> {
 impl Model {
     /// The most parameters a model may have.
     pub const MAX_PARAMETERS: u64 = 1 << 40;
-    /// Models of texts that [`Model::named`] knows.
+    /// The language models that [`Model::named`] knows.
     pub const NAMES: [&str; 6] =
         ["gpt:tiny", "gpt:small", "gpt:gpt2", "llama:tiny", "llama:135m", "llama:360m"];
 
@@ -236,7 +237,7 @@ impl Model {
         }
     }
 
-    /// Whether the other is of the same form, however large.
+    /// Whether the other model has the same architecture, regardless of size.
     pub fn is_like(&self, other: &Model) -> bool {
         match (self.language(), other.language()) {
             (Some(own), Some(other)) => {
@@ -246,7 +247,7 @@ impl Model {
         }
     }
 
-    /// A model of texts with its settings, those that are usual too.
+    /// The full description of a language model, including its default settings.
     pub fn language(&self) -> Option<LanguageShape> {
         let whole = |family, window| Some(LanguageShape { family, window, adapters: None });
         match *self {
@@ -257,12 +258,12 @@ impl Model {
         }
     }
 
-    /// Whether it is trained on texts.
+    /// Whether it is a language model.
     pub fn is_of_texts(&self) -> bool {
         self.vocabulary().is_some()
     }
 
-    /// Different tokens that a model of texts knows.
+    /// The vocabulary size of a language model.
     pub fn vocabulary(&self) -> Option<u32> {
         self.language().map(|shape| shape.family.vocabulary())
     }
@@ -272,7 +273,7 @@ impl Model {
         self.language().map_or(1, |shape| shape.window)
     }
 
-    /// Values of a row that it takes, and that it gives; of models of tables.
+    /// The numbers of inputs and outputs of a tabular model.
     pub fn row(&self) -> Option<(u32, u32)> {
         match self {
             Model::Gpt(_) | Model::Llama(_) | Model::Language(_) => None,
@@ -302,7 +303,7 @@ mod tests {
         assert_eq!(Model::named("gpt:huge"), Err(ModelError::Unknown("gpt:huge".into())));
     }
 
-    /// Manifests are kept and signed: a new form goes to the end.
+    /// Manifests are stored and signed, so a new variant must go last.
     #[test]
     fn golden_bytes() {
         let bytes = |name| crate::basics::wire::encode(&Model::named(name).unwrap());

@@ -1,4 +1,4 @@
-//! Models by short names, and as manifests write them.
+//! Parses short model names, and the model's form in a manifest.
 
 use serde::de::value::MapAccessDeserializer;
 use serde::{Deserialize, Deserializer};

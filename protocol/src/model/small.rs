@@ -1,13 +1,16 @@
-//! Small models of tables: multilayer perceptron, convolutional network, logistic regression.
+//! The shapes of small models for tabular data and images: multilayer perceptron, convolutional network,
+//! logistic regression.
 //!
-//! Names, order and layout are those of PyTorch's `Sequential`. Labels and losses are the engine's matter.
+//! Names, order and layout are those of PyTorch's `Sequential`. Labels and losses are the engine's
+//! matter.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use super::{Init, ModelError, Placement, Tensor, within};
 
-/// The numbers of a multilayer perceptron: `layers` hidden layers of `hidden` units with ReLU, then a dense one.
+/// The dimensions of a multilayer perceptron: `layers` hidden layers of `hidden` units with ReLU, then a
+/// dense one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MlpShape {
@@ -22,8 +25,9 @@ pub struct MlpShape {
     pub classes: u32,
 }
 
-/// The numbers of dense layers over described columns: `layers` hidden ones of `hidden` units with ReLU, then one to
-/// `outputs`. Without hidden layers it is a linear model; a single output is a value, several are classes.
+/// The dimensions of a dense network over a table with a schema: `layers` hidden layers of `hidden`
+/// units with ReLU, then a layer with `outputs` units. Without hidden layers it is a linear model. One
+/// output means regression, several mean classification.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DenseShape {
@@ -35,11 +39,12 @@ pub struct DenseShape {
     /// Hidden layers.
     #[serde(default)]
     pub layers: u16,
-    /// Classes, or 1 for a value.
+    /// The number of classes, or 1 for regression.
     pub outputs: u32,
 }
 
-/// The numbers of a small convolutional network: twice 3 x 3 convolution, ReLU, 2 x 2 maximum; then dense.
+/// The dimensions of a small convolutional network: twice a 3 x 3 convolution, ReLU and 2 x 2 max
+/// pooling, then a dense layer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CnnShape {
@@ -53,7 +58,7 @@ pub struct CnnShape {
     pub classes: u32,
 }
 
-/// The numbers of a logistic regression of two classes, without a bias.
+/// The settings of a binary logistic regression without a bias.
 #[derive(Clone, Copy, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogisticShape {
@@ -103,7 +108,7 @@ fn dense_layers(inputs: u32, hidden: u32, layers: u16, outputs: u32) -> Vec<Tens
     };
     let dense = |index: u16| {
         let (inputs, outputs) = (width(index), width(index.saturating_add(1)));
-        // ReLU has the odd places.
+        // The ReLUs have the odd indices.
         layer(2 * u32::from(index), index, vec![outputs, inputs], inputs)
     };
     (0..=layers).flat_map(dense).collect()
@@ -124,7 +129,7 @@ impl DenseShape {
     pub(super) fn tensors(&self) -> Vec<Tensor> {
         let mut tensors = dense_layers(self.inputs, self.hidden, self.layers, self.outputs);
         if self.layers == 0 {
-            // Nothing has to be told apart.
+            // There is no symmetry to break.
             tensors.iter_mut().for_each(|tensor| tensor.init = Init::Zero);
         }
         tensors

@@ -1,13 +1,13 @@
-//! Which method to take: the least time to as low a loss.
+//! Recommends the method that reaches a given loss soonest.
 //!
-//! Time to a token budget alone would always choose whoever sends least. Methods learn differently much from as
-//! many tokens, and how much is known for one small task only ([`MEASURED`]); that is what the advice rests on,
-//! and its sentence says so.
+//! Time to a token budget alone would always favour the method that sends least. Methods differ in the
+//! loss that they reach with the same tokens, and this was measured on one small task only
+//! ([`MEASURED`]). The advice rests on that measurement and says so.
 
 use super::Plan;
 
-/// Losses in nats per byte at equal tokens, measured on `gpt:tiny` with the presets, four peers, 1,536,000 tokens
-/// (our own runs in docs/methods.md, each at its preset's rate).
+/// Losses in nats per byte at equal tokens, measured on `gpt:tiny` with the presets, four peers,
+/// 1,536,000 tokens (our own runs, each at its preset's learning rate).
 pub const MEASURED: [(&str, f64); 6] = [
     ("muloco", 1.74),
     ("streaming-diloco", 2.01),
@@ -44,7 +44,7 @@ pub fn recommend(plans: &[(&str, &Plan)]) -> Option<Advice> {
     let lowest = plans.iter().filter_map(|(name, _)| measured_loss(name)).fold(f64::INFINITY, f64::min);
     let weighed = |(name, plan): &(&str, &Plan)| {
         let factor = measured_loss(name).map(|loss| power(loss / lowest, TOKENS_FOR_LOSS));
-        // Of an unknown method only its time is known: it is chosen where there is no other.
+        // A method without a measured loss is chosen only if there is no other.
         (factor.is_none(), plan.pace.seconds * factor.unwrap_or(1.0))
     };
     let order = |a: &(bool, f64), b: &(bool, f64)| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1));
@@ -72,7 +72,7 @@ pub fn recommend(plans: &[(&str, &Plan)]) -> Option<Advice> {
     Some(Advice { index, reason })
 }
 
-/// By multiplication: the core has no powers.
+/// Uses repeated multiplication, because `powi` is not allowed in this crate.
 fn power(base: f64, exponent: u32) -> f64 {
     (0..exponent).fold(1.0, |product, _| product * base)
 }

@@ -1,8 +1,9 @@
-//! What is said about a slot, counted with the very messages: each is encoded, and its bytes are counted.
+//! Estimates a slot's control traffic by encoding the actual messages and counting their bytes.
 //!
-//! A height that closes one slot at its first attempt: announcements to the voters, the proposal to the other
-//! voters, two votes of each to each, the block to everybody, and where voters are elected their presence.
-//! What is said now and then (where a chain ends, every ten seconds) is not counted; nor is what libp2p adds.
+//! It models a height that closes one slot at its first attempt: announcements to the voters, the
+//! proposal to the other voters, two votes from each voter to each other, the block to all peers, and
+//! presence messages if voters are elected. Periodic messages (the chain's head, every ten seconds) and
+//! libp2p's overhead are not counted.
 
 use super::{ByRole, Peers, Role};
 use crate::agreed::block::{
@@ -16,8 +17,8 @@ use crate::basics::positions::Positions;
 use crate::method::OneByte;
 use crate::session::message::Message;
 
-/// Who waits longer than this for a certificate announces a second time. (`session/contribute/outgoing.rs`: after
-/// half of what the last slot took, but a second at least.)
+/// A peer that waits longer than this for a certificate repeats its announcement.
+/// (`session/contribute/outgoing.rs` waits half of the last slot's duration, but at least a second.)
 pub(super) const RESENT_AFTER: f64 = 1.0;
 
 /// Bytes of the messages of one slot.
@@ -57,7 +58,7 @@ pub(super) fn said(manifest: &Manifest, peers: &Peers, drawn: u32) -> Said {
     let quorum = manifest.committee.quorum_rule().needed(peers.voters as usize);
     let precommits = (0..quorum).map(|seat| (seat as u8, SIGNATURE)).collect();
     let certificate = Certificate { attempt: 0, precommits };
-    // What all have from lists needs no mirrors.
+    // Data that all peers get from the lists needs no mirrors.
     let most = if manifest.method.one_byte().is_some() { 0 } else { 2 };
     let mirrors = vec![PeerKey::default(); peers.count().saturating_sub(1).min(most) as usize];
     let vote = Vote { height: HEIGHT, attempt: 0, step: Step::Prevote, block: Some(HASH) };
@@ -89,7 +90,7 @@ impl Said {
         let among_voters = others * (2.0 * self.vote + self.presence);
         let (steps, lists) =
             (self.steps.unwrap_or(Steps { count: 0.0, samples: 0.0, list: 0.0 }), 1.0 / voters);
-        // One voter orders: it gets the others' samples and gives each a list.
+        // One voter is the sequencer: it receives the others' samples and sends each a list.
         let (samples, list) = (steps.count * steps.samples, steps.count * steps.list);
         let words = |role: Role| match role {
             Role::Voter => Words {
@@ -118,7 +119,7 @@ impl Said {
     }
 }
 
-// Numbers as a session in its first days has them: their encodings grow with their values.
+// Values typical of a session's first days, since the encoded size of a number grows with its value.
 const HASH: Hash = Hash([0xff; 32]);
 const SIGNATURE: Signature = Signature([0xff; 64]);
 const HEIGHT: u64 = 1_000;

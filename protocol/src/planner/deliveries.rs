@@ -1,16 +1,17 @@
-//! Who gives a slot's blobs to whom.
+//! Estimates how many of a slot's blobs each peer uploads and downloads.
 //!
-//! Every peer needs every contribution, once. An author pushes its blob to two mirrors, drawn contributors
-//! and voters first (`session/collect/mirrors.rs`); voters fetch it from the first mirror when it is announced;
-//! everybody else learns of it from the block and asks its author first (`session/collect/blobs.rs`). Mirrors are
-//! taken in a ring of keys, so that all carry as much in the mean.
+//! Every peer needs every contribution, once. An author pushes its blob to two mirrors, selected
+//! contributors and voters first (`session/collect/mirrors.rs`); voters fetch it from the first mirror
+//! when it is announced; every other peer learns of it from the block and asks its author first
+//! (`session/collect/blobs.rs`). Mirrors are taken in a ring of keys, so that all carry the same load on
+//! average.
 
 use super::{ByRole, Peers, Role};
 
 /// Peers that hold a blob before it is announced.
 const COPIES: f64 = 2.0;
 
-/// Blobs of one slot that one peer gives and takes, on average.
+/// The average number of blobs per slot that one peer sends and receives.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub(super) struct Delivered {
     pub sent: f64,
@@ -29,7 +30,7 @@ pub(super) struct Deliveries {
     pub voters_fetch: bool,
 }
 
-/// What becomes of one blob in the mean, as far as its mirrors are concerned.
+/// The average role of the mirrors in delivering one blob.
 struct Author {
     /// Of the mirrors, how many vote.
     voting_mirrors: f64,
@@ -40,8 +41,8 @@ struct Author {
 }
 
 impl Author {
-    /// Of an author beside whom there are so many voters among those who are `wanted` as mirrors, and `first` of
-    /// these become mirrors. Voters fetch from the first one.
+    /// The averages for an author that has `wanted` preferred mirrors, of which `voters` vote and
+    /// `first` become mirrors. Voters fetch from the first mirror.
     fn of(voters: f64, wanted: f64, first: f64) -> Author {
         if wanted < 1.0 {
             return Author { voting_mirrors: 0.0, from_voters: 0.0, from_others: 0.0 };
@@ -61,9 +62,9 @@ impl Author {
 pub(super) fn deliveries(peers: &Peers, drawn: u32) -> Deliveries {
     let [contributors, voters, all, drawn] =
         [peers.contributors, peers.voters, peers.count(), drawn].map(f64::from);
-    // The chance of a contributor to be drawn.
+    // The probability that a contributor is selected.
     let share = drawn / contributors;
-    // Voters and drawn contributors, who are mirrors before others.
+    // Voters and selected contributors, which are preferred as mirrors.
     let wanted = voters + drawn * (1.0 - voters / contributors);
     let copies = COPIES.min(all - 1.0);
     let first = copies.min(wanted - 1.0);
@@ -71,12 +72,12 @@ pub(super) fn deliveries(peers: &Peers, drawn: u32) -> Deliveries {
     let seated = Author::of(voters - 1.0, wanted - 1.0, first);
     let unseated = Author::of(voters, wanted - 1.0, first);
     let mean = |of: fn(&Author) -> f64| of_voters * of(&seated) + (1.0 - of_voters) * of(&unseated);
-    // What one mirror of either kind gives to voters.
+    // What one mirror of either kind sends to voters.
     let unseated_drawn = drawn * (1.0 - of_voters);
     let by_voter = drawn * mean(|author| author.from_voters) / voters;
     let by_other =
         if unseated_drawn > 0.0 { drawn * mean(|author| author.from_others) / unseated_drawn } else { 0.0 };
-    // What an author gives: its pushes, and all others that are no voters and got none.
+    // An author sends its pushes, and a copy to every non-voter that got none.
     let gives = |author: &Author, seat: f64| all - voters - (1.0 - seat) + author.voting_mirrors;
     let pushed = if wanted > 1.0 { drawn * first / wanted } else { 0.0 };
     let delivered = |role: Role| match role {
@@ -100,7 +101,8 @@ pub(super) fn deliveries(peers: &Peers, drawn: u32) -> Deliveries {
     }
 }
 
-/// The same where a step's list tells all who contribute what the others did: only who takes no part fetches.
+/// The deliveries of a one-byte method. Contributors get all samples from the lists, so only the other
+/// peers fetch blobs.
 pub(super) fn deliveries_beside_lists(peers: &Peers, drawn: u32) -> Deliveries {
     let share = f64::from(drawn) / f64::from(peers.contributors);
     let apart = f64::from(peers.with_role(Role::Follower))

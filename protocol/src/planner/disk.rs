@@ -1,8 +1,9 @@
-//! What a peer's disk holds: snapshots, contributions since the older one, the chain, checkpoints.
+//! Estimates a peer's disk use: snapshots, contributions since the older one, the chain, checkpoints.
 //!
-//! A snapshot stays for four times its download over the slowest link admitted after the next took its
-//! place (`session/follow/snapshots.rs`); how often one is written follows from the bytes that may be written in a day
-//! (`session/follow/writes.rs`). The texts, and contributions kept with `--keep-history`, are not counted.
+//! After a snapshot is superseded, it is kept for four times its download time at the session's minimum
+//! bandwidth (`session/follow/snapshots.rs`); how often one is written follows from the bytes that may
+//! be written in a day (`session/follow/writes.rs`). The dataset, and contributions kept with
+//! `--keep-history`, are not counted.
 
 use super::{Circumstances, Pace, Role, control};
 use crate::agreed::manifest::Manifest;
@@ -48,7 +49,7 @@ pub(super) fn disk(
 ) -> Disk {
     let method = &manifest.method;
     let n = manifest.model.parameters();
-    // As if everybody for whom there is room were there.
+    // Assumes the largest number of members.
     let kept = manifest.arrays() as f64 + f64::from(method.estimates().unwrap_or(0));
     let snapshot = n as f64 * 4.0 * kept;
     let contributions = blobs.iter().sum::<u64>() as f64 / blobs.len() as f64 * f64::from(drawn);

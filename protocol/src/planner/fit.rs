@@ -1,4 +1,5 @@
-//! What does not fit, with the numbers, and the nearest thing that does.
+//! Checks a plan against memory, disk and bandwidth limits, and suggests the nearest configuration that
+//! fits.
 
 use std::fmt;
 
@@ -7,7 +8,7 @@ use crate::agreed::manifest::{Manifest, Preset};
 use crate::method::MethodName;
 use crate::model::Model;
 
-/// What a peer has.
+/// A peer's resource limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Limits {
     /// Bytes of memory.
@@ -19,40 +20,41 @@ pub struct Limits {
 /// One reason why a session cannot run as planned.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Misfit {
-    /// More memory than there is.
+    /// Not enough memory.
     Memory {
-        /// What it takes.
+        /// The amount needed.
         needed: Memory,
-        /// What there is.
+        /// The amount available.
         limit: u64,
     },
-    /// More disk than there is.
+    /// Not enough disk space.
     Disk {
-        /// Whose.
+        /// The peer's role.
         role: Role,
-        /// What it takes.
+        /// The amount needed.
         needed: u64,
-        /// What there is.
+        /// The amount available.
         limit: u64,
     },
-    /// A line that is slower than the manifest admits: its pushes are given up.
+    /// A link is slower than the manifest's minimum bandwidth, so its pushes time out.
     Line {
-        /// Whose.
+        /// The peer's role.
         role: Role,
         /// Its bytes per second, in the slower direction.
         rate: u64,
-        /// The slowest admitted.
+        /// The minimum bandwidth.
         slowest: u64,
     },
-    /// The slowest line that the manifest admits never has a slot's contributions before the slot ends.
+    /// At the manifest's minimum bandwidth, a slot's contributions cannot arrive before the slot times
+    /// out.
     Slot {
-        /// Bytes that a contributor takes or gives for one slot.
+        /// Bytes that a contributor receives or sends per slot.
         bytes: u64,
         /// Contributions of a slot.
         drawn: u32,
         /// Bytes of one.
         blob: u64,
-        /// The slowest admitted, in bytes per second.
+        /// The minimum bandwidth, in bytes per second.
         slowest: u64,
         /// The longest that a slot waits, in seconds.
         longest: u64,
@@ -140,7 +142,7 @@ fn label(item: &str) -> &str {
     }
 }
 
-/// Something near a session that fits.
+/// A similar configuration that fits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Nearest {
     /// The same with another method.
@@ -205,8 +207,7 @@ fn changed(manifest: &Manifest, model: Model, name: MethodName) -> Option<Manife
     Some(Manifest { rules: changed.needed_rules(), ..changed })
 }
 
-/// The largest count from 1 to `high` for which it holds, if a larger one never does where a smaller one does
-/// not.
+/// The largest count from 1 to `high` that satisfies `holds`, which must be monotonic.
 fn most(high: u32, holds: impl Fn(u32) -> bool) -> Option<u32> {
     let (mut low, mut high) = (0, high);
     while low < high {
@@ -216,7 +217,7 @@ fn most(high: u32, holds: impl Fn(u32) -> bool) -> Option<u32> {
     (low > 0).then_some(low)
 }
 
-/// Bytes as people say them.
+/// Formats a size with a decimal unit.
 pub(super) fn size(bytes: u64) -> String {
     const UNITS: [(&str, f64); 4] = [("TB", 1e12), ("GB", 1e9), ("MB", 1e6), ("kB", 1e3)];
     let value = bytes as f64;

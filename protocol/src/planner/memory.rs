@@ -1,14 +1,15 @@
-//! What a peer holds in memory, item by item: the one place that says what a session takes
-//! (`node` refuses by it what a machine cannot train).
+//! Estimates a peer's memory use, item by item. This is the only memory model: the node also uses it to
+//! refuse sessions that a machine cannot train.
 //!
-//! The numbers are those of `compute`'s engine on the CPU, which every peer has: a follower evaluates with it.
+//! The numbers describe `compute`'s CPU engine, which every peer has, since a follower evaluates with
+//! it.
 
 use crate::agreed::manifest::Manifest;
 use crate::model::{Family, Model};
 
 /// Parts of a batch that have gradients of their own.
 const SHARDS: u64 = 4;
-/// Parameters from which on an engine's part of a checkpoint goes to a file from where it lies.
+/// The model size from which the engine writes its part of a checkpoint directly to a file.
 pub const CHECKPOINTS_IN_FILES: u64 = 1 << 22;
 /// The program, its threads' stacks and buffers, without a session.
 const PROGRAM: u64 = 60 << 20;
@@ -16,14 +17,14 @@ const PROGRAM: u64 = 60 << 20;
 /// Bytes of memory, by what they are for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Memory {
-    /// What is there all the time, and how many bytes.
+    /// Permanent allocations and their sizes in bytes.
     pub held: Vec<(&'static str, u64)>,
-    /// What comes and goes, with the most that it may be.
+    /// Temporary allocations and their peak sizes.
     pub passing: Vec<(&'static str, u64)>,
 }
 
 impl Memory {
-    /// The most of it.
+    /// The peak total.
     pub fn total(&self) -> u64 {
         sum(&self.held).saturating_add(sum(&self.passing))
     }
@@ -43,7 +44,7 @@ fn sum(items: &[(&'static str, u64)]) -> u64 {
     items.iter().fold(0, |sum: u64, (_, bytes)| sum.saturating_add(*bytes))
 }
 
-/// What a session takes whose slots count `drawn` contributions, with so many compute threads.
+/// The memory of a session whose slots count `drawn` contributions, with `threads` compute threads.
 pub fn memory(manifest: &Manifest, drawn: u32, threads: u32) -> Memory {
     let method = &manifest.method;
     let n = manifest.model.parameters();
@@ -54,16 +55,16 @@ pub fn memory(manifest: &Manifest, drawn: u32, threads: u32) -> Memory {
     // Of the next state only the fragment of the slot is new; it is computed on plain copies, with the mean.
     let members = u64::from(method.estimates().unwrap_or(0));
     let estimates = times(n, 4 * members);
-    // Where they are kept, plain copies of all estimates too, and new pages of those who were counted.
+    // With EF21, also plain copies of all estimates, and new pages for the counted members.
     let counted = members.min(u64::from(drawn));
     let candidate = times(fragment, 4 * (arrays + arrays + 1 + members + counted));
     let kept = if method.feedback().is_some() { 4 } else { 0 };
-    // The record of what is not in a file, and what it is made of: the residual; of a small model all.
+    // The checkpoint record and its inputs: the residual, or the whole state for a small model.
     let checkpoint = if n < CHECKPOINTS_IN_FILES { 2 * (12 + kept) } else { 4 + 2 * kept };
     let checkpoint = times(n, checkpoint);
     let encoding = times(fragment, 8 + kept).saturating_add(blob);
     let sent = if method.feedback().is_some() { times(fragment, 4) } else { 0 };
-    // Every fragment may be under way, with its residual to come and its anchor.
+    // Every fragment may be in flight, with its pending residual and its anchor.
     let sent = if method.kept_in_theta().is_some() { times(n, 8) } else { sent };
     let window = u64::from(method.window());
     let returning = if window > 1 { times(blob, window + 1) } else { 0 };
@@ -96,14 +97,15 @@ pub fn memory(manifest: &Manifest, drawn: u32, threads: u32) -> Memory {
         ("a slot's contributions", times(blob, u64::from(drawn))),
         ("a checkpoint or contribution being written", checkpoint.max(encoding)),
     ];
-    // Pages are taken and given back all the time. Two real peers of gpt:small had a fifth more than the rest comes to.
+    // Pages are allocated and freed constantly. Two real peers with gpt:small used a fifth more than the
+    // other items add up to.
     let kept_free = sum(&held).saturating_add(sum(&passing)) / 5;
     let passing = passing.into_iter().chain([("what the allocator keeps", kept_free)]);
     let there = |(_, bytes): &(&str, u64)| *bytes > 0;
     Memory { held: held.into_iter().filter(there).collect(), passing: passing.filter(there).collect() }
 }
 
-/// What a session takes that trains by forward passes alone.
+/// The memory of a session that trains with forward passes only.
 fn forward_only(manifest: &Manifest, threads: u32, contributions: u64) -> Memory {
     let n = manifest.model.parameters();
     let times = |bytes: u64| n.saturating_mul(bytes);
@@ -141,7 +143,7 @@ fn workers(manifest: &Manifest, threads: u32) -> u64 {
 /// The gradients of the largest tensor, which each of them has for itself.
 fn tensors_in_work(manifest: &Manifest, threads: u32) -> u64 {
     let model = &manifest.model;
-    // Of a model of texts it is the table of its tokens.
+    // In a language model, that is the token embedding.
     let width =
         model.language().filter(|language| language.adapters.is_none()).map(|language| {
             match language.family {
@@ -154,7 +156,7 @@ fn tensors_in_work(manifest: &Manifest, threads: u32) -> u64 {
     largest.min(model.parameters()).saturating_mul(4 * workers(manifest, threads))
 }
 
-/// What lies between forward and backward, for each thread that has a part of the batch.
+/// The activations kept for the backward pass, for each thread that has a part of the batch.
 fn activations(manifest: &Manifest, threads: u32) -> u64 {
     let batch = u64::from(manifest.training.batch);
     let (parts, workers) = (SHARDS.min(batch).max(1), workers(manifest, threads));
@@ -171,7 +173,7 @@ fn activations(manifest: &Manifest, threads: u32) -> u64 {
             let hidden = u64::from(shape.layers).saturating_mul(u64::from(shape.hidden));
             (2 * hidden + u64::from(shape.inputs) + 2 * u64::from(shape.outputs)).saturating_mul(rows)
         }
-        // Maps and their columns of nine, before and after each maximum.
+        // Feature maps and their im2col buffers, before and after each pooling.
         Model::Cnn(shape) => {
             let area = u64::from(shape.side).saturating_mul(u64::from(shape.side));
             let maps = u64::from(shape.channels) + 8 * u64::from(shape.filters);
@@ -182,7 +184,7 @@ fn activations(manifest: &Manifest, threads: u32) -> u64 {
     values.saturating_mul(4).saturating_mul(workers)
 }
 
-/// Of so many rows of a language model.
+/// The activations of a language model for `rows` positions.
 fn of_texts(family: &Family, rows: u64) -> u64 {
     let (row, vocabulary) = match family {
         Family::Gpt(shape) => {
@@ -192,7 +194,8 @@ fn of_texts(family: &Family, rows: u64) -> u64 {
         }
         Family::Decoder(shape) => {
             let (width, hidden) = (u64::from(shape.width), u64::from(shape.hidden));
-            // Beside the blocks': the last norm, what is on its way back, the feed-forward part's gradients.
+            // Besides the blocks' activations: the final norm, the gradients being propagated, and the
+            // feed-forward gradients.
             let passing = 4 * width + 5 * hidden;
             (u64::from(shape.layers) * shape.kept_by_block() + passing, shape.vocabulary)
         }

@@ -1,19 +1,20 @@
-//! What a session costs before it runs: bytes, time, memory and disk of each role, and whether that fits.
+//! Estimates what a session costs before it runs: traffic, time, memory and disk for each role, and
+//! whether they fit.
 //!
-//! Advice only: no clock, no files, and nothing here touches replicated state. It asks a method for its
-//! numbers (period, streams, window, codec, arrays, feedback, tau, overrun), never for its name, so a method
-//! that is added is planned too. Its bytes are held against those of simulated sessions
-//! (`simulations/tests/worlds/planned.rs`); docs/plan.md tells what is counted and what is not.
+//! The planner only gives advice: it uses no clock or files, and never touches replicated state. It asks
+//! a method for its properties (period, streams, window, codec, arrays, feedback, tau, overrun), never
+//! for its name, so a new method is planned without changes here. Its byte counts are tested against
+//! simulated sessions (`simulations/tests/worlds/planned.rs`).
 //!
-//! | file | idea |
+//! | file | contents |
 //! |---|---|
-//! | `mod.rs` | the question and the answer |
-//! | `deliveries.rs` | who gives a slot's blobs to whom |
-//! | `control.rs` | what is said about a slot |
-//! | `pace.rs` | how long an exchange takes, and how much of it training waits for |
-//! | `memory.rs`, `disk.rs` | what a peer holds |
-//! | `fit.rs` | what does not fit, and the nearest thing that does |
-//! | `advice.rs` | which method to take |
+//! | `mod.rs` | the inputs and the resulting plan |
+//! | `deliveries.rs` | blob transfers per slot |
+//! | `control.rs` | control messages per slot |
+//! | `pace.rs` | the duration of an exchange, and compute utilization |
+//! | `memory.rs`, `disk.rs` | memory and disk use |
+//! | `fit.rs` | exceeded limits, and the nearest configuration that fits |
+//! | `advice.rs` | the recommended method |
 
 mod advice;
 mod control;
@@ -91,14 +92,14 @@ impl<T> ByRole<T> {
     }
 }
 
-/// How many there are.
+/// The number of peers in each role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Peers {
-    /// Who trains, voters included; at least 1.
+    /// Peers that train, including voters; at least 1.
     pub contributors: u32,
-    /// Who votes; 1 to `contributors`.
+    /// Peers that vote; 1 to `contributors`.
     pub voters: u32,
-    /// Who only follows.
+    /// Peers that only follow.
     pub followers: u32,
 }
 
@@ -124,23 +125,23 @@ impl Peers {
     }
 }
 
-/// A peer's line.
+/// The bandwidth of a peer's link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Line {
-    /// What it sends.
+    /// Upload bandwidth.
     pub up: Rate,
-    /// What it receives.
+    /// Download bandwidth.
     pub down: Rate,
 }
 
-/// Under what a session runs.
+/// The conditions under which a session runs.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Circumstances {
     /// Who takes part.
     pub peers: Peers,
-    /// Their lines.
+    /// Their links.
     pub lines: ByRole<Line>,
-    /// One way between two of them.
+    /// The one-way latency between two peers.
     pub latency: Span,
     /// Inner steps that a contributor takes in a second while it waits for nothing.
     pub steps_per_second: f64,
@@ -155,13 +156,13 @@ pub struct Circumstances {
 /// Bytes of one slot, on average over slots and peers.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Bytes {
-    /// Blobs that leave, as their encodings' bytes.
+    /// Encoded bytes of the blobs sent.
     pub blobs_sent: f64,
-    /// Blobs that arrive.
+    /// Encoded bytes of the blobs received.
     pub blobs_received: f64,
-    /// Messages that leave, as their encodings' bytes.
+    /// Encoded bytes of the messages sent.
     pub control_sent: f64,
-    /// Messages that arrive.
+    /// Encoded bytes of the messages received.
     pub control_received: f64,
 }
 
@@ -176,7 +177,7 @@ pub struct Needs {
     pub disk: Disk,
 }
 
-/// The answer.
+/// The estimated cost of a session.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Plan {
     /// The model's parameters.
@@ -185,7 +186,7 @@ pub struct Plan {
     pub steps: u32,
     /// Encoded bytes of one contribution to each stream.
     pub blobs: Vec<u64>,
-    /// Contributors that are drawn for a slot.
+    /// The number of contributors selected for a slot.
     pub drawn: u32,
     /// What each role needs.
     pub roles: ByRole<Needs>,
@@ -209,7 +210,7 @@ impl Plan {
     }
 }
 
-/// Plans a session by its terms.
+/// Plans a session from its manifest.
 ///
 /// # Panics
 /// If there are no voters, or more than contributors.
@@ -261,7 +262,8 @@ fn steps(manifest: &Manifest, per_second: f64) -> u32 {
     }
 }
 
-/// Where peers train on, a period lasts as long as an exchange, as far as the leases hold two of them.
+/// If peers keep training during an exchange, a period stretches to the exchange's duration, as long as
+/// the leases cover two periods.
 fn stretched(manifest: &Manifest, steps: u32, exchange: f64) -> u32 {
     match manifest.method.trains_on() {
         true => (exchange.ceil() as u32).clamp(steps, steps * manifest.method.leased_slots() / 2),

@@ -1,10 +1,10 @@
-//! How long an exchange takes, and how much of it training waits for.
+//! Estimates the duration of an exchange and the resulting compute utilization.
 //!
-//! A slot's blobs share the lines; its end is a number of ways through the network later. A peer trains on for
-//! `tau + max_overrun` steps without the certificate (a slot and more where the window is 2), and contributes to
-//! a slot once it is open. That is played for some periods, as `driftless-sim table streaming-diloco-4` does
-//! for the paper's methods, and what part of the time was training is the utilization.
-//! Not counted: candidate states and encodings, which take the processor's time.
+//! A slot's blobs share the links, and the slot ends several one-way latencies after they arrive. A peer
+//! keeps training for `tau + max_overrun` steps without the certificate (for a slot or more if the
+//! window is 2), and contributes to a slot once it is open. This is simulated for some periods, as
+//! `driftless-sim table streaming-diloco-4` does for the paper's methods; the utilization is the
+//! fraction of the time spent training. The CPU time for candidate states and encoding is not counted.
 
 use super::control::Words;
 use super::deliveries::Deliveries;
@@ -13,27 +13,28 @@ use crate::agreed::manifest::Manifest;
 use crate::basics::rate::Rate;
 use crate::method::Method;
 
-/// Bytes on the wire for one of a blob: QUIC's framing and acknowledgements (1.023, measured), and the hash
-/// tree's 64 bytes for every 16 KiB (1.004).
+/// Bytes on the wire per byte of a blob: QUIC's framing and acknowledgements (1.023, measured), and the
+/// hash tree's 64 bytes for every 16 KiB (1.004).
 pub(super) const WIRE: f64 = 1.027;
 
-/// Bytes that a line carries for one of those: the headers of UDP, IP and Ethernet, 42 bytes for a packet of 1,200
-/// in the mean (1.035, measured by `driftless-throttled`). A process does not count them, nor does a cap of its own.
+/// The overhead of UDP, IP and Ethernet headers: 42 bytes per packet of 1,200 on average (1.035,
+/// measured by `driftless-throttled`). A process's own counters and bandwidth limits do not include it.
 const HEADERS: f64 = 1.035;
 
-/// Bytes that are sent for one that arrives on a line which is always full: what its queue has no place for is sent again
-/// (1.035, measured by `driftless-throttled`).
+/// The retransmission overhead on a saturated link, whose queue drops packets (1.035, measured by
+/// `driftless-throttled`).
 const SENT_AGAIN: f64 = 1.035;
 
-/// Of its rate a line carries this much while all send to all: a sender whose packets wait at one receiver's line has
-/// less for the others (0.92 to 0.94 for whole updates, 0.90 for fragments, measured by `driftless-throttled`).
+/// The fraction of its bandwidth that a link achieves in an all-to-all exchange, where a sender that is
+/// queued at one receiver has less left for the others (0.92 to 0.94 for whole updates, 0.90 for
+/// fragments, measured by `driftless-throttled`).
 const CARRIED: f64 = 0.92;
 
-/// Bytes that a full line would have carried in the time that it takes for one of a blob.
+/// The link capacity, in bytes, that one byte of a blob uses up.
 pub const ON_A_LINE: f64 = WIRE * HEADERS * SENT_AGAIN / CARRIED;
 
-/// Ways between two peers from a contribution to its certificate among voters: a push is offered, accepted, given
-/// and acknowledged; then it is announced.
+/// One-way trips from a contribution to its announcement: a push is offered, accepted, sent and
+/// acknowledged, and then announced.
 const PUSH_AND_ANNOUNCE: f64 = 5.0;
 /// A request and its answer.
 const FETCH: f64 = 2.0;
@@ -42,24 +43,25 @@ const VOTES: f64 = 3.0;
 /// The block.
 const BLOCK: f64 = 1.0;
 
-/// Periods that are played, and how many of them do not count because they are the beginning.
+/// The number of simulated periods, and how many of them are discarded as warm-up.
 const PERIODS: u32 = 24;
 const BEGINNING: u32 = 4;
 
 /// A session's times, in seconds.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Pace {
-    /// From a contribution to the largest stream until its certificate is used: of it the blobs, ...
+    /// The time to transfer the blobs of a slot of the largest stream.
     pub transfer: f64,
-    /// ... and with everything that is said.
+    /// The time from a contribution to that stream until its certificate is used, including all
+    /// messages.
     pub exchange: f64,
-    /// For so long a contributor trains on without that.
+    /// How long a contributor keeps training without the certificate.
     pub covered: f64,
     /// Between two contributions to a stream.
     pub period: f64,
-    /// Share of the time that a drawn contributor trains.
+    /// The fraction of the time that a selected contributor trains.
     pub utilization: f64,
-    /// Tokens counted in a second, all contributors together.
+    /// Tokens counted per second, across all contributors.
     pub tokens_per_second: f64,
     /// Until the tokens are counted.
     pub seconds: f64,
@@ -68,15 +70,15 @@ pub struct Pace {
 /// One exchange.
 #[derive(Clone, Copy, PartialEq, Debug)]
 struct Exchange {
-    /// For so long the busiest line carries nothing of the next one.
+    /// How long the busiest link is occupied.
     line: f64,
-    /// Until all contributors have all blobs, ...
+    /// The time until all contributors have all blobs.
     transfer: f64,
-    /// ... and the certificate.
+    /// The time until they also have the certificate.
     whole: f64,
 }
 
-/// Steps that a peer trains on after a contribution, without its certificate.
+/// The steps that a peer keeps training after a contribution, without its certificate.
 fn covered(method: &Method, steps: u32) -> u64 {
     let allowed = u64::from(method.tau()) + u64::from(method.overrun_steps());
     // With a window of 2 the next slot is trained while this one is decided.
@@ -115,14 +117,15 @@ pub(super) fn pace(
     }
 }
 
-/// Seconds between two steps. Where every step has a list, a peer waits for it, if it may not be so far ahead.
+/// Seconds between two steps. With a one-byte method, a peer waits for each step's list once it is too
+/// far ahead.
 fn stride(manifest: &Manifest, around: &Circumstances, words: &ByRole<Words>, step: f64, steps: u32) -> f64 {
     let Some(method) = manifest.method.one_byte().filter(|_| around.peers.count() > 1) else { return step };
     let line = Role::ALL.into_iter().filter(|role| around.peers.with_role(*role) > 0).map(|role| {
         let (said, line) = (words.of(role), around.lines.of(role));
         (through(said.sent, line.up)).max(through(said.received, line.down)) / f64::from(steps)
     });
-    // A list waits for whoever measures others' samples again.
+    // A list waits for the voters that audit other members' samples.
     let others = around.peers.contributors.min(u32::from(manifest.max_contributors)).saturating_sub(1);
     let step = step * (1.0 + f64::from(method.audit) * f64::from(others));
     let there_and_back = 2.0 * around.latency.0 as f64 / 1e6;
@@ -131,7 +134,7 @@ fn stride(manifest: &Manifest, around: &Circumstances, words: &ByRole<Words>, st
     step.max((step + there_and_back + line) / f64::from(method.staleness + 1)).max(line)
 }
 
-/// Seconds that so many bytes take.
+/// Seconds to transfer `bytes` at `rate`.
 fn through(bytes: f64, rate: Rate) -> f64 {
     rate.limit().map_or(0.0, |limit| bytes / limit as f64)
 }
@@ -149,13 +152,13 @@ fn exchange(around: &Circumstances, blob: f64, deliveries: &Deliveries, words: &
         let up = through(one.sent * blob + said.sent, line.up);
         up.max(through(one.received * blob + said.received, line.down))
     });
-    // First what voters need: pushes, and the mirrors' service; ...
+    // First the transfers that voters need: the pushes, and the fetches from mirrors.
     let first = slowest(&|role, line| {
         let one = deliveries.per_peer.of(role);
         let down = if role == Role::Voter { one.received } else { one.pushed };
         through(one.sent_first * blob, line.up).max(through(down * blob, line.down))
     });
-    // ... then, where others wait for it too, what they fetch from its authors.
+    // Then, if non-voting contributors wait too, their fetches from the authors.
     let others = peers.with_role(Role::Contributor) > 0;
     let second = slowest(&|role, line| {
         let one = deliveries.per_peer.of(role);
@@ -177,12 +180,12 @@ fn exchange(around: &Circumstances, blob: f64, deliveries: &Deliveries, words: &
 struct Flight {
     stream: usize,
     ordinal: u32,
-    /// The step that is not gone past without it.
+    /// The step at which training pauses until it arrives.
     limit: u64,
     ready: f64,
 }
 
-/// The share of the time in which one peer trains whose steps take so long.
+/// Simulates one peer and returns the fraction of the time that it trains.
 fn play(method: &Method, step_time: f64, exchanges: &[Exchange]) -> f64 {
     let steps = method.period();
     let schedule = method.schedule();
@@ -199,7 +202,7 @@ fn play(method: &Method, step_time: f64, exchanges: &[Exchange]) -> f64 {
         if ordinal == BEGINNING && counted_from.is_none() {
             counted_from = Some((now, step));
         }
-        // Training goes past no limit without the certificate; ...
+        // Training cannot pass a limit without the certificate.
         flights.sort_by_key(|flight| flight.limit);
         while let Some(flight) = flights.first().filter(|flight| flight.limit < due) {
             now += flight.limit.saturating_sub(step) as f64 * step_time;
@@ -208,7 +211,7 @@ fn play(method: &Method, step_time: f64, exchanges: &[Exchange]) -> f64 {
         }
         now += (due - step) as f64 * step_time;
         step = due;
-        // ... and a slot opens once one before it closed.
+        // A slot opens once an earlier one has closed.
         let stream = usize::from(stream);
         let open = |flight: &Flight| flight.stream != stream || flight.ordinal + method.window() > ordinal;
         for closed in flights.extract_if(.., |flight| !open(flight)) {

@@ -56,7 +56,7 @@ fn lines_without_limits_leave_training_alone_and_slow_ones_take_their_time() {
         let manifest = manifest("gpt:small", name);
         let still = Circumstances { latency: Span::ZERO, ..unlimited(8) };
         assert!((plan(&manifest, &still).pace.utilization - 1.0).abs() < 1e-9, "{name}");
-        // The line alone takes longer than the steps of a period.
+        // The transfer alone takes longer than the steps of a period.
         let slow = around(Peers::all_voting(8), mbit(1), mbit(1));
         let plan = plan(&manifest, &slow);
         let bytes: u64 = plan.blobs.iter().sum();
@@ -88,7 +88,7 @@ fn steps_wait_for_their_lists() {
     }
 }
 
-/// One stream, so that what is waited for can be said by hand.
+/// One stream, so that the waiting time can be computed by hand.
 #[test]
 fn what_is_not_covered_is_waited_for() {
     let mut manifest = manifest("gpt:small", MethodName::StreamingDiLoCo);
@@ -144,7 +144,7 @@ fn what_does_not_fit_says_so_in_numbers_and_names_what_does() {
     let text = found[1].to_string();
     assert!(text.contains("63 contributions of") && text.contains("125.0 kB/s"), "{text}");
 
-    // By itself the slowest line is a matter of bytes, and SparseLoCo has few.
+    // The minimum bandwidth check depends only on bytes, and SparseLoCo sends few.
     let around = unlimited(16);
     let near = |limits| nearest(&manifest, Some(MethodName::StreamingDiLoCo), &around, limits);
     assert_eq!(near(Limits::default()), Some(Nearest::Method(MethodName::SparseLoCo)));
@@ -160,7 +160,8 @@ fn what_is_known_of_every_members_gradient_has_to_fit_into_memory() {
     let limits = |memory| Limits { memory: Some(memory), disk: None };
     let plan = plan(&manifest, &around);
     let found = misfits(&manifest, &around, limits(16_000_000_000), &plan);
-    // Nor has the slowest line four whole gradients, which come first, within a slot.
+    // At the minimum bandwidth, the four uncompressed first gradients do not arrive within a slot
+    // either.
     let dense = 4 * manifest.model.parameters();
     let [Misfit::Memory { needed, .. }, Misfit::Slot { blob, .. }] = &found[..] else { panic!("{found:?}") };
     assert_eq!(*blob, dense);

@@ -1,4 +1,5 @@
-//! Bytes on the wire and on disk: bincode 2, canonical, bounded before anything is allocated.
+//! The binary encoding used on the wire and on disk: canonical bincode 2, with lengths checked before
+//! anything is allocated.
 //!
 //! `docs/wire-format.md` describes the layout; the golden tests beside the messages pin it.
 
@@ -26,7 +27,7 @@ pub enum WireError {
     Malformed {
         /// The kind of message.
         what: &'static str,
-        /// What the decoder said.
+        /// The decoder's error.
         reason: String,
     },
     /// The value decodes, but from other bytes than its canonical encoding.
@@ -50,7 +51,7 @@ pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
     bincode::encode_to_vec(value, config::standard()).expect("encoding into memory does not fail")
 }
 
-/// The encoding of a value and bytes behind it, where these are the largest thing in memory: they are not copied.
+/// Encodes a value in front of `bytes`, reusing their buffer because they may be very large.
 pub fn encode_before<T: Encode>(value: T, mut bytes: Vec<u8>) -> Vec<u8> {
     let mut front = encode(&value);
     drop(value);
@@ -68,10 +69,12 @@ pub fn encode_before<T: Encode>(value: T, mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// Bytes of the largest value that is decoded whole: a listing of pages or a chain's reply.
+/// The size limit of any value that is decoded in one piece, such as a list of pages or a reply with
+/// blocks.
 pub const HARD_LIMIT: usize = 16 << 20;
 
-/// Decodes local bytes of up to `limit` that a hash vouches for: no canonical check, no second copy.
+/// Decodes local bytes of up to `limit` that were already verified by a hash, without the canonical
+/// check and its second copy.
 ///
 /// # Errors
 /// Bytes that are too long, malformed, or followed by others.
@@ -105,10 +108,9 @@ pub fn decode<T: Decode<()> + Encode>(
 
 /// Decodes the value at the front of `bytes`; returns how many it took.
 ///
-/// The decoder reserves a collection's memory before it reads the collection, so a hostile length
-/// must be refused by the decoder's own limit, a number fixed at compile time: the memory of all
-/// collections of a value together is at most 16 times (values in memory are larger than on the
-/// wire) the upper end of the bytes' size class.
+/// The decoder allocates a collection before reading it, so a malicious length must be stopped by the
+/// decoder's own limit, which is a compile-time constant. The limit on all collections of a value is 16
+/// times the upper end of the input's size class, since values are larger in memory than on the wire.
 fn decode_front<T: Decode<()>>(bytes: &[u8]) -> Result<(T, usize), bincode::error::DecodeError> {
     const KIB: usize = 1 << 10;
     const MIB: usize = 1 << 20;

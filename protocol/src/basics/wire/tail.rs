@@ -1,4 +1,5 @@
-//! What a page has at its end in some sessions only, so that the bytes of all others stay what they were.
+//! An optional trailing field, which lets a page gain data in some sessions while its encoding stays the
+//! same in all others.
 
 use std::ops::{Deref, DerefMut};
 
@@ -7,7 +8,8 @@ use bincode::de::{BorrowDecode, BorrowDecoder, Decode, Decoder};
 use bincode::enc::{Encode, Encoder};
 use bincode::error::{DecodeError, EncodeError};
 
-/// A value or nothing, not even a byte that says so. It may only be the last field of what is encoded.
+/// An optional value that takes no bytes when absent, not even a tag. It must be the last field that is
+/// encoded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Tail<T>(pub Option<T>);
 

@@ -1,4 +1,4 @@
-//! Numbers of a few bits, one after another, lowest bits first.
+//! Bit packing of small integers, lowest bits first.
 
 /// Bytes of `count` numbers.
 pub(super) fn packed_len(count: usize, bits: u32) -> usize {

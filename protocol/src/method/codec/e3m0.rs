@@ -1,22 +1,22 @@
-//! E3M0: one sign bit and a three-bit exponent, no mantissa.
+//! E3M0 quantization: a 4-bit float with one sign bit and a three-bit exponent, no mantissa.
 //!
-//! - Source: Douillard et al. 2025, "Streaming DiLoCo with overlapping communication", arXiv
-//!   2501.18512, section 3.3 names the format; the paper gives no layout, this one is ours.
-//! - Contract: a value becomes the nearest (in the logarithm) of 0 and `2^(L-7) * scale`,
-//!   L = 1..=7, with its sign. NaN and infinities are refused. Idempotent, bit for bit.
+//! - Source: Douillard et al. 2025, "Streaming DiLoCo with overlapping communication", arXiv 2501.18512,
+//!   section 3.3 names the format; the paper gives no layout, this one is ours.
+//! - Contract: a value becomes the nearest (in the logarithm) of 0 and `2^(L-7) * scale`, L = 1..=7,
+//!   with its sign. NaN and infinities are refused. Idempotent, bit for bit.
 //! - Size: 4.125 bits per value.
-//! - Layout: blocks of 256 values. Each block is one f32 little-endian `scale` (its largest
-//!   magnitude), then 128 bytes of nibbles, low nibble first; nibble = `sign << 3 | L`, L = 0 is
-//!   zero (nibble 8 too: a negative value too small to keep). A short last block has ceil(n/2)
-//!   nibble bytes; an unused last nibble is 0.
+//! - Layout: blocks of 256 values. Each block is one f32 little-endian `scale` (its largest magnitude),
+//!   then 128 bytes of nibbles, low nibble first; nibble = `sign << 3 | L`, L = 0 is zero (nibble 8 too:
+//!   a negative value too small to keep). A short last block has ceil(n/2) nibble bytes; an unused last
+//!   nibble is 0.
 //!
-//! Rounding is `L = clamp(round(log2(|x| / scale)) + 7, 0, 7)` without a logarithm: L is the
-//! number of thresholds `2^(k - 7.5) * scale`, k = 1..=7, that |x| reaches. The thresholds are
-//! one f32 product `0.70710677 * scale` times exact powers of two, so they are the same
-//! everywhere. Ties: |x| equal to a threshold goes up.
+//! Rounding is `L = clamp(round(log2(|x| / scale)) + 7, 0, 7)` without a logarithm: L is the number of
+//! thresholds `2^(k - 7.5) * scale`, k = 1..=7, that |x| reaches. The thresholds are one f32 product
+//! `0.70710677 * scale` times exact powers of two, so they are the same everywhere. Ties: |x| equal to a
+//! threshold goes up.
 //!
-//! A block whose largest magnitude is below 2^-119 is encoded as zeros: below it the powers of
-//! two would leave the normal numbers and the products would round.
+//! A block whose largest magnitude is below 2^-119 is encoded as zeros: below it the powers of two would
+//! leave the normal numbers and the products would round.
 
 use super::{BLOCK, CodecError, largest_magnitude};
 

@@ -1,4 +1,4 @@
-//! The exact codec: values as they are.
+//! The uncompressed f32 codec.
 //!
 //! - Contract: lossless for finite values; NaN and infinities are refused in both directions.
 //! - Size: 4 bytes per value.

@@ -1,47 +1,49 @@
-//! The largest magnitudes of a chunk: where they lie, ascending, of equal ones the first.
+//! Top-k selection: finds the indices of a chunk's largest magnitudes, in ascending order. Ties go to
+//! the lower index.
 //!
-//! As integers, magnitudes order like the numbers. So what is looked for is a least magnitude: of a chunk that fits
-//! the cache by bisection, whose step is to count in one pass without branches; of more values among those few that lie
-//! between two magnitudes of a sample.
+//! The bit patterns of magnitudes sort like their values, so the search is for an integer threshold. For
+//! a chunk that fits in the cache it is found by bisection, where each step is one branch-free counting
+//! pass. For a larger chunk, a sample first narrows the search to the few values between two magnitudes.
 
-/// The bits of infinity: greater ones are of what is not a number.
+/// The bits of infinity. Greater bit patterns are NaN.
 const INFINITE: u32 = 0x7f80_0000;
-/// Chunks of more values are not counted over and over.
+/// Larger chunks are sampled first instead of being counted repeatedly.
 const CACHED: usize = 1 << 16;
-/// How many of them say where the bound lies, and within how many standard deviations of what they say.
+/// The size of the sample that estimates the threshold, and the estimate's margin in standard
+/// deviations.
 const SAMPLE: usize = 1 << 15;
 const DEVIATIONS: f64 = 5.0;
-/// Values that are looked at together where few are wanted: most rows have none of those.
+/// Values tested together when few are kept, so that most groups can be skipped.
 const ROW: usize = 16;
-/// Where bisection first looks beside what was right for the chunk before: a sixty-fourth of an octave.
+/// The distance from the previous chunk's threshold at which bisection starts: 1/64 of an octave.
 const NEAR: u32 = 1 << 17;
 
 fn magnitude(value: f32) -> u32 {
     value.to_bits() & 0x7fff_ffff
 }
 
-/// What is kept.
+/// The threshold that decides which values are kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Bound {
-    /// Everything larger than this.
+    /// All larger magnitudes are kept.
     least: u32,
-    /// Of those that are just as large the first so many; all of them if not said.
+    /// How many of the magnitudes equal to the threshold are kept; `None` keeps all.
     equal: Option<usize>,
 }
 
-/// Chooses from one chunk after another, with room that is used again.
+/// Selects from one chunk after another, reusing its buffers.
 #[derive(Default)]
 pub(super) struct Largest {
     sample: Vec<u32>,
-    /// Magnitudes among which the bound is.
+    /// The candidate magnitudes for the threshold.
     edge: Vec<u32>,
-    /// The last bound: chunks of one tensor are alike.
+    /// The previous threshold, which is a good guess because chunks of one tensor are similar.
     last: u32,
 }
 
 impl Largest {
-    /// Writes the places of as many of `chunk`'s largest as there is room for, and their values, little-endian.
-    /// Returns whether all of it is finite; if not, what was written means nothing.
+    /// Fills `places` and `kept` with the indices and values, little-endian, of the largest magnitudes
+    /// in `chunk`. Returns whether all of `chunk` is finite; if not, the output is meaningless.
     pub(super) fn choose(&mut self, chunk: &[f32], places: &mut [[u8; 4]], kept: &mut [[u8; 4]]) -> bool {
         let largest = magnitude(super::largest_magnitude(chunk));
         let count = places.len();
@@ -62,7 +64,8 @@ impl Largest {
         true
     }
 
-    /// The bound for `count` of `chunk`, which are some and not all; none if the sample misled.
+    /// The threshold that keeps `count` values, where `0 < count < chunk.len()`. `None` if the sample's
+    /// estimate was wrong.
     fn between(&mut self, chunk: &[f32], count: usize) -> Option<Bound> {
         let (low, high) = self.ask_sample(chunk, count);
         self.edge.clear();
@@ -86,7 +89,7 @@ impl Largest {
         Some(Bound { least, equal: (more - above < equal).then_some(more - above) })
     }
 
-    /// Two magnitudes between which the `count`-th largest of `chunk` lies, by all odds.
+    /// Two magnitudes between which the `count`-th largest of `chunk` lies with high probability.
     fn ask_sample(&mut self, chunk: &[f32], count: usize) -> (u32, u32) {
         self.sample.clear();
         let step = (chunk.len() / SAMPLE).max(1);
@@ -98,16 +101,17 @@ impl Largest {
         let (low, high) = (below.saturating_sub(margin), (below + margin).min(all - 1));
         let (_, low, rest) = self.sample.select_nth_unstable(low);
         let low = *low;
-        // Of the rest, if there is one, the place of the other moves up.
+        // The second rank is relative to the remaining values, if there are any.
         let skipped = all - rest.len();
         let high = high.checked_sub(skipped).map_or(low, |high| *rest.select_nth_unstable(high).1);
         (low, high)
     }
 }
 
-/// The bound for `count` of `chunk`, which are some and not all; the search begins `near`.
+/// The threshold that keeps `count` values, where `0 < count < chunk.len()`. The search starts at
+/// `near`.
 fn bisect(chunk: &[f32], count: usize, largest: u32, near: u32) -> Bound {
-    // More than `count` are as large as `low`, and fewer as `high`, if it is looked at: so many.
+    // More than `count` values reach `low`, and fewer reach `high`: `of_high` of them.
     let (mut low, mut high, mut of_high) = (0, largest + 1, 0);
     let (mut next, mut step) = (near, NEAR);
     while high - low > 1 {
@@ -133,15 +137,15 @@ fn bisect(chunk: &[f32], count: usize, largest: u32, near: u32) -> Bound {
     Bound { least: low, equal: Some(count - of_high) }
 }
 
-/// How many are at least as large.
+/// The number of magnitudes that are at least `least`.
 #[inline]
 fn as_large(chunk: &[f32], least: u32) -> usize {
-    // Signed, as every processor compares many at a time; a magnitude has no sign.
+    // Every CPU has SIMD comparisons of signed integers, and a magnitude has no sign bit.
     let least = least as i32;
     chunk.iter().map(|value| u32::from(magnitude(*value) as i32 >= least)).sum::<u32>() as usize
 }
 
-/// The chosen so far.
+/// The values selected so far.
 struct Taken<'a> {
     places: &'a mut [[u8; 4]],
     kept: &'a mut [[u8; 4]],
@@ -149,7 +153,7 @@ struct Taken<'a> {
 }
 
 impl Taken<'_> {
-    /// Written always, and kept where the next one does not take its place.
+    /// Branch-free: always writes, and the next write overwrites the value unless it is kept.
     fn offer(&mut self, place: usize, value: f32, keep: bool) {
         if let (Some(at), Some(kept)) = (self.places.get_mut(self.count), self.kept.get_mut(self.count)) {
             (*at, *kept) = ((place as u32).to_le_bytes(), value.to_le_bytes());
@@ -188,7 +192,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// As it is said: sorted by magnitude, and of equal ones the first.
+    /// The specification: sort by magnitude, with ties going to the lower index.
     fn sorted(chunk: &[f32], count: usize) -> Vec<u32> {
         let mut places: Vec<u32> = (0..chunk.len() as u32).collect();
         places.sort_by_key(|place| std::cmp::Reverse(magnitude(chunk[*place as usize])));
@@ -197,7 +201,7 @@ mod tests {
         places
     }
 
-    /// The places, after a look at the values.
+    /// The selected indices, after checking that the values match them.
     fn chosen(largest: &mut Largest, chunk: &[f32], count: usize) -> Option<Vec<u32>> {
         let (mut places, mut kept) = (vec![[0; 4]; count], vec![[0; 4]; count]);
         let finite = largest.choose(chunk, &mut places, &mut kept);
@@ -238,7 +242,7 @@ mod tests {
         for value in [f32::NAN, f32::INFINITY, f32::NEG_INFINITY] {
             assert_eq!(choose(&[1.0, value], 1), None);
         }
-        // A magnitude of 0 is one like others.
+        // A magnitude of 0 is not special.
         assert_eq!(choose(&[0.0, -0.0, 0.0], 2), Some(vec![0, 1]));
         assert_eq!(choose(&vec![1.0; CACHED + 3], 2), Some(vec![0, 1]));
     }

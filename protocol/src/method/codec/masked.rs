@@ -1,13 +1,14 @@
-//! Whole numbers, so that masks can be added to them that cancel in a sum.
+//! The fixed-point codec of secure aggregation: integers, so that masks cancel exactly in a sum.
 //!
-//! - Contract: rounded to the nearest multiple of 2^-24, and cut to 1024; NaN and infinities are refused.
+//! - Contract: rounded to the nearest multiple of 2^-24, and clamped to 1024; NaN and infinities are
+//!   refused.
 //! - Size: 8 bytes per value, little-endian, in two's complement: sums wrap around, and so do masks.
 //! - Source: fixed-point encodings of secure aggregation (`masking`).
 
 use super::{BLOCK, CodecError};
 
 pub(super) const BLOCK_BYTES: usize = 8 * BLOCK;
-/// Steps in 1. Ten values of 1024, each with a weight of 2^24, stay below 2^63.
+/// The fixed-point scale. Ten values of 1024, each with a weight of 2^24, stay below 2^63.
 const STEPS: f64 = (1 << 24) as f64;
 const LARGEST: f32 = 1024.0;
 
@@ -30,7 +31,7 @@ pub(super) fn decode_block(bytes: &[u8], out: &mut [f32]) {
     }
 }
 
-/// What values of so much weight together have on average, by their sum.
+/// The weighted mean, given the fixed-point sum and the total weight.
 pub(crate) fn mean(sum: i64, weight: u64) -> f32 {
     (sum as f64 / (STEPS * weight as f64)) as f32
 }

@@ -1,9 +1,10 @@
-//! How a contribution's values become bytes: one file per codec, a closed enum over them.
+//! Codecs, which compress updates by quantization and sparsification. Each has its own file, and
+//! [`Codec`] dispatches to them.
 //!
-//! A blob is the codec's payload and nothing else: codec and number of values follow from the
-//! manifest and the slot. Decoding is exact, so all peers decode a blob to the same bits, and it
-//! reads any bytes without panicking. Every codec is idempotent:
-//! `decode(encode(decode(encode(x)))) == decode(encode(x))`, bit for bit.
+//! A blob is the codec's payload and nothing else: codec and number of values follow from the manifest
+//! and the slot. Decoding is exact, so all peers decode a blob to the same bits, and it reads any bytes
+//! without panicking. Every codec is idempotent: `decode(encode(decode(encode(x)))) ==
+//! decode(encode(x))`, bit for bit.
 //!
 //! | codec | name | bits per value | contract |
 //! |---|---|---|---|
@@ -17,8 +18,7 @@
 //! | [`RandK`](Codec::RandK) | `rand-64/4096` | 32 k/n | contraction in the mean |
 //! | [`Masked`](Codec::Masked) | `masked` | 64 | steps of 2^-24; what is sent is the sum with masks ([`crate::method::masking`]) |
 //!
-//! Those that keep a part of the values only make sense where what they leave out is sent later: with
-//! error feedback.
+//! Sparse codecs are only useful with error feedback, which sends the dropped values later.
 
 mod bits;
 mod e3m0;
@@ -53,22 +53,22 @@ pub enum Codec {
     F32,
     /// Sign and a power of two in 4 bits, with one scale per 256 values.
     E3M0,
-    /// Whole numbers with stochastic rounding, with one step per 256 values.
+    /// Uniform integer quantization with stochastic rounding, with one step size per 256 values.
     Uniform {
-        /// Bits of each, 2 to 8.
+        /// Bits per value, 2 to 8.
         bits: u8,
     },
-    /// One of four means of a chunk.
+    /// 2-bit quantization to one of four bin means per chunk.
     Statistical,
     /// The sign, times the mean magnitude of 256 values.
     Sign,
-    /// The largest magnitudes.
+    /// Top-k sparsification.
     TopK(TopK),
-    /// Values at random places.
+    /// Rand-k sparsification.
     RandK(RandK),
-    /// Whole numbers under masks that cancel in the sum of all contributions.
+    /// Fixed-point integers with masks that cancel in the sum of all contributions.
     Masked,
-    /// The signs of the largest, at entropy-coded places.
+    /// The signs of the largest values, with entropy-coded indices.
     Ternary(Ternary),
 }
 
@@ -104,7 +104,7 @@ pub enum CodecError {
     /// Bits past the last value are set.
     #[error("the padding bits after the last value are not zero")]
     Padding,
-    /// The places of kept values are not ones that an encoder writes.
+    /// The indices of the kept values are not ascending or are out of range.
     #[error("chunk {chunk}: the indices are not ascending or are out of range")]
     Places {
         /// Which chunk.
@@ -122,7 +122,7 @@ impl CodecError {
 
 /// The largest magnitude, or something that is not finite if any value is.
 fn largest_magnitude(block: &[f32]) -> f32 {
-    // As integers, magnitudes order like the numbers, and NaN comes after infinity.
+    // The bit patterns of magnitudes sort like their values, and NaN comes after infinity.
     let bits = block.iter().fold(0, |largest: u32, value| largest.max(value.to_bits() & 0x7fff_ffff));
     f32::from_bits(bits)
 }
@@ -143,8 +143,8 @@ impl Codec {
         }
     }
 
-    /// Appends the encoding of `values` to `out`; what is random in it follows from `key`. On an error
-    /// `out` is as it was.
+    /// Appends the encoding of `values` to `out`. `key` seeds any randomness. On an error `out` is
+    /// unchanged.
     pub fn encode(&self, values: &[f32], key: u64, out: &mut Vec<u8>) -> Result<(), CodecError> {
         match self {
             Codec::F32 => f32::encode(values, out),
@@ -174,23 +174,24 @@ impl Codec {
             Codec::TopK(top) => top.check(bytes, values),
             Codec::RandK(random) => random.check(bytes),
             Codec::Ternary(ternary) => ternary.read(bytes, values, |_, _| {}),
-            // Every number is one.
+            // Every bit pattern is valid.
             Codec::Masked => Ok(()),
         }
     }
 
-    /// Whether values are left out that have to be sent later.
+    /// Whether the codec drops values and so needs error feedback.
     pub fn wants_error_feedback(&self) -> bool {
         matches!(self, Codec::Sign | Codec::TopK(_) | Codec::RandK(_) | Codec::Ternary(_))
     }
 
-    /// Whether what is left out is never longer than what was to be sent, on average where places are random.
+    /// Whether the compression error is never larger in norm than the input (in expectation, for random
+    /// indices).
     pub fn is_contraction(&self) -> bool {
         !matches!(self, Codec::Uniform { .. })
     }
 
-    /// The share of the square of what is to be sent that is sent at least (alpha), where it is known: a chunk
-    /// that is shorter is not sent worse.
+    /// The contraction factor alpha, if known: the smallest fraction of the input's squared norm that is
+    /// preserved. It also holds for a shorter last chunk.
     pub fn contraction(&self) -> Option<f64> {
         match self {
             Codec::F32 => Some(1.0),
@@ -285,7 +286,7 @@ impl Codec {
         chunk.into_iter().for_each(|bytes| self.decode_chunk(bytes, out));
     }
 
-    /// A full chunk of a codec that sends every value.
+    /// The size of a full chunk, for a dense codec.
     fn dense(&self) -> Option<Chunk> {
         let (values, bytes) = match self {
             Codec::F32 => (BLOCK, f32::BLOCK_BYTES),
@@ -312,12 +313,12 @@ impl Codec {
         }
     }
 
-    /// Visits what a codec sends that leaves values out, with their indices, ascending.
+    /// Visits the values that a sparse codec keeps, with their indices, in ascending order.
     fn for_each_kept(&self, bytes: &[u8], values: usize, visit: impl FnMut(usize, f32)) {
         match self {
             Codec::TopK(top) => top.for_each_kept(bytes, values, visit),
             Codec::RandK(random) => random.for_each_kept(bytes, values, visit),
-            // It was checked.
+            // The payload was already checked.
             Codec::Ternary(ternary) => ternary.read(bytes, values, visit).unwrap_or(()),
             Codec::F32
             | Codec::E3M0

@@ -1,11 +1,11 @@
-//! Codecs as manifests and commands name them.
+//! Parses and prints codec names, as used in manifests and on the command line.
 
 use std::fmt;
 use std::str::FromStr;
 
 use super::{Codec, RandK, Ternary, TopK};
 
-/// A name that no codec has.
+/// An unknown codec name.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "unknown codec {0:?}: use f32, e3m0, int2 to int8, sign, stat2, top-K/N with N from 2 to 65536 \
@@ -46,7 +46,7 @@ impl FromStr for Codec {
             "masked" => Some(Codec::Masked),
             _ => numbered(text),
         };
-        // One name for each: no leading zeros, no signs.
+        // Each codec has exactly one name, without leading zeros or signs.
         codec.filter(|codec| codec.to_string() == text).ok_or_else(|| UnknownCodec(text.into()))
     }
 }
@@ -84,7 +84,7 @@ fn fraction(text: &str) -> Option<(u32, u32)> {
 }
 
 impl Codec {
-    /// Whether its numbers are within bounds: a manifest that came in bytes may say anything.
+    /// Whether the codec's parameters are within bounds. A decoded manifest may contain any values.
     pub fn is_possible(&self) -> bool {
         let part = |keep: u32, of: u32| (1..of).contains(&keep) && of <= TopK::MAX_CHUNK;
         match self {

@@ -1,8 +1,8 @@
-//! The counter generator behind stochastic rounding and random choices: a word is a function of a
-//! key and its place, so that it does not matter who asks for which word when.
+//! The counter-based random number generator for stochastic rounding and rand-k. Each word is a function
+//! of a key and an index, so the order of evaluation does not matter.
 //!
-//! Integers only. The mixing constants are those of splitmix64 (Steele et al. 2014) and of
-//! lowbias32 (Wellons 2018, public domain).
+//! Integers only. The mixing constants are those of splitmix64 (Steele et al. 2014) and of lowbias32
+//! (Wellons 2018, public domain).
 
 /// The words of one block.
 #[derive(Clone, Copy)]

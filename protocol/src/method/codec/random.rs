@@ -1,12 +1,13 @@
-//! Rand-k: values at places drawn from a key; the places are not sent.
+//! Rand-k sparsification: keeps values at indices sampled from a key, so that the indices need not be
+//! sent.
 //!
 //! - Source: Rand-K of Richtarik et al. 2024, arXiv 2402.10774, section 2; chunks and layout ours.
-//! - Contract: over the keys a contraction in the mean with alpha = k / n:
-//!   `E |C(x) - x|^2 = (1 - k/n) |x|^2`; times n / k it is unbiased. As it is, it wants error feedback.
+//! - Contract: over the keys a contraction in expectation with alpha = k / n:
+//!   `E |C(x) - x|^2 = (1 - k/n) |x|^2`; times n / k it is unbiased. Unscaled, it needs error feedback.
 //! - Size: 8 bytes, and 4 for each kept value: `k = ceil(n * keep / of)` of each chunk of n.
-//! - Layout: the key, u64 little-endian, then the kept values of all chunks of `of`, f32 little-endian, ascending by
-//!   place. Place i of a chunk is kept if `word(i) * (n - i) / 2^32 < k - kept so far`, with the words of
-//!   [`noise`](super::noise) under the key and the chunk's number.
+//! - Layout: the key, u64 little-endian, then the kept values of all chunks of `of`, f32 little-endian,
+//!   ascending by index. Index i of a chunk is kept if `word(i) * (n - i) / 2^32 < k - kept so far`,
+//!   with the words of [`noise`](super::noise) under the key and the chunk's number.
 
 use bincode::{Decode, Encode};
 
@@ -18,9 +19,9 @@ const KEY: usize = 8;
 /// How many values are kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct RandK {
-    /// So many,
+    /// The number of values kept per chunk.
     pub keep: u32,
-    /// of so many.
+    /// The number of values in a chunk.
     pub of: u32,
 }
 

@@ -1,13 +1,14 @@
-//! One bit per value: its sign, times the mean magnitude of its block.
+//! Sign quantization: one bit per value for its sign, times the mean magnitude of its block.
 //!
-//! - Source: scaled sign compression (Karimireddy et al. 2019, arXiv 1901.09847, section 4); blocks
-//!   and layout ours.
+//! - Source: scaled sign compression (Karimireddy et al. 2019, arXiv 1901.09847, section 4); blocks and
+//!   layout ours.
 //! - Contract: a contraction: `|C(x) - x|^2 = (1 - a) |x|^2` for each block of n values, with
-//!   `a = |x|_1^2 / (n |x|_2^2)`, at least 1/n (up to the rounding of the scale). Biased: it wants
-//!   error feedback.
+//!   `a = |x|_1^2 / (n |x|_2^2)`, at least 1/n (up to the rounding of the scale). Biased: it needs error
+//!   feedback.
 //! - Size: 1.125 bits per value.
-//! - Layout: blocks of 256 values. Each block is one f32 little-endian `scale`, then the sign bits, lowest
-//!   first, 1 for negative. A short last block has ceil(values / 8) bytes of them; unused bits are 0.
+//! - Layout: blocks of 256 values. Each block is one f32 little-endian `scale`, then the sign bits,
+//!   lowest first, 1 for negative. A short last block has ceil(values / 8) bytes of them; unused bits
+//!   are 0.
 
 use super::{BLOCK, CodecError, largest_magnitude};
 

@@ -1,17 +1,17 @@
-//! Top-k: the largest magnitudes of each chunk, with their places.
+//! Top-k sparsification: keeps the largest magnitudes of each chunk, with their indices.
 //!
-//! - Source: Top-K of Richtarik et al. 2024, arXiv 2402.10774, section 2; chunks, 12-bit places and 2-bit
-//!   values of SparseLoCo, arXiv 2508.15706; layout ours.
+//! - Source: Top-K of Richtarik et al. 2024, arXiv 2402.10774, section 2; chunks, 12-bit indices and
+//!   2-bit values of SparseLoCo, arXiv 2508.15706; layout ours.
 //! - Contract: a contraction with alpha = k / n: `|C(x) - x|^2 <= (1 - k/n) |x|^2`, exact values. With
-//!   2-bit values the kept ones are those of [`statistical`]. Biased: it wants error feedback.
-//! - Size: for each chunk of n values `k = ceil(n * keep / of)` places of b bits, rounded up to bytes, and
-//!   k values of 4 bytes, or 8 + ceil(k / 4) bytes for all. 64 of 4096 in 2 bits: 96 + 8 + 16 = 120 bytes,
-//!   0.234375 bits per value.
-//! - Layout: chunks of `of` values, or one of all. Each chunk is the places of the kept values in it,
-//!   ascending, in b = ceil(log2(of)) bits (32 where one chunk is all), lowest bits first, unused bits 0; then
-//!   the values in that order, f32 little-endian or as a chunk of [`statistical`].
+//!   2-bit values the kept ones are those of [`statistical`]. Biased: it needs error feedback.
+//! - Size: for each chunk of n values `k = ceil(n * keep / of)` indices of b bits, rounded up to bytes,
+//!   and k values of 4 bytes, or 8 + ceil(k / 4) bytes for all. 64 of 4096 in 2 bits: 96 + 8 + 16 = 120
+//!   bytes, 0.234375 bits per value.
+//! - Layout: chunks of `of` values, or one of all. Each chunk is the indices of the kept values in it,
+//!   ascending, in b = ceil(log2(of)) bits (32 where one chunk is all), lowest bits first, unused bits
+//!   0; then the values in that order, f32 little-endian or as a chunk of [`statistical`].
 //!
-//! Of equal magnitudes the first is kept. Kept values of more than 4096 are quantized in parts of 4096.
+//! Ties go to the lower index. If more than 4096 values are kept, they are quantized in groups of 4096.
 
 use bincode::{Decode, Encode};
 
@@ -21,13 +21,13 @@ use super::{CodecError, bits, statistical};
 /// Which values are kept, and how they are written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct TopK {
-    /// So many,
+    /// The number of values kept per chunk.
     pub keep: u32,
-    /// of so many.
+    /// The number of values in a chunk.
     pub of: u32,
     /// Chosen among all values rather than in each chunk.
     pub whole: bool,
-    /// In 2 bits each.
+    /// Whether the kept values are quantized to 2 bits.
     pub statistical: bool,
 }
 
@@ -46,7 +46,7 @@ impl TopK {
         (kept as usize).min(values)
     }
 
-    /// Bits of a place.
+    /// Bits per index.
     fn place_bits(&self) -> u32 {
         if self.whole { 32 } else { self.of.next_power_of_two().trailing_zeros() }
     }
@@ -74,7 +74,7 @@ impl TopK {
         for (index, chunk) in values.chunks(size).enumerate() {
             let count = self.kept(chunk.len());
             let finite = if self.whole && !self.statistical {
-                // As they are written: what is that large is not copied.
+                // Select directly into the output, to avoid copying a large buffer.
                 let at = out.len();
                 out.resize(at + 8 * count, 0);
                 let (places, kept) = out[at..].split_at_mut(4 * count);
@@ -98,8 +98,8 @@ impl TopK {
         Ok(())
     }
 
-    /// Refuses places that do not ascend or lie outside, and values that are not finite; the length is
-    /// checked already.
+    /// Rejects indices that are not ascending or out of range, and values that are not finite. The
+    /// length is already checked.
     pub(super) fn check(&self, bytes: &[u8], values: usize) -> Result<(), CodecError> {
         let mut refused = Ok(());
         self.for_each_chunk(bytes, values, |part| {

@@ -1,12 +1,12 @@
-//! Two bits per value: which of four bins around the mean it lies in.
+//! Statistical 2-bit quantization: each value is assigned to one of four bins around the mean.
 //!
 //! - Source: the 2-bit statistical quantizer of MuLoCo (Therien et al. 2025, arXiv 2505.23725) and
 //!   SparseLoCo (arXiv 2508.15706); where they leave it open, this is ours: the bins are divided by
 //!   mean - 1.5 sigma, mean and mean + 1.5 sigma, so that four equal ones span mean +- 3 sigma and the
 //!   outer ones take what lies beyond.
 //! - Contract: a value becomes the mean of its bin, rounded to f16 (values of 65504 and more saturate,
-//!   those of an empty bin are 0). Up to that rounding a contraction:
-//!   `|C(x) - x|^2 <= |x|^2`, and the sum of a chunk's values is kept. Biased for each single value.
+//!   those of an empty bin are 0). Up to that rounding a contraction: `|C(x) - x|^2 <= |x|^2`, and the
+//!   sum of a chunk's values is kept. Biased for each single value.
 //! - Size: 2 + 64/4096 = 2.015625 bits per value.
 //! - Layout: chunks of 4096 values. Each chunk is the four bins' means, f16 little-endian, the lowest
 //!   bin first, then one 2-bit number of a bin per value, lowest bits first. A short last chunk has
@@ -22,7 +22,7 @@ pub(super) const CHUNK: usize = 4096;
 pub(super) const MEANS: usize = 8;
 pub(super) const CHUNK_BYTES: usize = MEANS + CHUNK / 4;
 
-/// Half a bin's distance from the mean, in sigmas.
+/// The distance of the outer bin edges from the mean, in standard deviations.
 const WIDTH: f64 = 1.5;
 
 pub(super) fn encoded_len(values: usize) -> u64 {
@@ -68,7 +68,7 @@ pub(super) fn encode_chunk(chunk: &[f32], out: &mut Vec<u8>) {
     }
 }
 
-/// What divides the bins.
+/// The edges between the bins.
 fn edges(chunk: &[f32]) -> [f32; 3] {
     let count = chunk.len() as f64;
     let mean = sum(chunk, |value| value) / count;

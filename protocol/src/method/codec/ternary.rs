@@ -1,12 +1,16 @@
-//! As many of the largest values as fit into a chunk's bytes: a sign each, one magnitude for all, entropy-coded places.
+//! Ternary sparsification: keeps as many of the largest values as fit into a chunk's byte budget, with
+//! one sign each, one shared magnitude, and entropy-coded indices.
 //!
-//! - Idea: below one bit a value, places are most of what top-k sends. The gaps between them are nearly geometric, for which a
-//!   Rice code is within a few percent of the entropy: 120 bytes hold twice as many values as `top-64/4096-stat2`.
-//! - Contract: a contraction. The magnitude is the mean of those kept, cut to bf16; fewer are kept where that leaves less out.
-//!   Biased: it wants error feedback.
-//! - Size: `bytes` for each 4096 values; a short last chunk has its share, rounded up, and 4 more, but no more than that.
-//! - Layout: the magnitude, bf16 little-endian; then for each kept value, lowest bits first, with g the values left out before
-//!   it: `g >> r` zeros, a one, the lowest r bits of g, and 1 if it is negative. Zeros fill the chunk. r is [`Ternary::rice`].
+//! - Idea: below one bit per value, indices are most of what top-k sends. The gaps between them are
+//!   nearly geometric, for which a Rice code is within a few percent of the entropy: 120 bytes hold
+//!   twice as many values as `top-64/4096-stat2`.
+//! - Contract: a contraction. The magnitude is the mean of those kept, truncated to bf16; fewer values
+//!   are kept if that gives a smaller error. Biased: it needs error feedback.
+//! - Size: `bytes` for each 4096 values; a short last chunk has its share, rounded up, and 4 more, but
+//!   no more than that.
+//! - Layout: the magnitude, bf16 little-endian; then for each kept value, lowest bits first, with g the
+//!   number of values dropped before it: `g >> r` zeros, a one, the lowest r bits of g, and 1 if it is
+//!   negative. Zeros fill the chunk. r is [`Ternary::rice`].
 
 use std::cmp::Reverse;
 
@@ -16,10 +20,10 @@ use super::CodecError;
 
 /// Values that share a magnitude.
 const CHUNK: usize = 4096;
-/// Bytes of it.
+/// Bytes of the magnitude.
 const MAGNITUDE: usize = 2;
 
-/// How much is sent.
+/// The byte budget of the ternary codec.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Ternary {
     /// Bytes for 4096 values.
@@ -27,13 +31,14 @@ pub struct Ternary {
 }
 
 impl Ternary {
-    /// Three levels have no use for more than a bit and a half.
+    /// Three levels cannot use more than about 1.5 bits per value.
     pub(super) fn is_possible(self) -> bool {
         (16..=768).contains(&self.bytes)
     }
 
-    /// The Rice parameter with which most values fit, the largest of equals: k of them take `4096 >> r` bits for their gaps' upper
-    /// parts and r + 2 each, less half a bit by which those are rounded down.
+    /// The Rice parameter that fits the most values; ties go to the larger one. k values take
+    /// `4096 >> r` bits for the high parts of their gaps and r + 2 bits each, minus half a bit each for
+    /// rounding down.
     fn rice(self) -> usize {
         let bits = 8 * usize::from(self.bytes).saturating_sub(MAGNITUDE);
         (1..12).max_by_key(|r| 2 * bits.saturating_sub(CHUNK >> r) / (2 * r + 3)).unwrap_or(1)
@@ -70,7 +75,8 @@ impl Ternary {
         Ok(())
     }
 
-    /// Visits the kept values with their indices, ascending, as far as the payload is right; its length is checked already.
+    /// Visits the kept values with their indices, in ascending order, up to the first error in the
+    /// payload. Its length is already checked.
     pub(super) fn read(
         self,
         bytes: &[u8],
@@ -111,12 +117,13 @@ fn bits_from(code: &[u8], at: usize) -> usize {
     bytes.fold(0, |word, byte| word << 8 | usize::from(*byte)) >> (at % 8)
 }
 
-/// How many are left out before each of ascending places.
+/// The number of dropped values before each of the ascending indices.
 fn gaps(places: impl Iterator<Item = usize>) -> impl Iterator<Item = usize> {
     places.scan(0, |next, place| Some(place - std::mem::replace(next, place + 1)))
 }
 
-/// The magnitude and the places, ascending, that leave least out within so many bits. Of equal values the first is kept.
+/// The magnitude and ascending indices that minimize the error within `bits` bits. Ties go to the lower
+/// index.
 fn choose(chunk: &[f32], rice: usize, bits: usize) -> (f32, Vec<usize>) {
     let rank =
         |place: usize| Reverse(u64::from(chunk[place].abs().to_bits()) << 16 | u64::from(!(place as u16)));

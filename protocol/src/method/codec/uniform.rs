@@ -1,17 +1,17 @@
-//! Uniform n-bit numbers with stochastic rounding; 8 bits are int8.
+//! Uniform n-bit quantization with stochastic rounding, from int2 to int8.
 //!
 //! - Source: the unbiased quantizer of QSGD (Alistarh et al. 2017, arXiv 1610.02132, section 3.1), with
 //!   the largest magnitude of a block in the place of its norm; layout ours.
 //! - Contract: unbiased. A value x becomes `q * step`, `step = scale / (2^(n-1) - 1)`, where q is one of
-//!   the two integers around `x / step` and its mean over the noise is `x / step`. The variance of a value
-//!   is at most `step^2 / 4`.
+//!   the two integers around `x / step` and its mean over the noise is `x / step`. The variance of a
+//!   value is at most `step^2 / 4`.
 //! - Size: n + 0.125 bits per value.
-//! - Layout: blocks of 256 values. Each block is one f32 little-endian `step`, then q in n bits of
-//!   two's complement, lowest bits first. A short last block has ceil(n * values / 8) bytes of
-//!   them; unused bits are 0.
+//! - Layout: blocks of 256 values. Each block is one f32 little-endian `step`, then q in n bits of two's
+//!   complement, lowest bits first. A short last block has ceil(n * values / 8) bytes of them; unused
+//!   bits are 0.
 //!
-//! A block whose `step` would be below the normal numbers is encoded as zeros. Values beyond
-//! 127/128 of the largest f32 saturate.
+//! A block whose `step` would be below the normal numbers is encoded as zeros. Values beyond 127/128 of
+//! the largest f32 saturate.
 
 use super::noise::Noise;
 use super::{BLOCK, CodecError, largest_magnitude};
@@ -51,12 +51,12 @@ fn encode_block(bits: u8, block: &[f32], scale: f32, noise: Noise, out: &mut Vec
         out.resize(out.len() + 4 + packed_bytes, 0);
         return;
     }
-    // Whole blocks only, so that the loops become vectors; zeros become zeros.
+    // Pad to a whole block so that the loops vectorize. Zeros encode as zeros.
     let mut values = [0.0; BLOCK];
     values[..block.len()].copy_from_slice(block);
     let mut codes = [0i32; BLOCK];
     for (index, (code, value)) in codes.iter_mut().zip(&values).enumerate() {
-        // Towards zero after noise in [0, 1): the magnitude's mean is kept.
+        // Adding noise in [0, 1) and truncating preserves the expected magnitude.
         let magnitude = value.abs() / step + noise.unit(index as u32);
         let magnitude = whole(if magnitude < levels { magnitude } else { levels });
         *code = if *value < 0.0 { -magnitude } else { magnitude };
@@ -73,7 +73,7 @@ fn encode_block(bits: u8, block: &[f32], scale: f32, noise: Noise, out: &mut Vec
     out.extend_from_slice(&packed[..packed_bytes]);
 }
 
-/// The integer below a number from 0 to 2^22: `as` would check for what cannot be.
+/// The floor of a number from 0 to 2^22, without the range checks of `as`.
 fn whole(number: f32) -> i32 {
     const SHIFT: f32 = (1 << 23) as f32;
     let nearest = number + SHIFT;

@@ -1,7 +1,9 @@
-//! EF21: error feedback of gradients, with what the others know of each member's gradient replicated.
+//! EF21: compressed gradient descent with error feedback, in which every peer keeps an estimate of each
+//! member's gradient.
 //!
-//! Source: Richtarik et al. 2021, arXiv 2106.05203, in the form of Richtarik et al. 2024, "Error Feedback
-//! Reloaded", arXiv 2402.10774 (algorithms 1 and 4); momentum of Fatkhullin et al. 2023, arXiv 2305.15155.
+//! Source: Richtarik et al. 2021, arXiv 2106.05203, in the form of Richtarik et al. 2024, "Error
+//! Feedback Reloaded", arXiv 2402.10774 (algorithms 1 and 4); momentum of Fatkhullin et al. 2023, arXiv
+//! 2305.15155.
 //!
 //! | paper | here |
 //! |---|---|
@@ -11,12 +13,13 @@
 //! | c_i = C(grad f_i(x) - g_i) | the contribution; the first, of a member without g_i, is its gradient itself |
 //! | gamma, eta (of SGDM) | `gamma`, `eta` |
 //!
-//! At the certificate `g_i <- g_i + c_i` for those who were counted, then
-//! `x <- x - gamma mean g_j` over all members that have a g_j: who was not counted takes part with what
-//! it sent before (partial participation). The mean is taken anew each time, in the order of the members'
-//! keys, so nothing that was lost or has left stays in it.
+//! At the certificate `g_i <- g_i + c_i` for those who were counted, then `x <- x - gamma mean g_j` over
+//! all members that have a g_j: a member that was not counted takes part with its previous estimate
+//! (partial participation). The mean is recomputed each time, in the order of the members' keys, so lost
+//! updates and departed members leave no trace in it.
 //!
-//! Where norms are clipped, those of the g_j are, in the mean alone: what is sent is kept as it is.
+//! Clipping applies to the norms of the g_j when the mean is taken; the stored estimates are not
+//! clipped.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -29,7 +32,7 @@ use super::{Clip, MethodError, MethodNumberError, StreamingDiLoCo, SyncSchedule}
 
 pub mod step_size;
 
-/// The method's numbers.
+/// The method's hyperparameters.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Ef21 {
@@ -37,30 +40,30 @@ pub struct Ef21 {
     pub batches: u32,
     /// Step size.
     pub gamma: f32,
-    /// Share of the new gradient in the momentum that is sent; 1 is none, plain EF21.
+    /// The weight of the new gradient in the momentum; 1 means no momentum, which is plain EF21.
     pub eta: f32,
-    /// The most members: all of them keep 4 bytes per parameter for each.
+    /// The largest number of members. Every peer stores 4 bytes per parameter for each member.
     pub members: u16,
-    /// Encoding of what is sent, a contraction.
+    /// The compressor, which must be contractive.
     pub codec: Codec,
 }
 
 impl Ef21 {
     /// Replicated arrays beside the g_j: the outer parameters.
     pub const ARRAYS: usize = 1;
-    /// One value of 64, exact.
+    /// Keeps one value in 64, unquantized.
     pub const CODEC: Codec = Codec::TopK(TopK { keep: 64, of: 4096, whole: false, statistical: false });
-    /// Members that a session has room for unless its founder says otherwise.
+    /// The default limit on members.
     pub const MEMBERS: u16 = 32;
-    /// The encoding of a first contribution, of whose author nothing is known yet.
+    /// The codec of a member's first contribution, for which there is no estimate yet.
     pub const FIRST: Codec = Codec::F32;
 
-    /// One exchange of everything for each gradient.
+    /// The whole model is exchanged once per gradient.
     pub fn schedule(&self) -> SyncSchedule {
         SyncSchedule { first: self.batches, stagger: self.batches, period: self.batches }
     }
 
-    /// Refuses numbers that no session can run with.
+    /// Checks that the hyperparameters are within their bounds.
     pub fn check(&self) -> Result<(), MethodNumberError> {
         let batches = (1..=StreamingDiLoCo::MAX_STEPS).contains(&self.batches);
         need(batches, "batches", self.batches, "1 to 1048576")?;
@@ -76,7 +79,7 @@ impl Ef21 {
     }
 }
 
-/// The mean of the members' g_j, in the order of their keys: each weighs the same, but for its clip.
+/// The unweighted mean of the members' g_j after clipping, added in the order of their keys.
 pub fn mean(estimates: &[Vec<f32>], clip: Option<Clip>, out: &mut [f32]) {
     out.fill(0.0);
     let norms: Vec<f32> = estimates.iter().map(|values| norm(values)).collect();
@@ -92,8 +95,8 @@ pub fn momentum(eta: f32, v: &mut [f32], gradient: &[f32]) {
     v.iter_mut().zip(gradient).for_each(|(v, g)| *v = (1.0 - eta) * *v + eta * g);
 }
 
-/// Writes `C(v - g_i)` for a member whose g_i is known, and else v itself. What is random in it follows from
-/// `noise`.
+/// Encodes `C(v - g_i)` if the member's g_i is known, and otherwise v itself. `noise` seeds any
+/// randomness.
 pub fn encode(codec: Codec, v: &[f32], estimate: Option<&[f32]>, noise: u64) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::new();
     match estimate {
@@ -106,7 +109,7 @@ pub fn encode(codec: Codec, v: &[f32], estimate: Option<&[f32]>, noise: u64) -> 
     Ok(bytes)
 }
 
-/// `g_i <- g_i + c_i`; what was not known before is the first contribution, of so many values.
+/// `g_i <- g_i + c_i`. A member without an estimate gets its first contribution as one.
 pub fn learn(
     codec: Codec,
     known: Option<Vec<f32>>,

@@ -1,7 +1,8 @@
 //! Step sizes with which EF21 provably descends.
 //!
-//! Source: Richtarik et al. 2024, arXiv 2402.10774, theorems 1 (EF21), 3 and 4 (EF21-W, whose larger step holds
-//! for EF21 too where scaling commutes with the compressor, as with Top-K) and 9 and 10 (partial participation).
+//! Source: Richtarik et al. 2024, arXiv 2402.10774, theorems 1 (EF21), 3 and 4 (EF21-W, whose larger
+//! step holds for EF21 too where scaling commutes with the compressor, as with Top-K) and 9 and 10
+//! (partial participation).
 //!
 //! | paper | here |
 //! |---|---|
@@ -9,12 +10,12 @@
 //! | L_QM, L_AM | [`Smoothness::quadratic_mean`], [`Smoothness::arithmetic_mean`] |
 //! | alpha, of the compressor | `alpha`: k / n for the k largest of n |
 //! | xi(alpha) | [`xi`] |
-//! | p | `participation`: of how many slots a member is counted in one |
+//! | p | `participation`: the probability that a member is counted in a slot |
 
-/// Shares of their largest possible values at which s and rho are tried.
+/// The number of grid points at which s and rho are tried.
 const GRID: u32 = 400;
 
-/// How fast the members' gradients change.
+/// Smoothness constants: the Lipschitz constants of the gradients.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Smoothness {
     /// Of the mean of all members' losses.
@@ -43,12 +44,12 @@ impl Smoothness {
         self.each.iter().sum::<f64>() / self.members()
     }
 
-    /// EF21's.
+    /// The step size of EF21.
     pub fn ef21(&self, alpha: f64) -> f64 {
         1.0 / (self.whole + self.quadratic_mean() * xi(alpha))
     }
 
-    /// EF21-W's.
+    /// The step size of EF21-W.
     pub fn weighted(&self, alpha: f64) -> f64 {
         1.0 / (self.whole + self.arithmetic_mean() * xi(alpha))
     }
@@ -64,7 +65,7 @@ impl Smoothness {
     }
 }
 
-/// The least of the bound's factor over its two free numbers, s and rho.
+/// The minimum of the bound's factor over its two free parameters, s and rho.
 fn partial_xi(alpha: f64, p: f64) -> f64 {
     if p >= 1.0 || alpha >= 1.0 {
         return xi(alpha);

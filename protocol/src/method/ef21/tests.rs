@@ -32,7 +32,7 @@ fn ef21(gamma: f32, members: u16) -> Ef21 {
     Ef21 { batches: 1, gamma, eta: 1.0, members, codec: top_1(3) }
 }
 
-/// One round of the method: everybody's contribution at x, what becomes of the g_j, and the step.
+/// One round of the method: every member's contribution at x, the update of the g_j, and the step.
 fn round(method: &Ef21, x: &mut [f32], known: &mut [Option<Vec<f32>>], gradients: &[Vec<f32>]) {
     for (known, gradient) in known.iter_mut().zip(gradients) {
         let sent = encode(method.codec, gradient, known.as_deref(), 0).unwrap();
@@ -145,7 +145,7 @@ fn ef21_and_ef21_w_take_the_same_way() {
     assert!(most < 1e-10, "{most}");
 }
 
-/// The same with the product's f32: with weights of powers of two not a bit is different.
+/// The same in the product's f32: with weights that are powers of two, the results are bit-identical.
 #[test]
 fn weights_of_powers_of_two_change_no_bit() {
     let members = 4;
@@ -191,7 +191,7 @@ fn a_first_contribution_is_whole_and_the_next_ones_bring_it_nearer() {
     let next = encode(codec, &[1.0, 5.0, 4.0], Some(&known), 0).unwrap();
     assert_eq!(next.len() as u64, codec.encoded_len(3));
     assert_eq!(learn(codec, Some(known.clone()), &next, 3).unwrap(), [1.0, 5.0, 3.0]);
-    // What came from outside is refused, never taken half.
+    // Invalid input is rejected as a whole.
     assert!(learn(codec, Some(known), &first, 3).is_err());
     assert!(learn(codec, None, &next, 3).is_err());
     let huge = encode(codec, &[1e20, 0.0, 0.0], None, 0).unwrap();

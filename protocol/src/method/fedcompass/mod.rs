@@ -1,4 +1,5 @@
-//! FedCompass: clients of any speed are given the local steps with which a group of them arrives together.
+//! FedCompass: a semi-asynchronous scheduler that assigns each client a number of local steps such that
+//! groups of clients finish together.
 //!
 //! Source: Li et al. 2024, arXiv 2309.14675, and what its reference implementation does (appfl 1.12.0).
 //!
@@ -10,7 +11,8 @@
 //! | the global buffer | [`Schedule::late`] |
 //! | st(tau) | [`Staleness::weight`] |
 //!
-//! Where the reference loses updates, forgets clients or waits for ever, [`Schedule`] does not, unless [`Compat`] asks for it.
+//! The reference implementation can lose updates, forget clients or wait forever. [`Schedule`]
+//! reproduces these faults only if [`Compat`] is set.
 
 mod schedule;
 mod staleness;
@@ -27,25 +29,25 @@ use super::{MethodNumberError, StreamingDiLoCo, SyncSchedule};
 pub use schedule::{Branch, Client, Group, Outcome, Schedule, Update, Weighted};
 pub use staleness::Staleness;
 
-/// The method's numbers.
+/// The method's hyperparameters.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FedCompass {
-    /// The most local steps that a client is given.
+    /// The largest number of local steps assigned to a client.
     pub most_steps: u32,
-    /// The fewest.
+    /// The smallest number of local steps assigned to a client.
     #[serde(default = "auto")]
     pub least_steps: LeastSteps,
-    /// Share of the new measurement in a client's pace.
+    /// The weight of a new measurement in the moving average of a client's step time.
     #[serde(default = "momentum")]
     pub momentum: f64,
-    /// How much longer than expected a group waits: 1.2 is a fifth.
+    /// A group's deadline relative to its expected duration: 1.2 waits 20% longer.
     #[serde(default = "latest")]
     pub latest: f64,
-    /// What an aggregation moves the parameters by, where all updates are fresh.
+    /// The server learning rate, which applies in full if no update is stale.
     #[serde(default = "alpha")]
     pub alpha: f64,
-    /// What older updates weigh.
+    /// How stale updates are down-weighted.
     #[serde(default = "staleness")]
     pub staleness: Staleness,
     /// Encoding of updates.
@@ -76,7 +78,7 @@ impl FedCompass {
     /// Replicated arrays: the outer parameters.
     pub const ARRAYS: usize = 1;
 
-    /// The numbers of the paper, for so many steps at most.
+    /// The paper's hyperparameters, with the given largest number of steps.
     pub fn of(most_steps: u32, codec: Codec) -> FedCompass {
         let (least_steps, momentum, latest) = (auto(), momentum(), latest());
         FedCompass {
@@ -90,7 +92,7 @@ impl FedCompass {
         }
     }
 
-    /// What its schedule goes by.
+    /// The scheduler's settings.
     pub fn rules(&self) -> Rules {
         Rules {
             most_steps: self.most_steps,
@@ -103,12 +105,12 @@ impl FedCompass {
         }
     }
 
-    /// When an update is due that has the most steps.
+    /// The schedule of an update with the largest number of steps.
     pub fn schedule(&self) -> SyncSchedule {
         SyncSchedule { first: self.most_steps, stagger: self.most_steps, period: self.most_steps }
     }
 
-    /// Refuses numbers that no session can run with.
+    /// Checks that the hyperparameters are within their bounds.
     pub fn check(&self) -> Result<(), MethodNumberError> {
         let most = (1..=StreamingDiLoCo::MAX_STEPS).contains(&self.most_steps);
         need(most, "most_steps", self.most_steps, "1 to 1048576")?;
@@ -123,29 +125,29 @@ impl FedCompass {
     }
 }
 
-/// What a schedule goes by.
+/// The scheduler's settings.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Rules {
-    /// The most local steps that a client is given.
+    /// The largest number of local steps assigned to a client.
     pub most_steps: u32,
-    /// The fewest.
+    /// The smallest number of local steps assigned to a client.
     pub least_steps: LeastSteps,
-    /// Share of the new measurement in a client's pace.
+    /// The weight of a new measurement in the moving average of a client's step time.
     pub momentum: f64,
-    /// How much longer than expected a group waits: 1.2 is a fifth.
+    /// A group's deadline relative to its expected duration: 1.2 waits 20% longer.
     pub latest: f64,
-    /// What an aggregation moves the parameters by, where all updates are fresh.
+    /// The server learning rate, which applies in full if no update is stale.
     pub alpha: f64,
-    /// What older updates weigh.
+    /// How stale updates are down-weighted.
     pub staleness: Staleness,
-    /// Does what the reference does, its faults included.
+    /// Behaves exactly like the reference implementation, including its faults.
     pub compat: Option<Compat>,
 }
 
-/// The reference implementation.
+/// Settings for compatibility with the reference implementation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Compat {
-    /// How many clients its aggregator was told of.
+    /// The number of clients that its aggregator was configured with.
     pub clients: Option<u32>,
 }
 
@@ -155,13 +157,13 @@ pub struct Compat {
 pub enum LeastSteps {
     /// As many as the slowest client does while the fastest does the most.
     Auto,
-    /// So many.
+    /// A fixed number.
     Steps(u32),
 }
 
 impl LeastSteps {
-    /// The number for these clients. What their steps take counts, not how far away they are: with few steps the way would be
-    /// most of a client's pace, and so slow a client would be given even fewer.
+    /// The number for these clients. It uses their compute time without network latency: with few steps,
+    /// latency would dominate a distant client's step time, and it would be assigned even fewer.
     fn of(self, most: u32, clients: &[Client]) -> u32 {
         let LeastSteps::Steps(steps) = self else {
             let own = clients.iter().all(|client| client.step > 0.0 || client.pace == 0.0);

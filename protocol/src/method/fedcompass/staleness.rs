@@ -1,4 +1,4 @@
-//! What an update still weighs that was trained from older parameters.
+//! Staleness functions, which down-weight updates that were trained from older parameters.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ pub enum Staleness {
     Hinge {
         /// How fast it falls.
         a: f64,
-        /// How late is not late.
+        /// The staleness up to which there is no penalty.
         b: f64,
     },
     /// Always 1.
@@ -38,7 +38,7 @@ impl Staleness {
         }
     }
 
-    /// Refuses numbers that give no weights.
+    /// Checks that the parameters give valid weights.
     pub fn check(self) -> Result<(), MethodNumberError> {
         let sound = |number: f64| (0.0..=Staleness::MOST).contains(&number);
         match self {
@@ -54,7 +54,8 @@ impl Staleness {
     const MOST: f64 = 1000.0;
 }
 
-/// `base` to the power of `exponent`, from 0 on, by multiplications and square roots: those are the same on all machines.
+/// `base` to a non-negative power, computed with multiplications and square roots, which are identical
+/// on all machines.
 fn power(base: f64, exponent: f64) -> f64 {
     let mut power = 1.0;
     let mut whole = exponent.floor() as u64;

@@ -1,4 +1,4 @@
-//! The schedule of Li et al. 2024 on cases worked out by hand.
+//! Tests of the scheduler of Li et al. 2024 on cases worked out by hand.
 
 use std::collections::BTreeMap;
 
@@ -102,7 +102,7 @@ fn two_clients_of_different_speed_fall_into_step() {
     let mut clients = [('a', 1.0 / 16.0, 0.0), ('b', 1.0 / 8.0, 1.0)]
         .map(|(name, pace, target)| (name, pace, target, 4.0_f64, 100.0_f64 * pace));
     while world.log.len() < 12 {
-        // Ties go to whoever was dispatched first.
+        // Ties go to the client that was dispatched first.
         let order = |at: &usize| {
             let (name, .., arrives) = clients[*at];
             (arrives, world.schedule.client(&key(name)).unwrap().start)
@@ -188,7 +188,7 @@ fn nobody_waits_for_a_client_that_is_gone() {
     assert_eq!((outcome.aggregated.len(), outcome.dispatched), (1, vec![key('b')]));
     // It weighs as much as all there are.
     assert!((outcome.aggregated[0].rate - 0.9).abs() < 1e-12);
-    // b falls silent, and is given up; what it brings afterwards is late, not lost.
+    // b goes silent and times out. Its later update counts as late instead of being lost.
     let patience = world.schedule.client(&key('b')).unwrap().patience;
     assert_eq!(world.schedule.silent(&world.rules, patience), None);
     assert_eq!(world.schedule.silent(&world.rules, patience + 1.0), Some(key('b')));
@@ -209,7 +209,8 @@ fn shares_go_by_weight_and_never_overshoot() {
     };
     assert!((share(&mut schedule, 1.0, 'a') - 0.9).abs() < 1e-12);
     assert!((share(&mut schedule, 1.0, 'b') - 0.1 / 2.0_f64.sqrt()).abs() < 1e-12);
-    // Whoever leaves takes its share along, and its update stays: together they still move no further than alpha.
+    // A client that leaves no longer has a share, but its update is kept. The weights still add up to at
+    // most alpha.
     let mut world = World::new(Rules { staleness: Staleness::Constant, ..rules }, "abc");
     for (at, name) in [(1.0, 'a'), (1.0, 'b'), (1.0, 'c'), (1.5, 'a')] {
         world.arrive(at, name, 1.0);
@@ -234,6 +235,6 @@ fn the_fewest_steps_follow_the_spread_of_the_paces() {
         LeastSteps::Auto.of(200, &schedule.clients)
     };
     assert_eq!([auto(&[0.0], 0.0), auto(&[0.1, 0.8, 0.0], 0.0), auto(&[0.001, 10.0], 0.0)], [200, 25, 1]);
-    // Machines that are as fast, one of them far away.
+    // Two equally fast machines, one of them with a high latency.
     assert_eq!(auto(&[0.001, 0.02], 0.001), 200);
 }

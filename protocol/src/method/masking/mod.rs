@@ -42,7 +42,7 @@ pub struct Sealed {
 /// A masked contribution.
 #[derive(Clone, Copy, Debug)]
 pub struct Masked<'a> {
-    /// Whose.
+    /// The peer's role.
     pub house: PeerKey,
     /// Its blob.
     pub root: Hash,

@@ -1,10 +1,12 @@
-//! A secret in parts, of which so many give it back and fewer tell nothing.
+//! Shamir's secret sharing: a threshold number of shares recovers a secret, and fewer reveal nothing
+//! about it.
 //!
 //! Source: Shamir 1979, "How to share a secret", byte by byte over GF(2^8) with AES's polynomial.
 
 use super::Secret;
 
-/// The parts of a secret at the places 1 to `places`. As many as there are `coefficients`, and one more, give it back.
+/// The shares of a secret at the points 1 to `places`. The threshold is one more than the number of
+/// `coefficients`.
 pub fn split(secret: &Secret, coefficients: &[Secret], places: usize) -> Vec<Secret> {
     let part = |place: u8| {
         // Horner's rule, the highest coefficient first.
@@ -16,7 +18,7 @@ pub fn split(secret: &Secret, coefficients: &[Secret], places: usize) -> Vec<Sec
     (1..=places as u8).map(part).collect()
 }
 
-/// The secret of these parts, given with their places: the polynomial's value at 0.
+/// Recovers the secret from shares and their points: the polynomial's value at 0.
 pub fn join(parts: &[(u8, Secret)]) -> Secret {
     let mut secret = [0; 32];
     for (place, part) in parts {
@@ -27,7 +29,7 @@ pub fn join(parts: &[(u8, Secret)]) -> Secret {
     secret
 }
 
-/// Without tables and branches: what is multiplied is secret.
+/// Multiplication in constant time, without tables or branches, because the operands are secret.
 fn times(mut one: u8, mut other: u8) -> u8 {
     let mut product = 0;
     for _ in 0..8 {
@@ -69,7 +71,7 @@ mod tests {
             let some: Vec<(u8, Secret)> =
                 (0..needed).map(|index| (first + 3 * index) % 10).map(|at| (at as u8 + 1, parts[at])).collect();
             prop_assert_eq!(join(&some), secret);
-            // One fewer goes with any secret.
+            // One share fewer is consistent with any secret.
             if needed > 1 && coefficients.iter().any(|one| *one != [0; 32]) {
                 prop_assert_ne!(join(&some[1..]), secret);
             }

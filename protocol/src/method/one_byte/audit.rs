@@ -1,28 +1,28 @@
-//! Whether a member's bytes are what its samples say.
+//! Audits a member's one-byte samples by recomputing them and comparing the results.
 
 use super::{Log, Measurement, byte};
 use crate::basics::identity::PeerKey;
 
-/// Share of all slopes by which two honest measurements of a step may differ: each byte is off by 6.45% at most,
-/// and two machines round differently.
+/// The relative difference allowed between two honest measurements of a step. Each byte is off by at
+/// most 6.45%, and machines round differently.
 const ALLOWED: f32 = 0.25;
 
-/// A member's samples of a step, measured again by somebody else at the same parameters.
+/// A member's samples of a step, recomputed by another peer at the same parameters.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Audit {
     /// Whose samples.
     pub member: PeerKey,
     /// Of which step of the batch.
     pub step: u32,
-    /// What a list says that it sent.
+    /// The bytes that the step's list attributes to the member.
     pub listed: Option<Vec<u8>>,
-    /// What was found.
+    /// The recomputed values.
     pub found: Measurement,
 }
 
 impl Audit {
-    /// Whether the member says something else than was found, or sent something else and does not sign it. Where it was
-    /// not listed it said nothing.
+    /// Whether the recomputed values contradict what the member signed or, if it signed nothing for the
+    /// step, what it sent. A member that was not listed claimed nothing.
     pub fn contradicts(&self, log: &Log) -> bool {
         let told = log.at(self.step).or(self.listed.as_deref());
         told.is_some_and(|told| !self.found.agrees(told))
@@ -30,7 +30,7 @@ impl Audit {
 }
 
 impl Measurement {
-    /// Whether another's bytes may be of the same losses.
+    /// Whether another peer's bytes are consistent with the same losses.
     pub fn agrees(&self, told: &[u8]) -> bool {
         let both =
             || self.bytes.iter().zip(told).map(|(own, told)| (byte::decode(*own), byte::decode(*told)));

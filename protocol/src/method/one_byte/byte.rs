@@ -1,7 +1,8 @@
-//! A slope as a byte.
+//! Logarithmic quantization of a directional derivative to one byte.
 //!
-//! Bit 7 is the sign, bits 0 to 6 are q: 0 is zero, else the size is `exp((q - 64) / 8)`. So sizes go from 3.8e-4 to
-//! 2.63e3, and are off by 6.45% at most; smaller ones are zero, larger ones the largest.
+//! Bit 7 is the sign, bits 0 to 6 are q: 0 is zero, else the magnitude is `exp((q - 64) / 8)`. So
+//! magnitudes go from 3.8e-4 to 2.63e3, and are off by 6.45% at most; smaller ones are zero, larger ones
+//! saturate.
 
 /// Bits of the f32 nearest to `exp((q - 64) / 8)` for q = 1 to 127: machines differ in how they compute it.
 const SIZES: [u32; 127] = [
@@ -134,10 +135,11 @@ const SIZES: [u32; 127] = [
     0x4524_6afb,
 ];
 
-/// The byte that says `slope` best, by its ratio to what the byte says.
+/// The byte whose value is nearest to `slope` by ratio.
 pub fn encode(slope: f64) -> u8 {
     let square = slope * slope;
-    // Between two sizes the middle is the root of their product; the step below the first is as wide.
+    // The boundary between two magnitudes is their geometric mean. The interval below the first is
+    // equally wide.
     let beyond = |middle: f64| square > middle;
     let q = if beyond(first()) {
         1 + (1..127).take_while(|q| beyond(size(*q) * size(*q + 1))).count()
@@ -147,7 +149,7 @@ pub fn encode(slope: f64) -> u8 {
     q as u8 | if slope.is_sign_negative() { 0x80 } else { 0 }
 }
 
-/// What a byte says.
+/// The value of a byte.
 pub fn decode(byte: u8) -> f32 {
     let size = match byte & 0x7f {
         0 => 0.0,
@@ -160,7 +162,7 @@ fn size(q: usize) -> f64 {
     f64::from(f32::from_bits(SIZES[q - 1]))
 }
 
-/// The square of the middle below the first size.
+/// The square of the boundary below the first magnitude.
 fn first() -> f64 {
     size(1) * size(1) * size(1) / size(2)
 }

@@ -1,4 +1,4 @@
-//! Directions that everybody can make, and nobody can choose.
+//! Random perturbation directions that every peer can regenerate and no peer can choose.
 
 use bincode::{Decode, Encode};
 use rand_chacha::ChaCha8Rng;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::basics::identity::{Hash, PeerKey};
 
-/// What a batch of steps opens with: certified, and not known before the batch before it is.
+/// The inputs of a batch of steps. They are certified, and unknown until the previous batch is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Opening {
     /// Digest of the outer parameters that it starts from.
@@ -16,7 +16,7 @@ pub struct Opening {
     pub ordinal: u32,
     /// Tokens that were counted before.
     pub counted: u64,
-    /// Tokens at which the rate has come down to 0.
+    /// The token count at which the learning rate has decayed to 0.
     pub budget: u64,
     /// Tokens that one member's samples of a step stand for.
     pub tokens: u64,
@@ -24,14 +24,14 @@ pub struct Opening {
     pub drawn: usize,
 }
 
-/// From which distribution directions are. Either has mean 0 and variance 1.
+/// The distribution of the directions' values. Both have mean 0 and variance 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Directions {
     /// -1 or 1: bit i of the stream is 1 where value i is -1.
     #[default]
     Rademacher,
-    /// As good as normal: a quarter of how many more than 32 of a value's 64 bits are 1. Its making takes 64
+    /// Approximately normal: the number of ones in 64 random bits, minus 32, divided by 4. It needs 64
     /// times as many random bits.
     Gaussian,
 }
@@ -43,7 +43,7 @@ pub struct Direction {
     stream: ChaCha8Rng,
 }
 
-/// Values that one word of a direction tells.
+/// The number of values generated from one random word.
 pub const PER_WORD: usize = u32::BITS as usize;
 
 impl Direction {
@@ -69,7 +69,8 @@ impl Direction {
         self.stream.get_seed()
     }
 
-    /// Adds `by` times the next values to `to`, whose length is a multiple of [`PER_WORD`] but at the end.
+    /// Adds `by` times the next values to `to`. Except in the last call, its length must be a multiple
+    /// of [`PER_WORD`].
     pub fn add(&mut self, by: f32, to: &mut [f32]) {
         match self.from {
             Directions::Rademacher => {
@@ -93,8 +94,8 @@ impl Direction {
     }
 }
 
-/// The bits of a number that leave 17 digits: its product with a multiple of a quarter below 8 is exact, so that
-/// product and sum are one rounding, whether or not a machine makes them one instruction.
+/// A mask that keeps 17 significant bits. The product with a multiple of a quarter below 8 is then
+/// exact, so a multiply-add rounds only once whether or not the machine fuses it.
 const SHORT: u32 = !0x7f;
 
 #[inline]

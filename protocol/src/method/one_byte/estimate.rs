@@ -1,12 +1,13 @@
-//! From losses to the number that a byte says.
+//! Zeroth-order gradient estimators, which turn measured losses into the derivative that a byte encodes.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use super::byte;
 
-/// By how much two machines' forward passes may differ, for a loss of 1 on top of what logits round to. The engine for
-/// graphics cards was found 1e-6 from the processor's, on a driver in software and of a small model; no card was measured.
+/// The allowed difference between two machines' forward passes, for a loss of 1 plus the rounding of the
+/// logits. The GPU engine differed from the CPU engine by 1e-6, on a software renderer with a small
+/// model; no real GPU was measured.
 const ROUNDING: f64 = 64.0 * f32::EPSILON as f64;
 
 /// What was measured in a step.
@@ -16,24 +17,24 @@ pub struct Measurement {
     pub bytes: Vec<u8>,
     /// The mean of the losses.
     pub loss: f32,
-    /// By how much a slope may differ between machines, as a byte says it.
+    /// The allowed difference of a derivative between machines, in the units that a byte encodes.
     pub noise: f32,
 }
 
-/// What a sample's byte says.
+/// How a sample's derivative is estimated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Estimator {
-    /// The slope between two points: two forward passes for each sample.
+    /// A two-sided finite difference: two forward passes per sample.
     Spsa,
-    /// The rise to one point, in units of how much the rises of a step differ: one forward pass for each
-    /// sample and one for all. It needs no rate that suits the scale of the loss.
+    /// A one-sided difference, divided by the standard deviation of the step's differences: one forward
+    /// pass per sample and one shared. The learning rate does not depend on the scale of the loss.
     Fzoo,
 }
 
 impl Estimator {
-    /// The bytes of a step's samples. `loss` measures at the parameters moved by so much along the direction
-    /// of a sample, which is of no matter where that is 0.
+    /// The bytes of a step's samples. `loss` evaluates the parameters perturbed by a distance along a
+    /// sample's direction; with distance 0 the sample is irrelevant.
     pub fn measure<E>(
         self,
         samples: u16,
@@ -42,7 +43,7 @@ impl Estimator {
     ) -> Result<Measurement, E> {
         let mut here = 0.0;
         let mut slopes = Vec::with_capacity(usize::from(samples));
-        // What a slope of 1 is in losses.
+        // The loss difference that corresponds to a derivative of 1.
         let unit = match self {
             Estimator::Spsa => {
                 for sample in 0..samples {

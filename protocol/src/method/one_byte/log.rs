@@ -1,7 +1,8 @@
-//! A contribution: a member's bytes of those steps of a batch in which they were listed.
+//! The payload of a one-byte contribution: a member's bytes for the steps of a batch in which it was
+//! listed.
 //!
-//! Layout: a bit for each step of the batch, the first in the lowest bit of the first byte, 1 where the member was
-//! listed; then the bytes of its samples, step by step.
+//! Layout: a bit for each step of the batch, the first in the lowest bit of the first byte, 1 where the
+//! member was listed; then the bytes of its samples, step by step.
 
 /// A member's bytes of a batch of steps.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -12,16 +13,16 @@ pub struct Log {
     bytes: Vec<u8>,
 }
 
-/// Why bytes are no log.
+/// Why bytes are not a valid log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LogError {
-    /// Fewer bytes than the bits of the steps.
+    /// Too short for the bitmap of steps.
     #[error("the payload is too short to list its steps")]
     Short,
     /// A step beyond the batch's.
     #[error("the payload lists a step that is not in the batch")]
     Steps,
-    /// Not the samples of the steps that are named.
+    /// The number of samples does not match the listed steps.
     #[error("the payload has {found} bytes of samples, but the listed steps need {expected}")]
     Length {
         /// Bytes that there should be.
@@ -32,7 +33,7 @@ pub enum LogError {
 }
 
 impl Log {
-    /// Nothing yet.
+    /// An empty log.
     pub fn new(samples: u16) -> Log {
         Log { steps: Vec::new(), samples: usize::from(samples), bytes: Vec::new() }
     }
@@ -65,7 +66,7 @@ impl Log {
         self.bytes.get(index * self.samples..(index + 1) * self.samples)
     }
 
-    /// As a blob of a batch of `steps`.
+    /// Encodes the log for a batch of `steps` steps.
     pub fn encode(&self, steps: u32) -> Vec<u8> {
         let mut out = vec![0; steps.div_ceil(8) as usize];
         self.steps.iter().for_each(|step| out[*step as usize / 8] |= 1 << (step % 8));
@@ -73,7 +74,7 @@ impl Log {
         out
     }
 
-    /// From a blob of a batch of `steps`, with so many samples each.
+    /// Decodes the log of a batch of `steps` steps with `samples` samples each.
     pub fn decode(bytes: &[u8], steps: u32, samples: u16) -> Result<Log, LogError> {
         let bits = steps.div_ceil(8) as usize;
         let (listed, bytes) = bytes.split_at_checked(bits).ok_or(LogError::Short)?;

@@ -1,7 +1,8 @@
-//! One byte per sample: gradients estimated with forward passes alone, along directions that everybody can make.
+//! Zeroth-order training with one byte per sample: gradients are estimated with forward passes only,
+//! along random directions that every peer can regenerate.
 //!
-//! Source: Zelikman et al. 2023, "Just one byte (per gradient)", arXiv 2306.10015, on MeZO (Malladi et al. 2023,
-//! arXiv 2305.17333); the estimator `fzoo` is Dang et al. 2025, arXiv 2506.09034.
+//! Source: Zelikman et al. 2023, "Just one byte (per gradient)", arXiv 2306.10015, on MeZO (Malladi et
+//! al. 2023, arXiv 2305.17333); the estimator `fzoo` is Dang et al. 2025, arXiv 2506.09034.
 //!
 //! | paper | here |
 //! |---|---|
@@ -11,11 +12,12 @@
 //! | byte(p) | [`byte`] |
 //! | a step's list | the members that a [`Log`] each says were listed |
 //!
-//! A slot is a batch of steps. While it runs, its steps are ordered by one peer and applied to copies
-//! ([`batch`](crate::session::one_byte::batch)); in the end every contributor signs its own bytes, and the outer parameters move by
-//! what was signed: `theta <- theta - rate / sqrt(N) * sum decode(byte) z` in every step, over its N samples in
-//! the order of members' keys and samples (`fzoo`: `rate / N`). Bytes above three medians of the step count as
-//! three medians. The rate falls in a line to 0 at the session's budget.
+//! A slot is a batch of steps. While it runs, its steps are sequenced by one peer and applied to copies
+//! ([`batch`](crate::session::one_byte::batch)); in the end every contributor signs its own bytes, and
+//! the outer parameters move by what was signed: `theta <- theta - rate / sqrt(N) * sum decode(byte) z`
+//! in every step, over its N samples in the order of members' keys and samples (`fzoo`: `rate / N`).
+//! Values are clipped to three times the step's median. The learning rate decays linearly to 0 at the
+//! session's token budget.
 //!
 //! Every term is one f32 addition, so all machines come to the same bits.
 
@@ -40,47 +42,48 @@ pub use direction::{Direction, Directions, Opening};
 pub use estimate::{Estimator, Measurement};
 pub use log::{Log, LogError};
 
-/// The method's numbers.
+/// The method's hyperparameters.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OneByte {
-    /// What a sample's byte says.
+    /// How a sample's derivative is estimated.
     pub estimator: Estimator,
-    /// From which distribution the directions are.
+    /// The distribution of the perturbation directions.
     #[serde(default)]
     pub directions: Directions,
     /// Samples of a member in a step (S), all on one batch of data.
     pub samples: u16,
     /// Steps from one certificate to the next.
     pub batch_steps: u32,
-    /// Steps that a sample may be behind the lists of its step: 0 waits for each list.
+    /// How many steps a peer may run ahead of the lists; 0 waits for each list.
     pub staleness: u32,
-    /// How far the parameters are moved to measure a loss (eps).
+    /// The size of the perturbation (eps).
     pub epsilon: f32,
-    /// Learning rate at the beginning.
+    /// The initial learning rate.
     pub rate: f32,
-    /// Share of the others' samples that each voter measures again: 0 believes everybody.
+    /// The fraction of other members' samples that each voter recomputes; 0 disables audits.
     pub audit: f32,
 }
 
 impl OneByte {
     /// Replicated arrays: the outer parameters.
     pub const ARRAYS: usize = 1;
-    /// The most samples of a step, all members together: each costs every peer a pass over the parameters.
+    /// The limit on samples per step across all members. Each costs every peer a pass over the
+    /// parameters.
     pub const MAX_SAMPLES: u32 = 512;
-    /// The most members of a step's list, each a bit of a word.
+    /// The limit on members in a step's list, which is a 64-bit mask.
     pub const MAX_LISTED: u16 = 64;
     const MAX_STEPS: u32 = 1024;
     const MAX_STALENESS: u32 = 8;
 
-    /// The usual numbers, beside a rate that suits the task.
+    /// The default hyperparameters with the given learning rate.
     pub fn of(estimator: Estimator, rate: f32) -> OneByte {
         let (directions, samples, batch_steps, staleness) = (Directions::Rademacher, 8, 64, 1);
         let (epsilon, audit) = (1e-3, 1.0 / 64.0);
         OneByte { estimator, directions, samples, batch_steps, staleness, epsilon, rate, audit }
     }
 
-    /// One exchange of everything each batch of steps.
+    /// The whole model is updated once per batch of steps.
     pub fn schedule(&self) -> SyncSchedule {
         SyncSchedule { first: self.batch_steps, stagger: self.batch_steps, period: self.batch_steps }
     }
@@ -90,13 +93,13 @@ impl OneByte {
         Direction::new(self.directions, opening, step, member, sample)
     }
 
-    /// The most bytes of a contribution: those of all steps, and which they are.
+    /// The largest size of a contribution: the samples of all steps, and the bitmap of steps.
     pub fn blob_bytes(&self) -> u64 {
         let samples = u64::from(self.batch_steps) * u64::from(self.samples);
         u64::from(self.batch_steps.div_ceil(8)) + samples
     }
 
-    /// Steps that a contribution of so many bytes was listed in, if there can be such a one.
+    /// The number of steps in a contribution of this size, if the size is possible.
     pub fn steps_of(&self, bytes: u64) -> Option<u32> {
         let samples = bytes.checked_sub(u64::from(self.batch_steps.div_ceil(8)))?;
         let whole = samples.is_multiple_of(u64::from(self.samples));
@@ -104,7 +107,7 @@ impl OneByte {
         (whole && steps <= self.batch_steps).then_some(steps)
     }
 
-    /// Refuses numbers that no session can run with.
+    /// Checks that the hyperparameters are within their bounds.
     pub fn check(&self) -> Result<(), MethodNumberError> {
         let Self { estimator, directions: _, samples, batch_steps, staleness, epsilon, rate, audit } = self;
         let fewest = if *estimator == Estimator::Fzoo { 2 } else { 1 };

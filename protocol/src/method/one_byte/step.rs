@@ -1,13 +1,14 @@
-//! What a step's list does to the parameters.
+//! Applies the samples listed for a step to the parameters.
 
 use super::direction::{Direction, Opening};
 use super::{Estimator, Log, OneByte, byte};
 use crate::basics::identity::PeerKey;
 use crate::method::aggregate::median;
 
-/// Values that all samples of a step are added to before the next ones: they stay in the nearest cache.
+/// The parameters are updated in blocks of this size, so that each stays in the L1 cache for all samples
+/// of a step.
 const BLOCK: usize = 4096;
-/// Slopes above so many medians of their step count as that.
+/// Derivatives are clipped to this multiple of their step's median.
 const CLIP: f32 = 3.0;
 
 impl OneByte {
@@ -22,9 +23,10 @@ impl OneByte {
         }
     }
 
-    /// Moves the parameters by one step: `listed` are members, in the order of their keys, with the bytes of
-    /// their samples; `done` is how many such there were in the batch's steps before. Fewer than half of those drawn move
-    /// nothing: whoever orders a step could list itself alone, and what all others sent is what bounds it.
+    /// Applies one step. `listed` has the members, in the order of their keys, with the bytes of their
+    /// samples; `done` is the number of such entries in the batch's earlier steps. A step with fewer
+    /// than half of the selected members is skipped: the sequencer could otherwise list only itself, and
+    /// the other members' values are what clips its own.
     pub fn step(
         &self,
         theta: &mut [f32],
@@ -56,7 +58,7 @@ impl OneByte {
         }
     }
 
-    /// The rate falls in a line.
+    /// The learning rate, which decays linearly.
     fn rate_at(&self, opening: &Opening, done: u64) -> f32 {
         let tokens = opening.counted.saturating_add(done.saturating_mul(opening.tokens));
         let left = opening.budget.saturating_sub(tokens) as f64 / opening.budget.max(1) as f64;
@@ -64,7 +66,7 @@ impl OneByte {
     }
 }
 
-/// What the bytes say, none of it above [`CLIP`] times the median of what is not 0.
+/// Decodes the bytes and clips them to [`CLIP`] times the median of the non-zero magnitudes.
 fn clipped<'a>(bytes: impl Iterator<Item = &'a u8>) -> Vec<f32> {
     let mut slopes: Vec<f32> = bytes.map(|byte| byte::decode(*byte)).collect();
     let sizes = slopes.iter().map(|slope| slope.abs()).filter(|size| *size > 0.0);

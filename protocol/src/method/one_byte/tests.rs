@@ -1,4 +1,4 @@
-//! The byte of a sample, the layout of logs, and what a step does to parameters.
+//! Tests of the one-byte quantization, the layout of logs, and the parameter update.
 
 use proptest::prelude::*;
 
@@ -117,7 +117,7 @@ fn a_step_is_the_papers() {
                 *value += if negative { -slope } else { *slope };
             }
         }
-        // Half of the budget is done: half of the rate.
+        // Half of the budget is used, so the learning rate is halved.
         for (theta, sum) in theta.iter().zip(expected) {
             let expected = 0.25 - 0.25 / n * sum;
             assert!((f64::from(*theta) - expected).abs() < 1e-5, "{theta} {expected}");
@@ -125,7 +125,7 @@ fn a_step_is_the_papers() {
     }
 }
 
-/// As many values as two words each tell, by the stream's bits alone.
+/// Each value is computed independently from two words of the random stream.
 #[test]
 fn normal_directions_are_normal_and_one_rounding_each() {
     let (key, len, by) = (PeerKey([1; 32]), 100_000, 0.012_345_678_f32);
@@ -181,7 +181,7 @@ fn slopes_are_estimated_as_the_papers_do() {
         ((0..4).map(|slope| byte::encode(f64::from(slope))).collect(), 2.25)
     );
     let found = Estimator::Fzoo.measure(4, 0.5, loss).unwrap();
-    // Rises of .25, .75, 1.25, 1.75 differ by .559.
+    // The differences .25, .75, 1.25 and 1.75 have a standard deviation of .559.
     let deviation = (0.3125f64).sqrt();
     let expected = [0.25, 0.75, 1.25, 1.75].map(|rise: f64| byte::encode(rise / deviation));
     assert_eq!((found.bytes, found.loss), (expected.to_vec(), 2.0));
@@ -195,7 +195,7 @@ fn a_loss_that_is_not_finite_is_never_encoded() {
     }
 }
 
-/// A loss of 2.5 and slopes of about 1, by a machine that rounds otherwise.
+/// A loss of 2.5 and derivatives of about 1, on a machine that rounds differently.
 fn by_another_machine(estimator: Estimator, seed: u64, rounding: f32) -> Measurement {
     use rand_chacha::rand_core::{Rng, SeedableRng};
 
@@ -226,7 +226,7 @@ fn two_machines_agree_where_they_round_otherwise_and_not_where_one_makes_bytes_u
             }
         }
     }
-    // Where all losses are one nothing is known, so nobody is accused.
+    // If all losses are equal, the audit has no information and accuses no member.
     for loss in [0.0, 1.0] {
         let flat = Estimator::Fzoo.measure(4, 0.5, |_, _| Ok::<f32, ()>(loss)).unwrap();
         assert!(flat.agrees(&[70, 70, 198, 1]));
@@ -242,7 +242,7 @@ fn nothing_is_said_of_steps_in_which_a_member_was_not_listed() {
     log.push(5, &[64, 192]);
     let says = |step, listed| Audit { member, step, listed, found: found.clone() }.contradicts(&log);
     assert_eq!([3, 4, 5].map(|step| says(step, None)), [false, false, true]);
-    // What is signed counts, and what was sent where nothing of it is signed.
+    // The signed bytes are audited or, if the member signed none, the bytes that it sent.
     let sent = Some(vec![64, 192]);
     assert_eq!([3, 4].map(|step| says(step, sent.clone())), [false, true]);
 }

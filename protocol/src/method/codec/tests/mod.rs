@@ -67,7 +67,7 @@ fn golden_bytes_f32() {
 
 #[test]
 fn golden_bytes_masked() {
-    // 1 is 2^24 steps, -2^-24 is one less than none.
+    // 1 is encoded as 2^24, and -2^-24 as -1.
     let bytes = [[0, 0, 0, 1, 0, 0, 0, 0], [0xff; 8]].concat();
     assert_eq!(encode(Codec::Masked, &[1.0, -(2.0f32.powi(-24))]), bytes);
     assert_eq!(decode(Codec::Masked, &encode(Codec::Masked, &[1e9, -1e9]), 2), [1024.0, -1024.0]);
@@ -79,7 +79,7 @@ fn many_values() -> Vec<f32> {
     values.map(|value| value * value.abs()).collect()
 }
 
-/// Hashes of what an independent implementation in another language makes of them, with key 1.
+/// The hashes come from an independent implementation in another language, with key 1.
 #[test]
 fn golden_hashes() {
     for (name, length, hash) in [

@@ -38,7 +38,7 @@ fn every_codec_has_one_name() {
     }
 }
 
-/// A manifest that came in bytes may hold any numbers.
+/// A decoded manifest may contain any parameters.
 #[test]
 fn impossible_numbers_are_known() {
     assert!(all().all(|codec| codec.is_possible()));

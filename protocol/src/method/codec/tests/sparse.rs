@@ -1,4 +1,4 @@
-//! Top-k and rand-k.
+//! Tests of top-k and rand-k sparsification.
 
 use super::*;
 
@@ -9,12 +9,12 @@ fn codec(name: &str) -> Codec {
 #[test]
 fn golden_bytes_of_places_and_values() {
     let values = [0.0, 5.0, 0.0, -7.0, 1.0, 0.0, 0.0, 2.0];
-    // Places 1 and 3 in 3 bits each, then 5 and -7.
+    // Indices 1 and 3 in 3 bits each, then 5 and -7.
     let bytes = [0b011_001, 0, 0, 0xa0, 0x40, 0, 0, 0xe0, 0xc0];
     assert_eq!(encode(codec("top-2/8"), &values), bytes);
     let kept = [0.0, 5.0, 0.0, -7.0, 0.0, 0.0, 0.0, 0.0];
     assert_eq!(decode(codec("top-2/8"), &bytes, 8), kept);
-    // A quarter of all eight: places of 32 bits.
+    // A quarter of all eight values, with 32-bit indices.
     let whole = [1, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0xa0, 0x40, 0, 0, 0xe0, 0xc0];
     assert_eq!(encode(codec("top-1/4-whole"), &values), whole);
     // Of a short last chunk its share is kept, rounded up.
@@ -62,7 +62,7 @@ fn places_that_no_encoder_writes_are_refused() {
     assert_eq!(top.check(&nan, 8), Err(CodecError::PayloadNotFinite { index: 0 }));
 }
 
-/// Contract: each place is kept as often as any other, and the values as they are.
+/// Contract: every index is kept equally often, and the kept values are exact.
 #[test]
 fn rand_k_keeps_every_place_as_often() {
     let random = codec("rand-3/16");

@@ -14,7 +14,8 @@ fn left_out(codec: Codec, values: &[f32]) -> f64 {
 
 #[test]
 fn golden_bytes() {
-    // The mean 2 is 0x4000. Gap 1, positive: 1 10 0; gap 6, negative: 01 01 1. With 0.1 more would be left out.
+    // The mean 2 is 0x4000. Gap 1, positive: 1 10 0; gap 6, negative: 01 01 1. Keeping 0.1 as well would
+    // increase the error.
     let bytes = [0, 0x40, 0b1010_0011, 0b1, 0];
     assert_eq!(encode(CODEC, &[0.0, 2.5, 0.1, 0.0, 0.0, 0.0, 0.0, 0.0, -1.5]), bytes);
     assert_eq!(decode(CODEC, &bytes, 9), [0.0, 2.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, -2.0]);

@@ -1,4 +1,4 @@
-//! The sign and the statistical codec.
+//! Tests of the sign and statistical codecs.
 
 use super::*;
 

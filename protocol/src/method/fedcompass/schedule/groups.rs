@@ -1,4 +1,4 @@
-//! How many steps a silo is given, so that it arrives with a group.
+//! Assigns each client a number of steps such that it finishes together with a group.
 
 use super::{Group, PATIENCE, ROUNDING, Schedule};
 use crate::basics::identity::PeerKey;
@@ -27,8 +27,9 @@ impl Schedule {
         }
     }
 
-    /// Opens a group that meets the next generation of another one: the steps are those that a client of such a pace does
-    /// until the fastest of that group is back after its most steps.
+    /// Opens a group that finishes with the next generation of another group. The steps are those that a
+    /// client of this pace completes by the time that group's fastest client returns from its largest
+    /// number of steps.
     fn open_group(&mut self, rules: &Rules, now: f64, pace: f64, least: u32) -> (usize, u32) {
         let most = i64::from(rules.most_steps);
         let meeting = self.groups.iter().filter(|group| now < group.latest).map(|group| {
@@ -55,7 +56,7 @@ impl Schedule {
     }
 }
 
-/// Whole steps of such a pace in so many seconds.
+/// The number of whole steps that fit into `seconds` at `pace`.
 fn steps_until(rules: &Rules, seconds: f64, pace: f64) -> i64 {
     let rounding = if rules.compat.is_some() { 0.0 } else { ROUNDING };
     (seconds / pace + rounding).floor() as i64

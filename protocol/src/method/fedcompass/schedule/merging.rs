@@ -1,4 +1,4 @@
-//! What a group merges when it closes, and with which weights.
+//! Decides which updates a group merges when it closes, and their weights.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ impl Schedule {
         self.late.push(update);
     }
 
-    /// A group's updates move the parameters, with those that came too late for others.
+    /// Aggregates a group's updates, together with those that were too late for other groups.
     pub(super) fn close(&mut self, rules: &Rules, now: f64, at: usize, branch: Branch) -> Outcome {
         let group = &mut self.groups[at];
         (group.expected, group.latest, group.timed_out) = (0.0, 0.0, true);
@@ -36,7 +36,7 @@ impl Schedule {
         if self.groups[at].waiting.is_empty() {
             self.groups.remove(at);
         }
-        // Whoever left after it delivered is not given anything.
+        // A client that left after delivering gets no new assignment.
         arrived.retain(|key| self.index_of(key).is_some());
         arrived.sort_by(|one, other| self.pace(one).total_cmp(&self.pace(other)));
         arrived.iter().for_each(|key| self.assign(rules, now, *key));
@@ -57,7 +57,8 @@ impl Schedule {
             Weighted { update, staleness, rate }
         };
         let mut weighted: Vec<Weighted> = updates.into_iter().map(weigh).collect();
-        // Shares that were taken before and after somebody left may be more than all; late updates are steps of their own.
+        // Shares computed before and after a client left may add up to more than 1. Late updates count
+        // as separate steps.
         let mut clients: BTreeMap<PeerKey, f64> = BTreeMap::new();
         for Weighted { update, rate, .. } in &weighted {
             let largest = clients.entry(update.client).or_default();
@@ -72,8 +73,8 @@ impl Schedule {
         weighted
     }
 
-    /// A client's share of what all weigh that take part. Those of whom that is not known yet count as the others do in
-    /// the mean.
+    /// A client's share of the total weight of the active clients. Clients whose weight is unknown count
+    /// with the mean of the others.
     fn share(&self, rules: &Rules, key: &PeerKey) -> f64 {
         if let Some(Compat { clients }) = rules.compat {
             return clients.map_or(1.0, |clients| 1.0 / f64::from(clients));
@@ -84,7 +85,7 @@ impl Schedule {
             known.fold((0, 0), |(count, sum), client| (count + 1, sum + u64::from(client.weight)));
         let own = self.client(key).map_or(0, |client| client.weight);
         match (own, count) {
-            // One that left after it delivered, or told nothing, counts as one of them.
+            // A client that left after delivering, or reported no weight, gets an equal share.
             (0, _) | (_, 0) => 1.0 / active().count().max(1) as f64,
             _ => f64::from(own) / (sum as f64 / f64::from(count) * active().count() as f64),
         }

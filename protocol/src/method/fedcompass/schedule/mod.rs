@@ -1,10 +1,12 @@
-//! Who trains how many steps: a fold over what reached the coordinator, and when.
+//! The FedCompass scheduler: a deterministic function of the updates that reached the coordinator and
+//! their arrival times.
 //!
-//! Clients are given so many steps that a group of them arrives together. A group closes when all of it is there or its
-//! latest time has passed; then its updates move the parameters, and its members are assigned anew. What comes later
-//! moves them with the next group that closes.
+//! Clients are assigned numbers of steps such that a group of them finishes together. A group closes
+//! when all its clients have delivered or its deadline has passed; its updates are then aggregated, and
+//! its clients get new assignments. A late update is aggregated with the next group that closes.
 //!
-//! All times are seconds. The caller sees to it that time never goes back, and that what [`Schedule::due`] names comes first.
+//! All times are in seconds. The caller must ensure that time never goes back, and must handle what
+//! [`Schedule::due`] returns first.
 
 mod groups;
 mod merging;
@@ -15,13 +17,14 @@ use super::Rules;
 use crate::basics::identity::PeerKey;
 use crate::method::payload::Payload;
 
-/// What keeps (now + Q s - now) / s, which is less than Q as often as not, from losing a step.
+/// A tolerance, because (now + Q s - now) / s often rounds to just below Q and would lose a step.
 const ROUNDING: f64 = 1e-9;
-/// A machine is no faster than this, in seconds for a step.
+/// The lower bound on a step time, in seconds.
 const FASTEST: f64 = 1e-9;
-/// A client is given up when it is late by so many times what its steps take.
+/// A client times out when it is late by this multiple of its expected training time.
 const PATIENCE: f64 = 3.0;
-/// And one of which nothing is known after as many times as the slowest takes for the most steps.
+/// A client of unknown speed times out after this multiple of the slowest client's time for the largest
+/// number of steps.
 const FIRST_PATIENCE: f64 = 8.0;
 
 /// The coordinator's view of all clients. No number in it is NaN.
@@ -39,36 +42,36 @@ pub struct Schedule {
     pub groups: Vec<Group>,
     /// The number of the next group.
     pub next_group: u32,
-    /// What came too late for its group.
+    /// Updates that were too late for their group.
     pub late: Vec<Update>,
 }
 
 impl Eq for Schedule {}
 
-/// One that trains.
+/// The scheduler's record of one client.
 #[derive(Clone, PartialEq, Debug, Encode, Decode)]
 pub struct Client {
     /// Its key.
     pub key: PeerKey,
-    /// What its updates weigh among the others'; 0 before it is known.
+    /// The relative weight of its updates; 0 until it is known.
     pub weight: u32,
-    /// Seconds for a step, smoothed, the way of its updates included; 0 before its first update.
+    /// Smoothed seconds per step, including transfer time; 0 before its first update.
     pub pace: f64,
-    /// Seconds for a step by its own clock; 0 if it did not say.
+    /// Seconds per step by its own clock; 0 if it did not report them.
     pub step: f64,
-    /// Steps that it was given.
+    /// The number of steps assigned to it.
     pub steps: u32,
-    /// When.
+    /// When they were assigned.
     pub start: f64,
-    /// The aggregations behind the parameters that it trains from.
+    /// The version, in aggregations, of the parameters that it trains from.
     pub base: u64,
     /// The group with which it is to arrive.
     pub group: Option<u32>,
-    /// The number of its next update: whoever comes back uses none a second time.
+    /// The number of its next update. A client that rejoins never reuses a number.
     pub next_update: u32,
-    /// When it is given up, once its pace is known.
+    /// Its timeout, once its pace is known.
     pub patience: f64,
-    /// Whether it is: it counts again when it delivers.
+    /// Whether it has timed out. It becomes active again when it delivers.
     pub lost: bool,
 }
 
@@ -77,28 +80,28 @@ pub struct Client {
 pub struct Group {
     /// Its number.
     pub number: u32,
-    /// Who still trains.
+    /// The clients that are still training.
     pub waiting: Vec<PeerKey>,
-    /// Who arrived, in order.
+    /// The clients that have delivered, in order.
     pub arrived: Vec<PeerKey>,
-    /// What they brought; empty once the group is closed.
+    /// Their updates; empty once the group is closed.
     pub updates: Vec<Update>,
     /// When all are expected; 0 once it is closed.
     pub expected: f64,
-    /// When nobody is waited for any more; 0 once it is closed.
+    /// The deadline; 0 once the group is closed.
     pub latest: f64,
     /// Whether that time has passed.
     pub timed_out: bool,
 }
 
-/// What a client brought.
+/// An update delivered by a client.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Update {
-    /// Who.
+    /// The client.
     pub client: PeerKey,
     /// Which of its updates.
     pub number: u32,
-    /// The aggregations behind the parameters that it was trained from.
+    /// The version, in aggregations, of the parameters that it was trained from.
     pub base: u64,
     /// Local steps in it.
     pub steps: u32,
@@ -113,14 +116,14 @@ pub struct Weighted {
     pub update: Update,
     /// Aggregations that it is behind.
     pub staleness: u64,
-    /// What it is multiplied by.
+    /// The weight by which it is multiplied.
     pub rate: f64,
 }
 
 /// What an input led to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Branch {
-    /// A first update counts alone.
+    /// A client's first update is aggregated on its own.
     First,
     /// Others of its group are awaited.
     Waits,
@@ -128,22 +131,22 @@ pub enum Branch {
     Completes,
     /// Its group did not wait for it.
     Late,
-    /// A group ran out of time, and something of it was there.
+    /// A group timed out with some updates.
     TimedOut,
-    /// Or nothing was.
+    /// A group timed out without any update.
     Nothing,
-    /// The group is not there any more.
+    /// The group no longer exists.
     Gone,
 }
 
-/// What became of an input.
+/// The result of an input.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Outcome {
-    /// What it was.
+    /// The case that applied.
     pub branch: Branch,
-    /// What moves the parameters now, in this order.
+    /// The updates to apply now, in this order.
     pub aggregated: Vec<Weighted>,
-    /// Who was given steps, in this order; they train from the parameters after that.
+    /// The clients that got new assignments, in this order. They train from the resulting parameters.
     pub dispatched: Vec<PeerKey>,
 }
 
@@ -172,12 +175,12 @@ impl Schedule {
         self.groups.iter().any(|group| group.updates.iter().any(|update| update.client == *key))
     }
 
-    /// Updates that did not move the parameters yet.
+    /// Updates that have not been aggregated yet.
     pub fn pending(&self) -> impl Iterator<Item = &Update> {
         self.late.iter().chain(self.groups.iter().flat_map(|group| &group.updates))
     }
 
-    /// A client comes, and trains as many steps as there may be: nothing is known of its pace.
+    /// Adds a client, whose pace is still unknown, and assigns it its first steps.
     pub fn join(&mut self, rules: &Rules, now: f64, key: PeerKey, weight: u32) {
         let client = Client {
             key,
@@ -197,7 +200,7 @@ impl Schedule {
         }
     }
 
-    /// Tells what a client's updates weigh, and how long it says that its steps take.
+    /// Records a client's weight and its self-reported step time.
     pub fn describe(&mut self, key: &PeerKey, weight: u32, step: f64) {
         self.client_mut(key).into_iter().for_each(|client| (client.weight, client.step) = (weight, step));
     }
@@ -210,7 +213,7 @@ impl Schedule {
         });
     }
 
-    /// A client delivers what it trained. (One that is not known changes nothing.)
+    /// Handles a client's update. An unknown client changes nothing.
     pub fn arrive(&mut self, rules: &Rules, now: f64, key: PeerKey, payload: Payload) -> Outcome {
         let compat = rules.compat.is_some();
         let Some(client) = self.client_mut(&key) else { return Outcome::of(Branch::Gone) };
@@ -261,7 +264,7 @@ impl Schedule {
         due.min_by(|one, other| one.1.total_cmp(&other.1))
     }
 
-    /// The latest arrival of a group has passed.
+    /// Handles the passing of a group's deadline.
     pub fn time_out(&mut self, rules: &Rules, now: f64, group: u32) -> Outcome {
         let Some(at) = self.groups.iter().position(|one| one.number == group) else {
             return Outcome::of(Branch::Gone);
@@ -292,7 +295,7 @@ impl Schedule {
         self.clients.iter().find(silent).map(|client| client.key)
     }
 
-    /// Nobody waits for a client any more; what it delivered stays.
+    /// Stops waiting for a client. Updates that it already delivered are kept.
     pub fn lose(&mut self, rules: &Rules, now: f64, key: PeerKey) -> Outcome {
         let Some(client) = self.client_mut(&key) else { return Outcome::of(Branch::Gone) };
         client.lost = true;
@@ -304,7 +307,7 @@ impl Schedule {
             return Outcome::of(Branch::Waits);
         }
         self.take_out(at, &key);
-        // What was taken out last may have left a group that is complete.
+        // Removing the client may have completed its group.
         match self.groups.get(at).filter(|one| Some(one.number) == group && one.waiting.is_empty()) {
             Some(_) => self.close(rules, now, at, Branch::Completes),
             None => Outcome::of(Branch::Waits),
@@ -318,14 +321,14 @@ impl Schedule {
         outcome
     }
 
-    /// What came too late for all groups moves the parameters in the end.
+    /// Aggregates the remaining late updates at the end of the session.
     pub fn finish(&mut self, rules: &Rules) -> Vec<Weighted> {
         let mut rest = std::mem::take(&mut self.late);
         rest.extend(self.groups.iter_mut().flat_map(|group| std::mem::take(&mut group.updates)));
         self.aggregate(rules, rest)
     }
 
-    /// Takes a client out of those that a group waits for. A group that waits for nobody and has nothing is gone.
+    /// Stops a group from waiting for a client. A group with no clients and no updates is removed.
     fn take_out(&mut self, at: usize, key: &PeerKey) {
         let group = &mut self.groups[at];
         group.waiting.retain(|waiting| waiting != key);
