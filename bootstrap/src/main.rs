@@ -16,6 +16,7 @@ use std::time::Duration;
 use clap::Parser;
 use driftless_network::control::{Control, ControlConfig, ControlError, ControlEvent, Limits, ReplyHandle};
 use driftless_network::directory::DIRECTORY;
+use driftless_network::spool::Spool;
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use tokio::signal::unix::{SignalKind, signal};
@@ -28,6 +29,10 @@ use mirror::{Mirror, MirrorError};
 
 /// How often it looks which sessions there are.
 const LOOK: Duration = Duration::from_secs(10);
+/// How many bytes of the log wait for a reader before the oldest lines are dropped.
+const LOG_BACKLOG: usize = 1 << 20;
+/// How long the process waits at its end for a reader to take the rest of the log.
+const LAST_OUTPUT: Duration = Duration::from_secs(3);
 
 /// Why it cannot run.
 #[derive(Debug, thiserror::Error)]
@@ -46,14 +51,25 @@ enum Error {
 async fn main() -> ExitCode {
     let filter = tracing_subscriber::EnvFilter::try_from_default_env()
         .unwrap_or_else(|_| "warn,libp2p_autonat=error".into());
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
-    match run(Arguments::parse()).await {
+    let notice = |lines| format!("{lines} lines of the log were dropped because they were not read in time");
+    let log = match Spool::start(std::io::stderr(), LOG_BACKLOG, notice) {
+        Ok(log) => log,
+        Err(error) => {
+            eprintln!("error: cannot start a thread for the log: {error}");
+            return ExitCode::FAILURE;
+        }
+    };
+    let writer = log.clone();
+    tracing_subscriber::fmt().with_env_filter(filter).with_writer(move || writer.clone()).init();
+    let code = match run(Arguments::parse()).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {error}");
+            log.push(format!("error: {error}\n").as_bytes());
             ExitCode::FAILURE
         }
-    }
+    };
+    let _ = tokio::time::timeout(LAST_OUTPUT, log.drained()).await;
+    code
 }
 
 async fn run(arguments: Arguments) -> Result<(), Error> {

@@ -6,3 +6,5 @@ pub mod control;
 pub mod directory;
 pub mod disk_use;
 mod places;
+#[doc(hidden)]
+pub mod spool;

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use driftless::cli::streams::Stderr;
 use driftless::cli::{self, Arguments};
 use driftless::engine::memory;
 use tracing_subscriber::EnvFilter;
@@ -40,7 +41,7 @@ fn start_log(verbose: u8) {
     };
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter))
-        .with_writer(stderr)
+        .with_writer(|| Stderr)
         .with_ansi(stderr().is_terminal())
         .with_target(verbose > 1)
         .init();

@@ -56,6 +56,7 @@ mod succession;
 mod terminal;
 mod throttled_run;
 mod two_machines;
+mod unread_output;
 mod verify;
 mod waiting;
 mod workspace;

@@ -13,6 +13,8 @@ pub mod output;
 pub mod report;
 pub mod settings;
 mod signals;
+#[doc(hidden)]
+pub mod streams;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -44,8 +46,9 @@ use commands::sessions::{self, EndArguments, ResetArguments, ResumeArguments, Se
 use commands::verify::{self, VerifyArguments};
 use demo::DemoArguments;
 use error::CommandError;
-use output::{Output, Stdout};
+use output::Output;
 use report::{Line, Report};
+use streams::Stdout;
 
 /// Driftless trains one model over ordinary internet links.
 ///
@@ -122,17 +125,23 @@ pub enum Command {
 /// Runs what was typed and returns the process's exit code.
 pub async fn run(arguments: Arguments) -> ExitCode {
     let output = Output::new(arguments.json);
+    streams::set_json(arguments.json);
     // A demo's folder holds those of its peers.
     if let Some(dir) = arguments.dir.as_ref().filter(|_| !matches!(arguments.command, Command::Demo(_))) {
         hints::set_dir(dir);
     }
     let lost = |why| Err(CommandError::Failed(format!("standard output is not complete: {why}")));
-    match dispatch(arguments, output).await.and_then(|()| Stdout::lost().map_or(Ok(()), lost)) {
+    let outcome = dispatch(arguments, output).await;
+    if outcome.is_ok() {
+        streams::drain(signals::stop_is_overdue()).await;
+    }
+    match outcome.and_then(|()| Stdout::lost().map_or(Ok(()), lost)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let text = error.to_string();
             output.object(&Line::new(Report::Error { text: text.clone() }));
             output.note(&format!("error: {text}"));
+            streams::drain(signals::stop_is_overdue()).await;
             error.code()
         }
     }

@@ -4,7 +4,6 @@
 //! progress is one line that is drawn again; elsewhere it is a plain line now and then.
 
 use std::io::{self, IsTerminal, Write};
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
@@ -12,6 +11,7 @@ use serde::Serialize;
 
 use super::hints;
 use super::report::Line;
+use super::streams::{self, Stderr, Stdout};
 
 /// How often progress is told where nothing can be drawn.
 const PLAIN_EVERY: Duration = Duration::from_secs(10);
@@ -50,7 +50,7 @@ impl Output {
         }
         match serde_json::to_string(object) {
             Ok(text) => say(Stdout, &text),
-            Err(error) => say(io::stderr(), &format!("this cannot be written as JSON: {error}")),
+            Err(error) => say(Stderr, &format!("this cannot be written as JSON: {error}")),
         }
     }
 
@@ -63,7 +63,7 @@ impl Output {
 
     /// Text for a person beside the result.
     pub fn note(&self, text: &str) {
-        say(io::stderr(), &hints::with_dir(text));
+        say(Stderr, &hints::with_dir(text));
     }
 
     /// A node's line: an object, or what a person is told of it.
@@ -77,41 +77,9 @@ impl Output {
     }
 }
 
-/// Standard output. What could not be written ends nothing at once, a session least of all, but the command fails in the end.
-pub(crate) struct Stdout;
-
-static LOST: OnceLock<String> = OnceLock::new();
-
-impl Stdout {
-    /// Why output was lost, if some was. A reader that has had enough, as `head`, lost nothing.
-    pub fn lost() -> Option<&'static String> {
-        LOST.get()
-    }
-
-    fn remember(error: &io::Error) {
-        if !matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::Interrupted) {
-            LOST.get_or_init(|| error.to_string());
-        }
-    }
-}
-
-impl Write for Stdout {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        io::stdout().write(bytes).inspect_err(Stdout::remember)
-    }
-
-    fn write_fmt(&mut self, text: std::fmt::Arguments<'_>) -> io::Result<()> {
-        // Under one lock: lines of two threads do not mix.
-        io::stdout().write_fmt(text).inspect_err(Stdout::remember)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        io::stdout().flush().inspect_err(Stdout::remember)
-    }
-}
-
 fn say(mut to: impl Write, text: &str) {
-    let _ = writeln!(to, "{text}").and_then(|()| to.flush());
+    // One write, so that a line is queued or dropped as a whole.
+    let _ = to.write_all(format!("{text}\n").as_bytes()).and_then(|()| to.flush());
 }
 
 /// A line of progress.
@@ -132,7 +100,7 @@ impl Progress {
             None => "{spinner}  {elapsed}  {msg}",
         };
         let bar = output.is_live().then(|| {
-            let bar = total.map_or_else(ProgressBar::new_spinner, ProgressBar::new);
+            let bar = ProgressBar::with_draw_target(total, streams::draw_target());
             bar.set_style(
                 ProgressStyle::with_template(style).unwrap_or_else(|_| ProgressStyle::default_bar()),
             );
@@ -149,6 +117,9 @@ impl Progress {
     /// Where it stands.
     pub fn set(&mut self, position: u64, total: Option<u64>, message: String) {
         if let Some(bar) = &self.bar {
+            if streams::terminal_is_behind() {
+                return;
+            }
             if let Some(total) = total {
                 bar.set_length(total);
             }
@@ -170,7 +141,7 @@ impl Progress {
             left(begun.elapsed(), position - first.min(position), total - first.min(total))
         });
         let left = left.map_or(String::new(), |left| format!(", {} left", duration(left)));
-        say(io::stderr(), &format!("{message}{left}"));
+        say(Stderr, &format!("{message}{left}"));
     }
 
     /// A line above the progress.

@@ -1,11 +1,20 @@
 //! Ctrl-C, SIGTERM, and a terminal that was closed.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use tokio::sync::watch;
+
 use super::error::CommandError;
+use super::streams;
 
 /// A program that ends another one may tell it, and then its group with it in it: that is one wish.
 const ONE_WISH: Duration = Duration::from_millis(200);
+/// How long a process that was told to stop waits for a reader to take its last output.
+const LAST_OUTPUT: Duration = Duration::from_secs(3);
+
+/// Whether a signal has arrived since the first [`Signals`] was made.
+static SIGNALLED: LazyLock<watch::Sender<bool>> = LazyLock::new(|| watch::Sender::new(false));
 
 /// The signals that ask for an orderly stop.
 pub(crate) struct Signals {
@@ -16,8 +25,20 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// From now on they do not end the process by themselves.
+    /// From now on they do not end the process by themselves. So that the process can always act on them, its output
+    /// stops blocking too.
     pub fn new() -> Result<Signals, CommandError> {
+        streams::stop_blocking()
+            .map_err(|error| CommandError::Failed(format!("cannot start a thread for output: {error}")))?;
+        let mut watcher = Signals::listen()?;
+        tokio::spawn(async move {
+            watcher.next().await;
+            SIGNALLED.send_replace(true);
+        });
+        Signals::listen()
+    }
+
+    fn listen() -> Result<Signals, CommandError> {
         use tokio::signal::unix::{SignalKind, signal};
         let failed = |error| CommandError::Failed(format!("signals cannot be received: {error}"));
         Ok(Signals {
@@ -42,6 +63,13 @@ impl Signals {
             }
         }
     }
+}
+
+/// Resolves when a command that has ended should stop waiting for the reader of its output: never without a signal.
+pub(super) async fn stop_is_overdue() {
+    // The sender is static, so it is never dropped.
+    let _ = SIGNALLED.subscribe().wait_for(|signalled| *signalled).await;
+    tokio::time::sleep(LAST_OUTPUT).await;
 }
 
 /// Whoever starts a peer under `nohup` wants it to outlive the terminal.

@@ -13,7 +13,8 @@ use serde::Serialize;
 
 use super::StateArgument;
 use crate::cli::error::CommandError;
-use crate::cli::output::{Output, Stdout};
+use crate::cli::output::Output;
+use crate::cli::streams::Stdout;
 use crate::store::offline;
 use crate::store::verify::{Followed, charter_of, follow};
 

@@ -11,8 +11,9 @@ use serde_json::json;
 use super::StateArgument;
 use super::eval::{load, no_text, reader};
 use crate::cli::error::CommandError;
-use crate::cli::output::{Output, Stdout};
+use crate::cli::output::Output;
 use crate::cli::settings::{cores, threads};
+use crate::cli::streams::Stdout;
 use crate::engine::shape_of;
 use crate::store::offline::Offline;
 

@@ -5,6 +5,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::totals::{Facts, Peer, Totals};
 use crate::cli::output::{Output, bytes};
+use crate::cli::streams;
 
 /// Shows a demo's peers.
 #[derive(Debug)]
@@ -36,6 +37,12 @@ impl Table {
 
     /// Draws the totals.
     pub fn draw(&self, totals: &Totals) {
+        if !streams::terminal_is_behind() {
+            self.redraw(totals);
+        }
+    }
+
+    fn redraw(&self, totals: &Totals) {
         let Some(live) = &self.live else { return };
         for (index, (row, peer)) in live.rows.iter().zip(&totals.peers).enumerate() {
             row.set_message(row_text(index, peer, totals.facts));
@@ -74,7 +81,7 @@ impl Table {
 
     /// Leaves the last state of the table where it is.
     pub fn finish(&mut self, totals: &Totals) {
-        self.draw(totals);
+        self.redraw(totals);
         if let Some(live) = self.live.take() {
             live.rows.iter().for_each(ProgressBar::abandon);
             live.total.finish_and_clear();
@@ -87,7 +94,7 @@ impl Live {
         let style = |template: &str| {
             ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar())
         };
-        let all = MultiProgress::new();
+        let all = MultiProgress::with_draw_target(streams::draw_target());
         let line = |text: String| {
             let bar = all.add(ProgressBar::new_spinner());
             bar.set_style(style("{wide_msg}"));
