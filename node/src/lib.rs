@@ -3,9 +3,14 @@
 pub mod cli;
 pub mod engine;
 pub mod founding;
+pub mod offline;
 mod released;
 pub mod session;
+pub mod silos;
 pub mod store;
+pub mod succession;
+mod text;
+pub mod verify;
 
 pub use driftless_network::{bandwidth, blobs, control, directory, disk_use};
 #[doc(hidden)]

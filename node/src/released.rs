@@ -4,9 +4,9 @@ pub use crate::cli::{demo, local_socket, output, report, settings, settings as c
 pub use crate::engine::{
     device, memory, parameters, predictor, quality, quality_page, thread as compute_worker,
 };
-pub use crate::founding::{presets, step_size, succession, tables, terms, texts, tuning};
+pub use crate::founding::{presets, step_size, tables, terms, texts, tuning};
 pub use crate::session::{driver, node, slow_line, wait};
-pub use crate::store::{held_out, offline, silos, thread as store_thread, verify};
+pub use crate::store::{held_out, thread as store_thread};
 
 /// Both are in `cli`.
 pub mod commands {

@@ -201,7 +201,12 @@ const ROOMS: [&str; 6] = ["basics", "model", "method", "agreed", "session", "pla
 
 /// The code below a folder of the protocol, without comments and tests.
 fn code_of(folder: &str) -> Vec<(String, String)> {
-    let path = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../protocol/src")).join(folder);
+    code_in("protocol", folder)
+}
+
+/// The code below a folder of a workspace member, without comments and tests.
+fn code_in(member: &str, folder: &str) -> Vec<(String, String)> {
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../{member}/src/{folder}"));
     if path.is_file() {
         let text = std::fs::read_to_string(path).unwrap();
         let lines = text.lines().take_while(|line| *line != "mod tests {");
@@ -210,7 +215,7 @@ fn code_of(folder: &str) -> Vec<(String, String)> {
     let names = path.read_dir().unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
     names
         .filter(|name| !name.starts_with("tests"))
-        .flat_map(|name| code_of(&format!("{folder}/{name}")))
+        .flat_map(|name| code_in(member, &format!("{folder}/{name}")))
         .collect()
 }
 
@@ -254,6 +259,40 @@ fn no_part_of_a_session_is_given_the_whole() {
     for part in SESSION_PARTS {
         for (file, code) in code_of(&format!("session/{part}")) {
             assert!(!code.split(|c: char| !c.is_alphanumeric()).any(|word| word == "Session"), "{file}");
+        }
+    }
+}
+
+/// The node's modules from the bottom up.
+const NODE_LAYERS: [&str; 10] = [
+    "text.rs",
+    "store",
+    "engine",
+    "founding",
+    "session",
+    "offline.rs",
+    "verify",
+    "silos.rs",
+    "succession",
+    "cli",
+];
+
+#[test]
+fn a_module_of_the_node_uses_only_those_below_it() {
+    let names = NODE_LAYERS.map(|layer| layer.trim_end_matches(".rs"));
+    for (file, _) in code_in("node", ".") {
+        let module = file.split('/').nth(1).unwrap();
+        let is_root = ["lib.rs", "main.rs", "released.rs"].contains(&module);
+        assert!(is_root || NODE_LAYERS.contains(&module), "add {module} to the node's layers");
+    }
+    for (at, layer) in NODE_LAYERS.iter().enumerate() {
+        for (file, code) in code_in("node", layer) {
+            // Hidden re-exports only keep the paths of earlier releases.
+            for path in code.replace("#[doc(hidden)]pub use crate::", "").split("crate::").skip(1) {
+                let used = path.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
+                assert!(!used.is_empty(), "{file}: import each of the crate's modules on a line of its own");
+                assert!(!names[at + 1..].contains(&used), "{file} uses crate::{used}");
+            }
         }
     }
 }

@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
+pub(crate) use crate::text::quoted;
+
 /// What a message may ask of this peer's user, about this folder. `invite` and a `reset` without a name are asked of the founder.
 const OWN: [&str; 9] =
     ["run", "status", "resume", "leave", "new", "join", "members", "audit", "identity --new"];
@@ -19,16 +21,12 @@ pub(crate) fn dir_flag() -> &'static str {
     DIR.get().map_or("", String::as_str)
 }
 
-/// One word for a shell.
-pub(crate) fn quoted(word: impl ToString) -> String {
-    let word = word.to_string();
-    shlex::try_quote(&word).map_or_else(|_| word.clone(), Into::into)
-}
-
 /// A message whose commands in backticks name the folder: the protocol and the store, which write them, do not know it.
 pub(super) fn with_dir(text: &str) -> String {
     let is_own = |piece: &str| {
-        piece.strip_prefix("driftless ").is_some_and(|rest| OWN.iter().any(|own| rest.starts_with(own)))
+        let Some(command) = piece.strip_prefix("driftless ") else { return false };
+        let resets_by_name = command.strip_prefix("reset ").is_some_and(|rest| !rest.starts_with("--"));
+        resets_by_name || OWN.iter().any(|own| command.starts_with(own))
     };
     let pieces = text.split('`').map(|piece| piece.to_owned() + if is_own(piece) { dir_flag() } else { "" });
     pieces.collect::<Vec<_>>().join("`")

@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::hints;
 use super::report::Line;
 use super::streams::{self, Stderr, Stdout};
+pub use crate::text::duration;
 
 /// How often progress is told where nothing can be drawn.
 const PLAIN_EVERY: Duration = Duration::from_secs(10);
@@ -164,15 +165,6 @@ impl Progress {
 fn left(elapsed: Duration, position: u64, total: u64) -> Option<Duration> {
     let share = position as f64 / total as f64;
     (share > 0.0 && share <= 1.0).then(|| elapsed.mul_f64((1.0 - share) / share))
-}
-
-/// A duration as a person says it.
-pub fn duration(time: Duration) -> String {
-    match time.as_secs() {
-        seconds @ 0..60 => format!("{seconds} s"),
-        seconds @ 60..3600 => format!("{} min {:02} s", seconds / 60, seconds % 60),
-        seconds => format!("{} h {:02} min", seconds / 3600, seconds % 3600 / 60),
-    }
 }
 
 /// A number of bytes as a person says it.

@@ -1,5 +1,6 @@
 //! The compute engine as a session drives it.
 
+pub(crate) mod data;
 pub mod device;
 mod encoding;
 pub mod memory;
@@ -16,19 +17,19 @@ use std::path::{Path, PathBuf};
 
 use driftless_compute::huggingface::{self, HuggingFaceError};
 use driftless_compute::{
-    AdamW, Corpus, Data, DataError, EngineError, EngineOptions, GpuError, LanguageShape, Muon, Optimizer,
-    Schedule, Sgd, ShapeError, TrainError, Trainer,
+    AdamW, Data, DataError, EngineError, EngineOptions, GpuError, LanguageShape, Muon, Optimizer, Schedule,
+    Sgd, ShapeError, TrainError, Trainer,
 };
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{self, Held, Manifest};
 use driftless_protocol::planner;
 use driftless_protocol::session::contribute::worker::{EngineFailure, Samples};
 
-use crate::founding::{tables, texts};
 use crate::store::{EngineFiles, StoreError};
 use device::Compute;
 use privacy::Privacy;
 
+pub use data::data_for;
 pub use driftless_shapes::shape_of;
 
 /// Why an engine could not be made for a session.
@@ -108,28 +109,6 @@ pub fn check_size(manifest: &Manifest) -> Result<(), EngineSetupError> {
 /// Bytes of memory that this process may take, where the system tells them as Linux does.
 pub fn total_memory() -> Option<u64> {
     memory::total()
-}
-
-/// What a session trains on; tokens are cached in `cache`.
-pub fn data_for(
-    charter: &Charter,
-    files: &[PathBuf],
-    tokenizer: Option<&Path>,
-    cache: &Path,
-) -> Result<Data, DataError> {
-    let shape = shape_of(&charter.manifest.model);
-    let seed = charter.manifest.seed;
-    if let Some(schema) = charter.manifest.data.schema() {
-        return tables::open(files, schema, seed);
-    }
-    match (tokenizer, shape.text()) {
-        (Some(path), Some(text)) => {
-            let goes_on = charter.manifest.origin.companions().is_some();
-            let tokenizer = texts::tokenizer(path, goes_on, |text| tracing::info!("{text}"))?;
-            Ok(Corpus::tokenised(files, &tokenizer, cache, text.context, seed)?.into())
-        }
-        _ => Data::open(files, &shape, seed),
-    }
 }
 
 impl TrainerEngine {

@@ -1,9 +1,16 @@
-//! From what a founder has and says to a manifest: terms, presets, texts, tables, a session to go on from.
+//! Builds a manifest from a creator's files and options: presets, text datasets and tables.
 
+mod files;
 pub mod presets;
 pub mod step_size;
-pub mod succession;
 pub mod tables;
 pub mod terms;
 pub mod texts;
 pub mod tuning;
+
+#[doc(hidden)]
+pub use files::FoundingFiles;
+
+// A path of earlier releases.
+#[doc(hidden)]
+pub use crate::succession;

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use driftless_compute::{Data, DataError, RowShape, Split, Table};
 use driftless_protocol::agreed::manifest::{Kind, Schema, Target};
 use driftless_protocol::model::{DenseShape, MlpShape, Model, ModelError};
-use driftless_tables::{Scaling, TableError, is_idx};
+use driftless_tables::{Scaling, is_idx};
+
+pub use crate::engine::data::open_table as open;
 
 /// Hidden units, unless somebody says how many.
 const HIDDEN: u32 = 32;
@@ -86,20 +87,6 @@ pub fn are_described(paths: &[PathBuf], model: Option<&str>) -> bool {
         }
     };
     is_table && !paths.iter().any(|path| is_idx(path))
-}
-
-/// The rows of some files, as a session's engine takes them.
-pub fn open(paths: &[PathBuf], schema: &Schema, seed: [u8; 32]) -> Result<Data, DataError> {
-    let rows = driftless_tables::read(paths, schema).map_err(other)?;
-    let shape = RowShape { inputs: schema.inputs(), classes: schema.outputs() };
-    let table = Table::of_rows(rows.features, rows.labels, shape, Split::Shuffled, seed);
-    let named = |error| DataError::Table { path: paths.first().cloned().unwrap_or_default(), error };
-    let table = table.map_err(named)?;
-    Ok(if schema.balanced { table.balanced() } else { table }.into())
-}
-
-fn other(error: TableError) -> DataError {
-    DataError::Other(Box::new(error))
 }
 
 /// The columns as lines for a person: what everybody in the session gets to know of them.

@@ -1,40 +1,14 @@
 //! Texts as people have them become plain ones before a session lists them.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
 use driftless_compute::huggingface::{ChatTemplate, Companions};
-use driftless_compute::{CHATS, DataError, Progress, Tokenizer};
+use driftless_compute::{CHATS, DataError, Tokenizer};
 use driftless_protocol::agreed::manifest::DataFile;
 use driftless_tables::texts::{self, Forms};
 
 use super::terms;
-
-/// How often somebody is told how far the reading is.
-const TOLD_EVERY: Duration = Duration::from_secs(5);
-
-/// A session's tokenizer, which tells of long files how far it is, and of each how many tokens it has. Where the session `goes_on` with
-/// a model, pieces of a text are read as that model saw texts.
-pub fn tokenizer(
-    path: &Path,
-    goes_on: bool,
-    tell: impl Fn(&str) + Send + Sync + 'static,
-) -> Result<Tokenizer, DataError> {
-    let tokenizer = Tokenizer::load(path)?;
-    let tokenizer = if goes_on { tokenizer.joining() } else { tokenizer };
-    let told = Mutex::new(Instant::now());
-    Ok(tokenizer.telling(move |Progress { path, read, bytes, tokens }| {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
-        if read == bytes {
-            tell(&format!("{name} has {tokens} tokens"));
-        } else if told.elapsed() >= TOLD_EVERY {
-            *told = Instant::now();
-            tell(&format!("reading {name}: {}%, {tokens} tokens so far", 100 * read / bytes));
-        }
-    }))
-}
+pub use crate::engine::data::load_tokenizer as tokenizer;
 
 /// What stands between texts where a model sees bytes.
 const BETWEEN: &str = "\n\n";

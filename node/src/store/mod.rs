@@ -37,7 +37,7 @@
 //! | `sweep` | which blobs nobody needs any more |
 //! | `peek` | snapshots, read beside a running node |
 //! | `thread` | the store on a thread of its own |
-//! | `offline`, `verify/`, `silos`, `held_out` | what commands read from a folder |
+//! | `held_out` | the validation metrics that sites reported |
 //! | `frame`, `disk`, `error` | hashed headers; writes and barriers, counted; typed errors |
 
 mod acknowledged;
@@ -52,20 +52,17 @@ mod frame;
 pub mod held_out;
 mod journal;
 mod lock;
-pub mod offline;
 mod peek;
 pub(crate) mod plain;
 mod recovery;
 mod reset;
 mod seatings;
 mod session;
-pub mod silos;
 mod snapshots;
 mod sweep;
 #[cfg(test)]
 mod tests;
 pub mod thread;
-pub mod verify;
 
 pub use chain::{ChainReader, ReadBlock, TornTail};
 pub use engines::EngineFiles;
@@ -77,3 +74,7 @@ pub use reset::check_reset;
 pub use seatings::read_committees;
 pub use session::{Options, SessionStore, StoreReader};
 pub use snapshots::Listing;
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use crate::{offline, silos, verify};

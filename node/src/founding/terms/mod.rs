@@ -24,7 +24,7 @@ use rand::TryRng;
 use rand::rngs::SysRng;
 
 use crate::engine::{parameters, shape_of};
-use crate::session::node::FoundingFiles;
+use crate::founding::FoundingFiles;
 
 pub use super::presets::{Overrides, preset_for, preset_of};
 

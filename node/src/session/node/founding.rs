@@ -10,23 +10,9 @@ use driftless_protocol::agreed::state::{PAGE_VALUES, Page, State};
 
 use super::{Node, NodeError};
 use crate::blobs::BlobStore;
+pub use crate::founding::FoundingFiles;
 use crate::founding::terms::Founding;
 use crate::store::{Options as StoreOptions, SessionStore, StoreError, StoreReader};
-
-/// What a founder brings beside the manifest. Everything becomes blobs, so that joiners can fetch it.
-#[derive(Debug, Clone, Default)]
-pub struct FoundingFiles {
-    /// The texts, in the manifest's order.
-    pub data: Vec<PathBuf>,
-    /// The tokenizer.
-    pub tokenizer: Option<PathBuf>,
-    /// The pages that the manifest's origin names: an imported model's, or another session's.
-    pub pages: Vec<Page>,
-    /// What came with the model: settings of its tokens and chats.
-    pub companions: Option<PathBuf>,
-    /// The model whose adapters are trained.
-    pub base: Option<PathBuf>,
-}
 
 impl Node {
     /// Makes the folder of a session that is founded or joined here.

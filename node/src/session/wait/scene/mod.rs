@@ -11,9 +11,8 @@ use driftless_protocol::session::{Absence, Obstacle};
 
 use super::{Matter, Wait};
 use crate::bandwidth::Caps;
-use crate::cli::hints::{dir_flag, quoted};
-use crate::cli::output::duration;
 use crate::session::slow_line::SlowLine;
+use crate::text::{duration, quoted};
 
 /// For so long a peer that looks for the others is connecting, and nothing is wrong.
 const CONNECTING: Span = Span::seconds(10);
@@ -282,7 +281,7 @@ impl Scene {
         }
         let remedy = match founder {
             _ if self.resets && self.founder == Some(self.me) => {
-                format!("`driftless reset {name} --yes{}` gives the seats to those who are here", dir_flag())
+                format!("`driftless reset {name} --yes` gives the seats to those who are here")
             }
             None if self.resets => {
                 "the founder's `driftless reset --yes` gives the seats to those who are here".into()

@@ -20,13 +20,13 @@ use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::Combine;
 use driftless_protocol::model::Model;
 
-use super::terms::{
+use crate::founding::FoundingFiles;
+use crate::founding::terms::{
     Founding, Overrides, TermsError, clip_for, draw_seed, list_file, refuse_strangers, rules_for,
 };
-use crate::session::node::FoundingFiles;
+use crate::offline::{Offline, OfflineError};
 use crate::store::SessionFolder;
-use crate::store::offline::{Offline, OfflineError};
-use crate::store::verify::{Problem, Step, verify};
+use crate::verify::{Problem, Step, verify};
 
 /// What a founder says of a session that goes on from another one's state.
 #[derive(Debug, Clone)]

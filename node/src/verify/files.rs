@@ -11,7 +11,7 @@ use driftless_protocol::agreed::election::Committees;
 
 use super::{Problem, Step, Verified};
 use crate::blobs::outboard_of;
-use crate::store::offline::OfflineError;
+use crate::offline::OfflineError;
 use crate::store::{
     SessionFolder, StoreError, check_reset, check_taking, plain, read_committees, read_listing,
     snapshot_heights, snapshot_path,

@@ -10,9 +10,9 @@ use driftless_protocol::method::MethodName;
 
 use super::*;
 use crate::session::node::genesis_state;
-use crate::store::verify::FoundedOn;
-use crate::store::verify::tests::Run;
 use crate::store::{Folder, Options, SessionStore, plain};
+use crate::verify::FoundedOn;
+use crate::verify::tests::Run;
 
 /// Founds on it with nothing said but a name and a text.
 fn wishes() -> Wishes {

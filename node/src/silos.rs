@@ -7,9 +7,9 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::coordination::{Coordination, seconds};
 use serde::Serialize;
 
-use super::offline::OfflineError;
-use super::verify::{Followed, follow};
+use crate::offline::OfflineError;
 use crate::store::SessionFolder;
+use crate::verify::{Followed, follow};
 
 /// One silo.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]

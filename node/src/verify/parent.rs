@@ -9,8 +9,8 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::Parent;
 
 use super::{Followed, Problem, Verified, charter_of, follow};
+use crate::offline::OfflineError;
 use crate::store::SessionFolder;
-use crate::store::offline::OfflineError;
 
 /// Where a session comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::agreed::transition::{self, Plan};
 
 use super::{Problem, list};
-use crate::store::offline::OfflineError;
+use crate::offline::OfflineError;
 use crate::store::{
     ChainReader, ReadBlock, SessionFolder, TornTail, plain, read_committees, read_listing, snapshot_heights,
     snapshot_path,

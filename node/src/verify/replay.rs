@@ -9,7 +9,7 @@ use driftless_protocol::agreed::election::Committees;
 use driftless_protocol::agreed::state::State;
 
 use super::{Problem, Step, Verified};
-use crate::store::offline::{self, OfflineError};
+use crate::offline::{self, OfflineError};
 use crate::store::{
     ChainReader, ReadBlock, SessionFolder, read_committees, read_listing, read_snapshot, snapshot_heights,
 };

@@ -24,7 +24,7 @@ use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::{Hash, PeerKey};
 
-use super::offline::OfflineError;
+use crate::offline::OfflineError;
 use crate::store::{SessionFolder, StoreError, read_committees, snapshot_heights};
 
 /// Problems that are listed; one is enough to distrust a folder.

@@ -1,0 +1,67 @@
+//! Loads a session's dataset for the trainer.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use driftless_compute::{Corpus, Data, DataError, Progress, RowShape, Split, Table, Tokenizer};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::Schema;
+use driftless_shapes::shape_of;
+
+/// Opens the dataset that a session trains on. Tokenized text is cached in `cache`.
+pub fn data_for(
+    charter: &Charter,
+    files: &[PathBuf],
+    tokenizer: Option<&Path>,
+    cache: &Path,
+) -> Result<Data, DataError> {
+    let shape = shape_of(&charter.manifest.model);
+    let seed = charter.manifest.seed;
+    if let Some(schema) = charter.manifest.data.schema() {
+        return open_table(files, schema, seed);
+    }
+    match (tokenizer, shape.text()) {
+        (Some(path), Some(text)) => {
+            let goes_on = charter.manifest.origin.companions().is_some();
+            let tokenizer = load_tokenizer(path, goes_on, |text| tracing::info!("{text}"))?;
+            Ok(Corpus::tokenised(files, &tokenizer, cache, text.context, seed)?.into())
+        }
+        _ => Data::open(files, &shape, seed),
+    }
+}
+
+/// Reads the rows of table files as the schema describes them.
+pub fn open_table(paths: &[PathBuf], schema: &Schema, seed: [u8; 32]) -> Result<Data, DataError> {
+    let rows = driftless_tables::read(paths, schema).map_err(|error| DataError::Other(Box::new(error)))?;
+    let shape = RowShape { inputs: schema.inputs(), classes: schema.outputs() };
+    let table = Table::of_rows(rows.features, rows.labels, shape, Split::Shuffled, seed);
+    let named = |error| DataError::Table { path: paths.first().cloned().unwrap_or_default(), error };
+    let table = table.map_err(named)?;
+    Ok(if schema.balanced { table.balanced() } else { table }.into())
+}
+
+/// The interval between progress reports while a file is tokenized.
+const TOLD_EVERY: Duration = Duration::from_secs(5);
+
+/// Loads a session's tokenizer, which reports its progress and each file's token count to `tell`. If the session `goes_on`
+/// from a pretrained model, the pieces of a text are joined as they were for that model.
+pub fn load_tokenizer(
+    path: &Path,
+    goes_on: bool,
+    tell: impl Fn(&str) + Send + Sync + 'static,
+) -> Result<Tokenizer, DataError> {
+    let tokenizer = Tokenizer::load(path)?;
+    let tokenizer = if goes_on { tokenizer.joining() } else { tokenizer };
+    let told = Mutex::new(Instant::now());
+    Ok(tokenizer.telling(move |Progress { path, read, bytes, tokens }| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
+        if read == bytes {
+            tell(&format!("{name} has {tokens} tokens"));
+        } else if told.elapsed() >= TOLD_EVERY {
+            *told = Instant::now();
+            tell(&format!("reading {name}: {}%, {tokens} tokens so far", 100 * read / bytes));
+        }
+    }))
+}
