@@ -1,9 +1,9 @@
-//! What was worked out under one charter and need not be again: signatures that hold, and what the
-//! latest blocks' items come to.
+//! Caches verified signatures and the transition plans of recent blocks.
 //!
-//! A contribution's signature is met with its announcement, in a proposal and in the certified block, a vote's by
-//! itself and in the certificate; a proposal is planned to vote on it and to apply it. All of it follows from the question alone, so
-//! remembering changes no answer. Sessions that share a charter share it.
+//! A contribution's signature is seen with its announcement, in a proposal and in the certified block; a
+//! vote's is seen alone and in the certificate. A proposal is planned once to vote on it and once to
+//! apply it. All results depend only on their inputs, so caching changes no answer. Sessions that share
+//! a charter share its cache.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,19 +15,19 @@ use crate::basics::holdings::{Tell, tell};
 use crate::basics::identity::{Domain, Hash, PeerKey, Scope, Signature, Signed};
 use crate::basics::wire;
 
-/// Signatures after which the older half is forgotten.
+/// The number of signatures at which the older half is evicted.
 const SIGNATURES: usize = 8192;
 /// Plans that are kept.
 const PLANS: usize = 4;
 
-/// What is remembered. A clone remembers nothing.
+/// The cached results. A clone starts empty.
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
     pub signatures: KnownSignatures,
     plans: Mutex<VecDeque<(Hash, Plan)>>,
 }
 
-/// Signatures that were found to hold. Clones share them.
+/// Verified signatures. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KnownSignatures(Arc<Mutex<Signatures>>);
 
@@ -45,7 +45,7 @@ impl Clone for Cache {
 }
 
 impl Cache {
-    /// Tells how much is remembered.
+    /// Reports the cache's size.
     pub fn holdings(&self, to: Tell<'_>) {
         let signatures = entered(&self.signatures.0);
         let length = signatures.younger.len() + signatures.older.len();
@@ -53,13 +53,13 @@ impl Cache {
         tell(to, "plans", entered(&self.plans).len(), PLANS);
     }
 
-    /// What a block comes to, if that was worked out lately.
+    /// The plan of a block, if it is cached.
     pub fn plan(&self, question: &Hash) -> Option<Plan> {
         let plans = entered(&self.plans);
         plans.iter().find(|(known, _)| known == question).map(|(_, plan)| plan.clone())
     }
 
-    /// Keeps what a block comes to.
+    /// Caches the plan of a block.
     pub fn keep_plan(&self, question: Hash, plan: &Plan) {
         let mut plans = entered(&self.plans);
         if plans.len() >= PLANS {
@@ -70,7 +70,7 @@ impl Cache {
 }
 
 impl KnownSignatures {
-    /// Whether a statement's signature holds in `domain` and `scope`.
+    /// Whether a statement's signature is valid in `domain` and `scope`.
     pub(crate) fn statement_holds<T: Encode>(
         &self,
         signed: &Signed<T>,
@@ -124,7 +124,7 @@ impl Signatures {
     }
 }
 
-/// Nothing half done is ever left behind, whoever panicked.
+/// Ignores poisoning: a panic cannot leave the cache half updated.
 fn entered<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

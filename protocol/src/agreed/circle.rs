@@ -1,8 +1,9 @@
-//! Who understands the gossip of a closed session.
+//! Encrypts the gossip of a closed session.
 //!
-//! Gossipsub tells everybody who is connected which topics there are, and whoever subscribes hears them. So gossip is
-//! enciphered. The key follows from the manifest, which only members have, and once somebody was shown out also from the
-//! signature of a word of the founder's, which members tell each other and nobody else.
+//! Gossipsub shows its topics to every connected peer, and any subscriber receives their messages, so
+//! gossip is encrypted. The key is derived from the manifest, which only members have. After a member
+//! has been removed, it is also derived from a signature by the session's creator, which members share
+//! only with each other.
 
 use bincode::{Decode, Encode};
 use chacha20poly1305::aead::Aead;
@@ -11,14 +12,14 @@ use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
 use super::charter::Charter;
 use crate::basics::identity::Signature;
 
-/// The founder's word for those who are left. Its signature is a secret of theirs.
+/// The creator's statement for the remaining members. Its signature is their shared secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Circle {
-    /// How many keys and invitations have no part any more.
+    /// The number of banned keys and revoked invitations.
     pub out: u32,
 }
 
-/// Enciphers gossip.
+/// Encrypts and decrypts gossip.
 pub struct Cipher {
     cipher: XChaCha20Poly1305,
     nonces: [u8; 32],
@@ -27,7 +28,7 @@ pub struct Cipher {
 const NONCE: usize = 24;
 
 impl Cipher {
-    /// The cipher of a session, after this word of its founder's.
+    /// The cipher of a session, given the signature of the creator's latest [`Circle`].
     pub fn new(charter: &Charter, word: Option<&Signature>) -> Cipher {
         let mut secret = charter.manifest.canonical_bytes();
         secret.extend(word.iter().flat_map(|signature| signature.0));
@@ -40,8 +41,8 @@ impl Cipher {
         Cipher { cipher: XChaCha20Poly1305::new(&key.into()), nonces }
     }
 
-    /// A message always becomes the same bytes: gossip drops what it had already by them, and two messages never share a
-    /// nonce.
+    /// Encrypts deterministically, because gossip deduplicates messages by their bytes. Two different
+    /// messages never share a nonce.
     pub fn seal(&self, message: &[u8]) -> Vec<u8> {
         let hash = blake3::keyed_hash(&self.nonces, message);
         let nonce = &hash.as_bytes()[..NONCE];

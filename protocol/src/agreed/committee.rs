@@ -1,4 +1,4 @@
-//! Who votes: a pure function of the certified state.
+//! The kinds of voting committee that a manifest can specify, and their quorum rules.
 
 use bincode::{Decode, Encode};
 
@@ -11,7 +11,7 @@ pub const MAX_SEATS: usize = 16;
 /// How a manifest chooses the voters.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Committee {
-    /// One named key, the coordinator.
+    /// A sole voter, which acts as the coordinator.
     Steward {
         /// The only voter.
         key: PeerKey,
@@ -20,22 +20,22 @@ pub enum Committee {
     Named {
         /// The voters, ascending.
         keys: Vec<PeerKey>,
-        /// How many of them decide.
+        /// How many of them form a quorum.
         quorum: QuorumRule,
     },
-    /// Starts as the founder alone and grows from those who contribute (`election`).
+    /// Starts with the creator alone and grows by electing contributors (see `election`).
     Elected {
         /// The first voter, who may reset the committee if it cannot decide any more.
         founder: PeerKey,
     },
 }
 
-/// Which share of the seats decides.
+/// The fraction of the seats that forms a quorum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum QuorumRule {
-    /// floor(2n/3) + 1: safe while fewer than a third of the seats lie.
+    /// floor(2n/3) + 1: safe while fewer than a third of the voters are Byzantine.
     TwoThirds,
-    /// floor(n/2) + 1: safe while no seat lies; fewer than half may be down.
+    /// floor(n/2) + 1: safe while no voter is Byzantine; fewer than half may be down.
     Majority,
 }
 
@@ -62,7 +62,7 @@ pub enum CommitteeError {
 }
 
 impl Committee {
-    /// Refuses committees that no session can run with.
+    /// Checks that the committee is valid.
     pub fn check(&self) -> Result<(), CommitteeError> {
         match self {
             Committee::Steward { .. } | Committee::Elected { .. } => Ok(()),
@@ -84,7 +84,7 @@ impl Committee {
         }
     }
 
-    /// Whether nothing is decided while any one seat is away.
+    /// Whether a single absent voter stops all decisions.
     pub fn needs_every_seat(&self) -> bool {
         let seats = self.founding_seats().len();
         self.quorum_rule().needed(seats) == seats

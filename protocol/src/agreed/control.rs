@@ -1,7 +1,7 @@
-//! A control page as states hold it: shared until somebody changes it, and hashed once.
+//! A copy-on-write control page with a cached hash.
 //!
-//! With thousands of members it is hundreds of kilobytes, and every state, candidate and snapshot of
-//! one height has the same.
+//! With thousands of members the page has hundreds of kilobytes, and every state, candidate and snapshot
+//! of one height can share it.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, OnceLock};
@@ -45,7 +45,7 @@ impl Deref for Control {
     }
 }
 
-/// Whoever changes it gets a copy of its own, if others hold it too.
+/// Copies the page first if it is shared.
 impl DerefMut for Control {
     fn deref_mut(&mut self) -> &mut ControlPage {
         let hashed = Arc::make_mut(&mut self.0);

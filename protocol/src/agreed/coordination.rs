@@ -1,5 +1,5 @@
-//! What all members know of a federated session's schedule: it is a fold over the chain, so that a coordinator that
-//! starts again goes on where it was, and everybody can check what it did.
+//! The replicated schedule of a FedCompass session. It is computed from the chain, so a restarted
+//! coordinator resumes where it was and every member can verify its decisions.
 
 use bincode::{Decode, Encode};
 
@@ -13,34 +13,34 @@ use crate::method::fedcompass::{Client, Schedule};
 pub struct Coordination {
     /// The coordinator's time since the session began. It stands still while no coordinator runs.
     pub time: Span,
-    /// Who trains how much.
+    /// The clients' assignments.
     pub schedule: Schedule,
 }
 
 impl Coordination {
-    /// The coordinator's time in the schedule's terms.
+    /// The coordinator's time in seconds, as the schedule uses it.
     pub fn now(&self) -> f64 {
         seconds(self.time)
     }
 
-    /// What a client works on: one that delivered and waits for its group works on nothing.
+    /// A client's current assignment. A client that has delivered and waits for its group has none.
     pub fn assignment(&self, key: &PeerKey) -> Option<&Client> {
         self.schedule.client(key).filter(|_| !self.schedule.is_waiting(key))
     }
 }
 
-/// A span in the schedule's terms.
+/// A span in seconds, as the schedule uses it.
 pub fn seconds(span: Span) -> f64 {
     span.0 as f64 / 1e6
 }
 
 /// The first whole microsecond after so many seconds.
 pub fn after(seconds: f64) -> Span {
-    // Casts end at the largest number.
+    // The cast saturates.
     Span((seconds * 1e6) as u64).max(Span::ZERO) + Span(1)
 }
 
-/// What an update names as its base: the aggregations behind the parameters that it was trained from.
+/// The base hash of an update that was trained from the parameters after `version` aggregations.
 pub fn base(version: u64) -> Hash {
     Hash::of(&[&b"aggregations "[..], &wire::encode(&version)].concat())
 }

@@ -1,7 +1,7 @@
-//! What an invitation's ticket lets its bearer do, and the proof that somebody has one.
+//! The permissions that an invitation's ticket grants, and the proof that a peer holds one.
 //!
-//! An invitation carries the ticket's secret, a join only what the ticket signed for that key: a bearer token in the
-//! chain would invite whoever reads it.
+//! An invitation carries the ticket's secret. A join request carries only the ticket's signature over
+//! the joiner's key, because a bearer token in the chain would admit anyone who read it.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -21,10 +21,10 @@ pub struct Admittance {
     pub signature: Signature,
 }
 
-/// Whom an issuer lets in with a ticket.
+/// Which keys may use a ticket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub enum Guest {
-    /// Everybody who has it.
+    /// Any peer that has it.
     #[default]
     Anybody,
     /// The first key that uses it.
@@ -33,34 +33,34 @@ pub enum Guest {
     Key(PeerKey),
 }
 
-/// What somebody may do in a closed session; each role may do what those before it may.
+/// A peer's role in a closed session. Each role includes the permissions of those before it.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Encode, Decode, Serialize, Deserialize,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// Hear and see everything.
+    /// Receive all messages and data.
     Follow,
     /// Contribute.
     #[default]
     Contribute,
     /// Take a seat, if elected.
     Vote,
-    /// Let in others.
+    /// Invite others.
     Invite,
 }
 
-/// Whom a ticket lets in, and as what.
+/// Which keys a ticket admits, and in which role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct Grant {
-    /// Whom.
+    /// The keys that it admits.
     pub guest: Guest,
-    /// As what.
+    /// Their role.
     pub role: Role,
 }
 
 impl Admittance {
-    /// Whether `issuer` invited `joiner` to `session` with a ticket that lets in anybody, to contribute.
+    /// Whether `issuer` invited `joiner` to `session` with an unrestricted contributor's ticket.
     pub fn admits(&self, session: Hash, issuer: PeerKey, joiner: PeerKey) -> bool {
         self.grant(session, issuer, joiner) == Some(Grant::default())
     }
@@ -70,7 +70,7 @@ impl Admittance {
         self.grant_by(session, [issuer], joiner).map(|(grant, _)| grant)
     }
 
-    /// What the ticket grants, and who of these issuers made it.
+    /// What the ticket grants, and which of these issuers made it.
     pub(crate) fn grant_by(
         &self,
         session: Hash,
@@ -93,13 +93,14 @@ impl Admittance {
 }
 
 impl Grant {
-    /// The issuer's word for a ticket.
+    /// The issuer's signature on a ticket.
     pub(crate) fn word(&self, issuer: &Signer, scope: Scope, ticket: PeerKey) -> Signature {
         let (domain, terms) = self.terms(ticket);
         issuer.sign(domain, scope, &terms)
     }
 
-    /// What an issuer signs. A ticket that lets in anybody to contribute is as in the first release, which knows no other.
+    /// What an issuer signs. An unrestricted contributor's ticket keeps the format of the first release,
+    /// which knows no other kind.
     fn terms(&self, ticket: PeerKey) -> (Domain, (PeerKey, Tail<Grant>)) {
         match *self == Grant::default() {
             true => (Domain::Ticket, (ticket, Tail(None))),

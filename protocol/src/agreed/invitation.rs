@@ -1,8 +1,8 @@
-//! Invitations: the line of text that lets somebody join a session.
+//! Invitations: the line of text with which a peer joins a session.
 //!
-//! `driftless1-`, then base32 (lower case, no padding) of the canonical bincode of
-//! [`Invitation`] and 4 bytes of checksum: the beginning of BLAKE3 over the prefix and the
-//! payload. At most 1536 characters. The manifest is not in it; it is fetched by its hash.
+//! `driftless1-`, then base32 (lower case, no padding) of the canonical bincode of [`Invitation`] and 4
+//! bytes of checksum: the beginning of BLAKE3 over the prefix and the payload. At most 1536 characters.
+//! The manifest is not in it; it is fetched by its hash.
 
 use bincode::{Decode, Encode};
 
@@ -31,8 +31,8 @@ pub struct Invitation {
     pub ticket: Option<Ticket>,
 }
 
-/// The secret part of an invitation: a key of its own, and the issuer's word for it. A joiner
-/// publishes only what it signs, so nobody learns to join from a session's chain.
+/// The secret part of an invitation: a key pair, and the issuer's signature on it. A joiner publishes
+/// only signatures made with it, so the chain does not reveal how to join.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Ticket {
     secret: [u8; 32],
@@ -41,17 +41,18 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// A ticket to `session`; each serial number is another one, the same for good.
+    /// A ticket to `session`. It is derived deterministically from the serial number.
     pub fn issue(issuer: &Signer, session: Hash, serial: u64) -> Ticket {
         Ticket::issue_to(Guest::Anybody, issuer, session, serial)
     }
 
-    /// A ticket that lets in some guests alone; only closed sessions know such.
+    /// A ticket that is restricted to some keys. Only closed sessions accept these.
     pub fn issue_to(guest: Guest, issuer: &Signer, session: Hash, serial: u64) -> Ticket {
         Ticket::granting(Grant { guest, role: Role::default() }, issuer, session, serial)
     }
 
-    /// A ticket that lets in some guests alone, or with another role than usual; only closed sessions know such.
+    /// A ticket that is restricted to some keys or grants another role. Only closed sessions accept
+    /// these.
     pub fn granting(grant: Grant, issuer: &Signer, session: Hash, serial: u64) -> Ticket {
         let mut hasher = blake3::Hasher::new_derive_key("driftless 2026 invitation ticket");
         hasher.update(&issuer.seed());
@@ -63,12 +64,12 @@ impl Ticket {
         Ticket { secret, word: grant.word(issuer, scope, ticket) }
     }
 
-    /// What its issuer revokes it by.
+    /// The public key by which the ticket is revoked.
     pub fn key(&self) -> PeerKey {
         Signer::from_seed(self.secret).key()
     }
 
-    /// Whether `joiner` may contribute with it where this issuer invites.
+    /// Whether the ticket lets `joiner` contribute to a session with this issuer.
     pub fn lets_contribute(&self, session: Hash, issuer: PeerKey, joiner: PeerKey) -> bool {
         let grant = self.admit(session, joiner).grant(session, issuer, joiner);
         grant.is_none_or(|grant| grant.role != Role::Follow)
@@ -89,7 +90,7 @@ impl std::fmt::Debug for Ticket {
     }
 }
 
-/// Why a text is no usable invitation.
+/// Why a text is not a usable invitation.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvitationError {
     /// Some other text.
@@ -120,7 +121,7 @@ pub enum InvitationError {
     /// A character was changed, lost or added.
     #[error("the invitation's checksum does not match: check that it was copied whole")]
     Checksum,
-    /// The checksum holds, the content does not.
+    /// The checksum matches, but the content is invalid.
     #[error(transparent)]
     Content(#[from] WireError),
 }
@@ -133,7 +134,7 @@ impl Invitation {
     /// The most bytes of an address.
     pub const MAX_ADDRESS: usize = 256;
 
-    /// The text to pass on. Too long a one is an error: [`Invitation::shortened`] helps.
+    /// The text to share. It is an error if it is too long; see [`Invitation::shortened`].
     pub fn to_text(&self) -> Result<String, InvitationError> {
         self.check()?;
         let mut bytes = wire::encode(self);
@@ -154,7 +155,7 @@ impl Invitation {
         self
     }
 
-    /// Reads an invitation; white space does no harm: mail programs break long lines.
+    /// Parses an invitation. White space is ignored, because mail programs break long lines.
     pub fn from_text(text: &str) -> Result<Invitation, InvitationError> {
         let text: String = text.split_whitespace().collect();
         let Some(encoded) = text.strip_prefix(PREFIX) else { return Err(not_this_format(&text)) };

@@ -1,4 +1,4 @@
-//! Fixed maxima: every collection on the wire is bounded by one of them.
+//! Fixed size limits. Every collection on the wire is bounded by one of them.
 
 use super::block::{Block, CertifiedBlock, Item, Payload, Unmasking};
 use super::committee::MAX_SEATS;
@@ -32,9 +32,9 @@ pub const ADDRESSES: usize = 16;
 pub const PEERS: usize = 64;
 /// Mirrors named beside an announcement.
 pub const MIRRORS: usize = 4;
-/// Votes of one key that are told it.
+/// Votes returned to a restarted peer that asks what its key signed.
 pub const STATED_VOTES: usize = 8;
-/// Contributions of one key that are told it.
+/// Announcements returned to a restarted peer that asks what its key signed.
 pub const STATED_ANNOUNCEMENTS: usize = 32;
 
 pub(crate) fn check_certified(what: &'static str, certified: &CertifiedBlock) -> Result<(), WireError> {
@@ -81,7 +81,7 @@ pub(crate) fn check_block(what: &'static str, block: &Block) -> Result<(), WireE
     if joins > JOINS { out("joins") } else { Ok(()) }
 }
 
-/// Of each contribution there is a part for each house at most.
+/// Whether the message has at most one share per contribution and site.
 pub(crate) fn is_possible(word: &Signed<Unmasking>) -> bool {
     word.content.parts.len() <= MOST * MOST
 }

@@ -1,6 +1,7 @@
 //! What all peers agree on: the manifest, blocks, and the state that follows from them.
 //!
-//! Everything here is a function of certified bytes. What one peer does about it is in `session`.
+//! Everything here is a function of certified bytes. The behaviour of an individual peer is in
+//! `session`.
 
 pub mod archive;
 pub mod block;

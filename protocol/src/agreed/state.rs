@@ -1,14 +1,14 @@
 //! Replicated state: pages, the control page and the digest over both.
 //!
-//! Every array of the model (outer parameters, outer momentum, ...) is laid out fragment by
-//! fragment, each fragment starting a page of 262,144 f32 (1 MiB). A page is a blob named by the
-//! BLAKE3 hash of its little-endian bytes, so a snapshot is nothing but the list of page hashes
-//! at a height. Pages are shared and replaced as a whole: a candidate state costs only what it
-//! touches, and only touched pages are hashed again.
+//! Every array of the model (outer parameters, outer momentum, ...) is laid out fragment by fragment,
+//! each fragment starting a page of 262,144 f32 (1 MiB). A page is a blob named by the BLAKE3 hash of
+//! its little-endian bytes, so a snapshot is nothing but the list of page hashes at a height. Pages are
+//! shared and replaced as a whole: a candidate state costs only what it touches, and only touched pages
+//! are hashed again.
 //!
 //! Where the method keeps an estimate of each member's gradient (EF21's g_j), those pages come after all
-//! arrays, in the order of the members' keys. Who has one follows from the control page: a member of which
-//! a contribution was counted since it joined.
+//! arrays, in the order of the members' keys. The control page determines which members have one: those
+//! with a counted contribution since they joined.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,17 +40,17 @@ pub enum PageError {
     /// Not the number of bytes that the layout gives this page.
     #[error("page {root}: {found} bytes instead of {expected}")]
     Length {
-        /// The page's name.
+        /// The page's hash.
         root: Hash,
         /// Bytes expected.
         expected: usize,
         /// Bytes found.
         found: usize,
     },
-    /// The bytes hash to another name.
+    /// The bytes have another hash.
     #[error("page {expected} is corrupt: its bytes hash to {found}")]
     Hash {
-        /// The page's name.
+        /// The page's hash.
         expected: Hash,
         /// The hash of the bytes.
         found: Hash,
@@ -58,7 +58,7 @@ pub enum PageError {
     /// A value that no state may contain.
     #[error("page {root}: value {index} is not finite")]
     NotFinite {
-        /// The page's name.
+        /// The page's hash.
         root: Hash,
         /// Position in the page.
         index: usize,
@@ -96,13 +96,12 @@ impl Page {
         }
     }
 
-    /// The page's name.
+    /// The page's hash.
     pub fn hash(&self) -> Hash {
         self.hash
     }
 
-    /// What a fault of the memory makes of it: the same name, one bit of one value another. For
-    /// simulations.
+    /// Simulates a memory fault: flips one bit of one value and keeps the hash.
     pub fn decayed(&self, value: usize, bit: u32) -> Page {
         let mut values = self.values.to_vec();
         values[value] = f32::from_bits(values[value].to_bits() ^ (1 << bit));
@@ -137,7 +136,7 @@ impl Array {
         &self.pages
     }
 
-    /// The same array with another page in the place of one.
+    /// The same array with one page replaced.
     pub fn with_page(mut self, index: usize, page: Page) -> Array {
         self.pages[index] = page;
         self
@@ -173,11 +172,11 @@ pub struct State {
     pub control: Control,
     /// `arrays[a][f]`: array `a` (0 = outer parameters) of fragment `f`.
     pub arrays: Vec<Vec<Array>>,
-    /// By member, what is known of its gradient, where the method keeps that.
+    /// Each member's gradient estimate, if the method keeps them.
     pub estimates: BTreeMap<PeerKey, Array>,
 }
 
-/// What of a session says how its pages lie.
+/// The settings that determine a state's page layout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shape {
     /// Arrays of each fragment.
@@ -206,13 +205,13 @@ impl State {
         self.arrays.iter().flatten().chain(self.estimates.values()).flat_map(|array| array.pages.iter())
     }
 
-    /// The same with nothing known of anybody's gradient.
+    /// The same state without gradient estimates.
     #[must_use]
     pub fn without_estimates(self) -> State {
         State { estimates: BTreeMap::new(), ..self }
     }
 
-    /// Drops the estimates of those who left, and of those who began anew since.
+    /// Drops the estimates of members that left or rejoined.
     pub(crate) fn forget_estimates(&mut self) {
         let control = &self.control;
         let has = |key: &PeerKey| control.member(key).is_some_and(|member| member.counted > 0);
@@ -281,7 +280,7 @@ impl Shape {
     }
 }
 
-/// Number of values of every page of so many.
+/// The sizes of the pages that hold `values` values.
 fn page_sizes(values: usize) -> impl Iterator<Item = usize> + Clone {
     let full = std::iter::repeat_n(PAGE_VALUES, values / PAGE_VALUES);
     full.chain((!values.is_multiple_of(PAGE_VALUES)).then_some(values % PAGE_VALUES))

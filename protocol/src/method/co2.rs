@@ -75,8 +75,7 @@ impl Co2 {
         SyncSchedule { first: self.period, stagger: self.period, period: self.period }
     }
 
-    /// Applies a slot's mean to `[x, momentum, previous x]`. Without a mean, only the momentum moves
-    /// them.
+    /// Applies a slot's mean to `[x, momentum, previous x]`. Without a mean, x stays where it is.
     pub fn step(&self, arrays: &mut [Vec<f32>], mean: Option<&[f32]>) {
         let [x, momentum, before] = arrays else { panic!("CO2 has three arrays") };
         let Some(mean) = mean else { return before.copy_from_slice(x) };

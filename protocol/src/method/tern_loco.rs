@@ -1,17 +1,19 @@
 //! TernLoCo: frequent exchanges of less than one bit per parameter, overlapped with training.
 //!
-//! This method is ours. It combines Streaming DiLoCo's fragments, MuLoCo's Muon, and SparseLoCo's outer step and error feedback;
-//! docs/methods.md has what it was measured on.
+//! This method is ours. It combines Streaming DiLoCo's fragments, MuLoCo's Muon, and
+//! SparseLoCo's outer step and error feedback.
 //!
 //! ```text
 //! contribute:  d = outer - theta + beta e;  sent = C(d);  e <- d - sent;  anchor = theta + gamma e
 //! certificate: outer <- outer - eta mean(sent);  theta <- theta + outer - anchor
 //! ```
 //!
-//! After a certificate theta is `outer - gamma e` and all steps taken since the contribution. That has two effects:
-//! - A share `gamma` of the residual stays in the peer's own parameters. With none it learns the same again and overshoots;
-//!   with all of it peers drift apart. `beta` is remembered beside them, and the rest is forgotten.
-//! - No step is lost to a late certificate, so peers keep training while voters or contributors are awaited.
+//! After a certificate theta is `outer - gamma e` plus all steps taken since the contribution.
+//! That has two effects:
+//! - A fraction `gamma` of the residual stays in the peer's own parameters. With none, the peer learns
+//!   the same thing again and overshoots; with all of it, peers drift apart. A fraction `beta` is added
+//!   to the next difference, and the rest is dropped.
+//! - No step is lost to a late certificate, so peers keep training while they wait for others.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The header of chain files, snapshots and checkpoints, so that no byte of them goes unchecked.
+//! The checksummed header of chain files, snapshots and checkpoints.
 //!
 //! | bytes | |
 //! |---|---|
@@ -7,7 +7,7 @@
 //! | 5 | version of its format |
 //! | 6..8 | 0 |
 //! | 8..40 | session id |
-//! | 40..48 | number: a height, or what the kind makes of it (little-endian) |
+//! | 40..48 | number: a height, or another value depending on the kind (little-endian) |
 //! | 48..56 | length of the body in bytes |
 //! | 56..88 | BLAKE3 of bytes 0..56 and the body |
 
@@ -18,28 +18,28 @@ pub const HEADER: usize = 88;
 const MAGIC: [u8; 4] = *b"DFTL";
 const VERSION: u8 = 1;
 
-/// What a file is.
+/// The kind of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// A segment of the chain: a header without a body, then records under hashes of their own.
+    /// A segment of the chain: a header without a body, followed by records with their own checksums.
     Chain = 1,
     /// The list of a state's pages.
     Snapshot = 2,
     /// A peer's engine and schedule.
     Checkpoint = 3,
-    /// A snapshot that is being taken.
+    /// A snapshot that is being downloaded.
     Offer = 4,
     /// A block that changed the seats.
     Seats = 5,
-    /// The founder's word for a new committee.
+    /// The creator's appointment of a new committee.
     Reset = 6,
 }
 
-/// Why bytes are not the header that they should be.
+/// Why a header is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
-    /// Another kind of file, or none of ours.
+    /// A file of another kind, or not a Driftless file.
     #[error("it is not a {0:?} file")]
     Kind(Kind),
     /// A format of another release.
@@ -80,7 +80,7 @@ pub fn parse(kind: Kind, session: Hash, header: &[u8; HEADER]) -> Result<(u64, u
     Ok((word(40), word(48)))
 }
 
-/// Whether header and body belong together.
+/// Whether the header's checksum matches the header and body.
 pub fn is_whole(header: &[u8; HEADER], body: &[u8]) -> bool {
     check(header, body).0 == header[56..]
 }

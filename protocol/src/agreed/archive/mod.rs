@@ -1,7 +1,8 @@
-//! How a session's chain lies in files, as bytes: for the store that writes them, and for whoever reads
-//! a folder without one.
+//! The on-disk format of a session's chain, shared by the store that writes it and by tools that read a
+//! folder directly.
 //!
-//! A chain file is a header, then a record for each block; it is named by the height of its first.
+//! A chain file is a header followed by one record per block, and is named after the height of its first
+//! block.
 
 mod header;
 mod record;

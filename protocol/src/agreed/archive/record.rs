@@ -1,4 +1,4 @@
-//! One certified block in a segment file.
+//! The record that holds one certified block in a chain file.
 //!
 //! | bytes | |
 //! |---|---|
@@ -29,7 +29,7 @@ pub fn encode(session: Hash, block: &CertifiedBlock) -> Vec<u8> {
     record
 }
 
-/// What the prefix of a record says; nothing of it is proven yet.
+/// The parsed prefix of a record, not yet verified.
 #[derive(Debug, Clone, Copy)]
 pub struct Prefix {
     /// The block's height.
@@ -47,7 +47,7 @@ impl Prefix {
         Prefix { height, length: length as usize, bytes }
     }
 
-    /// Whether the body belongs to this prefix: every bit of both is covered.
+    /// Whether the checksum matches. It covers every bit of the prefix and the body.
     pub fn fits(&self, session: Hash, body: &[u8]) -> bool {
         check(session, &self.bytes[..12], body) == self.bytes[12..]
     }

@@ -1,4 +1,4 @@
-//! A whole chain file from its bytes.
+//! Parses a whole chain file.
 
 use super::{HEADER, HeaderError, Kind, LARGEST, PREFIX, Prefix, is_whole, parse};
 use crate::agreed::block::{CertifiedBlock, Height};
@@ -9,7 +9,7 @@ pub const CONTINUES: u64 = 1;
 /// In a file's header: a snapshot bridges what is missing before its first block.
 pub const AFTER_GAP: u64 = 0;
 
-/// What a chain file holds. Links and certificates are left to whoever follows the chain.
+/// The contents of a chain file. Parent hashes and certificates are not checked here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Segment {
     /// The height of its first block.
@@ -18,11 +18,11 @@ pub struct Segment {
     pub after_gap: bool,
     /// Its whole records.
     pub blocks: Vec<CertifiedBlock>,
-    /// Where bytes begin that are no whole record: a write that was cut off, or damage.
+    /// The offset of trailing bytes that are not a whole record, from a torn write or corruption.
     pub torn: Option<usize>,
 }
 
-/// Why bytes are no chain file.
+/// Why a chain file is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SegmentError {
     /// Less than a header.
@@ -31,7 +31,7 @@ pub enum SegmentError {
     /// Damage to the header.
     #[error("the file's header does not match its checksum")]
     Header,
-    /// Another file.
+    /// The file has another kind, version or session.
     #[error(transparent)]
     Other(#[from] HeaderError),
 }

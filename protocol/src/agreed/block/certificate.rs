@@ -1,4 +1,4 @@
-//! Votes and proposals, and the quorum of precommits that certifies a block.
+//! Tendermint's votes and proposals, and the certificate: a quorum of precommits for a block.
 
 use bincode::{Decode, Encode};
 
@@ -8,9 +8,9 @@ use crate::basics::identity::{Domain, Hash, PeerKey, Scope, Signature};
 /// Which of Tendermint's two votes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Encode, Decode)]
 pub enum Step {
-    /// "I checked it."
+    /// The voter validated the block.
     Prevote,
-    /// "A quorum checked it."
+    /// The voter saw a quorum of prevotes for the block.
     Precommit,
 }
 
@@ -68,7 +68,7 @@ impl CertifiedBlock {
         })
     }
 
-    /// The same; `holds` tells whether a seat's signature is over a vote.
+    /// The same, with `holds` verifying a seat's signature over a vote.
     pub(crate) fn is_certified_with(
         &self,
         session: Hash,

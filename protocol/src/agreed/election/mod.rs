@@ -1,9 +1,11 @@
-//! Elected committees: who loses a seat, and who takes one. Pure functions of the certified state.
+//! Elections: which voters lose their seats and which members take them, as pure functions of the
+//! certified state.
 //!
-//! A session starts with its founder's seat alone, has 4 as soon as 3 candidates qualify, and grows to
-//! 16 then, a seat a block. Seats are kept, not rotated: newcomers cannot displace. A seat falls free
-//! when its holder leaves, is convicted, or is silent; it is refilled in the same block, or goes. From
-//! 4 seats on down it stays, and still counts towards the quorum: a silent holder may come back.
+//! A session starts with its creator as the only voter, has 4 seats as soon as 3 candidates qualify, and
+//! then grows to 16 by one seat per block. Seats are not rotated, so newcomers cannot displace voters. A
+//! seat becomes free when its holder leaves, is banned or is silent; it is then refilled in the same
+//! block or removed. With 4 seats or fewer it is not removed and still counts towards the quorum, since
+//! a silent holder may come back.
 
 use std::cmp::Reverse;
 
@@ -14,14 +16,15 @@ use super::membership::{Attendance, ControlPage, Member};
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
 use crate::basics::mutant::Mutant;
 
-/// Seats below which none goes, and which a founder alone waits for.
+/// The smallest elected committee: no seat is removed below it, and a sole creator waits until it can be
+/// filled.
 const FEWEST: usize = 4;
-/// Counted slots that a candidate has.
+/// The number of counted slots that a candidate needs.
 const CANDIDATE_SLOTS: u32 = 64;
-/// Of its last 64 drawn slots, those in which a candidate was counted: 90%.
+/// The number of its last 64 selected slots in which a candidate must have been counted: 90%.
 const CANDIDATE_RECENT: u32 = 58;
 
-/// Books whom the proposer on seat `author` heard.
+/// Records the voters that the proposer on seat `author` heard from.
 pub(crate) fn call_roll(control: &mut ControlPage, author: usize, present: &[u8]) {
     for (seat, attendance) in control.attendance.iter_mut().enumerate() {
         if seat == author || present.iter().any(|heard| usize::from(*heard) == seat) {
@@ -33,22 +36,22 @@ pub(crate) fn call_roll(control: &mut ControlPage, author: usize, present: &[u8]
     }
 }
 
-/// Nobody sits on the seat of `key` any more.
+/// Marks the seat of `key` as vacant.
 pub(crate) fn vacate(control: &mut ControlPage, key: &PeerKey) {
     if let Some(seat) = control.seat_of(key) {
         control.attendance[seat].vacant = true;
     }
 }
 
-/// Whoever left and joins again has its seat back, if nobody took it.
+/// Gives a voter that left and rejoined its seat back, if it is still vacant.
 pub(crate) fn seat_again(control: &mut ControlPage, key: &PeerKey) {
     if let Some(seat) = control.seats.iter().position(|seat| seat == key) {
         control.attendance[seat] = Attendance::default();
     }
 }
 
-/// Seats whose holders were absent from as many blocks in a row as there are seats, by the word of
-/// proposers of whom at least one is honest.
+/// Seats whose holders were absent for as many consecutive blocks as there are seats, according to
+/// enough proposers that at least one is honest.
 pub fn silent_seats(control: &ControlPage) -> impl Iterator<Item = usize> + '_ {
     let seats = control.seats.len();
     let liars = seats.saturating_sub(1) / 3;
@@ -58,8 +61,8 @@ pub fn silent_seats(control: &ControlPage) -> impl Iterator<Item = usize> + '_ {
     control.attendance.iter().enumerate().filter(move |(_, held)| is_silent(held)).map(|(seat, _)| seat)
 }
 
-/// Ends a block of an elected session: seats that fell free are refilled or go, then the committee
-/// grows. Returns whether the seats are others than before.
+/// Ends a block of an elected session: free seats are refilled or removed, then the committee grows.
+/// Returns whether the seats changed.
 pub(crate) fn turn_seats(control: &mut ControlPage) -> bool {
     let before = control.seats.clone();
     let mut candidates = candidates(control).into_iter();
@@ -119,7 +122,8 @@ fn grow(control: &mut ControlPage, candidates: &[PeerKey]) {
     }
 }
 
-/// Whoever lost a seat by silence has to stand again: its old counts would give it the next one.
+/// A voter that lost its seat through silence must declare its candidacy again. Otherwise its old counts
+/// would win it the next seat.
 fn stands_no_more(control: &mut ControlPage, seat: usize) {
     if let Some(index) = control.index_of(&control.seats[seat]) {
         control.members[index].stands = false;
@@ -128,7 +132,7 @@ fn stands_no_more(control: &mut ControlPage, seat: usize) {
 
 fn replace(control: &mut ControlPage, seat: usize, key: PeerKey) {
     control.seats[seat] = key;
-    // What its former holder saw of others is not the new one's word.
+    // The former holder's reports about other voters must not count for the new one.
     control.attendance.iter_mut().for_each(|attendance| attendance.by &= !(1 << seat));
     control.attendance[seat] = Attendance::default();
 }
@@ -142,7 +146,7 @@ fn remove(control: &mut ControlPage, seat: usize) {
     }
 }
 
-/// Whether the founder may put `reset` in the place of the committee of `generation`.
+/// Whether `reset` validly replaces the committee of `generation`.
 pub(crate) fn check_reset(
     charter: &Charter,
     generation: u32,
@@ -167,7 +171,7 @@ pub(crate) fn check_reset(
     Ok(())
 }
 
-/// Who certifies what follows a height: enough of a state to walk a chain by the blocks that change
+/// The committee in office after a height. This is enough to verify a chain by the blocks that change
 /// seats, without the states between them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sitting {
@@ -180,18 +184,19 @@ pub struct Sitting {
 }
 
 impl Sitting {
-    /// Those whom the manifest names.
+    /// The initial committee, from the manifest.
     pub fn founding(charter: &Charter) -> Sitting {
         Sitting { since: 0, generation: 0, seats: charter.founding_seats() }
     }
 
-    /// Those of a state.
+    /// The committee of a state.
     pub fn of(control: &ControlPage) -> Sitting {
         let (since, generation) = (control.seats_changed, control.generation);
         Sitting { since, generation, seats: control.seats.clone() }
     }
 
-    /// Whether these seats, or those that a reset puts in their place with it, certified a later block.
+    /// Whether a later block was certified by this committee, or by the one that a reset in that block
+    /// appoints.
     pub fn certifies(&self, charter: &Charter, certified: &CertifiedBlock) -> bool {
         let block = &certified.block;
         let seats = match block.reset() {
@@ -206,7 +211,8 @@ impl Sitting {
             })
     }
 
-    /// Goes on to the seats after a block, if these seats certified it and it leaves no change out.
+    /// Advances to the committee after a block, if this committee certified it and no change of seats
+    /// was skipped.
     pub fn advance(&mut self, charter: &Charter, certified: &CertifiedBlock) -> bool {
         let block = &certified.block;
         let next = block.seating().is_none_or(|seating| seating.before == self.since);
@@ -220,17 +226,18 @@ impl Sitting {
         true
     }
 
-    /// Leaves of these blocks those that lead on from here to other seats, one after the other: the rest is nobody's word.
+    /// Keeps only those blocks that form a chain of committee changes starting here. The rest cannot be
+    /// verified.
     pub fn keep_leading(&self, charter: &Charter, blocks: &mut Vec<CertifiedBlock>) {
         let mut sitting = self.clone();
         blocks.retain(|block| block.block.seating().is_some() && sitting.advance(charter, block));
     }
 }
 
-/// Who certified at which height, from genesis on: what it takes to check any block by itself.
+/// The history of committees since genesis, with which any block can be verified on its own.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Committees {
-    /// At least the founding one, ascending.
+    /// Ascending by height, starting with the initial committee.
     sittings: Vec<Sitting>,
 }
 
@@ -240,7 +247,8 @@ impl Committees {
         Committees { sittings: vec![Sitting::founding(charter)] }
     }
 
-    /// Goes on to the next block that changed the seats. Returns whether it follows and is certified.
+    /// Advances to the next block that changed the seats. Returns whether it is the next one and is
+    /// certified.
     pub fn follow(&mut self, charter: &Charter, certified: &CertifiedBlock) -> bool {
         let mut sitting = self.sittings[self.sittings.len() - 1].clone();
         let follows = certified.block.seating().is_some() && sitting.advance(charter, certified);
@@ -250,12 +258,12 @@ impl Committees {
         follows
     }
 
-    /// The seats that nobody changed since.
+    /// The current seats.
     pub fn last(&self) -> &[PeerKey] {
         &self.sittings[self.sittings.len() - 1].seats
     }
 
-    /// Whether those who sat at its height certified a block.
+    /// Whether a block was certified by the committee in office at its height.
     pub fn certifies(&self, charter: &Charter, certified: &CertifiedBlock) -> bool {
         let before = self.sittings.iter().rev().find(|sitting| sitting.since < certified.block.height);
         before.is_some_and(|sitting| sitting.certifies(charter, certified))

@@ -1,4 +1,4 @@
-//! The bounds of every field of a manifest.
+//! Validates every field of a manifest, and their combinations.
 
 use std::collections::BTreeSet;
 
@@ -15,12 +15,12 @@ use crate::method::{Combine, Method, StreamingDiLoCo, masking};
 
 /// The largest count anywhere: TOML has signed integers, and sums of a few must not overflow.
 const MAX_COUNT: u64 = 1 << 60;
-/// Roots of so many pages are 8 MiB: a list of them can be told.
+/// The hashes of this many pages take 8 MiB, so that their list fits in a reply.
 const MAX_PAGES: u64 = 1 << 18;
 const DAY: Span = Span::seconds(86_400);
 
 impl Manifest {
-    /// Refuses a manifest that no session can run with.
+    /// Checks that every field is within its bounds and that the fields are compatible.
     pub fn check(&self) -> Result<(), ManifestError> {
         let name = self.name.trim() == self.name && is_printable(&self.name, 64);
         need(name, "name", format!("{:?}", head(&self.name)), "1 to 64 printable bytes")?;
@@ -45,7 +45,7 @@ impl Manifest {
         let heartbeat = (Span::millis(10)..=DAY).contains(&self.heartbeat);
         need(heartbeat, "heartbeat", format!("{:?}", self.heartbeat), "10ms to 24h")?;
         need((1..=64).contains(&self.max_lag), "max_lag", self.max_lag, "1 to 64")?;
-        // A lease of a slot that is trained for while the one before is decided lives until both are.
+        // A lease for a slot that is trained while the previous one is decided must outlive both.
         let lives = self.max_lag > self.method.window();
         need(
             self.method.window() == 1 || lives,
@@ -160,7 +160,7 @@ impl Manifest {
         self.check_estimates()
     }
 
-    /// Only a sum becomes known, so nothing may depend on its parts.
+    /// Secure aggregation reveals only the sum, so nothing may depend on individual updates.
     fn check_masks(&self) -> Result<(), ManifestError> {
         if self.method.codec() != Some(Codec::Masked) {
             return Ok(());
@@ -193,7 +193,7 @@ impl Manifest {
         )
     }
 
-    /// Model and columns belong together.
+    /// The model must match the table's schema.
     fn check_schema(&self) -> Result<(), ManifestError> {
         let Some(schema) = self.data.schema() else { return Ok(()) };
         let Some((inputs, outputs)) = self.model.row() else {
@@ -218,7 +218,7 @@ impl Manifest {
         )
     }
 
-    /// What is known of the members' gradients has to fit into a list of pages that others are told of.
+    /// The pages of all members' gradient estimates must fit in a list that can be sent to other peers.
     fn check_estimates(&self) -> Result<(), ManifestError> {
         let Some(members) = self.method.estimates() else { return Ok(()) };
         let seats = self.committee.founding_seats().len();
@@ -241,11 +241,12 @@ impl Manifest {
         )
     }
 
-    /// Where anybody may join, whoever has many keys has many votes in a median.
+    /// Robust rules need a named committee: in an open session, an attacker with many keys (a Sybil
+    /// attack) would control the median.
     fn check_combine(&self) -> Result<(), ManifestError> {
         if let Some(follows) = self.combine.follows() {
             let has_room = match &self.method {
-                // What is known of the rounds is in the place of the momentum.
+                // FedHyper stores its history in the momentum's array.
                 Method::StreamingDiLoCo(method) => method.mu == 0.0,
                 method => method.fedcompass().is_some(),
             };
@@ -299,7 +300,8 @@ impl Manifest {
                 let expected = page_count(self.arrays(), lengths);
                 let found = format!("a list of {pages} roots");
                 let all = "a list of all the model's pages (at most 8000)";
-                // Of estimates, whose number is the parent's, only the digest is needed.
+                // The parent's gradient estimates, however many there were, are needed only for its
+                // digest.
                 let whole = match self.method.estimates() {
                     None => expected == pages as u64,
                     Some(_) => expected <= pages as u64 && (pages as u64).is_multiple_of(expected),
@@ -418,7 +420,7 @@ pub(super) fn is_printable(text: &str, most: usize) -> bool {
     (1..=most).contains(&text.len()) && !text.chars().any(char::is_control)
 }
 
-/// The beginning of a text that may be long.
+/// The beginning of a possibly long text, for error messages.
 fn head(text: &str) -> String {
     text.chars().take(80).collect()
 }

@@ -1,4 +1,4 @@
-//! What a session trains on, and who holds it.
+//! The manifest's description of the dataset, and whether it is shared or private to each peer.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -6,23 +6,23 @@ use serde::{Deserialize, Serialize};
 use super::schema::{Houses, Rows, Schema};
 use crate::basics::identity::Hash;
 
-/// What the session is trained on.
+/// The session's dataset.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Data {
-    /// Everybody has the same files; work is leased.
+    /// All peers have the same files, and samples are leased.
     Public {
         /// The files, in the order of the samples.
         files: Vec<DataFile>,
         /// Training samples of all files together.
         samples_per_epoch: u64,
     },
-    /// Everybody has files of their own; nothing is leased.
+    /// Each peer has its own files, and nothing is leased.
     Private {
         /// The most tokens that one contribution may claim.
         max_tokens_per_slot: u64,
     },
-    /// Tables whose columns mean the same everywhere.
+    /// Tabular data with a schema that all peers share.
     Table {
         /// The columns.
         schema: Schema,
@@ -31,10 +31,10 @@ pub enum Data {
     },
 }
 
-/// Who has what is trained on.
+/// Which peers hold the dataset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Held<'a> {
-    /// Everybody has the same files; work is leased.
+    /// All peers have the same files, and samples are leased.
     ByAll {
         /// The files, in the order of the samples.
         files: &'a [DataFile],
@@ -49,7 +49,7 @@ pub enum Held<'a> {
 }
 
 impl Data {
-    /// Who has it.
+    /// Which peers hold the dataset.
     pub fn held(&self) -> Held<'_> {
         match self {
             Data::Public { files, samples_per_epoch }
@@ -68,7 +68,7 @@ impl Data {
         matches!(self.held(), Held::ByEach { .. })
     }
 
-    /// The columns, where they are described.
+    /// The table's schema, if there is one.
     pub fn schema(&self) -> Option<&Schema> {
         match self {
             Data::Table { schema, .. } => Some(schema),
@@ -76,7 +76,7 @@ impl Data {
         }
     }
 
-    /// How houses with rows of their own learn together.
+    /// The settings for sites that keep their own rows.
     pub fn houses(&self) -> Option<&Houses> {
         match self {
             Data::Table { rows: Rows::Houses(houses), .. } => Some(houses),

@@ -1,20 +1,19 @@
 //! The manifest: everything that the peers of a session agree on before it starts.
 //!
-//! It is written as TOML by a person, travels as canonical bincode, and is named by the BLAKE3
-//! hash of that (the session id). Every way in ([`Manifest::from_toml`],
-//! [`SignedManifest::from_bytes`], [`SignedManifest::seal`]) checks every bound, so the rest of
-//! the core never meets an invalid one.
+//! A person writes it as TOML. It travels as canonical bincode, and is named by the BLAKE3 hash of that
+//! (the session id). Every constructor ([`Manifest::from_toml`], [`SignedManifest::from_bytes`],
+//! [`SignedManifest::seal`]) checks every bound, so the rest of the core never meets an invalid one.
 //!
-//! | file | idea |
+//! | file | contents |
 //! |---|---|
 //! | `mod.rs` | the fields |
-//! | `data.rs` | what is trained on, and who holds it |
-//! | `check.rs` | their bounds |
-//! | `origin.rs` | what the genesis state is made of; the session that this one was founded on |
-//! | `text.rs` | TOML, and errors that help whoever types it |
-//! | `signed.rs` | the founder's signature; the form on disk and on the wire |
+//! | `data.rs` | the dataset, and which peers hold it |
+//! | `check.rs` | validation |
+//! | `origin.rs` | the source of the genesis state: a seed, a model or a parent session |
+//! | `text.rs` | the TOML form and its error messages |
+//! | `signed.rs` | the creator's signature; the form on disk and on the wire |
 //! | `preset.rs` | the defaults of the named models |
-//! | `schema.rs` | what the columns of tables mean |
+//! | `schema.rs` | the schema of tabular data |
 
 mod check;
 mod data;
@@ -46,53 +45,53 @@ pub use preset::Preset;
 pub use schema::{Column, Gaps, Houses, Kind, Label, Rows, Scale, Schema, Target, Weight};
 pub use signed::SignedManifest;
 
-/// The meaning of the state transition that every release speaks.
+/// The version of the state transition rules that every release supports.
 pub const RULES: u32 = 4;
-/// The same with all that came after it: [`Manifest::needed_rules`] lists what that is.
+/// The next version of the rules. [`Manifest::needed_rules`] lists the features that require it.
 pub const TABLE_RULES: u32 = 5;
 /// [`TABLE_RULES`] with stricter checks against dishonest members. New sessions with secure aggregation use these rules,
 /// and any session with private data or for members only may use them.
 pub const STRICT_RULES: u32 = 6;
 
-/// The terms of a session.
+/// The configuration of a session.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
-    /// For people: 1 to 64 bytes.
+    /// A human-readable name of 1 to 64 bytes.
     pub name: String,
-    /// Meaning of the state transition.
+    /// The version of the state transition rules.
     #[serde(default = "text::rules")]
     pub rules: u32,
-    /// What is trained.
+    /// The model to train.
     pub model: Model,
     /// The `tokenizer.json`; `None` for bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tokenizer: Option<DataFile>,
-    /// What the genesis state and the order of samples are derived from.
+    /// The seed of the initial weights and of the sample order.
     #[serde(with = "text::seed")]
     pub seed: [u8; 32],
-    /// Digest of the genesis state; the founder fills it in.
+    /// The digest of the genesis state, which the creator fills in.
     #[serde(default)]
     pub genesis: Hash,
-    /// What the genesis state is made of.
+    /// The source of the genesis state.
     #[serde(default, skip_serializing_if = "Origin::is_seed")]
     pub origin: Origin,
     /// Standard deviation of the initial weights.
     #[serde(default = "text::init_scale")]
     pub init_scale: f32,
-    /// How peers work together.
+    /// The distributed training method.
     pub method: Method,
-    /// How each peer trains.
+    /// The hyperparameters of local training.
     pub training: Training,
     /// How many steps a slot has.
     #[serde(default)]
     pub pacing: Pacing,
-    /// Who votes.
+    /// The voters.
     #[serde(with = "text::CommitteeForm")]
     pub committee: Committee,
-    /// Who may join.
+    /// Which peers may join.
     pub admission: Admission,
-    /// What is trained on.
+    /// The dataset.
     pub data: Data,
     /// Counted tokens at which the session ends.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "field::count")]
@@ -103,22 +102,22 @@ pub struct Manifest {
     /// An empty block is made when no slot closed for this long.
     #[serde(with = "text::span", default = "text::heartbeat")]
     pub heartbeat: Span,
-    /// Slots that a lease lives.
+    /// The number of slots after which a lease expires.
     #[serde(default = "text::max_lag")]
     pub max_lag: u32,
-    /// Contributors drawn per slot.
+    /// The largest number of contributors selected per slot.
     #[serde(default = "text::max_contributors")]
     pub max_contributors: u16,
     /// Heights between two snapshots.
     #[serde(default = "text::snapshot_every")]
     pub snapshot_every: u32,
-    /// Clipping of norms; off where members are trusted.
+    /// Norm clipping of contributions; off if members are trusted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clip: Option<Clip>,
-    /// How the contributions to a slot become one.
+    /// The aggregation rule.
     #[serde(default)]
     pub combine: Combine,
-    /// The slowest link admitted, in bytes per second.
+    /// The minimum bandwidth that a peer needs, in bytes per second.
     #[serde(default = "text::slowest_link", deserialize_with = "field::speed")]
     pub slowest_link: u64,
 }
@@ -138,10 +137,11 @@ pub enum Optimizer {
     },
     /// Gradient descent at the training's learning rate, with its weight decay and clip.
     Sgd,
-    /// AdamW, and FedProx's term: each step is drawn back towards the parameters that the round began with.
+    /// AdamW with FedProx's proximal term, which pulls each step towards the parameters at the start of
+    /// the round.
     #[serde(rename = "fedprox")]
     FedProx {
-        /// How strongly, per unit of learning rate.
+        /// The strength of the proximal term, per unit of learning rate.
         mu: f32,
     },
 }
@@ -150,26 +150,26 @@ pub enum Optimizer {
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Training {
-    /// Samples per inner step.
+    /// The batch size of an inner step.
     pub batch: u32,
     /// The inner optimizer.
     #[serde(default)]
     pub optimizer: Optimizer,
     /// The peak learning rate of AdamW or gradient descent.
     pub learning_rate: f32,
-    /// Share of the budget that is warm-up.
+    /// The fraction of the token budget used for learning rate warm-up.
     #[serde(default = "text::five_percent")]
     pub warmup: f32,
-    /// Share of the peak rate that is left at the end of the cosine.
+    /// The final learning rate of the cosine schedule, as a fraction of the peak.
     #[serde(default = "text::five_percent")]
     pub final_share: f32,
     /// Weight decay, per unit of learning rate.
     #[serde(default = "text::weight_decay")]
     pub weight_decay: f32,
-    /// Largest norm of an inner gradient.
+    /// The gradient clipping norm.
     #[serde(default = "text::gradient_clip")]
     pub clip: f32,
-    /// Counted tokens at which the learning rate has come down.
+    /// The number of counted tokens at which the learning rate schedule ends.
     #[serde(deserialize_with = "field::count")]
     pub budget_tokens: u64,
 }
@@ -178,7 +178,7 @@ pub struct Training {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Pacing {
-    /// All peers the method's H.
+    /// Every peer takes the method's H steps.
     #[default]
     Uniform,
     /// As many as fit into the slot's time at the peer's certified speed.
@@ -191,19 +191,19 @@ pub enum Pacing {
         /// The most steps.
         maximum: u32,
     },
-    /// All peers the method's H, and nobody waits for the slow: a slot closes soon after enough
-    /// contributed (Douillard et al. 2026, arXiv 2604.21428).
+    /// Every peer takes the method's H steps, but stragglers are not waited for: a slot closes soon
+    /// after enough peers have contributed (Douillard et al. 2026, arXiv 2604.21428).
     Decoupled {
-        /// How many of those drawn are enough, in hundredths.
+        /// The percentage of the selected peers that is enough.
         quorum_percent: u8,
     },
 }
 
 impl Pacing {
-    /// Decoupled, as soon as half of those drawn contributed.
+    /// Decoupled pacing that waits for half of the selected peers.
     pub const DECOUPLED: Pacing = Pacing::Decoupled { quorum_percent: 50 };
 
-    /// Slots that a lease lives, unless the manifest says otherwise: longer where the slow contribute rarely.
+    /// The default lease lifetime in slots. It is longer if stragglers contribute rarely.
     pub fn max_lag(self) -> u32 {
         match self {
             Pacing::Uniform | Pacing::Proportional { .. } => 4,
@@ -212,15 +212,15 @@ impl Pacing {
     }
 }
 
-/// Who may become a member.
+/// Which peers may become members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Admission {
     /// Anyone.
     Open,
-    /// Whoever carries a token of this key.
+    /// Any peer with an invitation from the issuer.
     Invitation {
-        /// Who signs tokens.
+        /// The key that signs invitations.
         issuer: PeerKey,
     },
 }
@@ -261,7 +261,7 @@ pub enum ManifestError {
     /// Too long, truncated, or malformed.
     #[error(transparent)]
     Wire(#[from] WireError),
-    /// The signature is not the founder's over this content.
+    /// The creator's signature is invalid.
     #[error("manifest: the creator's signature is invalid")]
     Signature,
     /// A manifest, but of another session.
@@ -282,7 +282,7 @@ pub enum ManifestError {
         field: &'static str,
         /// Its value.
         found: String,
-        /// What it may be.
+        /// The allowed values.
         allowed: &'static str,
     },
     /// The model is wrong.
@@ -318,18 +318,18 @@ impl Manifest {
         }
     }
 
-    /// Slots that a lease lives, unless a founder says otherwise: long where it is for several, and where work is kept until its
-    /// peer is drawn again.
+    /// The default lease lifetime in slots. It is long if a lease covers several slots, or if a peer
+    /// keeps its work until it is selected again.
     pub fn usual_max_lag(&self) -> u32 {
         if self.method.trains_on() { 64 } else { self.pacing.max_lag() }
     }
 
-    /// The lowest rules that a new session with these terms gets.
+    /// The lowest rules that a new session with this configuration gets.
     pub fn needed_rules(&self) -> u32 {
         if self.method.codec() == Some(Codec::Masked) { STRICT_RULES } else { self.oldest_rules() }
     }
 
-    /// The lowest rules under which these terms are valid.
+    /// The lowest rules under which this configuration is valid.
     fn oldest_rules(&self) -> u32 {
         let described = self.data.schema().is_some() || matches!(self.model, Model::Dense(_));
         let masked = self.method.codec() == Some(Codec::Masked);
@@ -342,8 +342,8 @@ impl Manifest {
         if described || federated || accompanied || ternary { TABLE_RULES } else { RULES }
     }
 
-    /// Whether it is nobody else's business: data that stay in their houses leave traces in updates, and who trusts a coordinator
-    /// or a named group trusts those whom they let in.
+    /// Whether the session should be closed to non-members. Updates leak information about private data,
+    /// and peers that trust a sole voter or named voters also trust only the members that those admit.
     pub fn is_for_members(&self) -> bool {
         let elected = matches!(self.committee, Committee::Elected { .. });
         self.admission != Admission::Open && (self.data.is_private() || !elected)
@@ -356,12 +356,12 @@ impl Manifest {
 
     /// Replicated arrays of each fragment; the first is the outer parameters.
     pub fn arrays(&self) -> usize {
-        // Others have an array that an outer momentum leaves free.
+        // The other methods reuse the array of the outer momentum.
         let rounds = self.method.fedcompass().is_some() && self.combine.follows().is_some();
         self.method.arrays() + usize::from(rounds)
     }
 
-    /// The cut of the model into fragments.
+    /// The partition of the model into fragments.
     pub fn layout(&self) -> Layout {
         Layout::new(&self.model.tensors(), usize::from(self.method.fragments()))
     }

@@ -1,9 +1,9 @@
-//! What a session's genesis state is made of.
+//! The source of a session's genesis state: a seed, an imported model, or another session.
 //!
-//! A session that is founded on another one names it: which session, at which height, the digest that
-//! was certified there, and the two parts of that digest, so that the pages can be no others than the
-//! parent's. What is not a tensor begins anew, but for two numbers: where the order of training samples
-//! goes on, and how many tokens the model has seen, which is where its learning rate stands. The order
+//! A session that resumes from another one names its parent: the session, the height, the digest
+//! certified there, and the two parts of that digest, which prove that the pages are the parent's.
+//! Everything but the tensors starts afresh, except for two numbers: the position in the order of
+//! training samples, and the number of tokens seen, which determines the learning rate. The sample order
 //! itself follows from the manifest's seed, which is the parent's.
 
 use bincode::{Decode, Encode};
@@ -26,29 +26,29 @@ pub enum Origin {
     Imported(Vec<Hash>),
     /// Another session's state.
     Session(Parent),
-    /// Any of these, with files of the model that others trained.
+    /// Any of these, together with the files of a pretrained model.
     Model(Accompanied),
 }
 
-/// A beginning, and what belongs to its model.
+/// An origin together with the files of its pretrained model.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Accompanied {
-    /// As of an imported model; empty where nothing of it is trained, or with a parent.
+    /// The page hashes of an imported model; empty if its parameters are frozen or there is a parent.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pages: Vec<Hash>,
-    /// As of another session's state.
+    /// The parent session's state, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent: Option<Parent>,
-    /// What the model's folder said of tokens and chats.
+    /// The tokenizer settings and chat template from the model's folder.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub companions: Option<DataFile>,
-    /// The model itself, where its adapters are trained.
+    /// The frozen base model, for LoRA.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base: Option<DataFile>,
 }
 
-/// The state of another session that this one was founded on.
+/// The state of another session from which this one resumes.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Parent {
@@ -62,17 +62,17 @@ pub struct Parent {
     pub control: Hash,
     /// Roots of its pages, all arrays, in digest order.
     pub pages: Vec<Hash>,
-    /// The first position in the order of samples that it had granted to nobody.
+    /// The first position in the sample order that it had not leased.
     pub position: u64,
     /// Tokens that it had counted.
     pub tokens: u64,
-    /// Drawn when the session was founded: two foundings on one state are two sessions.
+    /// A random value, so that two sessions created from the same state have different ids.
     #[serde(with = "text::seed")]
     pub nonce: [u8; 32],
 }
 
 impl Parent {
-    /// The `state` of `session` as something to found on.
+    /// The `state` of `session` as the parent of a new session.
     pub fn of(session: Hash, state: &State, nonce: [u8; 32]) -> Parent {
         Parent {
             session,
@@ -93,7 +93,7 @@ impl Parent {
 }
 
 impl Origin {
-    /// Roots of the pages that are no function of the seed: whoever joins needs them.
+    /// The hashes of the pages that cannot be derived from the seed, which a joiner must fetch.
     pub fn pages(&self) -> &[Hash] {
         match self {
             Origin::Seed => &[],
@@ -103,7 +103,7 @@ impl Origin {
         }
     }
 
-    /// The same with what came with the model, and with the model where its adapters are trained.
+    /// Adds the model's companion files and, for LoRA, the base model.
     #[must_use]
     pub fn with_files(self, companions: Option<DataFile>, base: Option<DataFile>) -> Origin {
         if companions.is_none() && base.is_none() {
@@ -118,12 +118,12 @@ impl Origin {
         Origin::Model(Accompanied { companions, base, ..model })
     }
 
-    /// What came with the model.
+    /// The model's companion files: tokenizer settings and chat template.
     pub fn companions(&self) -> Option<&DataFile> {
         self.model()?.companions.as_ref()
     }
 
-    /// The model whose adapters are trained.
+    /// The frozen base model, for LoRA.
     pub fn base(&self) -> Option<&DataFile> {
         self.model()?.base.as_ref()
     }
@@ -135,7 +135,7 @@ impl Origin {
         }
     }
 
-    /// The session that this one was founded on.
+    /// The session from which this one resumes.
     pub fn parent(&self) -> Option<&Parent> {
         match self {
             Origin::Session(parent) => Some(parent),
@@ -144,7 +144,7 @@ impl Origin {
         }
     }
 
-    /// What was done before the first block.
+    /// The training progress before the first block.
     pub fn progress(&self) -> Progress {
         self.parent().map_or(Progress::default(), |parent| Progress {
             position: parent.position,
@@ -152,7 +152,7 @@ impl Origin {
         })
     }
 
-    /// For a manifest's text, which says nothing of the usual.
+    /// Whether this is the default origin, which the TOML form omits.
     pub(super) fn is_seed(&self) -> bool {
         *self == Origin::Seed
     }

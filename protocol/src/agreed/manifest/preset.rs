@@ -1,4 +1,4 @@
-//! The defaults of the named models (FORMATS, "Defaults").
+//! Default hyperparameters for each named model and method.
 
 use super::{Admission, Data, DeadlineBounds, Manifest, Optimizer, Origin, Pacing, Training, text};
 use crate::agreed::committee::Committee;
@@ -14,14 +14,16 @@ use crate::model::{Model, ModelError};
 /// Muon's learning rate, measured on `gpt:tiny`; its updates have one size, whatever the model.
 const MUON_RATE: f32 = 0.02;
 
-/// EF21's step sizes: on `gpt:tiny` the best of .5, .25, .2, .1 and .05, of which .25 is unsteady and .5 diverges where
-/// batches are small; on the digits .7 is the best of .3 to 2, and not steady either.
+/// EF21's step sizes. On `gpt:tiny`, the best of .5, .25, .2, .1 and .05; with small batches .25 is
+/// unstable and .5 diverges. On the digits, .7 is the best from .3 to 2, and is not stable either.
 const TEXT_GAMMA: f32 = 0.1;
 const TABLE_GAMMA: f32 = 0.5;
-/// With a scale for each column a row is several times as long: on the digits .05 is the best of .02, .05, .1, .2 and .5.
+/// Standardized rows have several times the norm. On the digits, .05 is the best of .02, .05, .1, .2 and
+/// .5.
 const ROW_GAMMA: f32 = 0.05;
 
-/// Local steps of FedAvg, and the most of FedCompass, as in its specification's study of the digits.
+/// The local steps of FedAvg, and the largest number for FedCompass, as in the reference study on the
+/// digits.
 const MOST_STEPS: u32 = 60;
 
 /// A named model with the method and training that suit it.
@@ -29,7 +31,7 @@ const MOST_STEPS: u32 = 60;
 pub struct Preset {
     /// The model.
     pub model: Model,
-    /// The method, with numbers that suit the model.
+    /// The method, with hyperparameters that suit the model.
     pub method: Method,
     /// The inner training; set `budget_tokens` to the session's.
     pub training: Training,
@@ -54,15 +56,15 @@ impl Manifest {
             warmup: 0.0,
             final_share: 0.0,
             weight_decay: 0.0,
-            // No gradient is as long.
+            // Effectively disables gradient clipping.
             clip: 1.0e6,
             budget_tokens: 122_880,
         };
         Preset { model, method: Method::StreamingDiLoCo(method), training }
     }
 
-    /// For tables whose columns have scales: AdamW, whose steps are of one size whatever the columns are. On four of
-    /// scikit-learn's tables it does as well as scikit-learn's own models (docs/tables.md).
+    /// The preset for standardized tables: AdamW, whose step size does not depend on the columns'
+    /// scales. On four of scikit-learn's datasets it does as well as scikit-learn's own models.
     #[must_use]
     pub fn preset_of_rows(model: Model) -> Preset {
         let is_linear = model.layers() == 1;
@@ -71,7 +73,7 @@ impl Manifest {
             optimizer: Optimizer::AdamW,
             learning_rate: if is_linear { 3e-3 } else { 1e-3 },
             warmup: 0.05,
-            // Whoever comes late still teaches something.
+            // A site that joins late should still have an effect.
             final_share: 0.1,
             weight_decay: 0.3,
             clip: 1.0e6,
@@ -80,12 +82,13 @@ impl Manifest {
         Preset { training, ..Manifest::preset_of_tables(model) }
     }
 
-    /// By size: the numbers of gpt:tiny, gpt:small and gpt:gpt2.
+    /// Picks the hyperparameters of gpt:tiny, gpt:small or gpt:gpt2 by the model's size.
     fn preset_of_texts(model: Model) -> Preset {
-        // A tiny run has few steps at a high rate: with a warm-up of 5% its loss varies by .05 between
-        // seeds, with 10% by .02 and it is lower (simulations, `table streaming-diloco-learning`).
-        // llama:tiny, 500 steps on one machine: 1.98 nats per byte at 2e-3, 1.99 at 4e-3, 2.12 at 8e-3; 1.86 at 4e-3 with
-        // Muon's 0.02. So gpt:tiny's numbers are its, too.
+        // A tiny run has few steps at a high learning rate: with a warm-up of 5% its loss varies by .05
+        // between seeds, with 10% by .02 and it is lower (simulations,
+        // `table streaming-diloco-learning`). llama:tiny, 500 steps on one machine: 1.98 nats per byte
+        // at 2e-3, 1.99 at 4e-3, 2.12 at 8e-3; 1.86 at 4e-3 with Muon's 0.02. So it uses gpt:tiny's
+        // hyperparameters too.
         let (period, eta, batch, learning_rate, warmup, budget_tokens) = match model.parameters() {
             0..3_000_000 => (15, 0.7, 12, 4e-3, 0.1, 1_536_000),
             3_000_000..50_000_000 => (30, 0.4, 8, 1e-3, 0.05, 100_000_000),
@@ -122,7 +125,8 @@ fn streaming(fragments: u16, period: u32, eta: f32) -> StreamingDiLoCo {
 }
 
 impl Training {
-    /// From the numbers that suit AdamW alone: with the matrices left to Muon it bears a higher rate and a shorter warm-up.
+    /// Adapts AdamW's hyperparameters for use with Muon. With Muon handling the matrices, AdamW
+    /// tolerates a higher learning rate and a shorter warm-up.
     #[must_use]
     pub fn for_muon(&self) -> Training {
         Training {
@@ -136,8 +140,7 @@ impl Training {
 }
 
 impl Preset {
-    /// The same with another method, whose numbers are those that suit the model as far as they are
-    /// known.
+    /// Switches to another method, with the best known hyperparameters for the model.
     #[must_use]
     pub fn with_method(mut self, name: MethodName) -> Preset {
         match name {
@@ -157,7 +160,7 @@ impl Preset {
             MethodName::Ef21 => {
                 let gamma = match self.training.optimizer {
                     _ if self.model.is_of_texts() => TEXT_GAMMA,
-                    // The preset of rows whose columns have scales.
+                    // This is the preset for standardized tables.
                     Optimizer::AdamW | Optimizer::FedProx { .. } => ROW_GAMMA,
                     Optimizer::Sgd | Optimizer::Muon { .. } => TABLE_GAMMA,
                 };
@@ -191,7 +194,7 @@ impl Preset {
         self
     }
 
-    /// The same with another optimizer, and for tables with the numbers that suit that one.
+    /// Switches to another optimizer and, for tabular models, to hyperparameters that suit it.
     #[must_use]
     pub fn with_optimizer(mut self, optimizer: Optimizer) -> Preset {
         if !self.model.is_of_texts() {
@@ -206,13 +209,14 @@ impl Preset {
         self
     }
 
-    /// The fewer bits, the more is left out, and the less of that a peer may keep to itself.
+    /// With fewer bits the residual is larger, and a peer may keep less of it in its parameters.
     fn with_ternary(&mut self, name: MethodName) {
         let (period, bytes, eta, gamma, beta) = match name {
             MethodName::TernLoCoThin => (self.method.period(), 116, 1.6, 0.4, 0.5),
             _ => (self.method.period().div_ceil(3), 336, 1.5, 0.55, 0.35),
         };
-        // Exchanges are hidden behind training as they are: fragments only bound the memory that one takes.
+        // Exchanges already overlap with training, so fragments only bound the memory that one exchange
+        // takes.
         let most = u64::from(self.method.fragments()).min(period.into());
         let fragments = self.model.parameters().div_ceil(1 << 25).min(most) as u16;
         let codec = Codec::Ternary(Ternary { bytes });
@@ -222,16 +226,18 @@ impl Preset {
         }
     }
 
-    /// Eight samples a step of each member.
+    /// Eight samples per step and member.
     fn with_bytes(&mut self, estimator: Estimator) {
         let texts = self.model.is_of_texts();
         let rate = match (estimator, texts) {
-            // Measured for `gpt:tiny` (834,304 parameters). What is steady falls with the sum of all curvatures.
+            // Measured for `gpt:tiny` (834,304 parameters). The stable learning rate falls with the
+            // trace of the Hessian.
             (Estimator::Spsa | Estimator::Fzoo, true) => 834.0 / self.model.parameters() as f32,
             (Estimator::Spsa, _) => 8e-3,
             (Estimator::Fzoo, _) => 2.4e-2,
         };
-        // Steps of a small model take milliseconds: a certificate is rarer, and costs less of each sample.
+        // A small model's steps take milliseconds, so longer batches spread the cost of a certificate
+        // over more samples.
         let batch_steps = if texts { 64 } else { 128 };
         self.method = Method::OneByte(OneByte { batch_steps, ..OneByte::of(estimator, rate) });
         if !texts {

@@ -1,6 +1,7 @@
-//! What the columns of a session's tables mean: agreed once, for every house.
+//! The schema of tabular data, which all sites share.
 //!
-//! Each column has one scale, so that a value means the same wherever it lies; categories and classes are listed by name.
+//! Each numeric column has one standardization, so that a value means the same at every site. Categories
+//! and classes are listed by name.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -12,14 +13,14 @@ use super::{DataFile, ManifestError};
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Schema {
-    /// What is learned.
+    /// The prediction target.
     pub label: Label,
-    /// What becomes of rows with gaps.
+    /// How rows with missing values are handled.
     #[serde(default)]
     pub gaps: Gaps,
-    /// What it is learned from, in the order of the model's inputs; other columns are left out.
+    /// The feature columns, in the order of the model's inputs. Other columns are ignored.
     pub columns: Vec<Column>,
-    /// Whether rows of rare classes are trained on more often, until all classes count the same.
+    /// Whether rare classes are oversampled so that all classes count equally.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub balanced: bool,
 }
@@ -30,11 +31,11 @@ pub struct Schema {
 pub struct Column {
     /// Its name in the header.
     pub name: String,
-    /// What stands in it.
+    /// The type of its values.
     pub holds: Kind,
 }
 
-/// What stands in a column.
+/// The type of a feature column.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Kind {
@@ -42,50 +43,51 @@ pub enum Kind {
     Number(Scale),
     /// Dates, in days since 1970: one input.
     Date(Scale),
-    /// One of these words: an input for each.
+    /// One of these categories, one-hot encoded.
     Category(Vec<String>),
 }
 
-/// A value becomes (value - middle) / spread.
+/// Standardization: a value becomes (value - middle) / spread.
 #[derive(Clone, Copy, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scale {
-    /// What becomes 0.
+    /// The centre, usually the mean.
     pub middle: f32,
-    /// What becomes 1 more.
+    /// The scale, usually the standard deviation.
     pub spread: f32,
 }
 
-/// The column that is learned.
+/// The label column.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Label {
     /// Its name in the header.
     pub name: String,
-    /// What stands in it.
+    /// The type of its values.
     pub holds: Target,
 }
 
-/// What is learned.
+/// The prediction target.
 #[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Target {
-    /// One of these.
+    /// Classification into these classes.
     Classes(Vec<String>),
-    /// A number.
+    /// Regression.
     Value(Scale),
 }
 
-/// What becomes of rows in which something is missing.
+/// How rows with missing values are handled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Gaps {
-    /// They are refused, by line.
+    /// They are an error, which names the line.
     #[default]
     Refused,
-    /// A missing number is the column's middle, a missing word none of the list.
+    /// Imputation: a missing number becomes the column's centre, and a missing category is encoded as
+    /// all zeros.
     Filled,
-    /// They are left out.
+    /// The rows are dropped.
     Dropped,
 }
 
@@ -93,37 +95,38 @@ pub enum Gaps {
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Rows {
-    /// Everybody has the same files; work is leased.
+    /// All peers have the same files, and samples are leased.
     Shared {
         /// The files, in the order of the samples.
         files: Vec<DataFile>,
         /// Training rows of all files together.
         samples_per_epoch: u64,
     },
-    /// Each house has its own, which stay there.
+    /// Each site has its own rows, which never leave it.
     Houses(Houses),
 }
 
-/// How houses with rows of their own learn together. Tokens are counted by round: those of a slot are the mean of its houses'.
+/// Settings for sites that keep their own rows. Tokens are counted per round: a slot counts the mean of
+/// its sites' tokens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Houses {
-    /// What a house's updates weigh.
+    /// How the sites' updates are weighted.
     pub weight: Weight,
-    /// Nothing is counted before so many contribute.
+    /// Nothing is counted until this many sites contribute.
     #[serde(default = "one")]
     pub start_with: u16,
 }
 
-/// What a house's updates weigh among the others'.
+/// How the sites' updates are weighted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Weight {
     /// All the same.
     Equal,
-    /// As much as the house has rows for training.
+    /// In proportion to the site's number of training rows.
     Rows {
-        /// But no more than this.
+        /// The cap on the number of rows that count.
         at_most: u32,
     },
 }
@@ -135,15 +138,15 @@ fn one() -> u16 {
 impl Schema {
     /// The most columns.
     pub const MAX_COLUMNS: usize = 8192;
-    /// The most classes, and words of a category.
+    /// The largest number of classes, and of categories in a column.
     pub const MAX_WORDS: usize = 1024;
 
-    /// Values that a model takes of each row.
+    /// The number of model inputs per row.
     pub fn inputs(&self) -> usize {
         self.columns.iter().map(|column| column.holds.inputs()).sum()
     }
 
-    /// Values that a model gives for each row.
+    /// The number of model outputs per row.
     pub fn outputs(&self) -> usize {
         match &self.label.holds {
             Target::Classes(names) => names.len(),
@@ -151,7 +154,7 @@ impl Schema {
         }
     }
 
-    /// Refuses what no table can be read with.
+    /// Checks that the schema is valid.
     pub fn check(&self) -> Result<(), ManifestError> {
         let count = self.columns.len();
         let known = (1..=Schema::MAX_COLUMNS).contains(&count);
@@ -179,7 +182,7 @@ impl Schema {
 }
 
 impl Kind {
-    /// Values that a model takes of it.
+    /// The number of model inputs that it encodes to.
     pub fn inputs(&self) -> usize {
         match self {
             Kind::Number(_) | Kind::Date(_) => 1,
@@ -200,7 +203,7 @@ impl Scale {
         )
     }
 
-    /// A value as models take it.
+    /// Standardizes a value.
     #[inline]
     pub fn apply(&self, value: f32) -> f32 {
         (value - self.middle) / self.spread
@@ -275,7 +278,7 @@ mod tests {
         }
     }
 
-    /// Manifests are kept and signed: a change of these bytes would lose every session of a table.
+    /// Manifests are stored and signed, so a change to these bytes would break every tabular session.
     #[test]
     fn golden_bytes() {
         let schema = |manifest: Manifest| crate::basics::wire::encode(manifest.data.schema().unwrap());

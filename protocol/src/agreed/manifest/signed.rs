@@ -1,8 +1,8 @@
-//! A manifest with its founder's signature: the form on disk and on the wire.
+//! A manifest with its creator's signature: the form on disk and on the wire.
 //!
-//! Layout: the four bytes `DLMF`, one byte of format version, then the canonical bincode of
-//! (founder's key, manifest, signature). The signature's domain is `Manifest`, its scope the
-//! manifest's own id at generation 0.
+//! Layout: the four bytes `DLMF`, one byte of format version, then the canonical bincode of (creator's
+//! key, manifest, signature). The signature's domain is `Manifest`, its scope the manifest's own id at
+//! generation 0.
 
 use super::{Manifest, ManifestError};
 use crate::basics::identity::{Domain, Hash, PeerKey, Scope, Signed, Signer};
@@ -12,7 +12,7 @@ const MAGIC: [u8; 4] = *b"DLMF";
 pub(super) const FORMAT: u8 = 2;
 const HEADER: usize = MAGIC.len() + 1;
 
-/// A checked manifest whose signature holds. There is no other way to make one.
+/// A validated manifest with a verified signature. It cannot be constructed any other way.
 #[derive(Clone, PartialEq, Debug)]
 pub struct SignedManifest {
     signed: Signed<Manifest>,
@@ -20,7 +20,7 @@ pub struct SignedManifest {
 }
 
 impl SignedManifest {
-    /// Checks and signs a manifest as its founder.
+    /// Validates a manifest and signs it as the session's creator.
     pub fn seal(manifest: Manifest, founder: &Signer) -> Result<SignedManifest, ManifestError> {
         manifest.check()?;
         let id = manifest.id();
@@ -69,7 +69,7 @@ impl SignedManifest {
         bytes
     }
 
-    /// The terms.
+    /// The session's configuration.
     pub fn manifest(&self) -> &Manifest {
         &self.signed.content
     }
@@ -79,7 +79,7 @@ impl SignedManifest {
         self.id
     }
 
-    /// Who signed.
+    /// The session's creator, who signed the manifest.
     pub fn founder(&self) -> PeerKey {
         self.signed.by
     }

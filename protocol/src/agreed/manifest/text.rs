@@ -1,7 +1,7 @@
-//! A manifest as TOML, and errors that help whoever types it.
+//! The TOML form of a manifest, with helpful error messages.
 //!
-//! Durations are written with a unit (`"60s"`, `"500ms"`, `"10min"`), keys and hashes as 64 hex
-//! digits, a model as its name or its shape. Fields with a general default may be left out.
+//! Durations are written with a unit (`"60s"`, `"500ms"`, `"10min"`), keys and hashes as 64 hex digits,
+//! a model as its name or its shape. Fields with a general default may be left out.
 
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +31,7 @@ impl Manifest {
     }
 }
 
-/// What the parser of `text` says, with its line, and the known name nearest to an unknown one.
+/// Formats a parse error with its line, and suggests the known name nearest to an unknown one.
 pub fn explain(text: &str, error: &toml::de::Error) -> String {
     let mut message = error.message().trim().to_string();
     if let Some(span) = error.span() {

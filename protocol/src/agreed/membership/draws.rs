@@ -1,8 +1,9 @@
-//! Who contributes to a slot, by the hash of a block.
+//! Samples the members that may contribute to a slot, seeded by a block's hash.
 //!
-//! A draw is written down one block later: a state cannot contain its own block's hash.
+//! The selection is recorded one block later, because a state cannot contain its own block's hash.
 //!
-//! Of fewer than four places newcomers get their quarter by chance, in the long run: a quarter of two is none.
+//! Newcomers get a quarter of the positions. With fewer than four positions that would round to none, so
+//! they get their quarter at random, on average.
 
 use bincode::{Decode, Encode};
 use rand_chacha::ChaCha8Rng;
@@ -15,12 +16,12 @@ use crate::basics::mutant::Mutant;
 /// Counted slots below which a member is a newcomer.
 pub const NEWCOMER_SLOTS: u32 = 8;
 
-/// Who is drawn for one ordinal of every stream.
+/// The members selected for one ordinal of every stream.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Draw {
     /// The slot ordinal.
     pub ordinal: u32,
-    /// The drawn keys that did not leave since, ascending; `None` until the block after the one that
+    /// The selected keys that did not leave since, ascending; `None` until the block after the one that
     /// opened it, because a state cannot contain the hash of its own block.
     pub members: Option<Vec<PeerKey>>,
 }
@@ -34,12 +35,13 @@ impl Draw {
 }
 
 impl ControlPage {
-    /// Whether contributors are drawn for `ordinal`: not before stream 0 closed the one that it follows.
+    /// Whether contributors have been selected for `ordinal`. That happens when stream 0 closes the slot
+    /// that it follows.
     pub fn has_draw(&self, ordinal: u32) -> bool {
         self.draws.iter().any(|draw| draw.ordinal == ordinal)
     }
 
-    /// Who is drawn for `ordinal`, seen from a head block with hash `head`.
+    /// The members selected for `ordinal`, as seen from a head block with hash `head`.
     pub fn drawn(&self, ordinal: u32, head: Hash, maximum: usize) -> Vec<PeerKey> {
         match self.draws.iter().find(|draw| draw.ordinal == ordinal) {
             Some(Draw { members: Some(keys), .. }) => keys.clone(),
@@ -48,7 +50,7 @@ impl ControlPage {
         }
     }
 
-    /// Writes down the draws that the parent block opened.
+    /// Records the selections for the slots that the parent block opened.
     pub(crate) fn settle_draws(&mut self, parent: Hash, maximum: usize) {
         for draw in &mut self.draws {
             if draw.members.is_none() {
@@ -57,8 +59,9 @@ impl ControlPage {
         }
     }
 
-    /// Where not all can be drawn, draws for the slot that just opened so that turns last: most of those `counted` stay. They are
-    /// known to be there, their optimizers are warm, and what they trained on since is counted while it is fresh.
+    /// If not all members can be selected, selects for the newly opened slot such that most of those
+    /// `counted` stay. They are known to be online, their optimizers are warm, and their work since then
+    /// is counted while it is fresh.
     pub(crate) fn extend_turns(&mut self, counted: &[PeerKey], parent: Hash, maximum: usize) {
         if let Some(draw) = self.draws.last_mut().filter(|_| self.members.len() > maximum) {
             draw.members = Some(draw_after(counted, &self.members, parent, maximum));
@@ -66,14 +69,15 @@ impl ControlPage {
     }
 }
 
-/// Draws at most `maximum` keys: newcomers share a quarter at most, unless the others do not fill the
-/// rest; of a quarter that is no whole number, the rest by chance, so that newcomers are drawn now and
-/// then where few are. Uniform by a ChaCha8 shuffle keyed by the hash of the block that opened the slot.
+/// Selects at most `maximum` keys. Newcomers get at most a quarter, unless the others do not fill the
+/// rest. A fractional quarter is rounded at random, so that newcomers are sometimes selected even if few
+/// members are. The selection is a uniform ChaCha8 shuffle keyed by the hash of the block that opened
+/// the slot.
 fn draw_members(members: &[Member], seed: Hash, maximum: usize) -> Vec<PeerKey> {
     draw_after(&[], members, seed, maximum)
 }
 
-/// The same, but each of `counted` (ascending) comes before all others with a chance of three in four.
+/// The same, but each of `counted` (ascending) has priority with probability 3/4.
 fn draw_after(counted: &[PeerKey], members: &[Member], seed: Hash, maximum: usize) -> Vec<PeerKey> {
     if members.len() <= maximum {
         return members.iter().map(|member| member.key).collect();

@@ -1,6 +1,6 @@
-//! Which samples a member may train on, and the pool that they come from and go back to.
+//! Leases, which assign ranges of training samples to members, and the pool of unassigned samples.
 //!
-//! A lease holds more than the open slots take, because a peer trains on while they are decided.
+//! A lease holds more than the open slots need, because a peer keeps training while they are decided.
 
 use bincode::{Decode, Encode};
 
@@ -37,25 +37,25 @@ pub(crate) fn consume(leases: &[Lease], used: &Positions) -> Vec<Lease> {
     leases.iter().flat_map(left).collect()
 }
 
-/// Positions of the sample order that nobody holds.
+/// The positions of the sample order that are not leased.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct Pool {
     /// The first position never granted.
     pub next: u64,
-    /// Ranges that came back; they go first.
+    /// Returned ranges, which are leased out first.
     pub returned: Vec<(u64, u32)>,
 }
 
-/// What of the manifest the membership rules need.
+/// The manifest's settings that leases depend on.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseRules {
     /// Samples a member's leases are filled up to; 0 in sessions without leases.
     pub target: u32,
-    /// Stream-0 slots that a lease lives.
+    /// The number of stream-0 slots after which a lease expires.
     pub max_lag: u32,
     /// Slots of one stream that are open at a time.
     pub window: u32,
-    /// Samples of a step: shorter ranges that came back are of no use to anybody.
+    /// The batch size. Returned ranges that are shorter are useless.
     pub batch: u32,
 }
 
@@ -63,7 +63,7 @@ impl Pool {
     pub(super) fn give_back(&mut self, leases: &[Lease]) {
         self.returned.extend(leases.iter().map(|lease| (lease.start, lease.samples)));
         self.returned.sort_unstable();
-        // Ranges that touch become one, or whoever leaves crumbs behind could fill leases with them.
+        // Merge adjacent ranges. Otherwise a member could fill others' leases with tiny fragments.
         self.returned.dedup_by(|(start, samples), (before, length)| {
             let whole = u64::from(*length) + u64::from(*samples);
             let touches = *before + u64::from(*length) == *start && whole <= u64::from(u32::MAX);
@@ -76,7 +76,7 @@ impl Pool {
 
     pub(super) fn take(&mut self, want: u32, shortest: u32) -> (u64, u32) {
         while self.returned.first().is_some_and(|(_, samples)| *samples < shortest) {
-            // Left out in this epoch: whoever was given such crumbs only could not take a step.
+            // Skipped in this epoch: a member with only such fragments could not take a step.
             self.returned.remove(0);
         }
         if let Some((start, samples)) = self.returned.first_mut() {

@@ -1,4 +1,4 @@
-//! Leases and draws over many slots.
+//! Tests of leases and member selection over many slots.
 
 use super::draws::NEWCOMER_SLOTS;
 use super::leases::{Lease, LeaseRules, Pool};
@@ -100,7 +100,7 @@ fn returned_ranges_that_touch_become_one() {
     assert_eq!(pool.returned, [(9, 14), (30, 10), (40, u32::MAX)]);
 }
 
-/// A member that was given crumbs only, too few for a step, could contribute nothing, and so on for ever.
+/// A member whose lease has only fragments smaller than a batch could never contribute again.
 #[test]
 fn crumbs_that_came_back_are_given_to_nobody() {
     let rules = LeaseRules { batch: 4, ..RULES };
@@ -139,7 +139,7 @@ fn whoever_left_and_came_back_has_no_place_in_what_was_open_then() {
     assert_eq!(control.drawn(1, Hash::of(b"c"), 64), [key(0), key(1), key(2)]);
 }
 
-/// A quarter of one, two or three places is none: newcomers would never become anything else.
+/// A quarter of one, two or three positions rounds to none, so newcomers would stay newcomers forever.
 #[test]
 fn where_few_are_drawn_newcomers_have_a_quarter_of_the_places_in_the_long_run() {
     let mut control = page(9);

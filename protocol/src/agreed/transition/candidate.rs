@@ -1,4 +1,5 @@
-//! The heavy half of a transition: blobs are decoded and the outer state moves.
+//! The expensive half of a state transition: decodes the blobs, aggregates them and takes the outer
+//! step.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::method::{
     Co2, Contribution, Ef21, Method, MethodError, SparseLoCo, StreamingDiLoCo, TernLoCo, ef21, masking,
 };
 
-/// The heavy half of a transition, to be run by whoever drives the session.
+/// The expensive half of a transition, which the session's driver runs.
 #[derive(Debug, Clone)]
 pub struct CandidateJob {
     /// Names the job to the session.
@@ -37,7 +38,7 @@ pub enum CandidateError {
         member: PeerKey,
         /// Its name.
         root: Hash,
-        /// What the store said.
+        /// The store's error.
         reason: String,
     },
     /// A blob does not decode to a finite update.
@@ -50,7 +51,7 @@ pub enum CandidateError {
         /// What is wrong.
         reason: MethodError,
     },
-    /// This peer measured a step again, and found something else: its own doubt, which others need not share.
+    /// This peer recomputed a step and got a different result. Other peers need not agree.
     #[error(
         "the contribution of {member} to {slot:?} failed an audit: recomputing step {step} gave a \
          different result"
@@ -62,7 +63,8 @@ pub enum CandidateError {
         slot: Slot,
         /// The step.
         step: u32,
-        /// Whether the member signed it: what a list alone says that it sent, whoever orders may have made up.
+        /// Whether the member signed the values. If they only appear in a list, the sequencer may have
+        /// forged them.
         signed: bool,
     },
     /// A page of the parent state changed in memory since its hash was taken. (Estimates count as arrays
@@ -76,12 +78,12 @@ pub enum CandidateError {
         /// Which page of that.
         page: usize,
     },
-    /// This thread rounds or flushes small numbers otherwise than all others do.
+    /// This thread's rounding or subnormal handling is not the standard one.
     #[error(
         "this thread's floating-point settings are not the IEEE 754 defaults: a library has changed them"
     )]
     FloatEnvironment,
-    /// The aggregate moves the outer state out of the finite numbers.
+    /// The outer step produced NaN or infinity.
     #[error("the outer step of {0:?} produced NaN or infinity")]
     NotFinite(Slot),
 }
@@ -92,7 +94,7 @@ impl CandidateJob {
         CandidateJob { id, charter, state, plan, audits: Arc::default() }
     }
 
-    /// Fails where a contribution says something else than this peer measured.
+    /// Makes the job fail if a contribution contradicts one of these audits.
     #[must_use]
     pub fn with_audits(self, audits: Arc<[Audit]>) -> CandidateJob {
         CandidateJob { audits, ..self }
@@ -107,7 +109,7 @@ impl CandidateJob {
         parts.chain(arrived).chain(merged).filter_map(blob_root).collect()
     }
 
-    /// What the result follows from, where memory is what it was: jobs with one name come to one state.
+    /// A hash of the job's inputs. Barring memory faults, jobs with the same name give the same state.
     pub fn name(&self) -> Hash {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&self.state.digest().0);
@@ -148,8 +150,8 @@ impl CandidateJob {
         Ok(self.state)
     }
 
-    /// A wrong bit in memory is found before it is computed with: whoever decides alone would certify
-    /// what comes of it.
+    /// Detects a flipped bit in memory before it is used. A sole voter would otherwise certify the
+    /// corrupt result.
     fn check_pages(&self, fragment: usize) -> Result<(), CandidateError> {
         if Mutant::KeepsWrongState.lives() {
             return Ok(());
@@ -225,7 +227,8 @@ impl CandidateJob {
         Ok(())
     }
 
-    /// Updates of a federated session move the parameters, one after another. One that cannot is refused when it arrives.
+    /// Applies the updates of a FedCompass session one after another. An unusable update is rejected
+    /// when it arrives.
     fn merge(
         &mut self,
         read: &mut dyn FnMut(&Hash) -> Result<Vec<u8>, String>,
@@ -277,7 +280,7 @@ impl CandidateJob {
         Ok(())
     }
 
-    /// The logs of a batch's contributors, if this peer doubts none of them.
+    /// The logs of a batch's contributors, if all pass this peer's audits.
     fn logs(
         &self,
         method: &OneByte,
@@ -301,8 +304,8 @@ impl CandidateJob {
         aggregation.parts.iter().zip(contributions).map(log).collect()
     }
 
-    /// What the counted members sent is added to what is known of their gradients, and all that is known moves the
-    /// parameters.
+    /// The EF21 step: adds the counted contributions to their members' gradient estimates, then descends
+    /// along the mean of all estimates.
     fn descend(
         &mut self,
         method: &Ef21,
@@ -324,7 +327,7 @@ impl CandidateJob {
     }
 }
 
-/// Masked contributions say something only all together.
+/// Sums masked contributions, which are meaningless individually.
 fn sum(
     aggregation: &Aggregation,
     contributions: &[Contribution],

@@ -1,4 +1,4 @@
-//! Updates that come when they come: what a coordinator's schedule makes of them.
+//! The state transition of a FedCompass session, whose updates arrive asynchronously.
 
 use super::contributions::check_work;
 use crate::agreed::block::{Announcement, Arrival, Merged, Payload, Slot};
@@ -14,11 +14,11 @@ use crate::method::fedcompass::{Outcome, Rules, Schedule, Weighted};
 /// What a block does to a federated session.
 #[derive(Debug, Clone, Default)]
 pub struct Federated {
-    /// Updates that arrived: they are looked at before anything is built on them.
+    /// The updates that arrived. They are validated before anything is built on them.
     pub arrived: Vec<(PeerKey, Slot, Payload)>,
     /// Updates that move the parameters, in this order.
     pub merged: Vec<Merged>,
-    /// Who was given steps: they train from the parameters after the block.
+    /// The clients that got new assignments. They train from the parameters after the block.
     dispatched: Vec<PeerKey>,
 }
 
@@ -39,7 +39,7 @@ impl Federated {
         }));
     }
 
-    /// Rounds are counted: as many tokens as the updates have, shared by all who train.
+    /// Tokens are counted per round: the updates' tokens divided by the number of clients.
     fn tokens(&self, charter: &Charter, schedule: &Schedule) -> u64 {
         let active = schedule.clients.iter().filter(|client| !client.lost).count().max(1) as u64;
         let step = u64::from(charter.manifest.training.batch) * charter.tokens_per_sample();
@@ -114,7 +114,7 @@ pub(super) fn arrive(
     Ok(())
 }
 
-/// The coordinator's time goes on: groups run out of theirs, and clients that are silent for too long are given up.
+/// Advances the coordinator's time, which may time out groups and silent clients.
 pub(super) fn pass(
     charter: &Charter,
     control: &mut ControlPage,
@@ -138,8 +138,8 @@ pub(super) fn pass(
     Ok(())
 }
 
-/// Whoever left is waited for no more, and whoever joined trains. After the last block nothing is merged, so that one takes
-/// all there is.
+/// Stops waiting for members that left and assigns steps to those that joined. The session's last block
+/// merges all remaining updates.
 pub(super) fn end(charter: &Charter, control: &mut ControlPage, federated: &mut Federated) {
     let Ok((rules, known)) = parts(charter, control) else { return };
     let now = known.now();

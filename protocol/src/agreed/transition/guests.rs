@@ -1,17 +1,18 @@
-//! Whom an issuer lets in, and whom it shows out again.
+//! The rules for invitations: which peers they admit, with which role, and how they are revoked.
 
 use crate::agreed::block::{Admittance, Grant, Guest, Revocation, Role};
 use crate::agreed::charter::Charter;
 use crate::agreed::membership::{ControlPage, Federation};
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
 
-/// Tickets for one that a session remembers: they are a part of every state.
+/// The limit on used single-use tickets, since they are part of every state.
 const MAX_USED: usize = 4096;
 
-/// Members that may invite, at most: whoever knocks has to be compared with what each of them signs.
+/// The limit on members that may invite, since a joiner's ticket is checked against each of their keys.
 const MAX_DELEGATES: usize = 4;
 
-/// Whether `joiner` may use this invitation now; in a closed session to hear anything, in others to join.
+/// Whether `joiner` may use this invitation now: for any access in a closed session, and to join in
+/// others.
 pub fn check_guest(
     charter: &Charter,
     control: &ControlPage,
@@ -21,7 +22,7 @@ pub fn check_guest(
     let founder = charter.token_issuer().ok_or("this session does not use invitations")?;
     let issuers = std::iter::once(founder).chain(control.delegates().iter().copied());
     let granted = admittance.grant_by(charter.session, issuers, joiner);
-    // Other sessions have members that know of no such tickets.
+    // Other sessions may have members whose release does not know these tickets.
     let granted = granted.filter(|(grant, _)| *grant == Grant::default() || charter.is_closed());
     let (grant, issuer) =
         granted.ok_or("the invitation is not signed by its issuer, or was issued to another key")?;
@@ -43,7 +44,7 @@ pub fn check_guest(
     }
 }
 
-/// Whether a ticket that held when `joiner` showed it still does.
+/// Whether a ticket that was valid when `joiner` presented it still is.
 pub fn check_ticket(control: &ControlPage, ticket: &PeerKey, joiner: PeerKey) -> Result<(), &'static str> {
     let revoked = |key: &PeerKey| control.convicted.binary_search(key).is_ok();
     if revoked(ticket) || revoked(&joiner) {
@@ -55,7 +56,7 @@ pub fn check_ticket(control: &ControlPage, ticket: &PeerKey, joiner: PeerKey) ->
     }
 }
 
-/// Remembers who used a ticket for one, who may take a seat, and who may invite.
+/// Records the use of a single-use ticket, and the member's permission to vote or invite.
 pub(super) fn note_grant(control: &mut ControlPage, grant: Grant, ticket: PeerKey, joiner: PeerKey) {
     if grant.guest == Guest::One {
         let used = &mut control.federation.get_or_insert_with(Federation::default).used;
@@ -66,13 +67,13 @@ pub(super) fn note_grant(control: &mut ControlPage, grant: Grant, ticket: PeerKe
     note_role(control, grant.role, joiner);
 }
 
-/// Whoever was shown out invites nobody.
+/// Removes a banned key's roles.
 pub(super) fn forget_role(control: &mut ControlPage, key: PeerKey) {
     note_role(control, Role::Follow, key);
 }
 
 fn note_role(control: &mut ControlPage, role: Role, key: PeerKey) {
-    // Where nobody has such a role, the page has nothing there.
+    // If no member has such a role, the page omits the field.
     if control.may_vote().binary_search(&key).is_ok() != (role >= Role::Vote) {
         toggle(&mut control.more().may_vote, key);
     }
@@ -89,19 +90,20 @@ fn toggle(list: &mut Vec<PeerKey>, key: PeerKey) {
     }
 }
 
-/// Whether this peer's invitations let others in.
+/// Whether this peer may issue invitations.
 pub(crate) fn may_invite(charter: &Charter, control: &ControlPage, key: &PeerKey) -> bool {
     charter.token_issuer() == Some(*key) || control.delegates().binary_search(key).is_ok()
 }
 
-/// Whether a member may take a seat: in a closed session who founded it, and whom it was granted.
+/// Whether a member may take a seat. In a closed session, only the creator and members with that role
+/// may.
 pub(crate) fn may_stand(charter: &Charter, control: &ControlPage, member: &PeerKey) -> bool {
     !charter.is_closed()
         || charter.founding_seats().contains(member)
         || control.may_vote().binary_search(member).is_ok()
 }
 
-/// Whose place, or which invitation, an issuer takes back.
+/// The member or invitation that a valid revocation names.
 pub(super) fn revoked(
     charter: &Charter,
     control: &ControlPage,

@@ -1,4 +1,5 @@
-//! Joins, leaves, convictions, candidacies, rolls and resets: which hold, and what they change.
+//! Validates and applies the signed statements in a block: joins, leaves, bans, candidacies, roll calls
+//! and resets.
 
 use super::guests::{check_guest, forget_role, may_stand, note_grant, revoked};
 use crate::agreed::block::{Evidence, Grant, Height, Join, Leave, Presence, Reset, Role, Roll, Stand};
@@ -11,8 +12,8 @@ use crate::basics::mutant::Mutant;
 
 /// How many heights old a leave may be.
 pub const LEAVE_AGE: u64 = 1024;
-/// How many heights old a join may be. Short: joins are public, and whoever left shall not be
-/// brought back by somebody who repeats an old one.
+/// How many heights old a join request may be. It is short, because requests are public and a replayed
+/// one must not bring back a member that left.
 pub const JOIN_AGE: u64 = 16;
 
 fn is_recent(at: Height, height: Height, age: u64) -> bool {
@@ -100,10 +101,11 @@ pub(super) fn dismiss(
     Ok(())
 }
 
-/// Keys that a session convicts: their list is a part of every state, and free keys could fill it.
+/// The limit on banned keys. Their list is part of every state, and an attacker with many keys could
+/// fill it.
 const MAX_CONVICTED: usize = 16_384;
 
-/// Whom `evidence` convicts in the next block on `control`.
+/// The key that `evidence` bans in the next block on `control`.
 pub(crate) fn check_evidence(
     charter: &Charter,
     scope: Scope,
@@ -111,7 +113,7 @@ pub(crate) fn check_evidence(
     evidence: &Evidence,
 ) -> Result<PeerKey, &'static str> {
     let (key, known) = match evidence {
-        // It may be an invitation, or somebody's who is still to come.
+        // The key may be an invitation's, or belong to a peer that has not joined yet.
         Evidence::Revoked(word) => (revoked(charter, control, word)?, true),
         _ => {
             let key = guilty(scope, evidence).ok_or("the evidence does not show conflicting signatures")?;
@@ -124,7 +126,7 @@ pub(crate) fn check_evidence(
     if control.convicted.binary_search(&key).is_ok() {
         return Err("the key is already banned");
     }
-    // Voters always: there are few, and what they sign counts.
+    // Voters can always be banned: there are few of them, and their signatures matter.
     if control.convicted.len() >= MAX_CONVICTED && !control.seats.contains(&key) {
         return Err("the limit on banned keys has been reached");
     }
@@ -183,12 +185,12 @@ pub(super) fn stand(
     check_stand(charter, scope, control, control.height, word)?;
     let index = control.index_of(&word.by).ok_or("the key is not a member")?;
     control.members[index].stands = word.content.stands;
-    // This word is not taken a second time.
+    // Prevents a replay of this statement.
     control.members[index].stood = word.content.height + 1;
     Ok(())
 }
 
-/// Books the roll of the proposer of the block after `parent`, who sits in `before`.
+/// Records the roll call of the block after `parent`. Its proposer must have a seat in `before`.
 pub(super) fn book_roll(
     charter: &Charter,
     scope: Scope,
@@ -219,7 +221,7 @@ pub(super) fn book_roll(
         return Err("a signature is invalid");
     }
     let present: Vec<u8> = present.iter().map(|(seat, _)| *seat).collect();
-    // By now seats may be vacant, but none has another number than before.
+    // Seats may have become vacant in this block, but their indices have not changed.
     election::call_roll(control, author, &present);
     Ok(())
 }
@@ -246,7 +248,7 @@ pub(super) fn reset(
     Ok(())
 }
 
-/// Whom the evidence convicts, if it holds.
+/// The key that the evidence proves to have equivocated, if it is valid.
 pub(crate) fn guilty(scope: Scope, evidence: &Evidence) -> Option<PeerKey> {
     match evidence {
         Evidence::Announcements(pair) => {
@@ -258,7 +260,7 @@ pub(crate) fn guilty(scope: Scope, evidence: &Evidence) -> Option<PeerKey> {
         Evidence::Proposals(pair) => contradiction(scope, Domain::Proposal, pair, |a, b| {
             (a.height, a.attempt) == (b.height, b.attempt)
         }),
-        // Nothing is proved by it.
+        // A revocation is not a proof.
         Evidence::Revoked(_) => None,
     }
 }

@@ -1,4 +1,4 @@
-//! What a block of several items does.
+//! Tests of blocks with several items.
 
 use super::*;
 use crate::agreed::block::{
@@ -16,7 +16,8 @@ use crate::basics::positions::Positions;
 use crate::method::Method;
 use crate::model::{GptShape, Model};
 
-/// Whoever one stream's closing shows out was drawn for the other stream's slot, and is counted there.
+/// A member that one stream's closing removes was selected for the other stream's slot, and is counted
+/// there.
 #[test]
 fn a_member_that_one_closing_shows_out_is_counted_by_the_next() {
     let signers = [1, 2].map(|n| Signer::from_seed([n; 32]));
@@ -65,8 +66,8 @@ fn a_member_that_one_closing_shows_out_is_counted_by_the_next() {
     assert_eq!(refused.unwrap_err(), Invalid::Contribution { slot, member: Some(silent), reason });
 }
 
-/// A member of which nothing is known sends all of its gradient; afterwards what changed. Nothing else has
-/// the length that its place among the members says.
+/// A member without an estimate sends its whole gradient, and afterwards only compressed changes. Any
+/// other length is rejected.
 #[test]
 fn a_first_gradient_is_whole_is_kept_and_is_looked_after() {
     let signer = Signer::from_seed([1; 32]);
@@ -129,8 +130,8 @@ fn a_first_gradient_is_whole_is_kept_and_is_looked_after() {
     assert!(matches!(refused, Err(CandidateError::Contribution { member, .. }) if member == me));
 }
 
-/// Of two houses the one with 164 rows for training weighs 164 times as much as that with one, and their tokens are a
-/// round's.
+/// A site with 164 training rows weighs 164 times as much as a site with one, and tokens are counted per
+/// round.
 #[test]
 fn houses_weigh_by_their_rows_and_begin_together() {
     let signers = [1, 2].map(|n| Signer::from_seed([n; 32]));
@@ -184,7 +185,7 @@ fn houses_weigh_by_their_rows_and_begin_together() {
     assert!(matches!(close(&charter(3), [164, 1]), Err(Invalid::SlotNotOpen(_))), "a third house is awaited");
 }
 
-/// A ticket for one lets in one, and that one again; what its issuer revokes lets in nobody.
+/// A single-use ticket admits one key, also repeatedly. A revoked ticket admits none.
 #[test]
 fn an_issuer_lets_in_whom_it_meant_and_shows_out_again() {
     let [founder, ward, lab] = [1, 2, 3].map(|n| Signer::from_seed([n; 32]));
@@ -264,7 +265,7 @@ fn an_issuer_lets_in_whom_it_meant_and_shows_out_again() {
     let may = [&founder, &lab, &ward].map(|who| may_stand(&charter, &both, &who.key()));
     assert_eq!(may, [true, true, false]);
 
-    // Whom the founder lets invite, lets in others, and takes its own invitations back.
+    // A member that the creator allows to invite can admit others and revoke its own invitations.
     let with_lab = follow(&genesis, join(&lab, &as_role(Role::Invite, 6), &genesis)).unwrap();
     let by_lab =
         |role, serial| Ticket::granting(Grant { guest: Guest::Anybody, role }, &lab, session, serial);

@@ -30,7 +30,8 @@ fn sample() -> Manifest {
         origin: Origin::Seed,
         init_scale: 0.02,
         method,
-        // The default that a file may leave out, not the preset's: the pinned id is of these terms.
+        // The file format's default rather than the preset's, because the pinned id was computed with
+        // it.
         training: Training { warmup: 0.05, ..training },
         pacing: Pacing::Uniform,
         committee: Committee::Named { keys, quorum: QuorumRule::TwoThirds },
@@ -91,7 +92,7 @@ fn parent() -> Parent {
     Parent::of(charter.session, &state, [3; 32])
 }
 
-/// A session that was founded on it.
+/// A session that resumes from it.
 fn founded() -> Manifest {
     Manifest { name: "plays again".into(), origin: Origin::Session(parent()), ..sample() }
 }
@@ -190,7 +191,7 @@ fn presets_are_the_table_of_defaults() {
 
 #[test]
 fn the_session_id_is_pinned() {
-    // A change of the canonical form is a change of every session's name: a decision.
+    // Changing the canonical form would change every session's id.
     assert_eq!(sample().id().short(), "9e5d4f41");
     assert_eq!(sample().canonical_bytes().len(), 362);
     assert_eq!(founded().id().short(), "dc90ed52");
@@ -259,7 +260,7 @@ fn a_valid_signature_over_an_invalid_manifest_is_refused() {
     let bad = Manifest { max_lag: 0, ..sample() };
     assert!(SignedManifest::seal(bad.clone(), &founder()).is_err());
     assert!(bad.to_toml().is_err());
-    // Sealed by somebody who skips the check.
+    // Signed without validation.
     let scope = crate::basics::identity::Scope { session: bad.id(), generation: 0 };
     let signed = founder().seal(crate::basics::identity::Domain::Manifest, scope, bad);
     let bytes = [b"DLMF\x02", &wire::encode(&signed)[..]].concat();
@@ -409,7 +410,7 @@ fn a_codec_that_leaves_values_out_is_refused_where_nothing_sends_them_later() {
     }
     let error = Manifest::from_toml(&with("top-5/4")).unwrap_err().to_string();
     assert!(error.contains("unknown codec"), "{error}");
-    // Numbers that came in bytes and that no text can name.
+    // Values that can be decoded from bytes but have no text form.
     refused("codec", |m| {
         let Method::StreamingDiLoCo(numbers) = &mut m.method else { unreachable!() };
         numbers.codec = Codec::TopK(TopK { keep: 1, of: 0, whole: false, statistical: false });

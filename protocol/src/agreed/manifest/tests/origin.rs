@@ -1,9 +1,9 @@
-//! Sessions that were founded on another one's state.
+//! Tests of sessions that resume from another session's state.
 
 use super::*;
 use crate::agreed::state::Page;
 
-/// Manifests of sessions without a parent have the bytes that they had before there were any with one.
+/// A manifest without a parent keeps the encoding of the first release.
 #[test]
 fn an_origin_without_a_parent_is_encoded_as_an_optional_list_of_pages() {
     let pages = vec![Hash::of(b"page 0"), Hash::of(b"page 1")];
@@ -11,7 +11,7 @@ fn an_origin_without_a_parent_is_encoded_as_an_optional_list_of_pages() {
     assert_eq!(wire::encode(&Origin::Imported(pages.clone())), wire::encode(&Some(pages)));
 }
 
-/// Whoever joins fetches them; programs from before them are told by the rules that they miss something.
+/// Joiners fetch these files, and the rules number tells older releases that they lack support.
 #[test]
 fn what_came_with_a_model_comes_with_its_session_and_its_successor() {
     let companions = DataFile { name: "settings.json".into(), length: 70, root: Hash::of(b"settings") };
@@ -73,7 +73,7 @@ fn the_pages_of_a_parent_become_the_genesis_arrays_bit_for_bit() {
     assert_eq!(other.origin_pages().count(), 0);
 }
 
-/// What was known of the parent's members' gradients is in its digest, and nothing of it in the new session.
+/// The parent's gradient estimates are part of its digest, but are not inherited.
 #[test]
 fn of_a_parent_of_ef21_the_arrays_go_on_and_the_estimates_do_not() {
     let terms = |origin| {
