@@ -65,7 +65,7 @@ pub enum OfflineError {
         reason: CandidateError,
     },
     /// The state after a block is not the one that was certified.
-    #[error("the state after block {height} is {}, but {} was certified", found.short(), expected.short())]
+    #[error("the state after block {height} has digest {}, but {} was certified", found.short(), expected.short())]
     Digest {
         /// The block's height.
         height: Height,
@@ -84,7 +84,7 @@ pub enum OfflineError {
     #[error("{0}")]
     NoSession(String),
     /// The texts are not here.
-    #[error("the session's text {0} is not in this folder")]
+    #[error("the session's data file {0} is not in this folder")]
     NoText(String),
 }
 
@@ -227,19 +227,23 @@ pub fn pick(folder: &Folder, name: Option<&str>) -> Result<SessionFolder, Offlin
         ([one], _) => Ok((*one).clone()),
         ([], _) if all.is_empty() => {
             let text = format!(
-                "there is no session in {}: `driftless new` or `join` makes one",
+                "there is no session in {}; create one with `driftless new` or join one with `driftless \
+                 join`",
                 folder.path().display()
             );
             Err(OfflineError::NoSession(text))
         }
         ([], name) => {
-            let text = format!("no session here is called {:?}; there are:{}", name.unwrap_or(""), list());
+            let text =
+                format!("no session here is called {:?}; the sessions are:{}", name.unwrap_or(""), list());
             Err(OfflineError::NoSession(text))
         }
         (_, None) => {
-            Err(OfflineError::NoSession(format!("there are several sessions, name one of them:{}", list())))
+            Err(OfflineError::NoSession(format!("there are several sessions; name one of them:{}", list())))
         }
-        (_, Some(name)) => Err(OfflineError::NoSession(format!("{name:?} fits several sessions:{}", list()))),
+        (_, Some(name)) => {
+            Err(OfflineError::NoSession(format!("{name:?} matches several sessions:{}", list())))
+        }
     }
 }
 

@@ -45,8 +45,8 @@ fn wrong_words_are_wrong_use() {
     new(dir, &["--device", "tpu", "--data", "x"]).refused(2, &["auto, cpu, gpu"]);
     let (_text, data) = folder_with_text();
     new(dir, &["--period", "0", "--data", text(&data)]).refused(2, &["period"]);
-    refused(&["demo", "--method", "fzoo", "--codec", "int8"], &["--codec", "a byte for each sample"]);
-    new(dir, &["--gamma", "0.1", "--data", text(&data)]).refused(2, &["--gamma", "ef21 alone"]);
+    refused(&["demo", "--method", "fzoo", "--codec", "int8"], &["--codec", "one byte per sample"]);
+    new(dir, &["--gamma", "0.1", "--data", text(&data)]).refused(2, &["--gamma", "applies only to ef21"]);
 }
 
 #[test]

@@ -38,6 +38,6 @@ fn mixed(session: &str) {
 fn cards_are_listed_and_unknown_ones_refused() {
     let cards = run(["devices", "--json"]).done();
     assert!(cards.lines().count() >= 1 && cards.contains("\"backend\":\"vulkan\""), "{cards}");
-    run(["bench", "--device", "gpu:no such card", "--seconds", "1"]).refused(1, &["no such card", "0: "]);
+    run(["bench", "--device", "gpu:no such device", "--seconds", "1"]).refused(1, &["no such device", "0: "]);
     run(["bench", "--device", "tpu"]).refused(2, &["auto, cpu, gpu"]);
 }

@@ -131,5 +131,5 @@ fn a_manifest_of_another_founder_is_refused() {
     std::fs::write(&file, printed).unwrap();
     let manifest =
         ["new", "ward", "--manifest", text(&file), "--data", text(&house.table), "--dir", text(&house.dir)];
-    run(manifest.iter().chain(&NODE)).refused(1, &["ward.toml: it seats", "this folder's key is"]);
+    run(manifest.iter().chain(&NODE)).refused(1, &["ward.toml: the manifest names", "this folder's key is"]);
 }

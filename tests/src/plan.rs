@@ -37,7 +37,7 @@ fn what_does_not_fit_is_refused_with_the_sum_and_what_does_fit() {
     for words in ["optimizer moments", "but only 2.0 GB is available", "--model gpt:small fits"] {
         assert!(outcome.stderr.contains(words), "{words:?}: {outcome:?}");
     }
-    run(["plan", "--peers", "2", "--voters", "3"]).refused(2, &["--voters 3", "2 peers"]);
+    run(["plan", "--peers", "2", "--voters", "3"]).refused(2, &["--voters 3", "number of peers (2)"]);
     run(["plan", "--steps-per-second", "0"]).refused(2, &["--steps-per-second"]);
     run(["plan", "--model", "gpt:huge"]).refused(2, &["gpt:huge", "gpt:tiny"]);
     run(["plan", "--period", "0"]).refused(2, &["period"]);

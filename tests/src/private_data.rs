@@ -55,7 +55,7 @@ fn silos_train_on_texts_of_their_own_that_nobody_else_gets() {
 
     let join = ["join", invitation, "--dir", text(&joiner)];
     let bare = run(join.iter().chain(&node));
-    assert!(bare.code == Some(1) && bare.stderr.contains("give your own files with --data"), "{bare:?}");
+    assert!(bare.code == Some(1) && bare.stderr.contains("pass your files with --data"), "{bare:?}");
     let mut joined = Running::start(join.iter().chain(&["--data", text(&theirs)]).chain(&node));
 
     assert_eq!((founder.wait(), joined.wait()), (Some(0), Some(0)));

@@ -46,7 +46,7 @@ fn a_coordinator_that_is_killed_loses_and_repeats_no_update() {
     assert!(told.count() >= 2, "{members:?}");
     coordinator.asks("members --page ward.html").done();
     let page = String::from_utf8(coordinator.holds("ward.html").unwrap()).unwrap();
-    assert!(page.contains(" houses, worst for "), "{page}");
+    assert!(page.contains(" sites, worst for "), "{page}");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn each_invitation_lets_in_whom_it_was_made_for_and_can_be_taken_back() {
     let turned_away = |invitation: &str| {
         let mut join = stranger.starts(&join(invitation));
         let text = join.event("error")["text"].as_str().unwrap().to_owned();
-        assert!(text.contains("taken back: ask its founder for one"), "{text}");
+        assert!(text.contains("was revoked; ask the session's creator"), "{text}");
         assert_eq!(join.wait(), Some(1));
     };
 
@@ -100,7 +100,7 @@ fn each_invitation_lets_in_whom_it_was_made_for_and_can_be_taken_back() {
     assert_eq!(revoked(&mut new, &format!("{} ward", &labs_key[..8])), labs_key);
     labs.until("word that it is out", |line| line["wait"]["matter"] == "shown_out");
     let not_its = ward.asks("invite ward --role invite");
-    assert!(not_its.code == Some(1) && not_its.stderr.contains("only the founder"), "{not_its:?}");
+    assert!(not_its.code == Some(1) && not_its.stderr.contains("only the session's creator"), "{not_its:?}");
 
     // Who may only follow hears everything and is no member.
     let mut follower = stranger.starts(&join(&invite("--role follow")));

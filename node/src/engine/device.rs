@@ -36,7 +36,10 @@ impl FromStr for Device {
                 Ok(choice) => Ok(Device::Gpu(choice)),
                 Err(never) => match never {},
             },
-            _ => Err("a device is auto, cpu, gpu, or gpu:CARD with a number or name that `driftless devices` lists".into()),
+            _ => {
+                Err("expected auto, cpu, gpu, or gpu:NAME with a name or number from `driftless devices`"
+                    .into())
+            }
         }
     }
 }
@@ -158,8 +161,8 @@ impl Compute {
             // Steps on tables often take the processor microseconds: nothing to hand to a card unasked.
             Device::Auto if shape.text().is_none() || !GpuEngine::trains(&shape) => {}
             Device::Auto => match real_card().map(|card| on_card(&AdapterChoice::Number(card.number))) {
-                None => tracing::info!("no graphics card was found: the processor trains"),
-                Some(Err(error)) => tracing::warn!("{error}; the processor trains instead"),
+                None => tracing::info!("no GPU was found; training on the CPU"),
+                Some(Err(error)) => tracing::warn!("{error}; training on the CPU instead"),
                 Some(Ok(engine)) => {
                     say(&engine);
                     return Ok(engine.into());
@@ -188,10 +191,10 @@ fn may_have_cards() -> bool {
 fn say(engine: &GpuEngine) {
     let (_, bytes) = engine.allocated();
     let adapter = engine.adapter();
-    tracing::info!("training on {} with {} MB of its memory", adapter.name, bytes.div_ceil(1_000_000));
+    tracing::info!("training on {}, using {} MB of GPU memory", adapter.name, bytes.div_ceil(1_000_000));
     if adapter.software {
         tracing::warn!(
-            "{} is no card but a driver in software: the processor's own engine (--device cpu) is far faster",
+            "{} is a software renderer, not a GPU; the CPU engine (--device cpu) is much faster",
             adapter.name
         );
     }

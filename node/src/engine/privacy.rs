@@ -58,7 +58,7 @@ pub enum PrivacyError {
         reason: String,
     },
     /// A number that gives no privacy.
-    #[error("{field} is {found}, it must be {allowed}")]
+    #[error("{field} must be {allowed}, not {found}")]
     Field {
         /// Which.
         field: &'static str,
@@ -69,13 +69,15 @@ pub enum PrivacyError {
     },
     /// What left already left without it, or with other numbers.
     #[error(
-        "this folder's updates leave under other terms already: {0}. Join with a folder of your own (--dir) to begin anew"
+        "this folder has already sent updates with different privacy settings: {0}. To change them, join \
+         with a new folder (--dir)"
     )]
     Begun(String),
     /// The method sends something else than one update after the other.
     #[error(
-        "with this session's method an update holds what earlier ones left out, or a byte a sample: noise on one says nothing of \
-         the others. fedcompass, fedavg, muloco, streaming-diloco and co2 allow for it"
+        "differential privacy is not supported with this session's method, because its updates depend on \
+         earlier ones (error feedback) or are one byte per sample. Use fedcompass, fedavg, muloco, \
+         streaming-diloco or co2"
     )]
     Method,
 }
@@ -107,7 +109,7 @@ impl Terms {
             false => Err(PrivacyError::Field { field, found, allowed }),
         };
         let Terms { noise, clip, budget, delta } = *self;
-        need((0.01..=1e6).contains(&noise), "--privacy-noise", noise, "0.01 to 1000000")?;
+        need((0.01..=1e6).contains(&noise), "--privacy-noise", noise, "between 0.01 and 1000000")?;
         need(clip > 0.0 && clip <= 1e6, "--privacy-clip", clip, "above 0 and at most 1000000")?;
         need(budget > 0.0 && budget <= 1e6, "--privacy-budget", budget, "above 0 and at most 1000000")?;
         need(delta > 0.0 && delta < 1.0, "delta", delta, "between 0 and 1")
@@ -159,7 +161,7 @@ impl Privacy {
         match Privacy::open(folder)? {
             Some(privacy) if privacy.book.terms == terms => Ok(privacy),
             Some(privacy) => Err(PrivacyError::Begun(privacy.to_string())),
-            None if !fresh => Err(PrivacyError::Begun("without noise".into())),
+            None if !fresh => Err(PrivacyError::Begun("no differential privacy".into())),
             None => {
                 let privacy = Privacy { path: folder.join(FILE), book: Book { terms, released: 0 } };
                 privacy.write()?;
@@ -216,7 +218,8 @@ impl std::fmt::Display for Privacy {
         let (updates, epsilon) = self.used();
         write!(
             f,
-            "epsilon {epsilon:.2} of {budget} at delta {delta:e} after {updates} updates, clipped to {clip}, with noise {noise}"
+            "epsilon {epsilon:.2} of {budget} at delta {delta:e} after {updates} updates, with clipping \
+             norm {clip} and noise multiplier {noise}"
         )
     }
 }

@@ -144,8 +144,8 @@ impl Quality {
                 let width =
                     found.classes.iter().map(|class| class.name.chars().count()).max().unwrap_or(0).max(5);
                 let mut lines = vec![
-                    format!("{accuracy:.1}% told right, {balanced:.1}% as the mean of the classes{auc}"),
-                    format!("{:width$}    rows  recall  precision  told as", "class"),
+                    format!("accuracy {accuracy:.1}%, balanced accuracy {balanced:.1}%{auc}"),
+                    format!("{:width$}    rows  recall  precision  predicted as", "class"),
                 ];
                 lines.extend(found.classes.iter().zip(&found.confusion).map(|(class, told)| {
                     let told = told.iter().map(|count| format!("{count:>5}")).collect::<String>();

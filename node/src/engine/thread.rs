@@ -40,7 +40,7 @@ impl ComputeWorker {
         let thread = std::thread::Builder::new()
             .name("compute".into())
             .spawn(move || work(worker, &receiver, &answers))
-            .map_err(|error| tracing::error!(%error, "the compute thread did not start"))
+            .map_err(|error| tracing::error!(%error, "cannot start the compute thread"))
             .ok();
         Ok(ComputeWorker { orders: Some(orders), thread })
     }

@@ -47,11 +47,11 @@ impl Overrides {
         preset = self.with_optimizer(preset)?;
         let method = &mut preset.method;
         if self.codec.is_some() && method.codec().is_none() {
-            let reason = "has no meaning with spsa and fzoo, which send a byte for each sample";
+            let reason = "does not apply to spsa and fzoo, which send one byte per sample";
             return Err(TermsError::Unused { option: "--codec", reason });
         }
         if self.gamma.is_some() && !matches!(method, Method::Ef21(_)) {
-            return Err(TermsError::Unused { option: "--gamma", reason: "is the step size of ef21 alone" });
+            return Err(TermsError::Unused { option: "--gamma", reason: "applies only to ef21" });
         }
         self.period.into_iter().for_each(|steps| method.set_period(steps));
         self.codec.into_iter().for_each(|codec| method.set_codec(codec));
@@ -80,23 +80,18 @@ impl Overrides {
         let of_houses = self.method.is_some_and(MethodName::is_for_silos);
         let has_own_rates = follows.is_some_and(Follows::has_own_rates);
         match self.proximal {
-            _ if follows.is_some() && !of_houses => unused(
-                "--combine fedhyper",
-                "follows rounds of houses: it goes with --method fedavg or fedcompass",
-            ),
-            Some(_) if !of_houses => unused(
-                "--proximal",
-                "is a term of rounds of houses: it goes with --method fedavg or fedcompass",
-            ),
+            _ if follows.is_some() && !of_houses => {
+                unused("--aggregation fedhyper", "requires --method fedavg or fedcompass")
+            }
+            Some(_) if !of_houses => unused("--proximal", "requires --method fedavg or fedcompass"),
             Some(_) if has_own_rates => {
-                unused("--proximal", "does not go with rates that follow single steps")
+                unused("--proximal", "cannot be combined with FedHyper's per-step learning rates")
             }
             Some(mu) => Ok(preset.with_optimizer(Optimizer::FedProx { mu })),
             None if !has_own_rates => Ok(preset),
-            None if preset.model.is_of_texts() => unused(
-                "--combine fedhyper-cl",
-                "takes plain gradient descent, by which models of texts hardly learn",
-            ),
+            None if preset.model.is_of_texts() => {
+                unused("--aggregation fedhyper-cl", "uses plain SGD, which trains language models poorly")
+            }
             None => Ok(preset.with_optimizer(Optimizer::Sgd)),
         }
     }

@@ -27,10 +27,7 @@ impl SlowLine {
 
     /// What to do about it.
     pub fn remedy(&self) -> String {
-        format!(
-            "to train as well, stop this program and start it again with {} {} or more",
-            self.option, self.slowest
-        )
+        format!("to train as well, restart this program with {} {} or more", self.option, self.slowest)
     }
 }
 
@@ -39,8 +36,8 @@ impl fmt::Display for SlowLine {
         let SlowLine { option, cap, slowest } = self;
         write!(
             f,
-            "this peer only follows: with {option} {cap} everybody would have to wait for it, and the session \
-             needs {slowest} at least"
+            "this peer only follows: with {option} {cap} it would slow down all other peers, and the \
+             session requires at least {slowest}"
         )
     }
 }
@@ -64,7 +61,7 @@ mod tests {
         };
         assert_eq!(slow("1Mbit", "unlimited"), None);
         let text = slow("50kbit", "900kbit").unwrap();
-        assert!(text.contains("--up 50kbit") && text.contains("1Mbit at least"), "{text}");
-        assert!(text.ends_with("start it again with --up 1Mbit or more"), "{text}");
+        assert!(text.contains("--up 50kbit") && text.contains("at least 1Mbit"), "{text}");
+        assert!(text.ends_with("restart this program with --up 1Mbit or more"), "{text}");
     }
 }

@@ -126,7 +126,7 @@ fn read(path: &Path, session: Hash) -> Result<Option<(u64, Mark)>, StoreError> {
     }
     match newest {
         Some((written, height, batch)) => Ok(Some((written, Mark { height, batch }))),
-        None => Err(StoreError::corrupt(path, "neither of its two records has the right hash")),
+        None => Err(StoreError::corrupt(path, "both of its records fail their checksum")),
     }
 }
 

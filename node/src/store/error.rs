@@ -17,7 +17,7 @@ use crate::blobs::StoreError as BlobError;
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// Another process works on this folder.
-    #[error("{} is in use by process {}", folder.display(), pid.map_or("(unknown)".into(), |pid| pid.to_string()))]
+    #[error("{} is in use by process {}; stop that process, or use another --dir", folder.display(), pid.map_or("(unknown)".into(), |pid| pid.to_string()))]
     Locked {
         /// The data folder.
         folder: PathBuf,
@@ -25,7 +25,8 @@ pub enum StoreError {
         pid: Option<u32>,
     },
     /// The identity file is not a 32-byte seed.
-    #[error("{}: an identity has 32 bytes, this file has {found}", file.display())]
+    #[error("{}: an identity has 32 bytes, but this file has {found}; restore it from a backup, or delete it to \
+         generate a new key", file.display())]
     Identity {
         /// The identity file.
         file: PathBuf,
@@ -39,7 +40,7 @@ pub enum StoreError {
         folder: PathBuf,
     },
     /// The session is here already.
-    #[error("the session in {} exists already", folder.display())]
+    #[error("a session already exists in {}", folder.display())]
     SessionExists {
         /// Where it is.
         folder: PathBuf,
@@ -53,7 +54,7 @@ pub enum StoreError {
         source: ManifestError,
     },
     /// A session's manifest and the charter it is to be opened with are not the same session's.
-    #[error("the manifest is that of session {found}, the charter is that of {expected}")]
+    #[error("the manifest belongs to session {found}, but the charter belongs to session {expected}")]
     WrongCharter {
         /// The charter's session.
         expected: Hash,
@@ -83,7 +84,7 @@ pub enum StoreError {
         reason: String,
     },
     /// A blob or page does not hash to its name.
-    #[error("{}: damaged, {root} hashes to {found}", file.display())]
+    #[error("{}: damaged; its hash is {found} instead of {root}", file.display())]
     CorruptBlob {
         /// The damaged file.
         file: PathBuf,
@@ -93,7 +94,7 @@ pub enum StoreError {
         found: Hash,
     },
     /// No data folder is here.
-    #[error("there is no data folder at {}: is --dir right?", path.display())]
+    #[error("there is no data folder at {}; check the value of --dir", path.display())]
     NoFolder {
         /// Where it was looked for.
         path: PathBuf,
@@ -108,8 +109,9 @@ pub enum StoreError {
     },
     /// The database of votes and signatures is damaged or lost records.
     #[error(
-        "{}: {reason}. It holds what this peer signed, and without it the peer could contradict itself: \
-         take a new identity, or, if this peer never voted, delete this folder and start again",
+        "{}: {reason}. This database records what the peer has signed, and without it the peer could sign \
+         conflicting messages. Create a new identity or, if this peer never voted, delete this folder and \
+         start again",
         folder.display()
     )]
     Journal {
@@ -120,8 +122,8 @@ pub enum StoreError {
     },
     /// No snapshot is usable and the chain does not reach back to the genesis state.
     #[error(
-        "{}: no snapshot can be read ({reason}) and the chain here does not lead there from an earlier \
-         state: delete this session's folder and join again with a new identity",
+        "{}: no snapshot can be read ({reason}), and the state cannot be rebuilt from the stored chain; \
+         delete this session's folder and join again with a new identity",
         folder.display()
     )]
     NoState {
@@ -131,7 +133,7 @@ pub enum StoreError {
         reason: String,
     },
     /// A block that is not the next one.
-    #[error("block {found} was to be stored, but {expected} is next")]
+    #[error("cannot store block {found}: the next block must be {expected}")]
     NotNext {
         /// The next height.
         expected: Height,
@@ -139,7 +141,7 @@ pub enum StoreError {
         found: Height,
     },
     /// A block that contradicts the chain on disk.
-    #[error("block {height} does not fit the chain in {}", folder.display())]
+    #[error("block {height} conflicts with the chain in {}", folder.display())]
     Fork {
         /// Its height.
         height: Height,
@@ -147,7 +149,7 @@ pub enum StoreError {
         folder: PathBuf,
     },
     /// This key signed something else for the same slot.
-    #[error("{by} signed another contribution to slot {slot:?} before")]
+    #[error("{by} has already signed a different contribution for slot {slot:?}")]
     AlreadySigned {
         /// Whose signature it is.
         by: PeerKey,
@@ -155,7 +157,7 @@ pub enum StoreError {
         slot: Slot,
     },
     /// Bytes were to be stored under a name that is not their hash.
-    #[error("bytes that hash to {found} were to be stored as {expected}")]
+    #[error("cannot store a blob as {expected}: its hash is {found}")]
     WrongRoot {
         /// The name given.
         expected: Hash,
@@ -163,7 +165,9 @@ pub enum StoreError {
         found: Hash,
     },
     /// A page changed in memory since its hash was taken.
-    #[error("a page of the state changed in memory: {expected} hashes to {found} now")]
+    #[error(
+        "a page of the model state was corrupted in memory: its hash is now {found} instead of {expected}"
+    )]
     WrongPage {
         /// Its name.
         expected: Hash,
@@ -235,7 +239,7 @@ impl From<BlobError> for StoreError {
 #[derive(Debug, thiserror::Error)]
 pub enum Warning {
     /// The tail of the chain was being written when the process died; it will be fetched again.
-    #[error("{}: cut an unfinished record at byte {offset} (height {height})", file.display())]
+    #[error("{}: removed an incomplete record at byte {offset} (height {height})", file.display())]
     TornTail {
         /// The segment file.
         file: PathBuf,
@@ -256,7 +260,7 @@ pub enum Warning {
     #[error("a checkpoint cannot be used: {0}")]
     Checkpoint(Box<StoreError>),
     /// The database of votes and signatures was deleted while the chain stayed.
-    #[error("{}: what this peer signed before was deleted", folder.display())]
+    #[error("{}: the record of what this peer has signed was deleted", folder.display())]
     JournalGone {
         /// The database's folder.
         folder: PathBuf,

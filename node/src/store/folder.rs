@@ -114,7 +114,10 @@ impl Folder {
                 Ok(port) => Ok(Some(port)),
                 Err(_) => Err(StoreError::corrupt(
                     &path,
-                    format!("{:?} is no port; delete the file to have one drawn", text.trim()),
+                    format!(
+                        "{:?} is not a port number; delete the file to have a new port chosen",
+                        text.trim()
+                    ),
                 )),
             },
         }
@@ -236,7 +239,7 @@ impl SessionFolder {
         match self.prefix() {
             Some(prefix) if prefix != named => Err(StoreError::corrupt(
                 &path,
-                format!("it is the manifest of session {named}, but lies in the folder of {prefix}"),
+                format!("it is the manifest of session {named}, but is in the folder of session {prefix}"),
             )),
             _ => Ok(manifest),
         }

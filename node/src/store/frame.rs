@@ -30,7 +30,7 @@ pub(super) fn parse(
 pub(super) fn verify(path: &Path, header: &[u8; HEADER], body: &[u8]) -> Result<(), StoreError> {
     match archive::is_whole(header, body) {
         true => Ok(()),
-        false => Err(StoreError::corrupt(path, "its bytes do not have the hash in its header")),
+        false => Err(StoreError::corrupt(path, "its contents do not match the checksum in its header")),
     }
 }
 
@@ -55,21 +55,24 @@ pub(super) fn read(path: &Path, kind: Kind, session: Hash) -> Result<(u64, Vec<u
     let mut header = [0; HEADER];
     match file.read_exact(&mut header) {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            return Err(StoreError::corrupt(path, format!("{found} bytes are less than its header")));
+            return Err(StoreError::corrupt(
+                path,
+                format!("the file has only {found} bytes, which is shorter than its header"),
+            ));
         }
         result => result.map_err(failed)?,
     }
     let (number, length) = parse(path, kind, session, &header)?;
     let found = found.saturating_sub(HEADER as u64);
     if length != found {
-        let reason = format!("{found} bytes follow the header, {length} were written");
+        let reason = format!("{found} bytes follow the header, but {length} were written");
         return Err(StoreError::corrupt(path, reason));
     }
     let most = if kind == Kind::Checkpoint { u64::MAX } else { wire::HARD_LIMIT as u64 };
     let mut body = Vec::new();
     let fits = usize::try_from(length).is_ok_and(|length| body.try_reserve_exact(length).is_ok());
     if length > most || !fits {
-        return Err(StoreError::corrupt(path, format!("{length} bytes are too many")));
+        return Err(StoreError::corrupt(path, format!("its length of {length} bytes is too large")));
     }
     file.take(length).read_to_end(&mut body).map_err(failed)?;
     verify(path, &header, &body)?;

@@ -48,7 +48,7 @@ pub fn keep(folder: &SessionFolder, member: PeerKey, figures: Figures) -> Result
 pub fn sum<'a>(all: impl Iterator<Item = (&'a PeerKey, &'a Figures)>) -> Option<String> {
     let all: Vec<(&PeerKey, &Figures)> = all.collect();
     let (house, worst) = all.iter().min_by(|one, other| one.1.good().total_cmp(&other.1.good()))?;
-    let told = |share: f64| format!("{:.1}% told right", 100.0 * share);
+    let told = |share: f64| format!("accuracy {:.1}%", 100.0 * share);
     let accuracies: Option<Vec<f64>> = all.iter().map(|(_, figures)| figures.accuracy).collect();
     let (mean, worst) = match (accuracies, worst.accuracy) {
         (Some(shares), Some(worst)) => (told(shares.iter().sum::<f64>() / shares.len() as f64), told(worst)),
@@ -57,11 +57,7 @@ pub fn sum<'a>(all: impl Iterator<Item = (&'a PeerKey, &'a Figures)>) -> Option<
             (format!("loss {:.3}", losses / all.len() as f64), format!("{:.3}", worst.loss))
         }
     };
-    Some(format!(
-        "On rows that they hold back: {mean} in the mean of {} houses, worst for {} ({worst})",
-        all.len(),
-        house.short()
-    ))
+    Some(format!("Validation: mean {mean} across {} sites, worst for {} ({worst})", all.len(), house.short()))
 }
 
 #[cfg(test)]
@@ -77,7 +73,7 @@ mod tests {
         for (house, accuracy) in [(1, 0.2), (2, 0.7), (1, 0.9)] {
             keep(&folder, PeerKey([house; 32]), told(accuracy)).unwrap();
         }
-        let text = "On rows that they hold back: 80.0% told right in the mean of 2 houses, worst for 02020202 (70.0% told right)";
+        let text = "Validation: mean accuracy 80.0% across 2 sites, worst for 02020202 (accuracy 70.0%)";
         assert_eq!(sum(all(&folder).iter()).unwrap(), text);
         std::fs::write(folder.path().join(FILE), "{").unwrap();
         assert!(all(&folder).is_empty());

@@ -142,7 +142,7 @@ impl SessionStore {
         self.chain.index().visit(base + 1, |block| blocks.push(block.clone()))?;
         let follows = |(block, height): (&CertifiedBlock, Height)| block.block.height == height;
         if !blocks.iter().zip(base + 1..).all(follows) {
-            let reason = format!("the blocks after height {base} are not here");
+            let reason = format!("the blocks after height {base} are missing");
             return Err(StoreError::NoState { folder: self.folder.path().to_owned(), reason });
         }
         let contents = self.journal.contents()?;
@@ -187,7 +187,7 @@ impl Replay {
                 file: found.path.clone(),
                 offset: found.offset,
                 height: Some(height),
-                reason: "its block is not the one that the snapshot of this height follows".into(),
+                reason: "the block differs from the one in the snapshot of this height".into(),
             });
         }
         Ok(())
@@ -198,7 +198,10 @@ impl Replay {
         let unusable = warnings.iter().find(|warning| matches!(warning, Warning::Snapshot { .. }));
         let reason = match unusable {
             Some(warning) => warning.to_string(),
-            None => format!("the chain begins again at height {gap} and its snapshot is gone"),
+            None => format!(
+                "the chain resumes at height {gap} after a gap, and the snapshot that bridged the gap is \
+                 missing"
+            ),
         };
         Err(StoreError::NoState { folder: self.folder, reason })
     }
@@ -215,7 +218,8 @@ fn open_journal(
     make_folder(&path)?;
     let (journal, contents) = Journal::open(disk.clone(), &path, session, mark.map_or(0, |mark| mark.batch))?;
     if mark.is_none() && journal.batch() > 0 {
-        let reason = "the file `acknowledged`, which says how much must be here, is missing".into();
+        let reason =
+            "the file `acknowledged`, which records how much data must be present, is missing".into();
         return Err(StoreError::Journal { folder: folder.db(), reason });
     }
     Ok((journal, contents))
@@ -230,7 +234,9 @@ fn running_height(
     let damaged = |reason: String| StoreError::Journal { folder: folder.db(), reason };
     if contents.wal_height > next {
         let height = contents.wal_height;
-        return Err(damaged(format!("it has inputs of height {height}, but the chain needs {next} next")));
+        return Err(damaged(format!(
+            "it contains inputs of height {height}, but the chain's next height is {next}"
+        )));
     }
     if contents.wal_height < next {
         return Ok(Vec::new());

@@ -94,7 +94,7 @@ pub fn read_committees(folder: &SessionFolder, charter: &Charter) -> Result<Comm
     let mut committees = Committees::founding(charter);
     for (height, path) in numbered(&chain, SUFFIX)? {
         if !committees.follow(charter, &read(&path, charter.session, height)?) {
-            let reason = "those who voted before it did not certify this block".to_owned();
+            let reason = "the block is not certified by the preceding voters".to_owned();
             return Err(StoreError::corrupt(&path, reason));
         }
     }
@@ -106,7 +106,10 @@ fn read(path: &Path, session: Hash, height: Height) -> Result<CertifiedBlock, St
     let block: CertifiedBlock = wire::decode("block", &bytes, limits::MESSAGE)
         .map_err(|error| StoreError::corrupt(path, error.to_string()))?;
     if number != height || block.block.height != height {
-        return Err(StoreError::corrupt(path, format!("it is of height {}", block.block.height)));
+        return Err(StoreError::corrupt(
+            path,
+            format!("the file contains the block of height {}", block.block.height),
+        ));
     }
     Ok(block)
 }

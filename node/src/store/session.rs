@@ -332,7 +332,7 @@ impl StoreReader {
 fn read_or_discard(store: &BlobStore, root: &Hash) -> Result<Vec<u8>, StoreError> {
     let read = store.read(root);
     if let Err(error @ blobs::StoreError::Corrupt { .. }) = &read {
-        tracing::warn!(%error, "a damaged file is deleted");
+        tracing::warn!(%error, "deleting a damaged file");
         store.remove(root)?;
     }
     Ok(read?)

@@ -237,7 +237,7 @@ fn read_offer(path: &Path, session: Hash) -> Result<Option<SnapshotOffer>, Store
         Ok(offer) => Ok(Some(offer)),
         Err(error) => {
             let error = unless_io(error)?;
-            tracing::warn!(%error, "a snapshot that was being fetched is begun anew");
+            tracing::warn!(%error, "restarting an interrupted snapshot download");
             Ok(None)
         }
     }
@@ -250,7 +250,8 @@ pub(super) fn read_listing(path: &Path, session: Hash, height: Height) -> Result
         .map_err(|error| StoreError::corrupt(path, error.to_string()))?;
     let of_block = listing.block.as_ref().map_or(0, |block| block.block.height);
     if number != height || of_block != height {
-        let reason = format!("it is the snapshot of height {number} after block {of_block}");
+        let reason =
+            format!("the file contains the snapshot of height {number}, taken after block {of_block}");
         return Err(StoreError::corrupt(path, reason));
     }
     Ok(listing)
@@ -281,7 +282,7 @@ pub(super) fn assemble(
     let expected = listing.block.as_ref().map_or(shape.genesis, |block| block.block.digest);
     match state.digest() {
         digest if digest == expected => Ok(Snapshot { block: listing.block.clone(), state }),
-        digest => Err(corrupt(format!("its state has digest {digest}, its block says {expected}"))),
+        digest => Err(corrupt(format!("its state has digest {digest}, but its block certifies {expected}"))),
     }
 }
 

@@ -109,7 +109,7 @@ impl StoreThread {
 }
 
 fn stopped() -> StoreError {
-    StoreError::Io { path: "store".into(), source: std::io::Error::other("its thread has ended") }
+    StoreError::Io { path: "store".into(), source: std::io::Error::other("the storage thread has exited") }
 }
 
 /// What the thread works with.
@@ -146,13 +146,13 @@ impl Writer {
                     // A contribution may be, byte for byte, what the manifest names.
                     roots.retain(|root| !self.sweep.pinned.contains(root));
                     if let Err(error) = self.store.forget(&roots) {
-                        tracing::warn!(%error, "old blobs could not be deleted");
+                        tracing::warn!(%error, "cannot delete old blobs");
                     }
                 }
             }
         }
         if let Err(error) = self.failed.map_or_else(|| self.store.close(), Err) {
-            tracing::warn!(%error, "the store did not close in order");
+            tracing::warn!(%error, "the store did not close cleanly");
         }
     }
 
@@ -201,7 +201,7 @@ impl Writer {
             return;
         }
         if let Err(error) = self.store.sweep(&self.sweep.pinned, self.sweep.grace) {
-            tracing::warn!(%error, "blobs that nobody needs could not be deleted");
+            tracing::warn!(%error, "cannot delete unreferenced blobs");
         }
     }
 }

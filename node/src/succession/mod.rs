@@ -61,7 +61,7 @@ pub enum SuccessionError {
     Offline(#[from] OfflineError),
     /// Its folder is damaged.
     #[error(
-        "nothing is founded on a folder that is damaged ({count} found by `driftless verify`). The first: \
+        "cannot continue from a damaged folder (`driftless verify` finds {count} problems). The first is: \
          {problem}"
     )]
     Damaged {
@@ -71,28 +71,29 @@ pub enum SuccessionError {
         count: usize,
     },
     /// It has no block.
-    #[error("nothing was decided in session {} yet: there is no certified state to found on", .0.short())]
+    #[error("session {} has no certified block yet, so there is no state to continue from", .0.short())]
     Nothing(Hash),
     /// Another model.
     #[error(
-        "session {} trains another model: leave --model out to go on with its own, or --from to begin anew",
+        "session {} trains a different model; omit --model to continue with its model, or omit --from to \
+         start from scratch",
         .0.short()
     )]
     OtherModel(Hash),
     /// Other texts.
     #[error(
-        "session {} trains on other texts than those given: leave --data out to go on with its own; for others, \
-         `driftless export` its model and give the exported folder to `new --from`, with --data",
+        "session {} trains on a different dataset; omit --data to continue with its dataset. To change the \
+         dataset, run `driftless export` and pass the exported folder to `new --from` with --data",
         .0.short()
     )]
     OtherData(Hash),
     /// Another tokenizer.
-    #[error("session {} has another tokenizer, or none: leave --tokenizer out to go on with its own", .0.short())]
+    #[error("session {} uses a different tokenizer, or none; omit --tokenizer to continue with its own", .0.short())]
     OtherTokenizer(Hash),
     /// It reached its end.
     #[error(
-        "session {} reached its end of {stop_at} tokens (it counted {tokens}): say with --stop-at how far the \
-         new one goes, these included",
+        "session {} has reached its limit of {stop_at} tokens ({tokens} counted); use --stop-at to set a \
+         higher total for the new session",
         .session.short()
     )]
     Over {
@@ -105,7 +106,8 @@ pub enum SuccessionError {
     },
     /// An end that is behind.
     #[error(
-        "--stop-at {stop_at} is behind the {tokens} tokens that session {} counted: the new one goes on from these",
+        "--stop-at {stop_at} must be greater than the {tokens} tokens that session {} has already counted, \
+         because the new session continues that count",
         .session.short()
     )]
     TooSoon {
@@ -147,8 +149,8 @@ pub fn found_on(parent: &Offline, wishes: &Wishes, founder: &Signer) -> Result<F
     }
     let follows = |combine: Combine| combine.follows().is_some();
     if wishes.combine.is_some_and(|combine| follows(combine) != follows(terms.combine)) {
-        let reason = "cannot begin or end to follow rounds in the middle of a model's training";
-        return Err(TermsError::Unused { option: "--combine", reason }.into());
+        let reason = "cannot switch FedHyper on or off when continuing from another session";
+        return Err(TermsError::Unused { option: "--aggregation", reason }.into());
     }
     let files = files_of(parent, wishes)?;
     let origin = Parent::of(session, &parent.state, draw_seed()?);

@@ -206,7 +206,7 @@ fn verify_finds_a_manifest_that_says_of_its_parent_what_was_never_certified() {
         let folder = keep(&Founding { manifest, files: FoundingFiles::default() }, run.dir.path());
         let verified = verify(&folder, false, &mut |_| {}).unwrap();
         assert_eq!(verified.problems.len(), 1, "{:?}", verified.problems);
-        assert!(verified.problems[0].reason.contains("it was founded on"), "{}", verified.problems[0]);
+        assert!(verified.problems[0].reason.contains("it was created from"), "{}", verified.problems[0]);
         assert!(!verified.founded_on.unwrap().certified);
     }
 }

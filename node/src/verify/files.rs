@@ -71,7 +71,7 @@ fn check_snapshots(
                 let paths =
                     listing.pages.into_iter().map(|root| (root, folder.pages().join(root.to_string())));
                 for (root, path) in paths.filter(|(_, path)| !path.is_file()) {
-                    let reason = "the snapshot's page is not here";
+                    let reason = "a page of this snapshot is missing";
                     verified.problem(Problem::at(&path, reason).of_height(height).of_root(root));
                 }
             }
@@ -106,13 +106,13 @@ fn list(folder: &Path) -> Result<Vec<(PathBuf, u64)>, StoreError> {
 fn check_file(path: &Path) -> Result<Option<Problem>, OfflineError> {
     // Opening a pipe would wait for whoever writes into it.
     if fs::symlink_metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
-        return Ok(Some(Problem::at(path, "it is not a plain file")));
+        return Ok(Some(Problem::at(path, "not a regular file")));
     }
     let checked = match kind_of(path) {
         Kind::Record | Kind::Unfinished => Ok(None),
-        Kind::Unknown => Ok(Some(Problem::at(path, "no file of this name belongs here"))),
+        Kind::Unknown => Ok(Some(Problem::at(path, "unexpected file"))),
         Kind::Blob(root) => hash(path).map(|found| {
-            let reason = format!("its bytes hash to {found}");
+            let reason = format!("its contents hash to {found}");
             (found != root).then(|| Problem::at(path, reason).of_root(root))
         }),
         Kind::Outboard(root) => check_outboard(path, root),
@@ -151,7 +151,7 @@ fn hash(path: &Path) -> io::Result<Hash> {
 fn check_outboard(path: &Path, root: Hash) -> io::Result<Option<Problem>> {
     let blob = path.with_extension("");
     let right = outboard_of(&blob)?;
-    let reason = "it is not the hash tree of its blob";
+    let reason = "the hash tree does not match its blob";
     let same = plain::read(path, right.len() as u64).is_ok_and(|found| found == right);
     Ok((!same).then(|| Problem::at(path, reason).of_root(root)))
 }

@@ -77,13 +77,13 @@ pub fn follow(
     }
     if let Some(TornTail { file, offset, height }) = reader.torn().filter(|_| !running) {
         let reason = format!(
-            "an unfinished record at byte {offset}: its process died while it was written, or it was damaged \
-             since. The next `driftless run` cuts it off and fetches the block again"
+            "incomplete record at byte {offset}: either the process died while writing it, or it was \
+             damaged later. The next `driftless run` removes it and fetches the block again"
         );
         list(problems, Problem::at(&file, reason).of_height(height));
     }
     if reader.acknowledged().is_none() && last > 0 && !running {
-        let reason = "the file that says how much of the chain must be here is missing";
+        let reason = "the file that records how much of the chain must be present is missing";
         list(problems, Problem::at(&folder.db().join("acknowledged"), reason));
     }
     Ok(())
@@ -102,7 +102,7 @@ impl Walk<'_> {
             None => self.committees.certifies(self.charter, &read.block),
         };
         if !certified {
-            list(problems, problem("its certificate is not that of a quorum".into()));
+            list(problems, problem("its certificate is not signed by a quorum".into()));
         }
         let before = self.control.take();
         let plan = before.as_ref().and_then(|control| {
@@ -129,11 +129,11 @@ impl Walk<'_> {
         let file = snapshot_path(self.folder, block.height);
         let mut problem = |reason: &str| list(problems, Problem::at(&file, reason).of_height(block.height));
         if listing.block.as_ref().is_none_or(|of| of.block != *block) {
-            return problem("it is the snapshot of another block than the chain's");
+            return problem("the snapshot's block differs from the chain's");
         }
         match &self.control {
             Some(control) if control.to_bytes() != listing.control => {
-                problem("its control page is not the one that the blocks lead to");
+                problem("its control page differs from the one that the blocks lead to");
             }
             Some(_) => {}
             None if listing.is_certified(self.charter, &self.committees) => {

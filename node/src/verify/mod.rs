@@ -123,10 +123,10 @@ impl Problem {
                 Problem { file, height, root: None, reason: format!("at byte {offset}: {reason}") }
             }
             StoreError::CorruptBlob { file, root, found } => {
-                Problem::at(&file, format!("its bytes hash to {found}")).of_root(root)
+                Problem::at(&file, format!("its contents hash to {found}")).of_root(root)
             }
             StoreError::NotFound { root, folder } => {
-                Problem::at(&folder.join(root.to_string()), "it is not here").of_root(root)
+                Problem::at(&folder.join(root.to_string()), "the file is missing").of_root(root)
             }
             StoreError::OtherSession { file, .. } | StoreError::Manifest { file, .. } => {
                 Problem::at(&file, text)

@@ -35,7 +35,7 @@ pub(super) fn check(
     let beside = folder.beside(session);
     let found = if beside.exists() { look_up(&beside, parent)? } else { None };
     if let Some(Err(reason)) = &found {
-        let reason = format!("it was founded on session {session}, but there {reason}");
+        let reason = format!("it was created from session {session}, but in that session {reason}");
         verified.problem(Problem::at(&folder.manifest_path(), reason).of_height(height));
     }
     let certified = matches!(found, Some(Ok(())));
@@ -70,6 +70,6 @@ fn compare(followed: &Followed, parent: &Parent) -> Option<Result<(), String>> {
     let (position, tokens) = (control.pool.next, control.counted_tokens);
     Some(match (position, tokens) == (parent.position, parent.tokens) {
         true => Ok(()),
-        false => Err(format!("{tokens} tokens were counted and the order of samples was at {position}")),
+        false => Err(format!("{tokens} tokens were counted and the dataset position was {position}")),
     })
 }

@@ -31,7 +31,7 @@ pub(super) fn replay(
         match offline::apply(folder, charter, &state, head, &read.block) {
             Ok(Some(next)) => (state, head) = (next, read.hash),
             Ok(None) => {
-                let gone = || problem("a contribution vanished while it was read".into());
+                let gone = || problem("a contribution was deleted while it was being read".into());
                 verified.problem(unreadable(folder, charter, block).unwrap_or_else(gone));
                 break;
             }
@@ -85,8 +85,7 @@ fn begin(
     // Where even the blobs after the newest are missing, that is found when they are needed.
     let fitting = heights.iter().copied().find(|height| *height >= incomplete);
     let Some(height) = fitting.or(heights.last().copied()) else {
-        let reason =
-            "no snapshot is here, and contributions are missing that the states would be computed from";
+        let reason = "the states cannot be recomputed: contributions are missing and there is no snapshot";
         verified.problem(Problem::at(&folder.pages(), reason).of_height(incomplete));
         return Ok(None);
     };

@@ -32,12 +32,10 @@ fn run(args: &Arguments) -> Result<bool, Failure> {
     } else {
         let Measured { follows, orders, idle, steps_per_second, .. } = measured;
         println!(
-            "{} peers x {} samples, {} steps a certificate: {steps_per_second:.1} steps a second\n\
-             bytes of IP for a certified sample, sent and received:\n\
-             {follows:>8.3}  at a peer that does not order\n\
-             {orders:>8.3}  at the one that does\n\
-             {naive:>8.1}  where every sample is a message to everybody (arithmetic)\n\
-             {idle:>8.1}  bytes a second while nobody trains",
+            "{} peers x {} samples, {} steps per certificate: {steps_per_second:.1} steps per second\nIP \
+             bytes sent and received per certified sample:\n{follows:>8.3}  at a peer other than the \
+             sequencer\n{orders:>8.3}  at the sequencer\n{naive:>8.1}  if every sample were a message to \
+             every peer (calculated)\n{idle:>8.1}  bytes per second while training is paused",
             args.peers, args.samples, args.batch_steps
         );
     }

@@ -38,7 +38,7 @@ pub struct Measured {
 pub fn run(args: &Arguments, place: &Path) -> Result<Measured, Failure> {
     let (peers, program) = (usize::from(args.peers), processes::program(args.program.as_deref())?);
     let network = Network::build(peers).map_err(|failure| {
-        Failure::setup(format!("a network of its own needs root, and the program ip: {failure}"))
+        Failure::setup(format!("creating network namespaces needs root and the `ip` program: {failure}"))
     })?;
     let homes: Vec<_> = (0..peers).map(netns::home).collect();
     let session = founding::found(&wanted(args, place)?, place, &homes)?;
@@ -97,7 +97,7 @@ impl Counts<'_> {
         let mut seen = processes.transcript.highest();
         while heights < args.skip + args.batches {
             if begun.elapsed() > Duration::from_secs(args.limit) {
-                return Failure::broken(format!("{heights} batches after {} s", args.limit));
+                return Failure::broken(format!("timed out after {heights} batches and {} s", args.limit));
             }
             processes.pass(Duration::from_millis(20))?;
             let height = processes.transcript.highest();
@@ -137,7 +137,8 @@ fn wanted(args: &Arguments, place: &Path) -> Result<Wanted, Failure> {
     preset.training.batch = args.batch;
     preset.training.budget_tokens = 1 << 30;
     let shape = driftless::engine::shape_of(&preset.model);
-    let example = Example::of(&shape).ok_or_else(|| Failure::setup("there is no data for such a model"))?;
+    let example =
+        Example::of(&shape).ok_or_else(|| Failure::setup("there is no built-in dataset for this model"))?;
     let text = place.join(example.name);
     std::fs::write(&text, example.bytes).map_err(Failure::system(text.display().to_string()))?;
     Ok(Wanted {

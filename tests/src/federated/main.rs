@@ -13,35 +13,36 @@ use driftless_tests::peers::failure::{Failure, exit_code};
 use driftless_tests::peers::program::Running;
 use serde_json::Value;
 
-/// Five silos share the handwritten digits unevenly; the slowest takes eight times as long for a step as the fastest.
+/// Measure time to accuracy of five federated sites on unevenly partitioned handwritten digits. The slowest
+/// site is eight times slower than the fastest.
 #[derive(Debug, Parser)]
 #[command(
     name = "driftless-silos",
     after_help = "Examples (as root):\n  driftless-silos fedcompass fedavg --target .9\n  driftless-silos fedcompass --kills 2"
 )]
 struct Arguments {
-    /// What schedules them, as `driftless new --method` takes it.
+    /// The methods to compare, as `driftless new --method` accepts them.
     #[arg(required = true)]
     methods: Vec<String>,
-    /// Runs of each, with other parts in each.
+    /// Runs per method, each with a different partition.
     #[arg(long, default_value_t = 3)]
     repeat: u64,
-    /// Deal by class, three to five for each, in the place of two Dirichlet distributions.
+    /// Partition by class (three to five classes per site) instead of with two Dirichlet distributions.
     #[arg(long)]
     by_class: bool,
-    /// How often the coordinator is killed.
+    /// Number of times to kill the coordinator.
     #[arg(long, default_value_t = 0)]
     kills: u64,
-    /// In the middle one leaves, and another one comes that has its rows.
+    /// Halfway through, replace one site with a new one that has the same rows.
     #[arg(long)]
     changes: bool,
-    /// The accuracy whose time is told.
+    /// The target accuracy whose time is reported.
     #[arg(long, default_value_t = 0.9)]
     target: f64,
-    /// Rows that each trains on, counted through all epochs.
+    /// Number of training rows, counted over all epochs.
     #[arg(long, default_value_t = 60_000)]
     tokens: u64,
-    /// Further options of `driftless new`.
+    /// Additional options for `driftless new`.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
     options: String,
 }
@@ -72,7 +73,7 @@ fn run(arguments: &Arguments) -> Result<bool, Failure> {
             let reached =
                 reached.map_or_else(|| "never".into(), |time| format!("{:.1} s", time.as_secs_f64()));
             println!(
-                "{method}, parts {seed}: {} after {reached}, {accuracy:.4} in the end",
+                "{method}, partition {seed}: accuracy {} after {reached}, final accuracy {accuracy:.4}",
                 arguments.target
             );
         }

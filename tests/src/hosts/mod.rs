@@ -49,8 +49,9 @@ impl Internet {
     /// The same for a test: where there can be none it says why, and past the harness, which would keep to itself what
     /// a test says that passes.
     pub fn permitted() -> Option<Internet> {
-        let skipped =
-            |failure: &Failure| drop(writeln!(stderr(), "skipped, for want of test hosts: {failure}"));
+        let skipped = |failure: &Failure| {
+            drop(writeln!(stderr(), "skipped, because test hosts cannot be created: {failure}"))
+        };
         Internet::build().inspect_err(skipped).ok()
     }
 

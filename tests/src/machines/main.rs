@@ -17,45 +17,46 @@ use driftless_tests::peers::failure::{Failure, exit_code};
 use driftless_tests::peers::program::Running;
 use serde_json::Value;
 
-/// Measures how soon machines train together, between hosts of an internet of its own.
+/// Measure how soon peers train together in different network conditions, on a simulated internet of network
+/// namespaces.
 ///
-/// Exit code 1 if any time was longer than --limit.
+/// The exit code is 1 if any measurement exceeds --limit.
 #[derive(Debug, Clone, Parser)]
 #[command(
     name = "driftless-machines",
     after_help = "Example (as root):\n  driftless-machines --repeat 20 --limit 15 plain forwarded routers ipv6"
 )]
 struct Arguments {
-    /// What to try.
+    /// The scenarios to run.
     #[arg(value_enum, required = true)]
     scenes: Vec<Scene>,
-    /// How often.
+    /// Number of runs per scenario.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=1000))]
     repeat: u16,
-    /// Seconds that are soon enough.
+    /// The longest acceptable time, in seconds.
     #[arg(long, default_value_t = 30)]
     limit: u64,
-    /// How long steps are, and how often something is decided, as `driftless new` takes it.
+    /// Options for `driftless new` that set the duration of steps and slots.
     #[arg(long, default_value = "--period 10 --batch 2", allow_hyphen_values = true)]
     pace: String,
 }
 
-/// What is between two machines, or happens to several.
+/// A network topology or event.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Scene {
-    /// Somebody joins; both have public addresses.
+    /// A peer joins; both peers have public addresses.
     Plain,
-    /// Somebody joins; the founder's router forwards its port.
+    /// A peer joins; the creator's router forwards its port.
     Forwarded,
-    /// Somebody joins; both are behind routers that keep ports, with one entry point.
+    /// A peer joins; both are behind port-preserving NAT, with one bootstrap node.
     Routers,
-    /// Somebody joins; there is no IPv4.
+    /// A peer joins over IPv6 only.
     Ipv6,
-    /// A member's cable is out for a minute.
+    /// A member is disconnected for a minute.
     Cable,
-    /// A founder and two members, one after the other, get new addresses; there is an entry point.
+    /// The creator and two members get new addresses one after another; there is a bootstrap node.
     Moves,
-    /// The same, all at once.
+    /// The creator and two members get new addresses at the same time.
     MoveTogether,
 }
 

@@ -124,7 +124,7 @@ fn invitation(
     let turn = signers.iter().zip(homes).enumerate().cycle().skip(peer + 1);
     let others = turn.take(signers.len() - 1);
     let address = |(_, (signer, home)): (usize, (&Signer, &SocketAddr))| {
-        let id = peer_of(&signer.key()).ok_or_else(|| Failure::setup("a key is none"))?;
+        let id = peer_of(&signer.key()).ok_or_else(|| Failure::setup("a key is not a valid peer id"))?;
         let (ip, port) = (home.ip(), home.port());
         Ok(match wanted.tcp {
             true => format!("/ip4/{ip}/tcp/{port}/p2p/{id}"),

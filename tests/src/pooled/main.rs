@@ -6,26 +6,26 @@ use std::process::ExitCode;
 use clap::Parser;
 use driftless_tests::peers::program::{Running, run, text};
 
-/// Splits tables into three houses and rows for testing, trains, and prints how well the model does.
+/// Split each table into three sites and a test set, train on the sites, and print the test accuracy or R2.
 #[derive(Parser)]
 #[command(after_help = "Example:\n  driftless-houses wine.csv --splits 20 --keep splits")]
 struct Arguments {
-    /// CSV files without quotes, with a header; the label's column is called target.
+    /// CSV files with a header and without quotes. The label column must be called target.
     #[arg(required = true)]
     tables: Vec<PathBuf>,
-    /// Ways to split each table.
+    /// Number of random splits per table.
     #[arg(long, default_value_t = 20)]
     splits: u64,
-    /// The model.
+    /// The model to train.
     #[arg(long, default_value = "linear")]
     model: String,
-    /// Rows that each house trains on, counted through all epochs.
+    /// Number of training rows, counted over all epochs.
     #[arg(long, default_value_t = 122_880)]
     tokens: u64,
-    /// Further options of `driftless new`.
+    /// Additional options for `driftless new`.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
     options: String,
-    /// Keep the rows of each split in this folder: TABLE-N-train.csv and TABLE-N-test.csv.
+    /// Save each split in this folder, as TABLE-N-train.csv and TABLE-N-test.csv.
     #[arg(long)]
     keep: Option<PathBuf>,
 }
@@ -135,5 +135,5 @@ fn session(arguments: &Arguments, name: &str, split: &Split, number: u64) -> f64
     }
     let judged = run(["--json", "eval", "houses", "--data", text(&test), "--dir", text(&places[0])]).object();
     let quality = &judged["quality"];
-    quality["accuracy"].as_f64().or(quality["r2"].as_f64()).expect("a figure")
+    quality["accuracy"].as_f64().or(quality["r2"].as_f64()).expect("the result has an accuracy or an R2")
 }

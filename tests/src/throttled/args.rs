@@ -6,11 +6,11 @@ use clap::Parser;
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::method::MethodName;
 
-/// Runs sessions of real processes on throttled lines, and holds the share of the time that they train
-/// against the planner's.
+/// Run sessions of real processes on bandwidth-limited links, and compare their utilization with the
+/// planner's estimate.
 ///
-/// Every peer has a network namespace of its own behind a bridge, with a token bucket in either direction. Exit code 1
-/// if a method trained more, or less, of the time than was planned, by more than --allowed.
+/// Each peer runs in its own network namespace behind a bridge, with a token bucket in each direction. The
+/// exit code is 1 if a method's utilization differs from the estimate by more than --allowed.
 #[derive(Debug, Clone, Parser)]
 #[command(
     name = "driftless-throttled",
@@ -18,53 +18,53 @@ use driftless_protocol::method::MethodName;
                   driftless-throttled --methods sparse-loco --period 15 --slots 12 --json"
 )]
 pub struct Arguments {
-    /// How the peers train together, one session after the other.
+    /// The training methods; one session is run for each.
     #[arg(long, value_delimiter = ',', default_values_t = [MethodName::StreamingDiLoCo, MethodName::Co2, MethodName::SparseLoCo])]
     pub methods: Vec<MethodName>,
-    /// Peers, all of which vote.
+    /// Number of peers, all of which vote.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(2..=16))]
     pub peers: u16,
-    /// What is trained: gpt:tiny, gpt:small or gpt:gpt2.
+    /// The model to train: gpt:tiny, gpt:small or gpt:gpt2.
     #[arg(long, default_value = "gpt:small")]
     pub model: String,
-    /// What each peer's line carries, up and down.
+    /// Bandwidth of each peer's link, in each direction.
     #[arg(long, default_value = "2Mbit")]
     pub rate: Rate,
-    /// Milliseconds that a packet may wait at the end of a line, before others are dropped.
+    /// Length of each link's queue in milliseconds; packets beyond it are dropped.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     pub buffer: u64,
-    /// Inner steps between two exchanges of a fragment (H): one number, or one for each method
+    /// Local steps between two synchronizations of a model fragment (H): one number, or one per method
     /// [default: the model's].
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub period: Vec<u32>,
-    /// Samples of an inner step; few make a step short.
+    /// Batch size; a small one keeps steps short.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub batch: u32,
-    /// Nobody trains on without the certificate that it waits for.
+    /// Do not train ahead while waiting for a certificate.
     #[arg(long)]
     pub strict: bool,
-    /// Periods that are measured.
+    /// Number of periods to measure.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub slots: u32,
-    /// Periods before those, which are left out.
+    /// Number of warm-up periods before the measurement.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub skip: u32,
-    /// How far a measured share may be from the planned one, as a share of it.
+    /// Maximum relative difference between measured and estimated utilization.
     #[arg(long, default_value_t = 0.10)]
     pub allowed: f64,
-    /// Seconds after which a session has failed that is not through.
+    /// Timeout for each session, in seconds.
     #[arg(long, default_value_t = 1800)]
     pub limit: u64,
-    /// What keys and samples are drawn from.
+    /// Random seed for keys and samples.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Where the peers' folders and what they said are kept [default: a temporary folder].
+    /// Keep the peers' folders and output here [default: a temporary folder].
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// The `driftless` program [default: the one beside this program].
+    /// Path of the `driftless` program [default: next to this program].
     #[arg(long)]
     pub program: Option<PathBuf>,
-    /// Lines of JSON.
+    /// Print the results as JSON lines.
     #[arg(long)]
     pub json: bool,
 }

@@ -73,5 +73,5 @@ fn compared(args: &Arguments, index: usize, name: MethodName, place: &Path) -> R
     let compared = measured.and_then(|peers| {
         Compared::new(name.to_string(), &session.manifest, args.rate, &peers, &session.carried)
     });
-    compared.ok_or_else(|| Failure::setup("the peers did not say enough to measure"))
+    compared.ok_or_else(|| Failure::setup("the peers reported too few events for a measurement"))
 }

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use clap::Parser;
 use driftless_protocol::method::MethodName;
 
-/// Runs a session of real processes and injects faults from one seed; exit code 1 if a promise broke.
+/// Run a session of real processes and inject faults derived from one seed. The exit code is 1 if an
+/// invariant is violated.
 #[derive(Debug, Clone, Parser)]
 #[command(
     name = "driftless-torture",
@@ -13,61 +14,62 @@ use driftless_protocol::method::MethodName;
                   driftless-torture --seed 7 --cuts 3 --tokens 400000      (as root, or with user namespaces)"
 )]
 pub struct Arguments {
-    /// What all faults, keys and the session are drawn from.
+    /// Random seed for faults, keys and the session.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// SIGKILL of one peer at a random instant.
+    /// Number of times to SIGKILL one peer at a random moment.
     #[arg(long, default_value_t = 0)]
     pub kills: u32,
-    /// SIGKILL of so many peers at once that the others have no quorum.
+    /// Number of times to SIGKILL enough peers at once to lose the quorum.
     #[arg(long, default_value_t = 0)]
     pub double_kills: u32,
-    /// SIGSTOP of one peer for some seconds.
+    /// Number of times to SIGSTOP one peer for a few seconds.
     #[arg(long, default_value_t = 0)]
     pub stops: u32,
-    /// A disk that is full for some seconds; every second time as many as leave no quorum.
+    /// Number of times to fill a disk for a few seconds; every second time, enough disks to lose the quorum.
     #[arg(long, default_value_t = 0)]
     pub full_disks: u32,
-    /// A network cut into two halves, neither of which has a quorum.
+    /// Number of network partitions into two halves, neither of which has a quorum.
     #[arg(long, default_value_t = 0)]
     pub cuts: u32,
-    /// A folder that is put back to an older copy of itself.
+    /// Number of times to replace a session folder with an older copy.
     #[arg(long, default_value_t = 0)]
     pub old_copies: u32,
-    /// First a kill every minute, for so many: the share of steps that is counted, beside that of a simulated world.
+    /// First measure goodput for this many minutes with one kill per minute, and compare it with the
+    /// simulator's.
     #[arg(long, value_name = "MINUTES", conflicts_with = "tcp", value_parser = clap::value_parser!(u64).range(1..=10_000))]
     pub goodput: Option<u64>,
-    /// Peers, all of which vote.
+    /// Number of peers, all of which vote.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(4..=6))]
     pub peers: u16,
-    /// Go on until at least so many tokens are counted.
+    /// Continue until at least this many tokens are counted.
     #[arg(long, default_value_t = 0)]
     pub tokens: u64,
-    /// Tokens that the learning rate is planned for [default: --tokens, or that of the demo].
+    /// The length of the learning rate schedule, in tokens [default: --tokens, or the demo's].
     #[arg(long)]
     pub budget: Option<u64>,
-    /// How the peers train together [default: streaming-diloco].
+    /// The training method [default: streaming-diloco].
     #[arg(long)]
     pub method: Option<MethodName>,
-    /// Inner steps between two exchanges of a fragment.
+    /// Local steps between two synchronizations of a model fragment.
     #[arg(long, default_value_t = 4)]
     pub period: u32,
-    /// Samples of an inner step [default: the demo's]; fewer leave the processor to others.
+    /// Batch size [default: the demo's]; a smaller one uses less CPU.
     #[arg(long)]
     pub batch: Option<u32>,
-    /// Text to train on [default: the first 40,000 bytes of the demo's].
+    /// The training text [default: the first 40,000 bytes of the demo's].
     #[arg(long, value_name = "FILE")]
     pub data: Option<PathBuf>,
-    /// Control planes dial over TCP: the end of a process is noticed at once, not after 10 s.
+    /// Use TCP for the control plane, so that a dead process is noticed immediately instead of after 10 s.
     #[arg(long)]
     pub tcp: bool,
-    /// Where the peers' folders are kept [default: a temporary folder, removed unless a promise broke].
+    /// Keep the peers' folders here [default: a temporary folder, removed unless an invariant is violated].
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// The `driftless` program [default: the one beside this program].
+    /// Path of the `driftless` program [default: next to this program].
     #[arg(long)]
     pub program: Option<PathBuf>,
-    /// Lines of JSON.
+    /// Print JSON lines.
     #[arg(long)]
     pub json: bool,
 }

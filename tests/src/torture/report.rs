@@ -59,7 +59,7 @@ impl Report {
 
     /// Shares of all possible steps that were counted.
     pub fn goodput(&self, real: f64, world: f64) {
-        let text = format!("goodput {:.1}%, of their world {:.1}%", 100.0 * real, 100.0 * world);
+        let text = format!("goodput {:.1}%, in simulation {:.1}%", 100.0 * real, 100.0 * world);
         self.line("goodput", &text, json!({ "real": real, "world": world }));
     }
 

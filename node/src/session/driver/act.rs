@@ -72,7 +72,7 @@ impl Driver {
         }
         if let Err(StoreError::AlreadySigned { slot, .. }) = result {
             // Cannot happen while this store is the key's only one.
-            tracing::error!(?slot, "this key signed something else for the slot before");
+            tracing::error!(?slot, "this key has already signed a different contribution for this slot");
             return Err(StoreError::AlreadySigned { by: self.parts.control.key(), slot }.into());
         }
         Ok(result?)
@@ -104,7 +104,7 @@ impl Driver {
         // The session may know peers from before they were shown out.
         for peer in to.iter().filter(|peer| self.parts.members.hears(peer)) {
             if let Err(error) = self.parts.control.send(session, *peer, bytes.clone()) {
-                tracing::debug!(to = %peer.short(), %error, "a message was not sent");
+                tracing::debug!(to = %peer.short(), %error, "cannot send a message");
             }
         }
     }
@@ -122,7 +122,7 @@ impl Driver {
                 Ok(message) => {
                     let _ = answers.send(Input::Message { from: peer, message }).await;
                 }
-                Err(error) => tracing::debug!(of = %peer.short(), error, "a question was not answered"),
+                Err(error) => tracing::debug!(of = %peer.short(), error, "a request failed"),
             }
         });
     }
@@ -138,7 +138,7 @@ impl Driver {
                 false => match plane.fetch_expecting(root, length, sources, least_rate).await {
                     Ok(_) => Input::BlobStored(root),
                     Err(error) => {
-                        tracing::debug!(%error, "a blob was not fetched");
+                        tracing::debug!(%error, "cannot fetch a blob");
                         Input::BlobFailed(root)
                     }
                 },

@@ -65,12 +65,13 @@ pub(crate) enum NetEvent {
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
     /// The store is damaged or cannot be written.
-    #[error("the session's store: {0}")]
+    #[error("cannot use the session's storage: {0}")]
     Store(#[from] crate::store::StoreError),
     /// The chain is not the one that the invitation is for.
     #[error(
-        "block {height} of this chain is {}, and the invitation names {}: one of them is of another chain. Ask a \
-         member whom you trust for a new invitation, and join with it in an empty folder (--dir)",
+        "block {height} of this chain is {}, but the invitation names {}, so one of them belongs to another \
+         chain. Ask a member that you trust for a new invitation, and join with it in an empty folder \
+         (--dir)",
         found.short(),
         expected.short()
     )]
@@ -83,7 +84,7 @@ pub enum DriverError {
         found: Hash,
     },
     /// The compute thread is gone.
-    #[error("the compute thread ended: see the log")]
+    #[error("the compute thread exited unexpectedly; see the log for the cause")]
     Compute,
 }
 
@@ -278,7 +279,7 @@ impl Driver {
         }
         match message {
             Ok(message) if !may_come_unasked(&message, gossiped) => {
-                tracing::debug!(from = %from.short(), "blocks that nobody asked for");
+                tracing::debug!(from = %from.short(), "ignoring unrequested blocks");
             }
             Ok(Message::Show(shown)) => {
                 if self.parts.members.invite(from, &shown) && !self.addresses.has_greeted(&from) {
@@ -286,12 +287,12 @@ impl Driver {
                 }
             }
             Ok(_) if !self.parts.members.hears(&from) => {
-                tracing::debug!(from = %from.short(), "a stranger's message in a closed session");
+                tracing::debug!(from = %from.short(), "ignoring a non-member's message in a closed session");
             }
             Ok(Message::Hello { data, known }) => self.hello(from, &data, known),
             Ok(Message::DialBack) => self.dial_back(from),
             Ok(message) => self.feed(Input::Message { from, message }),
-            Err(error) => tracing::debug!(from = %from.short(), %error, "a message was refused"),
+            Err(error) => tracing::debug!(from = %from.short(), %error, "ignoring an invalid message"),
         }
     }
 

@@ -105,7 +105,7 @@ impl Driver {
         let session = self.session_id();
         for message in shown.into_iter().chain(hello) {
             if let Err(error) = self.parts.control.send(session, peer, message.to_bytes()) {
-                tracing::debug!(to = %peer.short(), %error, "a greeting was not sent");
+                tracing::debug!(to = %peer.short(), %error, "cannot send a hello message");
             }
         }
     }
@@ -148,7 +148,7 @@ impl Driver {
         let (plane, source) = (self.parts.plane.clone(), Source { peer, addresses: vec![address] });
         tokio::spawn(async move {
             if let Err(error) = plane.connect(&source).await {
-                tracing::debug!(to = %peer.short(), %error, "no connection for blobs");
+                tracing::debug!(to = %peer.short(), %error, "cannot open a data connection");
             }
         });
     }
@@ -163,7 +163,7 @@ impl Driver {
         tokio::spawn(async move {
             tokio::time::sleep(wait).await;
             if let Err(error) = plane.connect(&source).await {
-                tracing::debug!(to = %peer.short(), %error, "no connection for blobs yet");
+                tracing::debug!(to = %peer.short(), %error, "cannot open a data connection yet");
             }
         });
     }
@@ -183,7 +183,11 @@ mod tests {
             let near = Neighbourhood { teller: seen, own: Vec::new() };
             source(peer, seen, told, &near).addresses.iter().map(ToString::to_string).collect()
         };
-        assert_eq!(texts("8.8.8.8", &told), ["8.8.8.8:5", "9.9.9.9:7"], "another home's network");
+        assert_eq!(
+            texts("8.8.8.8", &told),
+            ["8.8.8.8:5", "9.9.9.9:7"],
+            "a private address in another network"
+        );
         assert_eq!(texts("10.0.0.2", &told), ["10.0.0.2:5", "10.0.0.1:5", "9.9.9.9:7"]);
         assert_eq!(texts("", &told), ["9.9.9.9:7"]);
         assert!(texts("8.8.8.8", &[]).is_empty(), "without a port there is nothing to dial");

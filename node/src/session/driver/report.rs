@@ -146,7 +146,7 @@ impl Driver {
         let trouble = self.trouble.borrow_and_update().clone();
         let text = match &trouble {
             Some(error) => format!("not voting: {error}; trying again every second"),
-            None => "the disk can be written again: going on".to_owned(),
+            None => "the disk is writable again; resuming".to_owned(),
         };
         tracing::warn!("{text}");
         let (bytes_sent, bytes_received) = self.traffic();
@@ -184,7 +184,7 @@ impl Driver {
             Event::HeldOut { member, height, loss, accuracy } => {
                 let figures = Figures { height: *height, loss: *loss, accuracy: *accuracy };
                 if let Err(error) = held_out::keep(&self.parts.folder, *member, figures) {
-                    tracing::warn!("a house's figures are not kept: {error}");
+                    tracing::warn!("cannot save a site's validation metrics: {error}");
                 }
             }
             Event::Warning(text) => {

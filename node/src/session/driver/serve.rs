@@ -14,7 +14,7 @@ impl Driver {
     pub(super) fn serve(&mut self, from: PeerKey, bytes: &[u8], reply: ReplyHandle) {
         let question = match Message::from_bytes(bytes) {
             Ok(question) => question,
-            Err(error) => return tracing::debug!(from = %from.short(), %error, "a question was refused"),
+            Err(error) => return tracing::debug!(from = %from.short(), %error, "ignoring an invalid request"),
         };
         let shows = match &question {
             Message::Show(shown) => self.parts.members.invite(from, shown),
@@ -58,7 +58,7 @@ fn answer(
             let bytes = limits::REPLY - (64 << 10);
             let blocks = reader.read_blocks(*from, limits::BLOCKS_PER_REPLY, bytes);
             let blocks =
-                blocks.inspect_err(|error| tracing::warn!(%error, "blocks could not be read")).ok()?;
+                blocks.inspect_err(|error| tracing::warn!(%error, "cannot read blocks from disk")).ok()?;
             Some(Message::Blocks(BlockReply { blocks, head }))
         }
         Message::GetSnapshot { since } => Some(Message::Snapshot(reader.snapshot_offer(*since))),

@@ -37,21 +37,21 @@ pub enum NodeError {
     #[error(transparent)]
     Engine(#[from] EngineSetupError),
     /// The engine's tensors are not the session's.
-    #[error("the engine does not have the session's tensors: {0}")]
+    #[error("the engine's tensors do not match the session's model: {0}")]
     Layout(#[from] LayoutError),
     /// The session ended with an error.
     #[error(transparent)]
     Driver(#[from] DriverError),
     /// A thread could not be started.
-    #[error("a thread could not be started: {0}")]
+    #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
     /// A part of this program panicked.
-    #[error("a part of the node crashed, please report it: {0}")]
+    #[error("internal error; please report it as a bug: {0}")]
     Crashed(String),
     /// The genesis state is not the manifest's.
     #[error(
-        "the genesis state has digest {}, the manifest says {}: this build computes other initial \
-         parameters than the founder's",
+        "the genesis state has digest {}, but the manifest expects {}: this build computes different \
+         initial parameters than the creator's. Use the same release as the creator",
         found.short(),
         expected.short()
     )]
@@ -62,16 +62,19 @@ pub enum NodeError {
         found: Hash,
     },
     /// A folder's snapshot is of a block that the session's voters did not sign.
-    #[error("the folder's snapshot of height {height} is not certified: it is forged, or another session's")]
+    #[error(
+        "the snapshot at height {height} in this folder is not certified: it is forged or belongs to \
+         another session. Join again with an empty folder (--dir)"
+    )]
     Uncertified {
         /// The snapshot's height.
         height: u64,
     },
     /// An imported model's pages do not fit the manifest.
-    #[error("the imported model does not fit the manifest: {0}")]
+    #[error("the imported model does not match the manifest: {0}")]
     Imported(String),
     /// The pages of the session that this one was founded on do not fit the manifest.
-    #[error("the state that this session was founded on does not fit the manifest: {0}")]
+    #[error("the parent session's state does not match the manifest: {0}")]
     Inherited(String),
     /// A file is not the one that the manifest names.
     #[error("{}: its BLAKE3 hash is {found}, but the session trains on {name} with hash {expected}", path.display())]
@@ -86,7 +89,7 @@ pub enum NodeError {
         found: Hash,
     },
     /// Another number of files than the manifest lists.
-    #[error("the session trains on {expected} files, {found} were given with --data")]
+    #[error("the session trains on {expected} files, but {found} were given with --data")]
     FileCount {
         /// The manifest's number.
         expected: usize,
@@ -98,14 +101,14 @@ pub enum NodeError {
     Table(#[from] driftless_tables::TableError),
     /// A file of one's own is not where it was.
     #[error(
-        "{}: no such file. If it moved, `driftless join INVITATION --data PATH` says where it is now", .0.display()
+        "{}: no such file. If it has moved, give its new path with `driftless join INVITATION --data PATH`", .0.display()
     )]
     Moved(std::path::PathBuf),
     /// A session with private data needs files of its own.
-    #[error("this session's data is private: give your own files with --data")]
+    #[error("this session's data is private, so each site brings its own; pass your files with --data")]
     PrivateData,
     /// A data file of the session is not in the folder.
-    #[error("{name} ({}) is not in this folder: join again to fetch it", root.short())]
+    #[error("{name} ({}) is missing from this folder; join again to download it", root.short())]
     MissingData {
         /// Its name.
         name: String,
@@ -116,7 +119,7 @@ pub enum NodeError {
     #[error("the session does not answer at the invitation's addresses:\n{0}")]
     Unreachable(String),
     /// Peers answer, but none gives what is needed.
-    #[error("{what} could not be fetched: {reason}")]
+    #[error("cannot fetch {what}: {reason}")]
     Fetch {
         /// What was asked for.
         what: String,
@@ -125,8 +128,8 @@ pub enum NodeError {
     },
     /// Peers answer, and none can be reached for more than messages.
     #[error(
-        "{what} could not be fetched: the session answers through others, but nobody who has the file can be reached from here. If \
-         it lasts, {}",
+        "cannot fetch {what}: the session answers through a relay, but no peer that has the file is \
+         directly reachable. If this persists, {}",
         crate::session::wait::LET_IN
     )]
     OutOfReach {
@@ -135,20 +138,24 @@ pub enum NodeError {
     },
     /// Others let people into this session, or anybody may hear it.
     #[error(
-        "only where members alone hear anything (`new --private`, or with a steward or named voters) can invitations be for one, or be \
-         taken back"
+        "invitations can be restricted or revoked only in a closed session (one created with --private, a \
+         sole voter or named voters)"
     )]
     NotClosed,
     /// Others invite to this session.
-    #[error(
-        "only the founder of this session can do that, and members that it let invite others (`invite --role invite`)"
-    )]
+    #[error("only the session's creator and members invited with `invite --role invite` can do this")]
     NotInviting,
     /// The founder alone lets others invite.
-    #[error("only the founder can let others invite: this peer lets in who follows, contributes or votes")]
+    #[error(
+        "only the session's creator can grant the invite role; this peer can invite with the roles follow, \
+         contribute and vote"
+    )]
     NotFounder,
     /// An invitation names committee keys that the manifest does not.
-    #[error("the invitation's committee is not the session's: it is forged or damaged")]
+    #[error(
+        "the voters listed in the invitation are not the session's, so the invitation is forged or damaged; \
+         ask for a new one"
+    )]
     Committee,
 }
 

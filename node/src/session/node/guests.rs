@@ -76,7 +76,7 @@ pub(super) async fn revoke_in_time(folder: SessionFolder, commands: mpsc::WeakSe
         tick.tick().await;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
         let endings = endings(&folder).unwrap_or_else(|error| {
-            tracing::warn!(%error, "no invitation ends by itself");
+            tracing::warn!(%error, "cannot read the expiry times of invitations, so none will expire");
             Vec::new()
         });
         for Ending { ticket, .. } in endings.into_iter().filter(|ending| ending.until <= now) {

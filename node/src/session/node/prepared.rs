@@ -102,8 +102,8 @@ impl Prepared {
         let sweep = sweep_of(&charter);
         match store.sweep(&sweep.pinned, BROKEN_OFF) {
             Ok(0) => {}
-            Ok(gone) => tracing::info!(gone, "blobs that nobody needs were deleted"),
-            Err(error) => tracing::warn!(%error, "blobs that nobody needs could not be deleted"),
+            Ok(gone) => tracing::info!(gone, "deleted unreferenced blobs"),
+            Err(error) => tracing::warn!(%error, "cannot delete unreferenced blobs"),
         }
         check_size(&charter.manifest)?;
         let reader = store.reader();

@@ -205,7 +205,7 @@ async fn only_members_understand_the_gossip_of_a_closed_session() {
     };
     while let Some(message) = cipher.open(&hear().await) {
         let Ok(Message::Block(certified)) = Message::from_bytes(&message) else { continue };
-        assert!(certified.block.height <= last, "who has the manifest alone hears of later blocks");
+        assert!(certified.block.height <= last, "a peer with only the manifest can decrypt later blocks");
     }
     drop(ward.running);
     stranger.node.shutdown().await;
@@ -263,12 +263,15 @@ async fn a_closed_session_answers_those_alone_who_were_invited() {
     let ports = founder.node.inner.data_ports.taken().borrow().clone();
     let addresses = ports.into_iter().map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect();
     let source = Source { peer: key, addresses };
-    assert!(plane.fetch(blob.0, blob.1, vec![source.clone()]).await.is_err(), "a silo's update was served");
+    assert!(
+        plane.fetch(blob.0, blob.1, vec![source.clone()]).await.is_err(),
+        "a site's update was served to a non-member"
+    );
 
     assert!(matches!(ask(&Message::Show(mine)).await, Message::Hello { .. }));
     assert_eq!(ask(&Message::GetManifest).await, Message::Manifest(manifest.to_bytes()));
     plane.fetch(blob.0, blob.1, vec![source]).await.unwrap();
-    assert!(running.events.recv().await.is_some(), "the session goes on");
+    assert!(running.events.recv().await.is_some(), "the session continues");
     plane.close().await;
     drop(running);
     stranger.node.shutdown().await;

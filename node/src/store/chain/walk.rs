@@ -143,12 +143,16 @@ impl Walk {
         match self.previous {
             Some((last, _)) if after_gap && height > last + 1 => Ok(()),
             None if after_gap && height > 1 => Ok(()),
-            _ if after_gap => Err(format!("block {height} is said to follow a gap, but there is none")),
+            _ if after_gap => Err(format!("block {height} is marked as following a gap, but there is none")),
             _ if height != self.next_height() => {
-                Err(format!("block {height} follows, {} is next", self.next_height()))
+                Err(format!("found block {height} where block {} was expected", self.next_height()))
             }
-            Some((_, hash)) if parent != hash => Err("its parent is not the block before".into()),
-            None if parent != self.session => Err("its parent is not the session's manifest".into()),
+            Some((_, hash)) if parent != hash => {
+                Err("its parent hash does not match the preceding block".into())
+            }
+            None if parent != self.session => {
+                Err("its parent hash does not match the session's manifest".into())
+            }
             _ => Ok(()),
         }
     }
@@ -173,7 +177,9 @@ impl Walk {
                 file: self.folder.clone(),
                 offset: 0,
                 height: Some(last + 1),
-                reason: format!("the chain ends at height {last}, but {acknowledged} was complete once"),
+                reason: format!(
+                    "the chain ends at height {last}, but blocks up to height {acknowledged} had been stored"
+                ),
             }),
             _ => Ok(()),
         }
@@ -193,7 +199,7 @@ impl Segment {
             result => result.map_err(|error| StoreError::io(path, error))?,
         }
         if frame::verify(path, &header, &[]).is_err() {
-            return damage("its header does not have the hash in it".into());
+            return damage("its header fails its checksum".into());
         }
         let (number, flag) = frame::parse(path, Kind::Chain, session, &header)?;
         if number != first {
@@ -212,17 +218,23 @@ impl Segment {
         let mut prefix = [0; PREFIX];
         match read_up_to(&mut self.reader, &mut prefix)? {
             0 if !self.opens => return Ok(Step::End),
-            count if count < PREFIX => return damaged("the record ends in its prefix".into()),
+            count if count < PREFIX => return damaged("the record is truncated inside its prefix".into()),
             _ => {}
         }
         let prefix = Prefix::parse(prefix);
         if prefix.length > LARGEST {
-            return damaged(format!("a length of {} bytes, at most {LARGEST} are allowed", prefix.length));
+            return damaged(format!(
+                "the record's length of {} bytes exceeds the limit of {LARGEST}",
+                prefix.length
+            ));
         }
         let mut body = vec![0; prefix.length];
         let count = read_up_to(&mut self.reader, &mut body)?;
         if count < body.len() {
-            return damaged(format!("{count} of the record's {} bytes are there", body.len()));
+            return damaged(format!(
+                "the record is truncated: only {count} of its {} bytes are present",
+                body.len()
+            ));
         }
         self.offset += (PREFIX + body.len()) as u64;
         match prefix.open(session, &body) {
@@ -281,11 +293,11 @@ pub(super) fn read_record(
     let mut bytes = vec![0; (range.end - range.start) as usize];
     match file.read_exact_at(&mut bytes, range.start) {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            return Err(corrupt("the file became shorter".into()));
+            return Err(corrupt("the file has been truncated".into()));
         }
         result => result.map_err(|error| StoreError::io(path, error))?,
     }
-    let (prefix, body) = bytes.split_first_chunk().ok_or_else(|| corrupt("no record".into()))?;
+    let (prefix, body) = bytes.split_first_chunk().ok_or_else(|| corrupt("the record is missing".into()))?;
     Prefix::parse(*prefix).open(session, body).map_err(corrupt)
 }
 

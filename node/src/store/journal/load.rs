@@ -48,7 +48,7 @@ impl Reading {
     fn take(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
         let name = data_encoding::HEXLOWER.encode(key);
         let content = entry::open(self.session, key, value)
-            .ok_or_else(|| format!("the value of key {name} is not what was written"))?;
+            .ok_or_else(|| format!("the value of key {name} fails its checksum"))?;
         match Key::decode(key) {
             Some(Key::Meta) => {
                 self.meta = Some(wire::decode("journal meta", content, SMALL).map_err(|e| e.to_string())?);
@@ -74,7 +74,7 @@ impl Reading {
         let meta = match self.meta {
             Some(meta) => meta,
             None if self.wal.is_empty() && self.signed.is_empty() => Meta::default(),
-            None => return Err("the record that counts the others is missing".into()),
+            None => return Err("the metadata record is missing".into()),
         };
         if meta.batch < acknowledged {
             let lost = acknowledged - meta.batch;
@@ -82,7 +82,7 @@ impl Reading {
         }
         if meta.signed != self.signed.len() as u64 {
             let found = self.signed.len();
-            return Err(format!("{found} signed announcements instead of {}", meta.signed));
+            return Err(format!("found {found} signed announcements instead of {}", meta.signed));
         }
         let wal = assemble(&self.wal, meta)?;
         let contents = Contents { wal_height: meta.wal_height, wal, signed: self.signed };
@@ -103,7 +103,7 @@ fn assemble(parts: &[(Height, u32, u16, Vec<u8>)], meta: Meta) -> Result<Vec<Vec
             else {
                 break;
             };
-            let (last, bytes) = content.split_first().ok_or("an empty record")?;
+            let (last, bytes) = content.split_first().ok_or("a record is empty")?;
             record.extend_from_slice(bytes);
             if *last == 1 {
                 complete = true;

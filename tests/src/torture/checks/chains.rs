@@ -60,7 +60,7 @@ impl Chain {
                 return Failure::broken(format!("{}: height {height} has no valid certificate", self.name));
             }
             if certified.block.items.iter().any(|item| matches!(item, Item::Convict(_))) {
-                return Failure::broken(format!("{}: block {height} convicts somebody", self.name));
+                return Failure::broken(format!("{}: block {height} convicts a member", self.name));
             }
         }
         Ok(())

@@ -15,5 +15,8 @@ pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     stage.nobody_decides(fault.lasts, "without a quorum")?;
     stage.at_most_one_more(before, "without a quorum")?;
     fault.targets.iter().try_for_each(|peer| stage.processes.start(*peer))?;
-    stage.all_go_on(&format!("the others said after {:.1} s that they wait; all go on", took.as_secs_f64()))
+    stage.all_go_on(&format!(
+        "the others reported no quorum after {:.1} s; all peers continue",
+        took.as_secs_f64()
+    ))
 }

@@ -37,7 +37,10 @@ pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     };
     let before = announcements(&stage.processes.transcript);
     fillers.into_iter().try_for_each(Filler::remove)?;
-    stage.all_go_on(&format!("they said so after {:.1} s; all go on", took.as_secs_f64()))?;
+    stage.all_go_on(&format!(
+        "the full disk was reported after {:.1} s; all peers continue",
+        took.as_secs_f64()
+    ))?;
     stage.processes.until("they announce again", |transcript| {
         announcements(transcript).iter().zip(&before).all(|(now, before)| now > before)
     })?;

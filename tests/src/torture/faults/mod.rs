@@ -33,7 +33,7 @@ impl Stage<'_> {
     fn others_go_on(&mut self, without: &[usize]) -> Result<Duration, Failure> {
         let others = self.processes.all_but(without);
         let goal = self.processes.transcript.highest() + 2;
-        self.processes.until(&format!("the others go on without {without:?}"), |transcript| {
+        self.processes.until(&format!("the others continue without {without:?}"), |transcript| {
             transcript.are_at(&others, goal)
         })
     }
@@ -72,7 +72,7 @@ impl Stage<'_> {
     fn all_go_on(&mut self, how: &str) -> Result<(), Failure> {
         let all = self.processes.everybody();
         let (begun, goal) = (Instant::now(), self.processes.transcript.highest() + 2);
-        self.processes.until("everybody goes on", |transcript| transcript.are_at(&all, goal))?;
+        self.processes.until("all peers continue", |transcript| transcript.are_at(&all, goal))?;
         self.report.recovered(self.processes.transcript.highest(), begun.elapsed(), how);
         Ok(())
     }

@@ -14,6 +14,6 @@ pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     fault.targets.iter().try_for_each(|peer| stage.processes.signal(*peer, libc::SIGCONT))?;
     let stood = begun.elapsed().as_secs_f64();
     let how =
-        format!("it stood still for {stood:.1} s, the others went on after {:.1} s", took.as_secs_f64());
+        format!("it was stopped for {stood:.1} s; the others continued after {:.1} s", took.as_secs_f64());
     stage.catch_up(&fault.targets, &how)
 }

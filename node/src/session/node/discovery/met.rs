@@ -86,7 +86,7 @@ impl Keeper {
         let (folder, bytes) = (self.folder.clone(), serde_json::to_vec(&entries).unwrap_or_default());
         let written = tokio::task::spawn_blocking(move || folder.put(FILE, &bytes)).await;
         match written {
-            Ok(Err(error)) => tracing::warn!(%error, "where the others are is not remembered yet"),
+            Ok(Err(error)) => tracing::warn!(%error, "cannot save the addresses of known peers"),
             _ => *met = now,
         }
     }

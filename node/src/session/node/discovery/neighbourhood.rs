@@ -62,14 +62,18 @@ mod tests {
         };
         for teller in ["5.1.1.1", "", "192.168.9.9", "127.0.0.1"] {
             for address in ["5.1.1.2", "2a00::1", "192.168.1.2", "fd00:1::2"] {
-                assert!(dialled(teller, address), "{address}, told by {teller:?}");
+                assert!(dialled(teller, address), "{address}, advertised by {teller:?}");
             }
             let near = teller.starts_with("192") || teller.starts_with("127");
             for address in ["192.168.2.1", "10.0.0.1", "169.254.169.254", "::ffff:10.0.0.1", "fd00:2::1"] {
-                assert_eq!(dialled(teller, address), near, "{address}, told by {teller:?}");
+                assert_eq!(dialled(teller, address), near, "{address}, advertised by {teller:?}");
             }
             for address in ["127.0.0.1", "::1", "fe80::1"] {
-                assert_eq!(dialled(teller, address), teller == "127.0.0.1", "{address}, told by {teller:?}");
+                assert_eq!(
+                    dialled(teller, address),
+                    teller == "127.0.0.1",
+                    "{address}, advertised by {teller:?}"
+                );
             }
         }
     }

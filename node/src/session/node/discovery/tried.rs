@@ -40,11 +40,11 @@ impl Outcome {
 
     fn words(&self) -> &str {
         match self {
-            Outcome::Elsewhere => "Driftless answers, but does not run this session",
-            Outcome::Refused => "a machine answers, but Driftless does not run there",
+            Outcome::Elsewhere => "a Driftless node answers, but it does not run this session",
+            Outcome::Refused => "connection refused (the machine is up, but no node listens there)",
             Outcome::Other(reason) => reason,
             Outcome::Silent => "no answer",
-            Outcome::NoWay => "there is no way to it from here",
+            Outcome::NoWay => "no route to host",
         }
     }
 }
@@ -92,14 +92,15 @@ impl Tried {
         }
         let found = |wanted: &[Outcome]| self.0.values().any(|outcome| wanted.contains(outcome));
         if found(&[Outcome::Elsewhere, Outcome::Refused]) {
-            lines.push("the session is over, or stopped for a while, or has another address now".into());
-        } else {
             lines.push(
-                "the machine there is off, or has another address now, or its router lets nobody in".into(),
+                "the session has ended, is temporarily stopped, or has moved to another address".into(),
             );
+        } else {
+            lines.push("the remote machine is off, has a new address, or is behind a NAT or firewall".into());
         }
         lines.push(
-            "ask whoever invited you whether the session still runs, and for a new invitation (`driftless invite`)"
+            "ask the member who invited you whether the session is still running, and for a new invitation \
+             (`driftless invite`)"
                 .into(),
         );
         lines.join("\n")
@@ -113,7 +114,7 @@ fn place(address: &Multiaddr) -> String {
         _ => None,
     });
     match (ip_of(&to_relay(address)), port) {
-        (Some(ip), Some(port)) if is_relayed(address) => format!("through {ip}, port {port}"),
+        (Some(ip), Some(port)) if is_relayed(address) => format!("via relay {ip}, port {port}"),
         (Some(ip), Some(port)) => format!("{ip}, port {port}"),
         _ => address.to_string(),
     }
@@ -131,13 +132,16 @@ mod tests {
     fn each_address_has_a_line_that_tells_most() {
         let mut tried = Tried::default();
         tried.failed(&address("/ip4/5.1.1.1/udp/4001/quic-v1"), "Handshake with the remote timed out.");
-        assert!(tried.text().contains("5.1.1.1, port 4001: no answer\nthe machine there is off"));
+        assert!(tried.text().contains("5.1.1.1, port 4001: no answer\nthe remote machine is off"));
         tried.failed(&address("/ip4/5.1.1.1/tcp/4001"), "Connection refused (os error 111)");
         tried.failed(&address("/ip4/5.1.1.1/udp/4001/quic-v1"), "Handshake with the remote timed out.");
         let text = tried.text();
         let (first, advice) = text.split_once('\n').unwrap();
-        assert_eq!(first, "  5.1.1.1, port 4001: a machine answers, but Driftless does not run there");
-        assert!(advice.starts_with("the session is over") && advice.contains("new invitation"), "{text}");
+        assert_eq!(
+            first,
+            "  5.1.1.1, port 4001: connection refused (the machine is up, but no node listens there)"
+        );
+        assert!(advice.starts_with("the session has ended") && advice.contains("new invitation"), "{text}");
     }
 
     #[test]
@@ -145,7 +149,7 @@ mod tests {
         let mut tried = Tried::default();
         let relayed = format!("/ip4/5.1.1.2/tcp/4001/p2p/{}/p2p-circuit", libp2p::PeerId::random());
         tried.failed(&address(&relayed), "Response from behaviour was canceled: oneshot canceled");
-        assert!(tried.text().starts_with("  through 5.1.1.2, port 4001: no answer\n"), "{}", tried.text());
+        assert!(tried.text().starts_with("  via relay 5.1.1.2, port 4001: no answer\n"), "{}", tried.text());
     }
 
     #[test]
@@ -153,9 +157,6 @@ mod tests {
         let mut tried = Tried::default();
         tried.failed(&address("/ip4/5.1.1.1/tcp/4001"), "No route to host (os error 113)");
         tried.failed(&address("/ip4/5.1.1.1/udp/4001/quic-v1"), "Network is unreachable (os error 101)");
-        assert_eq!(
-            tried.text(),
-            "  5.1.1.1, port 4001: there is no way to it from here\nis this machine online?"
-        );
+        assert_eq!(tried.text(), "  5.1.1.1, port 4001: no route to host\nis this machine online?");
     }
 }

@@ -40,8 +40,8 @@ const ASK_AGAIN: Duration = Duration::from_secs(5);
 enum Wrong {
     /// It tells this key nothing.
     #[error(
-        "its members answer those alone who were invited. This invitation is for another key, was used by one, or was taken \
-         back: ask its founder for one"
+        "the session admits only invited peers, and this invitation is for another key, was already used, \
+         or was revoked; ask the session's creator for a new one"
     )]
     TurnedAway,
     /// What it said is of no use.
@@ -202,7 +202,7 @@ impl Node {
         let entrances = self.keep(&peers);
         tokio::select! {
             answer = self.ask_around(invitation) => answer,
-            () = entrances.keep_knocking() => unreachable!("it knocks until somebody has the manifest"),
+            () = entrances.keep_knocking() => unreachable!("dialling continues until the manifest arrives"),
         }
     }
 
@@ -272,7 +272,7 @@ impl Node {
                 }
                 (Message::Hello { .. }, Message::Show(_), _) => Message::GetManifest,
                 (Message::Refused, ..) => return Err(Wrong::TurnedAway),
-                _ => return Err(Wrong::Answer("it answered something else".into())),
+                _ => return Err(Wrong::Answer("the peer sent an unexpected reply".into())),
             };
         }
     }

@@ -39,15 +39,17 @@ pub(crate) struct Forwarding {
 enum Refusal {
     #[error("no router answers: {0}")]
     Search(#[from] igd_next::SearchError),
-    #[error("there is no router: {0}")]
+    #[error("no default gateway was found: {0}")]
     NoGateway(String),
-    #[error("it does not tell its address: {0}")]
+    #[error("the router does not report its external address: {0}")]
     Address(String),
-    #[error("there is another router in front of it: it has {has} and others see {seen}")]
+    #[error(
+        "there is a second NAT in front of the router: its external address is {has}, but peers see {seen}"
+    )]
     Another { has: IpAddr, seen: IpAddr },
-    #[error("it does not forward port {port}: {reason}")]
+    #[error("the router does not forward port {port}: {reason}")]
     Port { port: u16, reason: String },
-    #[error("by UPnP {upnp}; by PCP {pcp}")]
+    #[error("UPnP: {upnp}; PCP: {pcp}")]
     Both { upnp: igd_next::SearchError, pcp: Box<Refusal> },
     #[error(transparent)]
     Io(#[from] std::io::Error),
@@ -63,7 +65,7 @@ impl Forwarding {
             let pause = match self.forward(seen).await {
                 Ok(()) => LEASE / 2,
                 Err(reason) => {
-                    tracing::info!("the router lets nobody in by itself: {reason}");
+                    tracing::info!("automatic port forwarding failed: {reason}");
                     AGAIN
                 }
             };
@@ -110,7 +112,7 @@ impl Forwarding {
             }
             other => other?,
         }
-        tracing::info!("the router forwards this peer's ports: others can dial it at {seen}");
+        tracing::info!("the router forwards this peer's ports; other peers can reach it at {seen}");
         outside.into_iter().for_each(|address| self.control.reached_at(address));
         Ok(())
     }

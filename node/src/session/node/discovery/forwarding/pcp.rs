@@ -16,7 +16,8 @@ const ANSWER: TimeoutConfig =
 /// Has the ports of `own` forwarded by the default gateway, from the same numbers at `seen`.
 pub(super) async fn forward(own: IpAddr, seen: IpAddr, ports: &[Port]) -> Result<(), Refusal> {
     let device = netdev::get_default_gateway().map_err(Refusal::NoGateway)?;
-    let gateway = *device.ipv4.first().ok_or_else(|| Refusal::NoGateway("it has no IPv4 address".into()))?;
+    let gateway =
+        *device.ipv4.first().ok_or_else(|| Refusal::NoGateway("the gateway has no IPv4 address".into()))?;
     for (protocol, port) in ports {
         let Some(wanted) = NonZeroU16::new(*port) else { continue };
         let protocol = match protocol {
@@ -42,7 +43,7 @@ pub(super) async fn forward(own: IpAddr, seen: IpAddr, ports: &[Port]) -> Result
             // What nobody uses is open to nobody.
             let _ = mapping.try_drop().await;
             return Err(match has == seen {
-                true => Refusal::Port { port: *port, reason: format!("it offers {outside} in its place") },
+                true => Refusal::Port { port: *port, reason: format!("it offers port {outside} instead") },
                 false => Refusal::Another { has, seen },
             });
         }
