@@ -1,4 +1,4 @@
-//! What an operator may choose.
+//! Command-line options of the bootstrap node.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
@@ -41,7 +41,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    /// Where its key and its copies are.
+    /// The folder that holds the key and the mirror's cache.
     pub fn folder(&self) -> PathBuf {
         let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
         let own = |data: PathBuf| data.join("driftless-bootstrap");
@@ -50,20 +50,20 @@ impl Arguments {
         named.unwrap_or_else(|| own(variable("XDG_DATA_HOME").or_else(home).unwrap_or_default()))
     }
 
-    /// Every interface, both families where there are two.
+    /// The listen addresses: all interfaces, on IPv4 and, where available, IPv6.
     pub fn listen(&self) -> Vec<Multiaddr> {
         let families = [IpAddr::from(Ipv4Addr::UNSPECIFIED), Ipv6Addr::UNSPECIFIED.into()];
         let here = families.into_iter().filter(|ip| ip.is_ipv4() || has_ipv6());
         here.flat_map(|ip| both(SocketAddr::new(ip, self.port))).collect()
     }
 
-    /// The mirror's socket, for both families where there are two.
+    /// The mirror's data plane address, dual-stack where IPv6 is available.
     pub fn data(&self) -> SocketAddr {
         let any = if has_ipv6() { IpAddr::from(Ipv6Addr::UNSPECIFIED) } else { Ipv4Addr::UNSPECIFIED.into() };
         SocketAddr::new(any, self.port + 1)
     }
 
-    /// What others are told beside the machine's own addresses.
+    /// The addresses to advertise in addition to the machine's own.
     pub fn advertise(&self) -> Vec<Multiaddr> {
         self.advertise.iter().flat_map(|ip| both(SocketAddr::new(*ip, self.port))).collect()
     }

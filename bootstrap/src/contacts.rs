@@ -1,4 +1,4 @@
-//! Where connected peers can be dialled, as far as they and their connections tell.
+//! Tracks the addresses at which connected peers can be dialled.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,10 +7,10 @@ use driftless_network::control::{ControlEvent, Reach, heard, ip_of, is_relayed};
 use driftless_protocol::PeerKey;
 use libp2p::Multiaddr;
 
-/// Addresses of one peer that are told others: on QUIC and on TCP.
+/// Addresses published per peer: one for QUIC and one for TCP.
 const EACH: usize = 2;
 
-/// Everybody who is connected.
+/// All connected peers.
 #[derive(Debug, Default)]
 pub struct Contacts(BTreeMap<PeerKey, Contact>);
 
@@ -21,7 +21,7 @@ struct Contact {
 }
 
 impl Contacts {
-    /// Takes news of connections.
+    /// Updates the table from a connection event.
     pub fn note(&mut self, event: ControlEvent) {
         match event {
             ControlEvent::Connected { peer, address, .. } | ControlEvent::Restarted { peer, address, .. } => {
@@ -39,12 +39,13 @@ impl Contacts {
         }
     }
 
-    /// The IP address at which a peer is seen.
+    /// The observed IP address of a peer.
     pub fn seen(&self, peer: &PeerKey) -> Option<IpAddr> {
         self.0.get(peer).and_then(|contact| contact.seen)
     }
 
-    /// Where others can dial a peer from anywhere. Whoever asked for a place at a relay needs it.
+    /// A peer's publicly dialable addresses. A peer with a relay reservation is listed only through its
+    /// relays.
     pub fn addresses(&self, peer: &PeerKey) -> impl Iterator<Item = Multiaddr> {
         let addresses = self.0.get(peer).map_or(&[][..], |contact| &contact.addresses);
         let needs_relay = addresses.iter().any(is_relayed);

@@ -1,4 +1,4 @@
-//! Open sessions, found by what connected peers take part in.
+//! The directory of open sessions, built from the sessions that connected peers subscribe to.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,39 +13,39 @@ use libp2p::Multiaddr;
 
 use crate::contacts::Contacts;
 
-/// Sessions that are known at a time.
+/// Maximum number of sessions tracked.
 const SESSIONS: usize = 512;
-/// Addresses that are told of one session: as many as an invitation has.
+/// Addresses published per session; the same limit as in an invitation.
 const ADDRESSES: usize = 8;
 
-/// What peers said of their sessions.
+/// The sessions that connected peers take part in.
 #[derive(Debug, Default)]
 pub struct Directory {
-    /// Who is in which session.
+    /// The connected peers of each session.
     present: BTreeMap<Hash, Vec<PeerKey>>,
     known: Arc<Mutex<BTreeMap<Hash, Entry>>>,
 }
 
 #[derive(Debug, Clone)]
 enum Entry {
-    /// Somebody was asked.
+    /// The manifest has been requested.
     Asked,
-    /// Only whoever was invited may know more.
+    /// The session needs an invitation, so it is not listed.
     Closed,
     Open(Arc<Open>),
 }
 
-/// A session that anybody may join.
+/// A session that any peer may join.
 #[derive(Debug)]
 pub struct Open {
     /// The signed manifest's bytes.
     pub manifest: Vec<u8>,
-    /// The same, read.
+    /// The parsed manifest.
     pub charter: Charter,
 }
 
 impl Directory {
-    /// Takes who is in which session now, and asks about those that are new.
+    /// Updates the peers of each session, and requests the manifests of new sessions.
     pub fn look(&mut self, control: &Control, present: BTreeMap<Hash, Vec<PeerKey>>) {
         let mut known = self.known();
         known.retain(|session, _| present.contains_key(session));
@@ -63,7 +63,7 @@ impl Directory {
         self.present = present;
     }
 
-    /// Open sessions and who is there, those of the most peers first.
+    /// The open sessions with their peers, largest first.
     pub fn sessions(&self) -> Vec<(Hash, Arc<Open>, &[PeerKey])> {
         let known = self.known();
         let open = known.iter().filter_map(|(session, entry)| match entry {
@@ -75,7 +75,7 @@ impl Directory {
         sessions
     }
 
-    /// A session that anybody may join.
+    /// Looks up an open session.
     pub fn open(&self, session: &Hash) -> Option<Arc<Open>> {
         match self.known().get(session) {
             Some(Entry::Open(open)) => Some(open.clone()),
@@ -83,7 +83,7 @@ impl Directory {
         }
     }
 
-    /// The answer to whoever asks what is open.
+    /// The encoded reply to a directory request.
     pub fn answer(&self, contacts: &Contacts) -> Vec<u8> {
         let listed = self.sessions().into_iter().map(|(_, open, peers)| {
             let addresses = peers.iter().flat_map(|peer| contacts.addresses(peer)).take(ADDRESSES);
@@ -101,7 +101,7 @@ impl Directory {
     }
 }
 
-/// Asks a peer for its session's manifest. Whoever does not answer is asked again, or another one.
+/// Requests a session's manifest from a peer. After a failure, the next refresh tries again.
 async fn ask(control: Control, known: Arc<Mutex<BTreeMap<Hash, Entry>>>, session: Hash, peer: PeerKey) {
     let reply = control.request(session, peer, Message::GetManifest.to_bytes()).await;
     let entry = reply.ok().and_then(|reply| read(session, &reply));

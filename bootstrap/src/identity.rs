@@ -1,4 +1,4 @@
-//! The key by which peers know this entry point again: `DIR/identity`, 32 bytes that only its user can read.
+//! The bootstrap node's persistent key: `DIR/identity`, 32 bytes that only its owner can read.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -8,23 +8,23 @@ use std::path::{Path, PathBuf};
 use rand::TryRng;
 use rand::rngs::SysRng;
 
-/// Why there is no key.
+/// An error in reading or creating the key.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The file or its folder cannot be used.
+    /// The file or its folder cannot be read or written.
     #[error("{}: {source}", path.display())]
     File {
         /// The path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The file holds something else.
+    /// The file does not contain a key.
     #[error("{} is not a 32-byte key; delete it to generate a new one", .0.display())]
     Damaged(PathBuf),
 }
 
-/// The folder's key; drawn the first time.
+/// Reads the folder's key, generating it on first use.
 pub fn of(folder: &Path) -> Result<[u8; 32], IdentityError> {
     let path = folder.join("identity");
     let failed = |source| IdentityError::File { path: path.clone(), source };

@@ -1,8 +1,8 @@
-//! `driftless-bootstrap`: the public peer through which others find each other.
+//! `driftless-bootstrap`: a publicly reachable node through which peers find each other.
 //!
-//! It passes on messages for peers that no router lets others dial, tells peers whether they can be dialled, and, if it
-//! is asked to, lists the open sessions of whoever is connected (`directory`) and hands joiners their files (`mirror`).
-//! All it keeps is its key and a cache.
+//! It relays messages for peers behind NAT and tests whether peers are dialable. Optionally it lists the open
+//! sessions of connected peers (`directory`) and serves their files to joining peers (`mirror`). It stores
+//! only its key and a cache.
 
 mod arguments;
 mod contacts;
@@ -27,14 +27,14 @@ use contacts::Contacts;
 use directory::Directory;
 use mirror::{Mirror, MirrorError};
 
-/// How often it looks which sessions there are.
+/// Interval between refreshes of the session directory.
 const LOOK: Duration = Duration::from_secs(10);
 /// How many bytes of the log wait for a reader before the oldest lines are dropped.
 const LOG_BACKLOG: usize = 1 << 20;
 /// How long the process waits at its end for a reader to take the rest of the log.
 const LAST_OUTPUT: Duration = Duration::from_secs(3);
 
-/// Why it cannot run.
+/// A fatal error of the bootstrap node.
 #[derive(Debug, thiserror::Error)]
 enum Error {
     #[error(transparent)]
@@ -115,14 +115,14 @@ fn handler(kind: SignalKind) -> Result<tokio::signal::unix::Signal, Error> {
     signal(kind).map_err(Error::Signals)
 }
 
-/// Nobody is a member here: strangers have a quarter of these places.
+/// Connection limits. Every peer is a non-member here, and non-members get a quarter of each limit.
 fn limits() -> Limits {
     Limits {
         established_incoming: 8192,
         established_total: 4096,
         pending_incoming: 1024,
         serving: 256,
-        // Nobody can fill the directory alone.
+        // Keeps a single peer from filling the directory.
         sessions: 16,
         events: 4096,
         reached: 1024,
@@ -130,7 +130,7 @@ fn limits() -> Limits {
     }
 }
 
-/// What it does for others beside passing on their messages.
+/// The services offered in addition to relaying.
 struct Service {
     control: Control,
     contacts: Contacts,
@@ -161,7 +161,7 @@ impl Service {
         }
     }
 
-    /// Whoever gets no answer asks somebody else.
+    /// Answers a request if possible. A peer that gets no answer asks another peer.
     fn answer(&self, session: Hash, from: PeerKey, question: &[u8], reply: ReplyHandle) {
         if session == *DIRECTORY {
             reply.send(self.directory.answer(&self.contacts));

@@ -1,4 +1,4 @@
-//! Copies of open sessions' files, so that joiners need not take them from whoever trains.
+//! Caches the files of open sessions, so that joining peers need not download them from training peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -18,10 +18,10 @@ use crate::arguments::Arguments;
 use crate::contacts::Contacts;
 use crate::directory::{Directory, Open};
 
-/// Peers of a session that its files are taken from.
+/// Maximum number of peers to download a session's files from.
 const SOURCES: usize = 8;
 
-/// Why there is no mirror.
+/// An error in starting the mirror.
 #[derive(Debug, thiserror::Error)]
 pub enum MirrorError {
     #[error(transparent)]
@@ -30,21 +30,21 @@ pub enum MirrorError {
     Bind(#[from] BindError),
 }
 
-/// The copies, and who hands them out.
+/// The file cache and the data plane that serves it.
 pub struct Mirror {
     control: Control,
     plane: DataPlane,
     store: Arc<BlobStore>,
-    /// Bytes that they may take.
+    /// The cache size limit in bytes.
     room: u64,
-    /// Files of the sessions that have room.
+    /// The files of the sessions that fit into the cache.
     wanted: BTreeMap<Hash, Vec<DataFile>>,
-    /// One file after the other.
+    /// The download in progress; files are fetched one at a time.
     fetching: Option<JoinHandle<()>>,
 }
 
 impl Mirror {
-    /// Serves what is in the folder to everybody.
+    /// Starts serving the folder's files to any peer.
     pub fn open(
         folder: &Path,
         seed: [u8; 32],
@@ -60,7 +60,7 @@ impl Mirror {
         Ok(Mirror { control: control.clone(), plane, store, room, wanted, fetching })
     }
 
-    /// Chooses the sessions of the most peers that have room, and fetches what is missing of them.
+    /// Selects the largest sessions that fit into the cache, and starts fetching the next missing file.
     pub fn look(&mut self, directory: &Directory, contacts: &Contacts) {
         let sessions = directory.sessions();
         let mut files: BTreeMap<Hash, u64> = BTreeMap::new();
@@ -98,7 +98,7 @@ impl Mirror {
         });
     }
 
-    /// Deletes what no session needs any more, once there is no room for what is wanted.
+    /// Evicts files that no session needs, if the wanted files would not fit otherwise.
     fn make_room(&self, wanted: &BTreeMap<Hash, u64>) {
         let here: BTreeMap<Hash, u64> = self.store.list().unwrap_or_default().into_iter().collect();
         let missing = wanted.iter().filter(|(root, _)| !here.contains_key(root));
@@ -111,13 +111,13 @@ impl Mirror {
         }
     }
 
-    /// Whether everything is here that a joiner of the session needs.
+    /// Whether all files that a joining peer needs are cached.
     pub fn has_all(&self, session: &Hash) -> bool {
         let files = self.wanted.get(session);
         files.is_some_and(|files| files.iter().all(|file| self.store.contains(&file.root)))
     }
 
-    /// Where joiners find the copies.
+    /// The mirror's public data plane addresses.
     pub fn addresses(&self) -> Vec<String> {
         let Ok(local) = self.plane.local_addr() else { return Vec::new() };
         let listening = self.control.listen_addresses();
@@ -131,7 +131,8 @@ fn files_of(open: &Open) -> Vec<DataFile> {
     open.charter.texts().iter().cloned().chain(open.charter.beginnings()).collect()
 }
 
-/// Where peers of a session hand out its files: they say so when they are greeted, and may have to dial this one.
+/// Asks a session's peers for their data plane addresses. The request includes our own, since a peer behind
+/// NAT may have to dial us.
 async fn sources(
     control: &Control,
     session: Hash,

@@ -1,4 +1,4 @@
-//! `driftless`: reads what was typed, sets up the log, runs the command.
+//! The `driftless` program: parses the arguments, sets up logging and runs the command.
 
 use std::io::{IsTerminal, stderr};
 use std::process::ExitCode;
@@ -12,7 +12,7 @@ use tracing_subscriber::EnvFilter;
 
 fn main() -> ExitCode {
     memory::give_back();
-    // Wrong use ends here with exit code 2, `--help` with 0.
+    // Exits here with code 2 for invalid usage, and with 0 for `--help`.
     let arguments = Arguments::parse();
     start_log(arguments.verbose);
     match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
@@ -20,7 +20,7 @@ fn main() -> ExitCode {
         // started them.
         Ok(runtime) => {
             let code = runtime.block_on(cli::run(arguments));
-            // Whatever still blocks a thread is of no use to anybody.
+            // Do not wait long for tasks that are still blocking.
             runtime.shutdown_timeout(Duration::from_secs(2));
             code
         }

@@ -1,7 +1,7 @@
-//! The newest state of a session's folder, by reading files only: beside a running node or without.
+//! Reconstructs a session's latest state from its folder, read-only, whether or not a node is running.
 //!
-//! The newest snapshot, then every later block applied again from its blobs, exactly as every peer
-//! does it: certificates and digests are checked on the way.
+//! It loads the newest snapshot and applies every later block from its blobs, exactly as a peer does,
+//! checking certificates and digests.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -80,10 +80,10 @@ pub enum OfflineError {
     /// The model does not fit into this machine's memory.
     #[error(transparent)]
     TooLarge(#[from] EngineSetupError),
-    /// No session fits.
+    /// No session matches.
     #[error("{0}")]
     NoSession(String),
-    /// The texts are not here.
+    /// The dataset is not in the folder.
     #[error("the session's data file {0} is not in this folder")]
     NoText(String),
 }
@@ -114,7 +114,7 @@ impl Offline {
         Ok(parameters::from_state(&self.charter, &self.state)?)
     }
 
-    /// The model of one of its states, with the adapters in it where those are trained.
+    /// The model of one of its states, with LoRA adapters merged in.
     pub fn model(&self, state: &State) -> Result<(Shape, Vec<f32>), OfflineError> {
         let shape = shape_of(&self.charter.manifest.model);
         let parameters = parameters::from_state(&self.charter, state)?;
@@ -125,7 +125,7 @@ impl Offline {
         Ok((whole, merged(&adapted, base, &parameters)))
     }
 
-    /// What the session began with.
+    /// The genesis state.
     pub fn beginning(&self) -> Result<State, OfflineError> {
         genesis(&self.folder, &self.charter)
     }
@@ -141,7 +141,7 @@ impl Offline {
         Ok(None)
     }
 
-    /// The session's texts.
+    /// The files of the session's dataset.
     pub fn texts(&self) -> Result<Vec<PathBuf>, OfflineError> {
         match self.charter.manifest.data.held() {
             Held::ByAll { files, .. } => files
@@ -165,19 +165,19 @@ impl Offline {
         Some(self.folder.blobs().join(file.root.to_string()))
     }
 
-    /// What came with the model that it began with.
+    /// The token and chat template settings of its pretrained model.
     pub fn companions(&self) -> Option<PathBuf> {
         let file = self.charter.manifest.origin.companions()?;
         Some(self.folder.blobs().join(file.root.to_string()))
     }
 
-    /// The model whose adapters it trains.
+    /// The LoRA base model.
     pub fn base(&self) -> Option<PathBuf> {
         let file = self.charter.manifest.origin.base()?;
         Some(self.folder.blobs().join(file.root.to_string()))
     }
 
-    /// Where tokens of its texts are cached.
+    /// The folder of the tokenized dataset cache.
     pub fn token_cache(&self) -> PathBuf {
         self.folder.path().join("tokens")
     }
@@ -189,7 +189,7 @@ pub fn find(dir: &Path, argument: Option<&str>) -> Result<SessionFolder, Offline
     let path = Path::new(text);
     // A demo's own folder holds a manifest as well.
     if path.join("manifest").is_file() && path.join("chain").is_dir() {
-        // Its parents tell whether a node works on it.
+        // Make the path absolute, so that the data folder's lock can be found.
         let path = path.canonicalize().map_err(|error| StoreError::io(path, error))?;
         return Ok(SessionFolder::at(&path));
     }
@@ -199,13 +199,13 @@ pub fn find(dir: &Path, argument: Option<&str>) -> Result<SessionFolder, Offline
     pick(&Folder::open(dir)?, Some(text))
 }
 
-/// Whether what was typed means this session: its name, or at least 4 digits of its id.
+/// Whether `typed` selects this session: by its name, or by at least 4 digits of its id.
 pub fn names(typed: &str, id: &str, name: &str) -> bool {
     let by_id = typed.len() >= 4 && id.len() >= 4 && (id.starts_with(typed) || typed.starts_with(id));
     by_id || (typed == name && !name.is_empty())
 }
 
-/// The one session of a folder that `name` fits: its name, or the beginning of its id.
+/// The single session of a folder that matches `name`, a name or an id prefix.
 pub fn pick(folder: &Folder, name: Option<&str>) -> Result<SessionFolder, OfflineError> {
     let all = folder.sessions()?;
     let fits = |session: &SessionFolder| match name {

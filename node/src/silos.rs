@@ -1,4 +1,4 @@
-//! What became of each silo in a federated session, read from its chain.
+//! Computes per-site statistics of a federated session from its chain.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::offline::OfflineError;
 use crate::store::SessionFolder;
 use crate::verify::{Followed, follow};
 
-/// One silo.
+/// The statistics of one site (silo).
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Silo {
     /// Updates that it delivered.
@@ -22,9 +22,9 @@ pub struct Silo {
     pub trained: f64,
     /// Seconds from delivering to being given steps again.
     pub waited: f64,
-    /// Aggregations that its updates were behind, in the mean.
+    /// Mean staleness of its updates, in aggregations.
     pub staleness: f64,
-    /// What its updates were multiplied by, in the mean.
+    /// Mean aggregation weight of its updates.
     pub weight: f64,
     #[serde(skip)]
     merged: u64,
@@ -40,7 +40,7 @@ impl Silo {
     }
 }
 
-/// All silos of a session, by key; none where nobody coordinates.
+/// The statistics of all sites, by key; empty if the session has no coordinator.
 ///
 /// # Errors
 /// The folder cannot be read.
@@ -81,10 +81,10 @@ fn observe(silos: &mut BTreeMap<PeerKey, Silo>, followed: &Followed) {
     }
 }
 
-/// The head of a table of silos.
+/// The column headers of a table of sites.
 pub const HEAD: [&str; 6] = ["updates", "steps", "trained", "waited", "behind", "weight"];
 
-/// A silo's columns under [`HEAD`].
+/// A site's cells under [`HEAD`].
 pub fn cells(silo: &Silo) -> [String; 6] {
     let Silo { updates, steps, trained, staleness, weight, .. } = silo;
     [

@@ -1,4 +1,4 @@
-//! Addresses as people type them: a port, IP:PORT, a name, a multiaddress.
+//! Parses addresses from the command line: a port, IP:PORT, a host name or a multiaddress.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -28,7 +28,7 @@ pub(crate) fn listen_addresses(texts: &[String]) -> Result<Listen, ConfigError> 
     Ok(Listen::At { control, data: SocketAddr::new(data.ip(), port) })
 }
 
-/// A text as multiaddresses, and as the socket behind them.
+/// Parses a text into multiaddresses and the corresponding socket address.
 pub(crate) fn addresses(
     text: &str,
     purpose: &'static str,
@@ -46,7 +46,7 @@ pub(crate) fn addresses(
     Ok((both(socket), Some(socket)))
 }
 
-/// Where somebody else listens, by name or by number.
+/// Parses the address of a bootstrap node, given by host name or IP address.
 pub(crate) fn entrance(text: &str) -> Result<Vec<Multiaddr>, ConfigError> {
     if text.starts_with('/') || text.parse::<SocketAddr>().is_ok() {
         return Ok(addresses(text, "use as a bootstrap node")?.0);

@@ -1,6 +1,6 @@
-//! A `driftless --json` process that another one started and listens to: a peer of `demo`, or of a test.
+//! Runs `driftless --json` as a child process and reads its output. Used by `demo` and by tests.
 //!
-//! It does not outlive its [`Child`], nor on Linux the thread that started it.
+//! The process does not outlive its [`Child`], nor on Linux the thread that started it.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -10,28 +10,29 @@ use std::process::{self, Command, Stdio};
 
 use super::report::Line;
 
-/// What is heard of a child.
+/// One item of a child's output.
 #[derive(Debug)]
 pub enum Said {
-    /// A report.
+    /// A JSON event.
     Line(Box<Line>),
-    /// A line of standard output that is no report, and why.
+    /// A line of standard output that cannot be parsed, with the parse error.
     Garbled(String),
     /// A line of standard error.
     Log(String),
-    /// Nothing more comes: it ended.
+    /// The child has closed its output.
     End,
 }
 
 /// A running child; dropping it kills the process.
 #[derive(Debug)]
 pub struct Child {
-    /// With a pipe to its standard input.
+    /// The process; its standard input is a pipe.
     pub process: process::Child,
 }
 
 impl Child {
-    /// Starts it. Standard error is added to `log`, standard output to `reports`; `hear` is called from other threads.
+    /// Starts the child. Standard error is appended to `log` and standard output to `reports`; `hear` is
+    /// called from other threads.
     pub fn start(
         command: &mut Command,
         log: &Path,
@@ -61,7 +62,7 @@ impl Child {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        // Gone already is as good.
+        // Fails only if the process has already exited.
         let _ = self.process.kill().and_then(|()| self.process.wait());
     }
 }
@@ -69,9 +70,9 @@ impl Drop for Child {
 fn read_lines(from: impl Read, mut copy: Option<File>, hear: impl Fn(&str)) {
     let (mut from, mut line) = (BufReader::new(from), Vec::new());
     while let Ok(1..) = from.read_until(b'\n', &mut line) {
-        // The copy is for whoever looks into a run that went wrong; without it the run goes on.
+        // The copy is only for debugging, so a write error is ignored.
         let _ = copy.as_mut().map(|copy| copy.write_all(&line));
-        // A kill may have cut the last line.
+        // A killed process may leave an incomplete last line.
         if let Some(whole) = line.strip_suffix(b"\n") {
             hear(&String::from_utf8_lossy(whole));
         }
@@ -90,7 +91,7 @@ fn die_with_parent(command: &mut Command) {
             if libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) != 0 {
                 return Err(io::Error::last_os_error());
             }
-            // The parent may have died before the call: then nobody will send the signal.
+            // If the parent died before the call, the signal will never be sent.
             if libc::getppid() != parent {
                 libc::_exit(1);
             }

@@ -1,4 +1,4 @@
-//! Why a command failed, and its exit code.
+//! The error type of commands, and its mapping to exit codes.
 
 use std::process::ExitCode;
 
@@ -13,63 +13,63 @@ use crate::store::offline::OfflineError;
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
-    /// It was used wrongly: exit code 2.
+    /// Invalid usage: exit code 2.
     #[error("{0}")]
     Usage(String),
-    /// Settings.
+    /// Invalid settings.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The node.
+    /// An error of the node.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// The data folder.
+    /// An error in the data folder.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A session's state.
+    /// A session's stored state cannot be read.
     #[error(transparent)]
     Offline(#[from] OfflineError),
-    /// A running node.
+    /// A request to a running node failed.
     #[error(transparent)]
     Ask(#[from] AskError),
-    /// A founding.
+    /// A session cannot be created.
     #[error(transparent)]
     Terms(#[from] TermsError),
-    /// A founding on a session.
+    /// A session cannot be created from another session.
     #[error(transparent)]
     Succession(#[from] SuccessionError),
-    /// An invitation.
+    /// An invalid invitation.
     #[error(transparent)]
     Invitation(#[from] driftless_protocol::agreed::invitation::InvitationError),
-    /// The engine.
+    /// An error of the training engine.
     #[error(transparent)]
     Engine(#[from] driftless_compute::EngineError),
-    /// Texts.
+    /// An invalid dataset.
     #[error(transparent)]
     Data(#[from] driftless_compute::DataError),
-    /// A table.
+    /// An invalid table.
     #[error(transparent)]
     Table(#[from] driftless_tables::TableError),
-    /// A Hugging Face folder.
+    /// An invalid Hugging Face folder.
     #[error(transparent)]
     HuggingFace(#[from] driftless_compute::huggingface::HuggingFaceError),
-    /// A benchmark of the data plane.
+    /// The data plane benchmark failed.
     #[error(transparent)]
     Bench(#[from] crate::blobs::bench::BenchError),
-    /// A file.
+    /// A file cannot be read or written.
     #[error("{}: {source}", path.display())]
     File {
         /// The file.
         path: std::path::PathBuf,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// Anything else, in words.
+    /// Any other failure, with its message.
     #[error("{0}")]
     Failed(String),
 }
 
 impl CommandError {
-    /// 1 failed, 2 wrong use.
+    /// The exit code: 2 for invalid usage, otherwise 1.
     pub(crate) fn code(&self) -> ExitCode {
         match self {
             CommandError::Usage(_)

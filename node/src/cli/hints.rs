@@ -1,11 +1,12 @@
-//! Commands that messages suggest, so that they can be pasted: quoted, and with the `--dir` in use.
+//! Makes the commands suggested in messages ready to paste, with shell quoting and the current `--dir`.
 
 use std::path::Path;
 use std::sync::OnceLock;
 
 pub(crate) use crate::text::quoted;
 
-/// What a message may ask of this peer's user, about this folder. `invite` and a `reset` without a name are asked of the founder.
+/// The commands that apply to this data folder. `invite` and a `reset` without a name are meant for the
+/// session's creator.
 const OWN: [&str; 9] =
     ["run", "status", "resume", "leave", "new", "join", "members", "audit", "identity --new"];
 
@@ -16,12 +17,13 @@ pub(super) fn set_dir(dir: &Path) {
     DIR.get_or_init(|| format!(" --dir {}", quoted(dir.display())));
 }
 
-/// ` --dir DIR`, where one was typed.
+/// ` --dir DIR` if that option was given, otherwise empty.
 pub(crate) fn dir_flag() -> &'static str {
     DIR.get().map_or("", String::as_str)
 }
 
-/// A message whose commands in backticks name the folder: the protocol and the store, which write them, do not know it.
+/// Adds `--dir` to the commands in backticks. The protocol and the store write these messages without knowing
+/// the folder.
 pub(super) fn with_dir(text: &str) -> String {
     let is_own = |piece: &str| {
         let Some(command) = piece.strip_prefix("driftless ") else { return false };

@@ -1,4 +1,4 @@
-//! What the commands keep in a session's folder for the next `run`.
+//! Stores a session's options and invitation in its folder, so that `run` can resume it.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ use crate::store::{Folder, SessionFolder, StoreError};
 
 /// The invitation that the session was joined with.
 const INVITATION: &str = "invitation";
-/// What was typed when the session was founded or joined.
+/// The options given when the session was created or joined.
 const OPTIONS: &str = "options.toml";
 /// This peer left: `run` does not resume the session.
 const LEFT: &str = "left";
@@ -37,14 +37,14 @@ pub struct PrivacyArguments {
 }
 
 impl PrivacyArguments {
-    /// What was asked for.
+    /// The differential privacy settings, if enabled.
     pub fn terms(&self) -> Option<privacy::Terms> {
         let PrivacyArguments { privacy_noise: noise, privacy_clip: clip, .. } = *self;
         self.privacy_budget.map(|budget| privacy::Terms { noise, clip, budget, delta: 1e-5 })
     }
 }
 
-/// Keeps how a session was founded or joined.
+/// Stores the options and invitation of a session.
 pub(super) fn keep(
     folder: &SessionFolder,
     typed: &Settings,
@@ -57,7 +57,7 @@ pub(super) fn keep(
     Ok(folder.put(OPTIONS, text.as_bytes())?)
 }
 
-/// Promises that updates leave under these terms, before the first of them does.
+/// Stores the differential privacy settings before the first update is sent.
 pub(super) fn promise(
     folder: &SessionFolder,
     terms: Option<Terms>,
@@ -72,13 +72,13 @@ pub(super) fn promise(
     Ok(())
 }
 
-/// What was typed gives no privacy.
+/// Turns invalid privacy settings into a usage error.
 pub(super) fn no_privacy(error: PrivacyError) -> CommandError {
     CommandError::Usage(error.to_string())
 }
 
-/// Whoever joins a session again, because the others moved, need not type again what was typed before, and
-/// stays invited if the new invitation is of somebody who cannot let others in.
+/// When a session is joined again, for example after its peers moved, reuses the stored options. It also
+/// keeps the old ticket if the new invitation has none.
 pub(super) fn joined_before(
     dir: &Path,
     typed: Settings,
@@ -95,7 +95,7 @@ pub(super) fn joined_before(
     Ok((typed.or(before), Invitation { ticket, ..invitation }.shortened()))
 }
 
-/// What was typed when a session was founded or joined.
+/// The options given when the session was created or joined.
 pub(super) fn settings(folder: &SessionFolder) -> Result<Settings, ConfigError> {
     Settings::read(&folder.path().join(OPTIONS))
 }
@@ -112,7 +112,7 @@ pub(super) fn invitation(folder: &SessionFolder) -> Option<Invitation> {
     }
 }
 
-/// Remembers that this peer left a session, or forgets it.
+/// Records or clears the fact that this peer left a session.
 pub(super) fn mark_left(folder: &Folder, session: Hash, left: bool) {
     let folder = folder.session(session);
     let path = folder.path().join(LEFT);

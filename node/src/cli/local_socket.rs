@@ -1,7 +1,8 @@
-//! How commands reach a running node: a Unix socket in its data folder, JSON lines.
+//! The local control socket: a Unix socket in the data folder through which commands reach a running node.
 //!
-//! A request is one line, `{"v":1,"command":"status"}`, optionally with `"session"`, `"yes"`, `"seats"`, `"guest"` and `"key"`; the
-//! reply is objects, one a line, the last with `"done":true`. A failure is `{"error":...,"done":true}`.
+//! A request is one JSON line, such as `{"v":1,"command":"status"}`, optionally with `"session"`, `"yes"`,
+//! `"seats"`, `"guest"` and `"key"`. The reply is one JSON object per line, and the last has `"done":true`. A
+//! failure is `{"error":...,"done":true}`.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -21,85 +22,85 @@ use crate::store::{Folder, StoreError};
 
 /// The version of requests.
 pub const VERSION: u32 = 1;
-/// The longest line of either side.
+/// Maximum length of a request or reply.
 const MAX_LINE: u64 = 1 << 20;
-/// Requests that wait for the node.
+/// Capacity of the request queue.
 const QUEUE: usize = 16;
-/// How long a client that says nothing is listened to.
+/// Timeout for a client to send its request.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// How long a client waits for an answer.
 const ANSWER: Duration = Duration::from_secs(30);
 
-/// What a running node can be asked for.
+/// The commands that a running node accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verb {
-    /// Every session at a glance.
+    /// Report the status of the sessions.
     Status,
-    /// Stop computing.
+    /// Pause training.
     Pause,
-    /// Compute again.
+    /// Resume training.
     Resume,
-    /// Sign again.
+    /// Resume signing.
     Vote,
-    /// Complete the slot in flight, leave.
+    /// Finish the current slot, then leave.
     Finish,
     /// Leave now.
     Leave,
-    /// Start the committee anew.
+    /// Reset the committee.
     Reset,
-    /// An invitation.
+    /// Create an invitation.
     Invite,
-    /// Take back a place, or an invitation.
+    /// Revoke a membership or an invitation.
     Revoke,
 }
 
-/// What is asked, as it is written.
+/// A request as it is serialized.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Question {
     v: u32,
-    /// What is asked for.
+    /// The command.
     pub command: Verb,
-    /// Of which session.
+    /// The session's name or id prefix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<String>,
-    /// The user knows what it means for others.
+    /// Whether the user confirmed with `--yes`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub yes: bool,
-    /// Who gets the seats after a reset; nobody: those who can be reached.
+    /// The voters after a reset; if empty, the reachable peers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub seats: Vec<PeerKey>,
-    /// Whom an invitation lets in, and until when.
+    /// The restrictions of an invitation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guest: Option<Wish>,
-    /// What is taken back: a peer's key, or a ticket's.
+    /// The peer key or ticket key to revoke.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<PeerKey>,
 }
 
 impl Question {
-    /// A question about a session, or about all.
+    /// A request for one session, or for all.
     pub fn new(command: Verb, session: Option<String>) -> Question {
         Question { v: VERSION, command, session, yes: false, seats: Vec::new(), guest: None, key: None }
     }
 
-    /// With the user's word that it is meant, or without.
+    /// Sets the `--yes` confirmation.
     pub fn meant(self, yes: bool) -> Question {
         Question { yes, ..self }
     }
 
-    /// With those who get the seats.
+    /// Sets the new voters.
     pub fn seating(self, seats: Vec<PeerKey>) -> Question {
         Question { seats, ..self }
     }
 
-    /// With whom an invitation lets in.
+    /// Sets the restrictions of an invitation.
     pub fn letting_in(self, guest: Option<Wish>) -> Question {
         Question { guest, ..self }
     }
 
-    /// With the key that is taken back.
+    /// Sets the key to revoke.
     pub fn revoking(self, key: PeerKey) -> Question {
         Question { key: Some(key), ..self }
     }
@@ -108,20 +109,20 @@ impl Question {
 /// A request that waits for its answer.
 #[derive(Debug)]
 pub struct Request {
-    /// What is asked.
+    /// The request.
     pub question: Question,
     answer: oneshot::Sender<Result<Vec<Value>, String>>,
 }
 
 impl Request {
-    /// Answers with objects, or with what is wrong.
+    /// Replies with objects or an error message.
     pub fn answer(self, result: Result<Vec<Value>, String>) {
-        // Whoever asked may be gone.
+        // The client may have disconnected.
         let _ = self.answer.send(result);
     }
 }
 
-/// Why a node cannot be asked.
+/// Why a request to a node failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AskError {
     /// No node runs in the folder.
@@ -130,20 +131,20 @@ pub enum AskError {
         /// The folder.
         folder: PathBuf,
     },
-    /// The node said no.
+    /// The node refused the request.
     #[error("{0}")]
     Refused(String),
-    /// The conversation broke.
+    /// The connection failed.
     #[error("the node in {} does not answer: {source}", folder.display())]
     Broken {
         /// The folder.
         folder: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// The listening end; the socket goes with it.
+/// The socket server. Dropping it removes the socket file.
 #[derive(Debug)]
 pub struct Server {
     path: PathBuf,
@@ -151,7 +152,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens in the folder, whose lock the caller holds: a socket that is there is a dead node's.
+    /// Listens in the folder. The caller holds its lock, so an existing socket is stale.
     pub fn start(folder: &Folder) -> Result<(Server, mpsc::Receiver<Request>), StoreError> {
         let path = folder.new_socket()?;
         let failed = |source| StoreError::Io { path: path.clone(), source };
@@ -226,7 +227,7 @@ fn parse(line: &str) -> Result<Question, String> {
     serde_json::from_str(line).map_err(|error| format!("invalid request: {error}"))
 }
 
-/// The objects of a reply, the last one marked.
+/// Serializes a reply and marks its last object.
 fn reply_text(result: Result<Vec<Value>, String>) -> String {
     let mut objects = result.unwrap_or_else(|error| vec![serde_json::json!({ "error": error })]);
     match objects.last_mut().and_then(Value::as_object_mut) {
@@ -238,7 +239,7 @@ fn reply_text(result: Result<Vec<Value>, String>) -> String {
     objects.iter().map(|object| format!("{object}\n")).collect()
 }
 
-/// Asks the node of a folder and returns its reply's objects, without the mark of the end.
+/// Sends a request to a folder's node and returns the reply's objects, without the end marker.
 pub async fn ask(folder: &Folder, question: Question) -> Result<Vec<Map<String, Value>>, AskError> {
     let here = || folder.path().to_owned();
     let stream = UnixStream::connect(folder.socket()).await.map_err(|source| match source.kind() {

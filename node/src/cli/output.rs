@@ -1,7 +1,7 @@
-//! Where things are written: results on standard output, everything else on standard error.
+//! Terminal output: results go to standard output, everything else to standard error.
 //!
-//! With `--json` standard output carries one object a line and nothing else. On a terminal
-//! progress is one line that is drawn again; elsewhere it is a plain line now and then.
+//! With `--json`, standard output carries only one object per line. Progress is a redrawn line on a terminal,
+//! and an occasional plain line elsewhere.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -14,10 +14,10 @@ use super::report::Line;
 use super::streams::{self, Stderr, Stdout};
 pub use crate::text::duration;
 
-/// How often progress is told where nothing can be drawn.
+/// Interval between progress lines when there is no terminal.
 const PLAIN_EVERY: Duration = Duration::from_secs(10);
 
-/// How a command talks.
+/// A command's output mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Output {
     json: bool,
@@ -62,12 +62,12 @@ impl Output {
         }
     }
 
-    /// Text for a person beside the result.
+    /// Prints a note to standard error.
     pub fn note(&self, text: &str) {
         say(Stderr, &hints::with_dir(text));
     }
 
-    /// A node's line: an object, or what a person is told of it.
+    /// Prints a node's event as JSON or as text.
     pub fn line(&self, line: &Line, progress: &Progress) {
         if self.json {
             return self.object(line);
@@ -83,12 +83,12 @@ fn say(mut to: impl Write, text: &str) {
     let _ = to.write_all(format!("{text}\n").as_bytes()).and_then(|()| to.flush());
 }
 
-/// A line of progress.
+/// A progress bar or line.
 #[derive(Debug)]
 pub struct Progress {
     bar: Option<ProgressBar>,
     told: Option<Instant>,
-    /// When it was set first, and where it stood: what was done before says nothing of the pace.
+    /// Time and position of the first update, so that earlier work does not distort the estimate.
     begun: Option<(Instant, u64)>,
     plain: bool,
 }
@@ -110,12 +110,12 @@ impl Progress {
         Progress { bar, told: None, begun: None, plain: !output.is_json() }
     }
 
-    /// Progress that nobody is shown.
+    /// A progress line that is never shown.
     pub fn hidden() -> Progress {
         Progress { bar: None, told: None, begun: None, plain: false }
     }
 
-    /// Where it stands.
+    /// Updates the progress.
     pub fn set(&mut self, position: u64, total: Option<u64>, message: String) {
         if let Some(bar) = &self.bar {
             if streams::terminal_is_behind() {
@@ -154,7 +154,7 @@ impl Progress {
         }
     }
 
-    /// No progress any more.
+    /// Removes the progress bar.
     pub fn clear(&mut self) {
         if let Some(bar) = self.bar.take() {
             bar.finish_and_clear();
@@ -167,7 +167,7 @@ fn left(elapsed: Duration, position: u64, total: u64) -> Option<Duration> {
     (share > 0.0 && share <= 1.0).then(|| elapsed.mul_f64((1.0 - share) / share))
 }
 
-/// A number of bytes as a person says it.
+/// Formats a byte count for people.
 pub fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
     let mut value = count as f64;
@@ -184,7 +184,7 @@ pub fn bytes(count: u64) -> String {
     }
 }
 
-/// The cells of a table's row, each as wide as most need.
+/// Formats a table row with fixed-width cells.
 pub fn columns(cells: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
     let line: String = cells.into_iter().map(|cell| format!("  {:>8}", cell.to_string())).collect();
     line.trim_end().to_owned()

@@ -1,4 +1,4 @@
-//! Ctrl-C, SIGTERM, and a terminal that was closed.
+//! Handles the signals that request a shutdown: SIGINT, SIGTERM and SIGHUP.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -8,7 +8,8 @@ use tokio::sync::watch;
 use super::error::CommandError;
 use super::streams;
 
-/// A program that ends another one may tell it, and then its group with it in it: that is one wish.
+/// Signals within this interval count as one, because programs such as `timeout` signal both the process and
+/// its group.
 const ONE_WISH: Duration = Duration::from_millis(200);
 /// How long a process that was told to stop waits for a reader to take its last output.
 const LAST_OUTPUT: Duration = Duration::from_secs(3);
@@ -16,7 +17,7 @@ const LAST_OUTPUT: Duration = Duration::from_secs(3);
 /// Whether a signal has arrived since the first [`Signals`] was made.
 static SIGNALLED: LazyLock<watch::Sender<bool>> = LazyLock::new(|| watch::Sender::new(false));
 
-/// The signals that ask for an orderly stop.
+/// The signals that request a graceful shutdown.
 pub(crate) struct Signals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
@@ -49,7 +50,7 @@ impl Signals {
         })
     }
 
-    /// The next of them.
+    /// Waits for the next signal.
     pub async fn next(&mut self) {
         loop {
             tokio::select! {
@@ -72,7 +73,7 @@ pub(super) async fn stop_is_overdue() {
     tokio::time::sleep(LAST_OUTPUT).await;
 }
 
-/// Whoever starts a peer under `nohup` wants it to outlive the terminal.
+/// Whether SIGHUP is ignored, as under `nohup`, where the peer should outlive the terminal.
 fn ignores_hangup() -> bool {
     // SAFETY: all zeros are a valid `sigaction`, and without a new action the call only writes the present one there.
     unsafe {

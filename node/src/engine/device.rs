@@ -1,4 +1,4 @@
-//! What a session's engine computes on, and how much of it.
+//! Selects the CPU or GPU that a session trains on, and its resource limits.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -11,16 +11,17 @@ use driftless_compute::{
 use driftless_protocol::basics::quantity;
 use serde::{Deserialize, Serialize};
 
-/// What to compute on, as it is typed: `auto`, `cpu`, `gpu`, or `gpu:` with a card's number or a part of its name.
+/// A device as given on the command line: `auto`, `cpu`, `gpu`, or `gpu:` with a GPU's number or part of its
+/// name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Device {
-    /// A graphics card, if there is one and it trains this language model; else the processor.
+    /// A GPU if there is one and it supports the language model; otherwise the CPU.
     #[default]
     Auto,
-    /// The processor.
+    /// The CPU.
     Cpu,
-    /// A graphics card.
+    /// A GPU.
     Gpu(AdapterChoice),
 }
 
@@ -70,13 +71,13 @@ impl From<Device> for String {
     }
 }
 
-/// A share of a graphics card's time, in percent: 1 to 100.
+/// A limit on GPU utilization, in percent: 1 to 100.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String")]
 pub struct Share(#[serde(deserialize_with = "quantity::field::percent")] u8);
 
 impl Share {
-    /// All of it.
+    /// No limit.
     pub const WHOLE: Share = Share(100);
 }
 
@@ -108,31 +109,31 @@ impl From<Share> for String {
     }
 }
 
-/// What an engine may use.
+/// The compute resources that an engine may use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Compute {
     /// The device.
     pub device: Device,
-    /// Threads, where it is the processor.
+    /// Number of CPU threads.
     pub threads: usize,
-    /// Of a graphics card's time.
+    /// Limit on GPU utilization.
     pub gpu_share: Share,
-    /// Whether a graphics card keeps activations in 16 bits.
+    /// Whether the GPU stores activations in float16.
     pub gpu_f16: bool,
-    /// Where what is learned of a card's speed is kept.
+    /// The file that caches the GPU's autotuned tile sizes.
     pub tiles: Option<PathBuf>,
 }
 
 impl Compute {
-    /// So many threads of the processor.
+    /// The CPU with this many threads.
     pub fn cpu(threads: usize) -> Compute {
         Compute { device: Device::Cpu, threads, gpu_share: Share::WHOLE, gpu_f16: false, tiles: None }
     }
 
-    /// Refuses a model that the graphics card that was asked for cannot train.
+    /// Checks that the selected device can train the model.
     ///
     /// # Errors
-    /// As of [`Compute::engine`], but for its memory.
+    /// Those of [`Compute::engine`], except for lack of memory.
     pub fn check(&self, shape: &Shape) -> Result<(), EngineError> {
         match &self.device {
             Device::Gpu(_) if !GpuEngine::trains(shape) => Err(EngineError::NotOnGpu { model: shape.name() }),
@@ -140,10 +141,10 @@ impl Compute {
         }
     }
 
-    /// An engine whose parameters are zero; says where it computes.
+    /// Creates an engine with all parameters zero, and logs its device.
     ///
     /// # Errors
-    /// What was asked for is not there, or cannot train this model.
+    /// The device does not exist or cannot train this model.
     pub fn engine(&self, shape: Shape, options: EngineOptions) -> Result<Engine, EngineError> {
         let on_card = |adapter: &AdapterChoice| {
             let share = f32::from(self.gpu_share.0) / 100.0;
@@ -158,7 +159,7 @@ impl Compute {
                 say(&engine);
                 return Ok(engine.into());
             }
-            // Steps on tables often take the processor microseconds: nothing to hand to a card unasked.
+            // Steps of tabular models often take microseconds on the CPU, so a GPU is used only on request.
             Device::Auto if shape.text().is_none() || !GpuEngine::trains(&shape) => {}
             Device::Auto => match real_card().map(|card| on_card(&AdapterChoice::Number(card.number))) {
                 None => tracing::info!("no GPU was found; training on the CPU"),
@@ -173,7 +174,7 @@ impl Compute {
     }
 }
 
-/// The first card that is none in software.
+/// The first GPU that is not a software renderer.
 fn real_card() -> Option<Adapter> {
     if !may_have_cards() {
         return None;
@@ -181,8 +182,8 @@ fn real_card() -> Option<Adapter> {
     adapters().into_iter().find(|adapter| !adapter.software)
 }
 
-/// Whether the system has a device that could be a card. Where it has none, looking for drivers would take a second, and some of
-/// them complain that there is no screen.
+/// Whether the system has a GPU device file. Without one, probing drivers wastes a second, and some of them
+/// complain about the missing display.
 fn may_have_cards() -> bool {
     let devices = ["/dev/dri", "/dev/nvidiactl", "/dev/dxg"];
     !cfg!(target_os = "linux") || devices.iter().any(|device| Path::new(device).exists())

@@ -1,9 +1,9 @@
-//! Which codecs a graphics card has kernels for.
+//! Maps codecs to the GPU kernels that implement them.
 
 use driftless_compute::Encoding;
 use driftless_protocol::method::codec::Codec;
 
-/// How a card encodes as this codec does. Codecs that leave something for later are the processor's, where that is kept.
+/// The GPU encoding for a codec. Codecs with error feedback run on the CPU, where the residual is stored.
 pub(super) fn of(codec: Codec, noise: u64) -> Option<Encoding> {
     match codec {
         Codec::E3M0 => Some(Encoding::E3M0),
@@ -29,8 +29,8 @@ mod tests {
         }
     }
 
-    /// Cards add up in another order and may divide otherwise in the last digit, so a value that is between two codes may get the
-    /// other one: one in a thousand may. What needs neither has the same bytes.
+    /// A GPU sums in a different order and may round divisions differently, so one value in a thousand may
+    /// get the neighbouring code. Codecs that need neither operation give identical bytes.
     #[test]
     fn cards_encode_as_the_codecs_do() {
         let shape = GptShape { layers: 1, heads: 3, width: 36, context: 17, vocabulary: 101 };

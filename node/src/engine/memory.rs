@@ -1,10 +1,10 @@
-//! How much memory this process may take: the machine's, or less where a container, a service or a job has a limit (cgroups).
+//! Determines the memory available to this process: the machine's, or a lower cgroup limit.
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
-/// From now on the pages of states and the like go back to the system when nobody needs them any more. glibc would begin to keep
-/// blocks of up to 32 MB as soon as one was freed.
+/// Makes the allocator return large freed blocks to the system. By default glibc starts keeping blocks of up
+/// to 32 MB as soon as one is freed.
 pub fn give_back() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     // SAFETY: it changes a setting of the allocator, and nothing that was allocated.
@@ -13,7 +13,7 @@ pub fn give_back() {
     }
 }
 
-/// Bytes, where the system tells them as Linux does.
+/// The available memory in bytes, on systems that report it as Linux does.
 pub fn total() -> Option<u64> {
     let all = read_to_string("/proc/meminfo").ok().and_then(|text| installed(&text));
     let own = read_to_string("/proc/self/cgroup").unwrap_or_default();
@@ -26,8 +26,8 @@ fn installed(meminfo: &str) -> Option<u64> {
     Some(kibibytes * 1024)
 }
 
-/// The least limit of this process's groups and of those above them. `own` has a line for each hierarchy, its controllers and the
-/// path in it; in a container that path may lie outside, and the root is what is seen of the group.
+/// The lowest limit of this process's cgroups and their ancestors. `own` has one line per hierarchy, with its
+/// controllers and path. In a container that path may lie outside, and only the root is visible.
 fn limit(root: &Path, own: &str) -> Option<u64> {
     let of_line = |line: &str| {
         let mut fields = line.splitn(3, ':').skip(1);
@@ -71,7 +71,7 @@ mod tests {
         // A container that sees only its own group.
         put("memory.max", "3000\n");
         assert_eq!(limit("0::/../../elsewhere\n"), Some(3000));
-        // The older hierarchy, whose unlimited groups have the largest number of pages.
+        // cgroup v1, where an unlimited group reports a huge number.
         put("memory/docker/a1/memory.limit_in_bytes", "2000");
         put("memory/memory.limit_in_bytes", "9223372036854771712");
         assert_eq!(limit("9:cpu,cpuacct:/\n4:memory:/docker/a1\n"), Some(2000));

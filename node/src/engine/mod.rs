@@ -1,4 +1,4 @@
-//! The compute engine as a session drives it.
+//! Adapts the training engine of `driftless_compute` to a session.
 
 pub(crate) mod data;
 pub mod device;
@@ -35,7 +35,7 @@ pub use driftless_shapes::shape_of;
 /// Why an engine could not be made for a session.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineSetupError {
-    /// The texts or the tokenizer.
+    /// The dataset or the tokenizer is invalid.
     #[error(transparent)]
     Data(#[from] DataError),
     /// The model's shape or the options.
@@ -55,20 +55,20 @@ pub enum EngineSetupError {
         /// Bytes that the machine has.
         total: u64,
     },
-    /// The model whose adapters are trained.
+    /// The LoRA base model cannot be loaded.
     #[error("the model whose adapters are trained: {0}")]
     Base(#[from] HuggingFaceError),
-    /// Texts and model do not fit each other.
+    /// The dataset does not match the model.
     #[error(transparent)]
     Mismatch(#[from] TrainError),
-    /// The manifest's number of samples is not that of these texts.
+    /// The dataset has a different number of samples than the manifest says.
     #[error(
         "these files have {found} training samples, the manifest says {expected}: other files or another tokenizer"
     )]
     Samples {
         /// The manifest's number.
         expected: u64,
-        /// The corpus' number.
+        /// The number in the dataset.
         found: u64,
     },
 }
@@ -77,16 +77,16 @@ pub enum EngineSetupError {
 pub struct TrainerEngine {
     trainer: Trainer,
     compute: Compute,
-    /// A graphics card stopped, and there was no good step since.
+    /// The GPU was lost, and no step has succeeded since.
     card_stopped: bool,
     schedule: Schedule,
     /// The next sample of private data, which has no leases.
     own: u64,
-    /// Files of somebody's own that are read while it trains, with their lengths.
+    /// Private data files that are read during training, with their lengths.
     watched: Vec<(PathBuf, u64)>,
-    /// Adds noise to what leaves, where that was promised.
+    /// Clips and adds noise to updates, if differential privacy is enabled.
     privacy: Option<Privacy>,
-    /// The file of the model whose adapters are trained.
+    /// The file of the LoRA base model.
     base: Option<PathBuf>,
     /// Where checkpoints go that are too large to be held in memory.
     files: Option<EngineFiles>,
@@ -98,7 +98,8 @@ pub struct TrainerEngine {
 /// The engine's own limits, or the machine's memory where it is known.
 pub fn check_size(manifest: &Manifest) -> Result<(), EngineSetupError> {
     shape_of(&manifest.model).check()?;
-    // What comes and goes may be swapped out, or come when others went: `new` warns of it.
+    // Count only resident memory. Transient buffers can be swapped out or may not overlap; `new` warns about
+    // those.
     let needed = planner::memory(manifest, 1, 1).held();
     match total_memory() {
         Some(total) if needed > total => Err(EngineSetupError::Memory { needed, total }),
@@ -106,13 +107,13 @@ pub fn check_size(manifest: &Manifest) -> Result<(), EngineSetupError> {
     }
 }
 
-/// Bytes of memory that this process may take, where the system tells them as Linux does.
+/// The memory available to this process in bytes, on systems that report it as Linux does.
 pub fn total_memory() -> Option<u64> {
     memory::total()
 }
 
 impl TrainerEngine {
-    /// An engine for a session's model and training numbers.
+    /// An engine for a session's model and hyperparameters.
     pub fn new(charter: &Charter, data: Data, compute: &Compute) -> Result<TrainerEngine, EngineSetupError> {
         let training = &charter.manifest.training;
         if let Held::ByAll { samples_per_epoch: expected, .. } = charter.manifest.data.held()
@@ -122,7 +123,7 @@ impl TrainerEngine {
         }
         let adamw = AdamW { weight_decay: training.weight_decay, clip: training.clip, ..AdamW::default() };
         let optimizer = match training.optimizer {
-            // The session moves the parameters.
+            // The session updates the parameters itself.
             _ if charter.manifest.method.one_byte().is_some() => Optimizer::None,
             // FedProx's term comes after the step.
             manifest::Optimizer::AdamW | manifest::Optimizer::FedProx { .. } => Optimizer::AdamW(adamw),
@@ -150,7 +151,7 @@ impl TrainerEngine {
         })
     }
 
-    /// Gives adapters the model that they belong to.
+    /// Loads the frozen base model for LoRA.
     pub fn set_base(&mut self, path: &Path) -> Result<(), EngineSetupError> {
         if let Some(adapted) = self.trainer.engine().shape().language() {
             let whole = LanguageShape { adapters: None, ..adapted };
@@ -165,17 +166,18 @@ impl TrainerEngine {
         self.files = Some(files);
     }
 
-    /// Whether noise hides its updates.
+    /// Whether its updates are differentially private.
     pub fn is_private(&self) -> bool {
         self.privacy.is_some()
     }
 
-    /// From now on updates leave under these terms.
+    /// Applies these differential privacy settings to all later updates.
     pub fn keep_private(&mut self, privacy: Option<Privacy>) {
         self.privacy = privacy;
     }
 
-    /// Texts that are mapped and lie where their owner may change them: a cut one would end the process by a signal.
+    /// Watches memory-mapped files that their owner may change, since reading a truncated one would raise
+    /// SIGBUS.
     pub fn watch(&mut self, files: &[PathBuf]) {
         let length = |path: &PathBuf| Some((path.clone(), std::fs::metadata(path).ok()?.len()));
         self.watched = files.iter().filter_map(length).collect();
@@ -194,14 +196,14 @@ impl TrainerEngine {
         }
     }
 
-    /// Of texts so many windows that they take seconds; of tables all rows.
+    /// Limits the evaluation of a language model to a few seconds' worth of sequences; tables use all rows.
     fn some_windows(&self) -> Option<u64> {
         let language = self.trainer.engine().shape().language()?;
         let each = (language.family.parameter_count() * language.window) as u64;
         Some((EVALUATED / each).max(1))
     }
 
-    /// Rows of a table that are for training; of texts their samples.
+    /// The number of training rows of a table, or of samples of a text dataset.
     pub fn held_rows(&self) -> u64 {
         match self.trainer.data() {
             Data::Rows(table) => table.training_rows(),
@@ -209,12 +211,12 @@ impl TrainerEngine {
         }
     }
 
-    /// A fresh inner optimizer starts with small steps: a joiner's, or one after a card stopped.
+    /// Warms up a fresh inner optimizer, after joining or after the GPU was lost.
     pub fn ramp(&mut self, steps: u32) {
         self.trainer.engine_mut().set_ramp(steps);
     }
 
-    /// What a step came to. After a good one a graphics card may stop once more.
+    /// Converts a step's result. After a successful step, a lost GPU may be retried again.
     fn worked<T>(&mut self, done: Result<T, EngineError>) -> Result<T, EngineFailure> {
         let done = done.map_err(|error| self.failed(error))?;
         self.card_stopped = false;
@@ -233,19 +235,19 @@ impl TrainerEngine {
         }
     }
 
-    /// What the session is told. Where a graphics card stopped there is another engine already: on the card, if it came back, or on
-    /// the processor.
+    /// Converts an engine error for the session. A lost GPU engine is replaced first: on the GPU if it came
+    /// back, otherwise on the CPU.
     fn failed(&mut self, error: EngineError) -> EngineFailure {
         match error {
             EngineError::NonFinite(what) => EngineFailure::NotFinite(format!("the {what}")),
             EngineError::Gpu(GpuError::Lost { .. }) => {
                 let (shape, options) = (*self.trainer.engine().shape(), *self.trainer.engine().options());
-                // First the processor's, so that the old one leaves the card's memory.
+                // Switch to a CPU engine first, so that the old engine frees its GPU memory.
                 match Compute::cpu(self.compute.threads).engine(shape, options) {
                     Ok(engine) => self.trainer.set_engine(engine),
                     Err(error) => return EngineFailure::Other(error.to_string()),
                 }
-                // A card that stops twice without a good step in between would go on like that.
+                // A GPU that is lost twice without a successful step in between would keep failing.
                 if !std::mem::replace(&mut self.card_stopped, true)
                     && let Ok(engine) = self.compute.engine(shape, options)
                 {
@@ -277,10 +279,10 @@ impl From<StoreError> for EngineFailure {
     }
 }
 
-/// Tokens times parameters that a session evaluates on; `driftless eval` takes all.
+/// Evaluation budget during a session, in tokens times parameters; `driftless eval` has no limit.
 const EVALUATED: u64 = 1 << 40;
 
-/// Steps over which a fresh optimizer reaches its learning rate, where the session's does not warm up or a card stopped.
+/// Warm-up steps of a fresh optimizer, when the session's schedule has no warm-up or the GPU was lost.
 pub const RAMP: u32 = 20;
 
 #[cfg(test)]
@@ -294,7 +296,7 @@ mod tests {
     use driftless_protocol::method::one_byte::{Direction, Opening};
     use driftless_protocol::model::Model;
 
-    /// What a peer measures with its card has to be what the others take for it.
+    /// A GPU must generate exactly the perturbation that the other peers reconstruct.
     #[test]
     fn cards_make_the_directions_of_the_protocol() {
         let model = Shape::from(GptShape { layers: 1, heads: 1, width: 12, context: 5, vocabulary: 7 });

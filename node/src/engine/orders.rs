@@ -1,4 +1,4 @@
-//! The protocol's orders, carried out by the trainer.
+//! Implements the protocol's `worker::Engine` trait for the trainer.
 
 use std::ops::Range;
 
@@ -48,7 +48,8 @@ impl worker::Engine for TrainerEngine {
     fn loss_along(&mut self, samples: &Samples, by: &Perturbation<'_>) -> Result<f32, EngineFailure> {
         let all = 0..self.trainer.engine().parameter_count();
         let engine = match self.trainer.engine_mut() {
-            // The card makes the direction itself, where it goes along the engine's own order and 32 bits number its values.
+            // The GPU generates the perturbation itself if it covers all parameters in engine order and
+            // 32-bit indices suffice.
             Engine::Gpu(engine) if all.end < 1 << 31 && *by.ranges == [all] => engine,
             _ => return worker::perturbed_loss(self, samples, by),
         };

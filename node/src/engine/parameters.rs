@@ -1,4 +1,4 @@
-//! Parameters between the core's fragments and the engine's flat buffer.
+//! Converts parameters between the protocol's fragments and the engine's flat buffer.
 
 use std::ops::Range;
 
@@ -36,7 +36,7 @@ pub fn from_state(charter: &Charter, state: &State) -> Result<Vec<f32>, LayoutEr
     Ok(flat)
 }
 
-/// A flat buffer, fragment by fragment.
+/// Splits a flat buffer into fragments.
 pub fn to_fragments(charter: &Charter, flat: &[f32]) -> Result<Vec<Vec<f32>>, LayoutError> {
     let (fragments, length) = ranges(charter)?;
     if flat.len() != length {

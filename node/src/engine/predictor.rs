@@ -1,4 +1,4 @@
-//! A session's model of tables, ready to tell rows apart.
+//! Inference with a session's tabular model.
 
 use driftless_compute::{CpuEngine, EngineError, Shape, Tensor};
 use driftless_protocol::agreed::manifest::{Schema, Target};
@@ -6,24 +6,24 @@ use driftless_tables::Layer;
 
 use super::quality::{Classes, Quality, Values};
 
-/// The newest outer parameters of a session whose columns are described.
+/// The latest model of a session that has a table schema.
 pub struct Predictor {
     engine: CpuEngine,
     schema: Schema,
 }
 
 impl Predictor {
-    /// With an engine that holds the parameters.
+    /// Wraps an engine that holds the parameters.
     pub fn new(engine: CpuEngine, schema: &Schema) -> Predictor {
         Predictor { engine, schema: schema.clone() }
     }
 
-    /// What the columns are.
+    /// The table schema.
     pub fn schema(&self) -> &Schema {
         &self.schema
     }
 
-    /// What the model gives for each row: a probability for each class, or a value.
+    /// Predicts each row: a probability for each class, or a value.
     pub fn tell(&mut self, features: &[f32]) -> Result<Vec<f32>, EngineError> {
         let mut given = self.engine.predict(features)?;
         match &self.schema.label.holds {
@@ -33,13 +33,13 @@ impl Predictor {
         Ok(given)
     }
 
-    /// How well it does on rows whose labels are as engines take them.
+    /// Computes metrics on rows whose labels are in the engine's encoding.
     pub fn judge(&mut self, features: &[f32], labels: &[u32]) -> Result<Quality, EngineError> {
         let told = self.tell(features)?;
         Ok(self.quality(&told, labels))
     }
 
-    /// How well what it told fits the labels.
+    /// Computes metrics from predictions and labels.
     pub fn quality(&self, told: &[f32], labels: &[u32]) -> Quality {
         match &self.schema.label.holds {
             Target::Classes(names) => Quality::Classes(Classes::of(names, told, labels)),
@@ -50,7 +50,7 @@ impl Predictor {
         }
     }
 
-    /// The model's steps, for other programs.
+    /// The model's layers, for ONNX export.
     pub fn layers(&self) -> Vec<Layer> {
         let tensors = self.engine.tensors();
         let values = |tensor: &Tensor| self.engine.parameters()[tensor.range()].to_vec();

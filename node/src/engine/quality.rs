@@ -1,49 +1,49 @@
-//! How well a model of tables does on rows that it was not trained on.
+//! Evaluation metrics of tabular models: accuracy, AUC, recall, precision, R2, RMSE and MAE.
 
 use serde::Serialize;
 
-/// What a model makes of some rows.
+/// The metrics of a model on a set of rows.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum Quality {
-    /// It tells classes.
+    /// Classification metrics.
     Classes(Classes),
-    /// It tells values.
+    /// Regression metrics.
     Values(Values),
 }
 
-/// Of a model of classes.
+/// Classification metrics.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Classes {
-    /// Share of the rows whose class is told.
+    /// Share of the rows whose class is predicted correctly.
     pub accuracy: f64,
-    /// The mean of the classes' recall: what chance reaches does not depend on how frequent they are.
+    /// The mean recall over the classes, whose chance level does not depend on class frequencies.
     pub balanced_accuracy: f64,
-    /// The chance that a row of a class looks more like it than one of another class does: the mean over the classes.
+    /// Area under the ROC curve, one against the rest, averaged over the classes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auc: Option<f64>,
-    /// Each class.
+    /// Per-class metrics.
     pub classes: Vec<Class>,
-    /// Rows by class, columns by what was told.
+    /// The confusion matrix: rows are true classes, and columns are predicted classes.
     pub confusion: Vec<Vec<u64>>,
 }
 
-/// One class.
+/// The metrics of one class.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Class {
     /// Its name.
     pub name: String,
-    /// Rows of it.
+    /// Number of rows of this class.
     pub rows: u64,
-    /// Share of them that are told.
+    /// Share of its rows that are predicted correctly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recall: Option<f64>,
-    /// Share of the rows told to be of it that are.
+    /// Share of the rows predicted as this class that belong to it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub precision: Option<f64>,
 }
 
-/// Of a model of values.
+/// Regression metrics.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Values {
     /// Share of the variance that is explained.
@@ -55,7 +55,7 @@ pub struct Values {
 }
 
 impl Classes {
-    /// Of probabilities (rows, classes) and the classes that the rows are of.
+    /// Computes the metrics from probabilities of shape (rows, classes) and the true labels.
     pub fn of(names: &[String], probabilities: &[f32], labels: &[u32]) -> Classes {
         let count = names.len();
         let mut confusion = vec![vec![0; count]; count];
@@ -84,12 +84,12 @@ impl Classes {
     }
 }
 
-/// The place of the largest probability.
+/// The index of the largest probability (argmax).
 pub fn likeliest(row: &[f32]) -> usize {
     (1..row.len()).fold(0, |best, at| if row[at] > row[best] { at } else { best })
 }
 
-/// Mann and Whitney's share of pairs in order; equal ones count half.
+/// The AUC as the Mann-Whitney statistic; ties count half.
 fn auc(class: usize, count: usize, probabilities: &[f32], labels: &[u32]) -> Option<f64> {
     let mut rows: Vec<(f32, bool)> = probabilities
         .chunks(count)
@@ -113,7 +113,7 @@ fn auc(class: usize, count: usize, probabilities: &[f32], labels: &[u32]) -> Opt
 }
 
 impl Values {
-    /// Of what was told and what is true.
+    /// Computes the metrics from predicted and true values.
     pub fn of(told: &[f32], truth: &[f32]) -> Values {
         let count = truth.len().max(1) as f64;
         let mean = truth.iter().map(|value| f64::from(*value)).sum::<f64>() / count;
@@ -130,7 +130,7 @@ impl Values {
 }
 
 impl Quality {
-    /// As lines for a person.
+    /// The metrics as lines of text.
     pub fn lines(&self) -> Vec<String> {
         let share =
             |share: Option<f64>| share.map_or("     -".into(), |share| format!("{:5.1}%", 100.0 * share));

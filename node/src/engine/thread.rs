@@ -1,4 +1,4 @@
-//! The engine on a thread of its own: training never waits for the network, nor the network for it.
+//! Runs the engine on its own thread, so that training and networking never block each other.
 
 use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -13,16 +13,16 @@ use tokio::sync::mpsc;
 
 use crate::engine::TrainerEngine;
 
-/// What a step takes at least in this process: a demo's machines differ by it.
+/// Minimum duration of a step in this process, used to simulate slow machines.
 static LEAST_STEP: OnceLock<Duration> = OnceLock::new();
 
-/// Lets every step of this process take at least so long; the first word holds.
+/// Sets the minimum duration of a step; only the first call has an effect.
 pub(crate) fn slow_down(step: Duration) {
     LEAST_STEP.get_or_init(|| step);
 }
 
-/// Hands orders to the compute thread. A session gives one at a time; the thread ends when this
-/// is dropped and its last order is done.
+/// Sends commands to the compute thread, one at a time. The thread ends when this is dropped and its last
+/// command is done.
 pub struct ComputeWorker {
     orders: Option<SyncSender<Work>>,
     thread: Option<JoinHandle<()>>,
@@ -45,7 +45,7 @@ impl ComputeWorker {
         Ok(ComputeWorker { orders: Some(orders), thread })
     }
 
-    /// Gives an order. False if the thread is gone: it cannot be given any more.
+    /// Sends a command. Returns false if the thread has exited.
     pub fn order(&self, work: Work) -> bool {
         self.orders.as_ref().is_some_and(|orders| orders.try_send(work).is_ok())
     }

@@ -1,4 +1,4 @@
-//! The numbers that a session begins with: those that suit its model, and what its founder says otherwise.
+//! A new session's hyperparameters: the model's preset, with the creator's overrides applied.
 
 use driftless_compute::Shape;
 use driftless_compute::huggingface::Imported;
@@ -16,30 +16,30 @@ use super::terms::TermsError;
 pub struct Overrides {
     /// The method.
     pub method: Option<MethodName>,
-    /// H.
+    /// Local steps between two synchronizations (H).
     pub period: Option<u32>,
     /// The codec.
     pub codec: Option<Codec>,
-    /// Nobody trains on without the certificate that it waits for.
+    /// Peers do not train ahead while waiting for a certificate.
     pub strict: bool,
-    /// The learning rate's peak.
+    /// The peak learning rate.
     pub learning_rate: Option<f32>,
-    /// Samples of a step.
+    /// Batch size.
     pub batch: Option<u32>,
-    /// Tokens that the learning rate is planned for.
+    /// Length of the learning rate schedule, in tokens.
     pub budget_tokens: Option<u64>,
     /// EF21's step size.
     pub gamma: Option<f32>,
-    /// Members that there has to be room for.
+    /// The number of members that the method must support.
     pub members: Option<u32>,
     /// FedProx's mu.
     pub proximal: Option<f32>,
-    /// What becomes of updates: it may need another optimizer.
+    /// The aggregation rule, which may need another optimizer.
     pub combine: Option<Combine>,
 }
 
 impl Overrides {
-    /// The preset with these numbers; those that its method does not have are refused.
+    /// Applies the overrides, rejecting those that the method does not have.
     pub fn apply(&self, mut preset: Preset) -> Result<Preset, TermsError> {
         if let Some(name) = self.method {
             preset = preset.with_method(name);
@@ -97,7 +97,8 @@ impl Overrides {
     }
 }
 
-/// The preset for an imported model: the numbers of the smallest named model of its form at least as large.
+/// The preset for an imported model: that of the smallest named model of the same family that is at least as
+/// large.
 pub fn preset_for(imported: &Imported) -> Result<Preset, TermsError> {
     preset_of(&imported.shape)
 }

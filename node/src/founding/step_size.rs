@@ -1,7 +1,8 @@
-//! EF21's step size for a logistic regression, from the rows that it is trained on.
+//! Derives EF21's step size for logistic regression from the smoothness constants of the data.
 //!
-//! Peers are leased rows by chance: contiguous runs of the shuffled table, each as long as one gradient, stand for
-//! them. Other models have no known smoothness; their step sizes are presets, or the founder's.
+//! Peers get random rows, which are approximated by contiguous runs of the shuffled table, each as long as
+//! one gradient's batch. Other models have no known smoothness constant, so their step size is a preset or is
+//! set by the creator.
 
 use std::path::PathBuf;
 
@@ -12,11 +13,11 @@ use driftless_protocol::method::{Ef21, Method};
 
 use crate::engine::shape_of;
 
-/// A step with which EF21 provably descends, where `preset` is of EF21 and a logistic regression and its codec has
-/// a known contraction.
+/// A step size with which EF21 provably converges, if `preset` is EF21 on a logistic regression and its codec
+/// has a known contraction factor.
 ///
 /// # Errors
-/// What is wrong with a file.
+/// A file cannot be read.
 pub fn of_data(preset: &Preset, files: &[PathBuf]) -> Result<Option<f32>, DataError> {
     match (&preset.method, shape_of(&preset.model)) {
         (Method::Ef21(_), shape @ Shape::Logistic(_)) => {
@@ -33,7 +34,7 @@ pub fn of_rows(preset: &Preset, data: &Data) -> Option<f32> {
     let Shape::Logistic(logistic) = shape_of(&preset.model) else { return None };
     let alpha = method.codec.contraction()?;
     if table.shape().inputs != logistic.inputs {
-        // It is refused, with the reason, where the session is founded.
+        // The mismatch is reported when the session is created.
         return None;
     }
     let count = usize::try_from(table.samples()).unwrap_or(usize::MAX);

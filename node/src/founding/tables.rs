@@ -1,4 +1,5 @@
-//! Tables whose columns a session describes: which files are such, which model they get, and their rows as engines take them.
+//! Tabular data with a schema: recognizes table files, chooses their model and loads their rows for the
+//! engine.
 
 use std::path::PathBuf;
 
@@ -8,25 +9,25 @@ use driftless_tables::{Scaling, is_idx};
 
 pub use crate::engine::data::open_table as open;
 
-/// Hidden units, unless somebody says how many.
+/// Default number of hidden units.
 const HIDDEN: u32 = 32;
-/// What tables are called.
+/// File extensions of tables.
 const EXTENSIONS: [&str; 11] =
     ["csv", "tsv", "tab", "xlsx", "xlsm", "xls", "xlsb", "ods", "parquet", "svm", "libsvm"];
 
-/// A model of tables by the name that was typed; the table may say the sizes.
+/// A tabular model as named on the command line; missing sizes come from the table.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Wanted {
-    /// Hidden layers, each of so many units.
+    /// An MLP with this many hidden units.
     Mlp(u32),
-    /// None.
+    /// A linear model.
     Linear,
-    /// All sizes were typed.
+    /// A model with all sizes given.
     Whole(Model),
 }
 
 impl Wanted {
-    /// Reads a name; `None` if it is no model of tables.
+    /// Parses a model name; `None` if it is not a tabular model.
     pub fn named(name: &str) -> Option<Result<Wanted, ModelError>> {
         let (family, sizes) = name.split_once(':').unwrap_or((name, ""));
         match (family, sizes) {
@@ -38,7 +39,7 @@ impl Wanted {
         }
     }
 
-    /// Classes that were typed; 1 for a value.
+    /// The number of outputs, if given; 1 for regression.
     pub fn outputs(&self) -> Option<usize> {
         match self {
             Wanted::Whole(model) => model.row().map(|(_, outputs)| outputs as usize),
@@ -46,7 +47,7 @@ impl Wanted {
         }
     }
 
-    /// How its inputs are scaled: an image's alike, and around 0 only where the model has a bias.
+    /// How inputs are scaled: uniformly for images, and centred only if the model has a bias.
     pub fn scaling(&self) -> Scaling {
         match self {
             Wanted::Whole(Model::Cnn(_)) => Scaling::Alike,
@@ -75,7 +76,8 @@ impl Wanted {
     }
 }
 
-/// Whether files are tables whose columns can be described, as their names or the model say. IDX images have none.
+/// Whether the files are tables with a schema, judging by their names or the model. IDX images have no
+/// schema.
 pub fn are_described(paths: &[PathBuf], model: Option<&str>) -> bool {
     let Some(first) = paths.first() else { return false };
     let is_table = match model {
@@ -89,7 +91,7 @@ pub fn are_described(paths: &[PathBuf], model: Option<&str>) -> bool {
     is_table && !paths.iter().any(|path| is_idx(path))
 }
 
-/// The columns as lines for a person: what everybody in the session gets to know of them.
+/// The schema as lines of text.
 pub fn lines(schema: &Schema) -> Vec<String> {
     let width = schema.columns.iter().map(|column| column.name.chars().count()).max().unwrap_or(0);
     let width = width.max(schema.label.name.chars().count());

@@ -1,4 +1,4 @@
-//! Texts as people have them become plain ones before a session lists them.
+//! Converts text datasets in other formats to plain text before a session lists them.
 
 use std::path::{Path, PathBuf};
 
@@ -10,19 +10,20 @@ use driftless_tables::texts::{self, Forms};
 use super::terms;
 pub use crate::engine::data::load_tokenizer as tokenizer;
 
-/// What stands between texts where a model sees bytes.
+/// The document separator for byte-level models.
 const BETWEEN: &str = "\n\n";
 
-/// What a model says of the texts that it is trained on.
+/// The model's files that determine how text is formatted.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Reads<'a> {
-    /// Its tokenizer: its mark is between texts that stood apart.
+    /// Its tokenizer, whose end-of-text token separates documents.
     pub tokenizer: Option<&'a Path>,
-    /// What came with it, which may say how chats are written.
+    /// Its settings, which may contain a chat template.
     pub companions: Option<&'a Path>,
 }
 
-/// These files as plain texts, in `folder` where they are not. What a manifest has `listed` as it is stays so.
+/// Converts the files to plain text in `folder` where necessary. Files that a manifest has `listed` are used
+/// unchanged.
 pub fn plain(
     paths: &[PathBuf],
     listed: &[DataFile],

@@ -1,25 +1,25 @@
-//! Fine-tuning: terms for a model that was trained before, so that it keeps what it knows.
+//! Default hyperparameters for fine-tuning, chosen so that a pretrained model does not forget.
 
 use driftless_protocol::agreed::manifest::{Optimizer, Preset, Training};
 use driftless_protocol::method::{Method, MethodName};
 
 use super::terms::{Overrides, Terms, TermsError};
 
-/// How the peers train together unless the founder says otherwise: by AdamW, and plain means.
+/// The default method: AdamW as the inner optimizer, with plain averaging.
 pub const METHOD: MethodName = MethodName::StreamingDiLoCo;
-/// How often the learning rate's plan goes through the texts.
+/// Default length of the learning rate schedule, in epochs.
 pub const EPOCHS: u32 = 1;
 
-/// The rate at which models of Hugging Face are usually tuned.
+/// The usual learning rate for full fine-tuning of Hugging Face models.
 const LEARNING_RATE: f32 = 5e-5;
-/// The same of adapters, which begin as nothing.
+/// The usual learning rate for LoRA adapters.
 const ADAPTERS_RATE: f32 = 2e-4;
-/// Samples of a step, at most: few texts are to be more than a few steps.
+/// Maximum batch size, so that a small dataset still gives enough steps.
 const BATCH: u32 = 8;
-/// Exchanges in a plan, at least: few texts are a few steps.
+/// Minimum number of synchronizations in a schedule, even for a small dataset.
 const EXCHANGES: u64 = 20;
 
-/// The same with small steps. An outer momentum would make them ten times as long.
+/// Adapts a preset to fine-tuning. Outer momentum is off, since it would make the steps ten times as large.
 #[must_use]
 pub fn preset(mut preset: Preset) -> Preset {
     let has_adapters = preset.model.language().is_some_and(|model| model.adapters.is_some());
@@ -38,8 +38,8 @@ pub fn preset(mut preset: Preset) -> Preset {
     preset
 }
 
-/// What a founder wishes of such a preset. A method's rates for training from nothing are not taken; Muon's steps are as long as
-/// AdamW's at the same rate, so both have one.
+/// Applies the creator's overrides, ignoring the method's learning rates for training from scratch. Muon's
+/// steps are as large as AdamW's at the same learning rate, so both use one value.
 pub fn apply(wished: Overrides, preset: Preset) -> Result<Preset, TermsError> {
     let rate = wished.learning_rate.unwrap_or(preset.training.learning_rate);
     let mut preset = wished.apply(preset)?;
@@ -50,7 +50,7 @@ pub fn apply(wished: Overrides, preset: Preset) -> Result<Preset, TermsError> {
     Ok(preset)
 }
 
-/// Exchanges as often as so many tokens of all `peers` need it.
+/// Chooses H so that training on `tokens` with this many `peers` has enough synchronizations.
 pub fn set_period(terms: &mut Terms, tokens: u64, peers: u32) {
     let Preset { model, method, training } = &mut terms.preset;
     let per_step = u64::from(training.batch) * u64::from(model.context()) * u64::from(peers);

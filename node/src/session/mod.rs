@@ -1,4 +1,5 @@
-//! Sessions that run: a `node` has identity and sockets, a `driver` for each session connects the protocol with them.
+//! Runs sessions: a `node` owns the identity and sockets, and a `driver` per session connects the protocol to
+//! them.
 
 pub mod driver;
 pub mod node;

@@ -1,4 +1,4 @@
-//! Caps that leave a peer less than the slowest line that a session can wait for.
+//! Detects bandwidth limits that are below a session's minimum.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use driftless_protocol::agreed::manifest::Manifest;
 
 use crate::bandwidth::{Caps, Rate};
 
-/// A cap below the manifest's `slowest_link`: whoever has it would hold everybody up.
+/// A bandwidth limit below the manifest's `slowest_link`, with which this peer would delay all others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SlowLine {
     /// `--up` or `--down`.
@@ -16,7 +16,7 @@ pub struct SlowLine {
 }
 
 impl SlowLine {
-    /// The lower of the caps, if it is too low.
+    /// The lower of the two limits, if it is too low.
     pub fn of(manifest: &Manifest, caps: Caps) -> Option<SlowLine> {
         let slowest = Rate::bytes_per_second(manifest.slowest_link);
         let capped = [("--up", caps.up), ("--down", caps.down)].into_iter();

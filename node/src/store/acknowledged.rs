@@ -1,8 +1,8 @@
-//! The height record: what this peer relies on having.
+//! The durability record: how much of the chain and the journal is known to be on disk.
 //!
-//! Two slots in one file, written in turn after the bytes they speak of are durable. With it a
-//! record that was being written when the power went can be told from one that was lost or
-//! damaged later: the first is cut and fetched again, the second is an error.
+//! The file has two slots, written alternately after the data they describe is durable. This distinguishes a
+//! record that was being written during a power cut, which is removed and fetched again, from one that was
+//! lost or damaged later, which is an error.
 //!
 //! | slot at 0 and 4096 | |
 //! |---|---|
@@ -37,7 +37,7 @@ pub(super) struct Mark {
     pub batch: u64,
 }
 
-/// The open height record.
+/// The open durability record.
 #[derive(Debug)]
 pub(super) struct Acknowledged {
     disk: Arc<Disk>,
@@ -78,7 +78,7 @@ impl Acknowledged {
         self.mark
     }
 
-    /// Writes down that `mark` is durable. On failure the mark before holds on.
+    /// Records that `mark` is durable. On failure the previous mark stays valid.
     pub(super) fn write(&mut self, mark: Mark) -> Result<(), StoreError> {
         let written = self.written + 1;
         let offset = (written % 2) * STRIDE as u64;
@@ -95,7 +95,7 @@ pub(super) fn read_mark(folder: &Path, session: Hash) -> Result<Option<Mark>, St
     Ok(read(&path_in(folder), session)?.map(|(_, mark)| mark))
 }
 
-/// Whether there is a height record in a database folder.
+/// Whether a database folder has a durability record.
 pub(super) fn is_there(folder: &Path) -> Result<bool, StoreError> {
     let path = path_in(folder);
     path.try_exists().map_err(|error| StoreError::io(&path, error))

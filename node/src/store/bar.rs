@@ -1,4 +1,4 @@
-//! Why this key signs nothing in a session: the file `barred` beside the manifest, or none.
+//! Stores why this key must not sign in a session, in the file `barred` beside the manifest.
 
 use std::path::{Path, PathBuf};
 
@@ -8,14 +8,14 @@ use driftless_protocol::session::event::Bar;
 use super::disk::Disk;
 use super::error::StoreError;
 
-/// Bytes of the longest file.
+/// Maximum size of the file in bytes.
 const LONGEST: usize = 16 << 10;
 
 fn path_in(session: &Path) -> PathBuf {
     session.join("barred")
 }
 
-/// Writes it down, or forgets it.
+/// Writes or removes the file.
 pub(super) fn store(disk: &Disk, session: &Path, bar: Option<&Bar>) -> Result<(), StoreError> {
     let path = path_in(session);
     match bar {

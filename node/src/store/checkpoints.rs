@@ -1,4 +1,4 @@
-//! Local checkpoints: `checkpoints/NNNNNNNN.checkpoint`, numbered as they come; two are kept.
+//! Stores the two latest local checkpoints, as sequentially numbered files `checkpoints/NNNNNNNN.checkpoint`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl Checkpoints {
         Ok((Checkpoints { disk, folder, session, next }, newest))
     }
 
-    /// Stores a checkpoint durably; then older ones go.
+    /// Stores a checkpoint durably, then deletes older ones.
     pub(super) fn store(&mut self, checkpoint: &Checkpoint) -> Result<(), StoreError> {
         let path = numbered_path(&self.folder, self.next, SUFFIX);
         let Checkpoint { height, bytes } = checkpoint;

@@ -1,4 +1,5 @@
-//! The few ways in which the store touches a disk, each counted, each failing with the file's name.
+//! The store's disk primitives: writes, fsyncs and atomic replacement. Each is metered, and each error names
+//! its file.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -9,7 +10,7 @@ use super::error::StoreError;
 use crate::blobs::BlobStore;
 use crate::disk_use::DiskMeter;
 
-/// Counts barriers and bytes; in tests it also fails where it is told to.
+/// Counts fsyncs and bytes; in tests it also injects failures.
 #[derive(Debug, Default)]
 pub(super) struct Disk {
     pub(super) meter: DiskMeter,
@@ -46,8 +47,7 @@ impl Disk {
         synced.map_err(|error| StoreError::io(folder, error))
     }
 
-    /// Puts a file with these parts, one after another, in the place of `path`: the whole old
-    /// file or the whole new one is there at any instant.
+    /// Atomically replaces `path` with the concatenation of these parts.
     pub(super) fn replace(&self, path: &Path, parts: &[&[u8]]) -> Result<(), StoreError> {
         self.replace_by(path, |file| parts.iter().try_for_each(|part| file.put(part)))
     }
@@ -111,7 +111,7 @@ pub(super) struct NewFile<'a> {
 }
 
 impl NewFile<'_> {
-    /// Puts bytes behind those before.
+    /// Appends bytes.
     pub(super) fn put(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         self.disk.write_at(self.file, self.path, bytes, self.length)?;
         self.length += bytes.len() as u64;
@@ -128,13 +128,13 @@ pub(super) fn make_folder(path: &Path) -> Result<(), StoreError> {
     missing.iter().filter_map(|folder| folder.parent()).try_for_each(|above| sync_above(&disk, above))
 }
 
-/// Makes the names in a folder durable that is not ours alone.
+/// Syncs a parent folder, which may not belong to us.
 pub(super) fn sync_above(disk: &Disk, folder: &Path) -> Result<(), StoreError> {
     use io::ErrorKind::{InvalidInput, PermissionDenied};
     let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
     match disk.sync_folder(folder) {
-        // One that may be written but not listed, or whose file system knows no such barrier, cannot
-        // be synced; the user chose it.
+        // A folder that is writable but not readable, or whose file system lacks this operation, cannot be
+        // synced; the user chose it.
         Err(StoreError::Io { source, .. }) if matches!(source.kind(), PermissionDenied | InvalidInput) => {
             Ok(())
         }

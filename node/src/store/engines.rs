@@ -1,7 +1,8 @@
-//! The engine's part of a large checkpoint: `checkpoints/NNNNNNNN.engine`, beside the checkpoint of that number. It goes to the
-//! disk from where it lies, so that nobody holds model and optimizer twice.
+//! Stores the engine's part of a large checkpoint in `checkpoints/NNNNNNNN.engine`. It is streamed to disk,
+//! so that the model and optimizer state are never held in memory twice.
 //!
-//! It has its own hash. Of two that were written for one number, which takes a crash in between, the later is there.
+//! The contents carry their own hash. If a crash causes two files to be written for one number, the later one
+//! is kept.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,10 +12,10 @@ use super::error::StoreError;
 use super::{checkpoints, plain};
 
 pub(super) const SUFFIX: &str = "engine";
-/// Stands in a checkpoint in the engine's place, the file's number behind it.
+/// The marker that replaces the engine's bytes in a checkpoint; the file's number follows it.
 const REFERENCE: [u8; 8] = *b"drftfile";
 
-/// Writes and reads them.
+/// Writes and reads engine files.
 #[derive(Debug, Clone)]
 pub struct EngineFiles {
     disk: Arc<Disk>,
@@ -26,10 +27,11 @@ impl EngineFiles {
         EngineFiles { disk, folder }
     }
 
-    /// Writes what `save` gives away, part after part, for the next checkpoint; returns what stands for it there.
+    /// Writes the parts that `save` produces for the next checkpoint, and returns the reference to store in
+    /// it.
     ///
     /// # Errors
-    /// The disk.
+    /// The file cannot be written.
     pub fn write(&self, save: impl FnOnce(&mut dyn FnMut(&[u8]))) -> Result<Vec<u8>, StoreError> {
         let number = checkpoints::next(&self.folder)?;
         self.disk.replace_by(&self.path(number), |file| {
@@ -64,7 +66,7 @@ impl EngineFiles {
     }
 }
 
-/// Deletes those of checkpoints before `from`.
+/// Deletes the engine files of checkpoints before `from`.
 pub(super) fn remove_before(disk: &Disk, folder: &Path, from: u64) -> Result<(), StoreError> {
     let old = numbered(folder, SUFFIX)?.into_iter().filter(|(number, _)| *number < from);
     old.into_iter().try_for_each(|(_, path)| disk.remove(&path))

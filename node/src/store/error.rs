@@ -1,4 +1,4 @@
-//! Why the store could not do what it was asked.
+//! The store's errors and warnings.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -50,7 +50,7 @@ pub enum StoreError {
     Manifest {
         /// The manifest's file.
         file: PathBuf,
-        /// What is wrong with it.
+        /// The underlying error.
         source: ManifestError,
     },
     /// A session's manifest and the charter it is to be opened with are not the same session's.
@@ -80,7 +80,7 @@ pub enum StoreError {
         offset: u64,
         /// The height that it belongs to, where it belongs to one.
         height: Option<Height>,
-        /// What does not fit.
+        /// What is wrong.
         reason: String,
     },
     /// A blob or page does not hash to its name.
@@ -235,7 +235,7 @@ impl From<BlobError> for StoreError {
     }
 }
 
-/// Something the store got over when it was opened, for logs and people.
+/// A problem that the store recovered from when it was opened.
 #[derive(Debug, thiserror::Error)]
 pub enum Warning {
     /// The tail of the chain was being written when the process died; it will be fetched again.

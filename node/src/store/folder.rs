@@ -1,12 +1,12 @@
-//! The data folder: where everything of one peer lies.
+//! The layout of a peer's data folder.
 //!
 //! ```text
 //! DIR/identity              32-byte seed, mode 0600
-//! DIR/lock                  holds the pid of the process that works here
-//! DIR/node.sock             local socket; where its path is too long, DIR/socket names another
+//! DIR/lock                  holds the pid of the process that uses the folder
+//! DIR/node.sock             local socket; if its path is too long, DIR/socket names another
 //! DIR/config.toml
-//! DIR/port                  where the node listens, unless it is told
-//! DIR/tiles.json            which tiles this machine's graphics cards are fastest with
+//! DIR/port                  the default listen port
+//! DIR/tiles.json            the autotuned tile sizes of this machine's GPUs
 //! DIR/sessions/<16 hex>/    manifest chain/ pages/ blobs/ checkpoints/ db/ log/
 //! ```
 
@@ -90,7 +90,7 @@ impl Folder {
         }
     }
 
-    /// The peer's identity; drawn from the operating system's randomness the first time.
+    /// The peer's identity, generated from the operating system's randomness on first use.
     ///
     /// Call it under the folder's lock.
     pub fn identity_or_new(&self) -> Result<Signer, StoreError> {
@@ -104,7 +104,7 @@ impl Folder {
         Ok(Signer::from_seed(seed))
     }
 
-    /// The port that a node of this folder listens on unless it is told; drawn at its first start.
+    /// The folder's default listen port, chosen at the node's first start.
     pub fn port(&self) -> Result<Option<u16>, StoreError> {
         let path = self.path.join("port");
         match fs::read_to_string(&path) {
@@ -133,8 +133,7 @@ impl Folder {
         SessionFolder { path: self.path.join("sessions").join(prefix_of(session)) }
     }
 
-    /// All sessions of this folder, by name. A founding or joining that never got as far as a
-    /// manifest is not listed.
+    /// All sessions of this folder, by name. A session whose manifest was never written is not listed.
     pub fn sessions(&self) -> Result<Vec<SessionFolder>, StoreError> {
         let folder = self.path.join("sessions");
         let failed = |error| StoreError::io(&folder, error);
@@ -153,8 +152,8 @@ impl Folder {
         Ok(sessions)
     }
 
-    /// Where a node of this folder shall listen for local commands. Where the natural place has
-    /// too long a path, a fresh name in the temporary folder is drawn and written to `DIR/socket`.
+    /// The path for a new local socket. If the usual path is too long, a random name in the temporary folder
+    /// is used and written to `DIR/socket`.
     pub fn new_socket(&self) -> Result<PathBuf, StoreError> {
         let natural = self.path.join("node.sock");
         let pointer = self.path.join("socket");
@@ -203,7 +202,7 @@ impl SessionFolder {
         &self.path
     }
 
-    /// Whether a session was founded or joined here.
+    /// Whether a session was created or joined here.
     pub fn exists(&self) -> bool {
         self.manifest_path().is_file()
     }
@@ -230,7 +229,7 @@ impl SessionFolder {
             result => result.map_err(|error| StoreError::io(&path, error))?,
         };
         let mut bytes = Vec::new();
-        // One byte more than allowed tells a file that is too long.
+        // Read one byte more than allowed, to detect a file that is too long.
         let most = Manifest::MAX_BYTES as u64 + 1;
         file.take(most).read_to_end(&mut bytes).map_err(|error| StoreError::io(&path, error))?;
         let manifest = SignedManifest::from_bytes(&bytes)
@@ -285,21 +284,21 @@ impl SessionFolder {
         self.path.join("log")
     }
 
-    /// Puts a small file beside the store's own: the whole of it is there at any instant, or nothing.
+    /// Atomically writes a small file into the session's folder.
     pub fn put(&self, name: &str, bytes: &[u8]) -> Result<(), StoreError> {
         Disk::default().replace(&self.path.join(name), &[bytes])
     }
 
-    /// Makes the folders below; every name in them, and theirs, is durable when this returns.
+    /// Creates the subfolders, and syncs them and their parents.
     ///
-    /// A process that was killed may have left names behind it that nobody waited for. The next one
-    /// finds them and relies on them, so it must not lose them when the power goes.
+    /// A killed process may have left directory entries that were never synced. The next process relies on
+    /// them, so they must survive a power cut.
     pub(super) fn make(&self, disk: &Disk) -> Result<(), StoreError> {
         let folders = [self.chain(), self.pages(), self.blobs(), self.checkpoints(), self.db(), self.log()];
         let new = !self.chain().is_dir();
         folders.iter().try_for_each(|folder| make_folder(folder))?;
         if new {
-            // Whoever made the data folder may let others into it.
+            // The data folder may be readable by other users.
             let private = fs::Permissions::from_mode(0o700);
             fs::set_permissions(&self.path, private).map_err(|error| StoreError::io(&self.path, error))?;
         }

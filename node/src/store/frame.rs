@@ -1,4 +1,4 @@
-//! Files under the header of `driftless_protocol::agreed::archive`: no byte of them goes unchecked.
+//! Reads and writes files with the checksummed header of `driftless_protocol::agreed::archive`.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -34,7 +34,7 @@ pub(super) fn verify(path: &Path, header: &[u8; HEADER], body: &[u8]) -> Result<
     }
 }
 
-/// Writes a whole file durably in the place of `path`.
+/// Atomically and durably replaces the file at `path`.
 pub(super) fn write(
     disk: &Disk,
     path: &Path,

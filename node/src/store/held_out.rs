@@ -1,4 +1,4 @@
-//! How the model does on the rows that each house holds back, as the houses told: a file in the session's folder.
+//! Stores the validation metrics that each site reports, in a file in the session's folder.
 
 use std::collections::BTreeMap;
 
@@ -9,32 +9,32 @@ use crate::store::{SessionFolder, StoreError};
 
 const FILE: &str = "held-out.json";
 
-/// One house's word.
+/// The validation metrics of one site.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Figures {
     /// The model's height.
     pub height: u64,
-    /// Nats per row, or the mean squared error in deviations of the label.
+    /// Nats per row, or the mean squared error in units of the label's standard deviation.
     pub loss: f64,
-    /// Share of the rows whose class is told, where there are classes.
+    /// Accuracy, for classification.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accuracy: Option<f64>,
 }
 
 impl Figures {
-    /// Which of two models does better, in a number that grows with it.
+    /// A score for comparing sites; higher is better.
     fn good(&self) -> f64 {
         self.accuracy.unwrap_or(-self.loss)
     }
 }
 
-/// The last word of each house. A damaged file is as good as none: houses tell again.
+/// The latest metrics of each site. A damaged file is ignored, since sites report again.
 pub fn all(folder: &SessionFolder) -> BTreeMap<PeerKey, Figures> {
     let bytes = std::fs::read(folder.path().join(FILE)).unwrap_or_default();
     serde_json::from_slice(&bytes).unwrap_or_default()
 }
 
-/// Keeps a house's word in the place of its last one.
+/// Replaces a site's metrics.
 ///
 /// # Errors
 /// The file cannot be written.
@@ -44,7 +44,7 @@ pub fn keep(folder: &SessionFolder, member: PeerKey, figures: Figures) -> Result
     folder.put(FILE, &serde_json::to_vec(&known).unwrap_or_default())
 }
 
-/// All houses in a sentence: the mean, and the one for which the model does worst.
+/// Summarizes all sites in one sentence: the mean, and the worst site.
 pub fn sum<'a>(all: impl Iterator<Item = (&'a PeerKey, &'a Figures)>) -> Option<String> {
     let all: Vec<(&PeerKey, &Figures)> = all.collect();
     let (house, worst) = all.iter().min_by(|one, other| one.1.good().total_cmp(&other.1.good()))?;

@@ -1,4 +1,4 @@
-//! One process per data folder.
+//! The lock file that allows only one process per data folder.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Read, Seek, Write};
@@ -27,7 +27,7 @@ impl FolderLock {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 let mut text = String::new();
-                // Who it is only helps the reader of the message.
+                // The pid is only for the error message.
                 let _ = (&mut file).take(32).read_to_string(&mut text);
                 return Err(StoreError::Locked { folder: folder.to_owned(), pid: text.trim().parse().ok() });
             }
@@ -40,7 +40,7 @@ impl FolderLock {
     }
 }
 
-/// `driftless verify` looks at the lock for an instant, to tell whether a node is running.
+/// Retries briefly, because `driftless verify` takes the lock for an instant to detect a running node.
 fn lock(file: &File) -> Result<(), TryLockError> {
     for _ in 0..20 {
         match file.try_lock() {

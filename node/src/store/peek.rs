@@ -1,4 +1,4 @@
-//! Snapshots by reading files only: nothing is tidied up, so it is safe beside a node.
+//! Read-only access to snapshots, which is safe while a node is running.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,12 +1,12 @@
-//! Opening files that a stranger may have put there.
+//! Safely opens files in a folder that may come from an untrusted source.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Opens a file for reading. A pipe, which would wait for whoever writes into it, and a device, which
-/// may have no end, are refused.
+/// Opens a regular file for reading. Pipes, which could block, and devices, which may be endless, are
+/// refused.
 pub(crate) fn open(path: &Path) -> io::Result<File> {
     let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
     match file.metadata()?.is_file() {

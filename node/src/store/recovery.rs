@@ -1,4 +1,4 @@
-//! From the files of a session to what its driver starts with.
+//! Crash recovery: opens and checks a session's files, and returns what its driver starts with.
 
 use std::sync::{Arc, Mutex};
 
@@ -69,7 +69,7 @@ pub(super) fn recover(
             replay.take(found)
         },
     )?;
-    // What the chain has not either is gone.
+    // A damaged file whose block is not in the chain either cannot be repaired.
     if let Some((_, error)) = damaged.pop_first() {
         return Err(error);
     }

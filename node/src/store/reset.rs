@@ -1,4 +1,4 @@
-//! The founder's last word for a new committee: the file `reset` beside the manifest, or none.
+//! Stores the creator's latest committee reset, in the file `reset` beside the manifest.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ use super::error::StoreError;
 use super::folder::SessionFolder;
 use super::frame;
 
-/// Bytes of the longest one: 16 seats.
+/// Maximum size of the file, enough for 16 voters.
 const LONGEST: usize = 4 << 10;
 
 fn path_in(session: &Path) -> PathBuf {

@@ -1,5 +1,5 @@
-//! Blocks that changed the seats, `chain/NNNNNNNN.seats`: whoever has them knows who signed at every
-//! height, also where a snapshot was taken over the blocks between, and leads others there.
+//! Stores the blocks that changed the voters, `chain/NNNNNNNN.seats`. They establish the voters at every
+//! height, even across gaps in the chain, and are served to joining peers.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use super::frame;
 
 const SUFFIX: &str = "seats";
 
-/// All of a session's, in memory too: there are few.
+/// All such blocks of a session. They are few, so they are also kept in memory.
 #[derive(Debug, Clone)]
 pub(super) struct Seatings {
     disk: Arc<Disk>,
@@ -30,8 +30,8 @@ pub(super) struct Seatings {
 }
 
 impl Seatings {
-    /// Reads the files in a session's `chain/`. A damaged one is handed over: the chain may have its
-    /// block.
+    /// Reads the files in a session's `chain/`. Damaged ones are returned separately, since the chain may
+    /// contain their blocks.
     pub(super) fn open(
         disk: Arc<Disk>,
         folder: &Path,
@@ -71,7 +71,7 @@ impl Seatings {
         })
     }
 
-    /// Who signed at every height, as far as these lead.
+    /// The voters at every height, as far as these blocks go.
     pub(super) fn committees(&self, charter: &Charter) -> Committees {
         let mut committees = Committees::founding(charter);
         self.read_map(|blocks| {
@@ -85,7 +85,7 @@ impl Seatings {
     }
 }
 
-/// Who signed at every height of a session's folder, by reading files only.
+/// Reads the voters at every height from a session's folder, without modifying it.
 pub fn read_committees(folder: &SessionFolder, charter: &Charter) -> Result<Committees, StoreError> {
     let chain = folder.chain();
     if !chain.is_dir() {

@@ -1,4 +1,4 @@
-//! The store of one session: what its driver writes down and what it answers others with.
+//! The store of one session: persists the driver's records and serves them to other peers.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -63,8 +63,8 @@ pub struct SessionStore {
 }
 
 impl SessionStore {
-    /// Makes the folder of a session that was founded or joined. Its manifest is written last:
-    /// only then is the session listed.
+    /// Creates the folder of a new or joined session. The manifest is written last, and only then is the
+    /// session listed.
     pub fn create(
         folder: &Folder,
         manifest: &SignedManifest,
@@ -94,7 +94,7 @@ impl SessionStore {
         recover(folder, &shape, options)
     }
 
-    /// What was got over when the store was opened.
+    /// The problems that the store recovered from when it was opened.
     pub fn warnings(&self) -> &[Warning] {
         &self.warnings
     }
@@ -109,7 +109,7 @@ impl SessionStore {
         self.chain.next() - 1
     }
 
-    /// What durability cost since the store was opened.
+    /// Disk usage since the store was opened.
     pub fn disk_use(&self) -> DiskUse {
         self.reader().disk_use()
     }
@@ -119,7 +119,7 @@ impl SessionStore {
         EngineFiles::new(self.disk.clone(), self.folder.checkpoints())
     }
 
-    /// A handle for whoever answers other peers; cheap to clone.
+    /// A read-only handle for serving other peers; cheap to clone.
     pub fn reader(&self) -> StoreReader {
         StoreReader {
             disk: self.disk.clone(),
@@ -131,12 +131,11 @@ impl SessionStore {
         }
     }
 
-    /// Writes a record down. With `sync` it and every record before it are durable when this
-    /// returns; without, logged inputs and signatures may wait for the next that asks. Blobs,
-    /// blocks, snapshots and checkpoints are always durable at once.
+    /// Persists a record. With `sync`, it and all earlier records are durable on return; without, logged
+    /// inputs and signatures may be buffered until the next sync. Blobs, blocks, snapshots and checkpoints
+    /// are always durable immediately.
     ///
-    /// After an error the record is not written, as far as anybody may rely on it; when there is
-    /// space again, the same record may be persisted again.
+    /// After an error the record must be treated as unwritten. It may be persisted again once there is space.
     pub fn persist(&mut self, record: &Record, sync: bool) -> Result<(), StoreError> {
         match record {
             Record::Signed(signed) => {
@@ -179,7 +178,7 @@ impl SessionStore {
         self.options.keep_history
     }
 
-    /// Deletes blobs that nobody needs any more, unless the history is kept.
+    /// Deletes these blobs, unless the history is kept.
     pub fn forget(&self, roots: &[Hash]) -> Result<(), StoreError> {
         if self.options.keep_history {
             return Ok(());
@@ -217,7 +216,7 @@ impl SessionStore {
         blocks.iter().try_for_each(|block| self.seatings.keep(block))
     }
 
-    /// Who signed at every height.
+    /// The voters at every height.
     pub fn committees(&self, charter: &Charter) -> Committees {
         self.seatings.committees(charter)
     }
@@ -249,7 +248,7 @@ impl SessionStore {
         self.acknowledge()
     }
 
-    /// The barrier: buffered records become durable if somebody may wait for them.
+    /// The barrier: makes buffered records durable if a caller may be waiting for them.
     pub(super) fn settle(&mut self, sync: bool) -> Result<(), StoreError> {
         if (sync && self.journal.is_awaited()) || self.journal.is_large() {
             self.journal.sync()?;
@@ -264,7 +263,7 @@ impl SessionStore {
     }
 }
 
-/// Answers other peers from a session's files while its store goes on writing.
+/// Reads a session's files for other peers while its store keeps writing.
 #[derive(Debug, Clone)]
 pub struct StoreReader {
     disk: Arc<Disk>,
@@ -288,25 +287,25 @@ impl StoreReader {
         self.chain.read(from, max, max_bytes)
     }
 
-    /// What writing cost since the store was opened: its own files, blobs and pages.
+    /// Disk usage since the store was opened, including blobs and pages.
     pub fn disk_use(&self) -> DiskUse {
         self.disk.meter.total() + self.blobs.disk_use() + self.pages.disk_use()
     }
 
-    /// The newest snapshot, as a peer that joins and knows the seats up to `since` is told of it.
+    /// The newest snapshot, as offered to a joining peer that knows the voters up to `since`.
     pub fn snapshot_offer(&self, since: Height) -> Option<SnapshotOffer> {
         let offer = self.offer.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
         let seatings = self.seatings.between(since, offer.block.block.height);
         Some(SnapshotOffer { seatings, ..offer.as_ref().clone() })
     }
 
-    /// A blob's bytes, checked against its root. A damaged one goes, so that it can be fetched.
+    /// A blob's bytes, checked against its root. A damaged blob is deleted, so that it can be fetched again.
     pub fn blob(&self, root: &Hash) -> Result<Vec<u8>, StoreError> {
         read_or_discard(&self.blobs, root)
     }
 
-    /// A page's bytes, checked against its root; pages in transit lie among the blobs. A damaged
-    /// one goes, so that it can be fetched.
+    /// A page's bytes, checked against its root; downloaded pages are among the blobs. A damaged page is
+    /// deleted, so that it can be fetched again.
     pub fn page(&self, root: &Hash) -> Result<Vec<u8>, StoreError> {
         let store = if self.pages.contains(root) { &self.pages } else { &self.blobs };
         read_or_discard(store, root)
@@ -328,7 +327,7 @@ impl StoreReader {
     }
 }
 
-/// While a damaged file lies there, nobody asks for a whole one.
+/// Deletes a damaged file, since it would never be fetched again while it exists.
 fn read_or_discard(store: &BlobStore, root: &Hash) -> Result<Vec<u8>, StoreError> {
     let read = store.read(root);
     if let Err(error @ blobs::StoreError::Corrupt { .. }) = &read {
@@ -338,8 +337,8 @@ fn read_or_discard(store: &BlobStore, root: &Hash) -> Result<Vec<u8>, StoreError
     Ok(read?)
 }
 
-/// Removes the database that an interrupted founding left, which may be torn: nobody relied on it
-/// yet where the record of what is durable was not made either.
+/// Removes the possibly torn database of an interrupted creation. Without a durability record, nothing has
+/// relied on it.
 fn discard_unfounded(session: &SessionFolder) -> Result<(), StoreError> {
     let relied_on = acknowledged::is_there(&session.db())?;
     if relied_on { Ok(()) } else { journal::discard(&session.sled()) }

@@ -103,7 +103,7 @@ impl Snapshots {
                 match assemble(&path, &listing, shape, read) {
                     Ok(snapshot) => newest = Some(snapshot),
                     Err(error) => {
-                        // A damaged page goes, or the next snapshot would take it for its own.
+                        // Delete a damaged page, or the next snapshot would reuse it.
                         if let StoreError::CorruptBlob { root, .. } = &error {
                             snapshots.pages.remove(root)?;
                         }
@@ -126,7 +126,7 @@ impl Snapshots {
             match assemble(&path, listing, shape, |root| Ok(self.pages.read(root)?)) {
                 Ok(snapshot) => return Ok(Some(snapshot)),
                 Err(error) => {
-                    // A damaged page goes, or the next snapshot would take it for its own.
+                    // Delete a damaged page, or the next snapshot would reuse it.
                     if let StoreError::CorruptBlob { root, .. } = &error {
                         self.pages.remove(root)?;
                     }
@@ -138,7 +138,7 @@ impl Snapshots {
         Ok(None)
     }
 
-    /// The newest snapshot of a certified height, as others are told of it.
+    /// The newest snapshot of a certified height, as offered to other peers.
     pub(super) fn offer(&self) -> Option<SnapshotOffer> {
         let (_, listing) = self.kept.last()?;
         let Listing { block, control, pages } = listing.clone();
@@ -196,7 +196,7 @@ impl Snapshots {
         self.retain()
     }
 
-    /// Deletes all but the newest records, damaged ones included, then pages that nobody names.
+    /// Deletes all but the newest records, including damaged ones, and then unreferenced pages.
     fn retain(&mut self) -> Result<(), StoreError> {
         let old = self.kept.iter().filter(|(height, _)| *height < self.from).count();
         let surplus = self.kept.len().saturating_sub(KEPT).min(old);
@@ -224,7 +224,8 @@ impl Snapshots {
     }
 }
 
-/// The list of a snapshot that was being fetched. A damaged one is of no use, and another is soon here.
+/// The page list of an interrupted snapshot download. A damaged list is ignored, since a new offer soon
+/// arrives.
 fn read_offer(path: &Path, session: Hash) -> Result<Option<SnapshotOffer>, StoreError> {
     if !path.is_file() {
         return Ok(None);
@@ -286,7 +287,7 @@ pub(super) fn assemble(
     }
 }
 
-/// Damage is got over by taking something older; a failing disk is not.
+/// Damage can be survived by falling back to an older snapshot, but an I/O error cannot.
 fn unless_io(error: StoreError) -> Result<Box<StoreError>, StoreError> {
     match error {
         StoreError::Io { .. } | StoreError::Full { .. } => Err(error),

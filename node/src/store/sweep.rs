@@ -1,10 +1,9 @@
-//! Which files of `blobs/` nobody needs any more.
+//! Garbage collection of `blobs/`.
 //!
-//! A blob stays while one of these holds: the manifest names it; a block since the older of the two
-//! snapshots names it (with `keep_history` any block); a proposal of the running height names it;
-//! it is an own contribution to a slot that did not close, or an update that is not merged yet; it is a page of a snapshot that is being
-//! fetched; or it is young, and may be any of these
-//! soon. A page that was fetched goes once a snapshot has its own copy.
+//! A blob is kept if the manifest names it, if a block since the older of the two snapshots names it (any
+//! block with `keep_history`), or if a proposal of the current height names it. Also kept are this peer's
+//! contributions to open slots, updates that are not merged yet, pages of a snapshot download, and recent
+//! blobs that may soon be any of these. A downloaded page is deleted once a snapshot has its own copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +18,7 @@ use driftless_protocol::{Hash, PeerKey};
 use super::error::StoreError;
 use super::session::SessionStore;
 
-/// What is not certified yet and needed all the same.
+/// Blobs that are needed although no certified block names them yet.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     /// Own contributions by slot.
@@ -89,8 +88,8 @@ impl Pending {
 }
 
 impl SessionStore {
-    /// Deletes blobs that nobody needs, but none of `pinned` and none younger than `grace`.
-    /// Returns how many went.
+    /// Deletes unreferenced blobs, except those in `pinned` or younger than `grace`. Returns the number
+    /// deleted.
     pub fn sweep(&self, pinned: &BTreeSet<Hash>, grace: Duration) -> Result<usize, StoreError> {
         let mut gone = self.blobs.older_than(grace)?;
         gone.retain(|root| !self.pending.names(root));

@@ -1,7 +1,7 @@
-//! The session's store on a thread of its own, in the order of the session's outputs.
+//! Runs a session's store on its own thread, in the order of the session's outputs.
 //!
-//! A full disk holds up everything behind the record that does not fit; it is tried again until
-//! there is space, and [`StoreThread::trouble`] says so meanwhile.
+//! A full disk blocks all later records. The write is retried until there is space, and
+//! [`StoreThread::trouble`] reports the error in the meantime.
 
 use std::collections::BTreeSet;
 use std::thread::JoinHandle;
@@ -18,7 +18,7 @@ use crate::store::{SessionStore, StoreError};
 const QUEUE: usize = 256;
 /// A full disk is tried again after this long.
 const DISK_AGAIN: Duration = Duration::from_secs(1);
-/// So many attempts after blobs were swept up they are again.
+/// Number of retries between two garbage collections.
 const SWEPT_AGAIN: u32 = 60;
 
 enum Job {
@@ -28,7 +28,7 @@ enum Job {
     Reload(oneshot::Sender<Result<Recovered, StoreError>>),
 }
 
-/// Which blobs stay when others are swept up.
+/// Which blobs garbage collection must keep.
 #[derive(Debug, Clone)]
 pub struct Sweep {
     /// Blobs that the manifest names.
@@ -59,8 +59,8 @@ impl StoreThread {
         self.trouble.clone()
     }
 
-    /// Writes a record down; with `sync` it is durable when this returns. Without, it returns at
-    /// once, and what goes wrong is the result of the next record that is waited for.
+    /// Persists a record; with `sync` it is durable on return. Without, it returns immediately, and an error
+    /// is returned by the next synced record.
     pub fn persist(
         &self,
         record: Record,
@@ -92,7 +92,7 @@ impl StoreThread {
         }
     }
 
-    /// Deletes blobs, some time.
+    /// Schedules blobs for deletion.
     pub async fn forget(&self, roots: Vec<Hash>) {
         if let Some(jobs) = &self.jobs {
             let _ = jobs.send(Job::Forget(roots)).await;
@@ -118,7 +118,7 @@ struct Writer {
     sweep: Sweep,
     jobs: mpsc::Receiver<Job>,
     trouble: watch::Sender<Option<String>>,
-    /// What went wrong with a record that nobody waited for.
+    /// The error of an unsynced record, to be returned with the next one.
     failed: Option<StoreError>,
 }
 
@@ -163,7 +163,8 @@ impl Writer {
         }
     }
 
-    /// Until there is space, or the session is over. What nobody needs makes room as it grows old enough.
+    /// Retries until there is space or the session ends. Garbage collection frees space as blobs grow old
+    /// enough.
     fn insist<T>(
         &mut self,
         mut write: impl FnMut(&mut SessionStore) -> Result<T, StoreError>,
@@ -195,7 +196,7 @@ impl Writer {
         });
     }
 
-    /// A kept history is swept at the start only: it takes reading the whole chain.
+    /// Collects garbage. With a kept history this happens only at startup, because it reads the whole chain.
     fn sweep(&self) {
         if self.store.keeps_history() {
             return;

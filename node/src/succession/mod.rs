@@ -1,11 +1,11 @@
-//! Founding on a session: a new one goes on from the newest certified state of another one's folder.
+//! Creates a session that continues from the latest certified state of another session.
 //!
-//! It takes all arrays bit for bit, the terms of model, method, training and data, the order of samples
-//! from the first position that nobody was granted, and the count of tokens, so that the learning rate
-//! goes on where it stood. Members, leases, seats and heights begin anew, under a new session id.
+//! The new session inherits all arrays bit for bit, the model, method, training and data configuration, the
+//! dataset position after the last leased sample, and the token count, so the learning rate schedule
+//! continues. Members, leases, voters and heights start afresh under a new session id.
 //!
-//! Samples that were granted and not counted are left out until the next epoch. Inner optimizers are local and begin anew,
-//! and so do EF21's estimates: the members are others.
+//! Samples that were leased but not counted are skipped until the next epoch. Inner optimizers are local and
+//! start afresh, and so do EF21's estimates, because the members differ.
 
 use std::path::PathBuf;
 
@@ -28,22 +28,22 @@ use crate::offline::{Offline, OfflineError};
 use crate::store::SessionFolder;
 use crate::verify::{Problem, Step, verify};
 
-/// What a founder says of a session that goes on from another one's state.
+/// The creator's options for a session that continues from another.
 #[derive(Debug, Clone)]
 pub struct Wishes {
     /// The new session's name.
     pub name: String,
-    /// The model, where it was named: there is only one that is right.
+    /// The model, if one was given; it must be the parent's.
     pub model: Option<Model>,
-    /// Own copies of the texts.
+    /// Local copies of the dataset.
     pub data: Vec<PathBuf>,
-    /// An own copy of the tokenizer.
+    /// A local copy of the tokenizer.
     pub tokenizer: Option<PathBuf>,
-    /// What becomes of the updates of a slot, if not what became of them before.
+    /// The aggregation rule, if it differs from the parent's.
     pub combine: Option<Combine>,
-    /// For whom a slot waits, if not for whom it waited before.
+    /// The pacing, if it differs from the parent's.
     pub pacing: Option<Pacing>,
-    /// Numbers that are to be others from now on.
+    /// Hyperparameters to change.
     pub overrides: Overrides,
     /// Who votes.
     pub committee: Committee,
@@ -53,7 +53,7 @@ pub struct Wishes {
     pub stop_at: Option<u64>,
 }
 
-/// Why nothing is founded on a session.
+/// Why a session cannot be created from another.
 #[derive(Debug, thiserror::Error)]
 pub enum SuccessionError {
     /// Its state cannot be read.
@@ -65,32 +65,32 @@ pub enum SuccessionError {
          {problem}"
     )]
     Damaged {
-        /// What is wrong first.
+        /// The first problem.
         problem: Box<Problem>,
-        /// How much is wrong.
+        /// The number of problems.
         count: usize,
     },
     /// It has no block.
     #[error("session {} has no certified block yet, so there is no state to continue from", .0.short())]
     Nothing(Hash),
-    /// Another model.
+    /// A different model was given.
     #[error(
         "session {} trains a different model; omit --model to continue with its model, or omit --from to \
          start from scratch",
         .0.short()
     )]
     OtherModel(Hash),
-    /// Other texts.
+    /// A different dataset was given.
     #[error(
         "session {} trains on a different dataset; omit --data to continue with its dataset. To change the \
          dataset, run `driftless export` and pass the exported folder to `new --from` with --data",
         .0.short()
     )]
     OtherData(Hash),
-    /// Another tokenizer.
+    /// A different tokenizer was given.
     #[error("session {} uses a different tokenizer, or none; omit --tokenizer to continue with its own", .0.short())]
     OtherTokenizer(Hash),
-    /// It reached its end.
+    /// The parent has reached its token limit.
     #[error(
         "session {} has reached its limit of {stop_at} tokens ({tokens} counted); use --stop-at to set a \
          higher total for the new session",
@@ -101,10 +101,10 @@ pub enum SuccessionError {
         session: Hash,
         /// What it counted.
         tokens: u64,
-        /// Its end.
+        /// Its token limit.
         stop_at: u64,
     },
-    /// An end that is behind.
+    /// The new token limit has already been reached.
     #[error(
         "--stop-at {stop_at} must be greater than the {tokens} tokens that session {} has already counted, \
          because the new session continues that count",
@@ -115,7 +115,7 @@ pub enum SuccessionError {
         session: Hash,
         /// What it counted.
         tokens: u64,
-        /// The end that was typed.
+        /// The given limit.
         stop_at: u64,
     },
     /// A file, or randomness.
@@ -140,7 +140,7 @@ pub fn read_parent(folder: &SessionFolder, told: &mut dyn FnMut(Step)) -> Result
     }
 }
 
-/// Writes the manifest of a session that goes on from `parent` and signs it.
+/// Builds and signs the manifest of a session that continues from `parent`.
 pub fn found_on(parent: &Offline, wishes: &Wishes, founder: &Signer) -> Result<Founding, SuccessionError> {
     let session = parent.charter.session;
     let terms = &parent.charter.manifest;
@@ -181,7 +181,7 @@ pub fn found_on(parent: &Offline, wishes: &Wishes, founder: &Signer) -> Result<F
     Ok(Founding { manifest: SignedManifest::seal(Manifest { genesis, ..manifest }, founder)?, files })
 }
 
-/// Where the new session ends: where it is told to, else where the other one would have.
+/// The new session's token limit: the given one, or the parent's.
 fn stop_at(
     session: Hash,
     terms: &Manifest,
@@ -195,7 +195,7 @@ fn stop_at(
     }
 }
 
-/// The parent's files, as they lie in its folder or where the founder says.
+/// The parent's files, from its folder or from the given paths.
 fn files_of(parent: &Offline, wishes: &Wishes) -> Result<FoundingFiles, SuccessionError> {
     let session = parent.charter.session;
     let terms = &parent.charter.manifest;

@@ -1,4 +1,4 @@
-//! A steward's session, written down as a node does, and what is founded on its folder.
+//! Tests of creating sessions from the stored folder of a sole-voter session.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::store::{Folder, Options, SessionStore, plain};
 use crate::verify::FoundedOn;
 use crate::verify::tests::Run;
 
-/// Founds on it with nothing said but a name and a text.
+/// Options with only a name and a dataset.
 fn wishes() -> Wishes {
     let key = founder().key();
     Wishes {
@@ -43,7 +43,7 @@ fn found(run: &Run, wishes: &Wishes) -> Result<Founding, SuccessionError> {
     found_on(&parent_of(run)?, wishes, &founder())
 }
 
-/// The founded session's folder, beside its parent's unless `dir` is another.
+/// The new session's folder, beside its parent's unless `dir` differs.
 fn keep(founding: &Founding, dir: &Path) -> SessionFolder {
     let charter = Charter::new(founding.manifest.manifest().clone()).unwrap();
     let folder = Folder::create(dir).unwrap();
@@ -108,7 +108,7 @@ fn terms_are_the_parents_but_for_what_is_said() {
     assert_ne!(found(&run, &wishes()).unwrap().manifest.id(), found(&run, &wishes()).unwrap().manifest.id());
 }
 
-/// Its terms know no clip, which strangers' updates get elsewhere.
+/// These methods have no clipping, which other open sessions apply to updates.
 #[test]
 fn sessions_of_one_byte_per_sample_are_gone_on_from() {
     let run = Run::of(2);
@@ -137,7 +137,7 @@ fn what_contradicts_the_parent_is_refused() {
     refuse(Wishes { stop_at: Some(counted), ..wishes() }, "--stop-at");
     found(&run, &Wishes { stop_at: Some(counted + 1), model: Some(run.charter.manifest.model), ..wishes() })
         .unwrap();
-    // Its texts stay with who has them: they are not here.
+    // The parent's dataset is private, so it is not in the folder.
     refuse(Wishes { data: Vec::new(), ..wishes() }, "private");
 }
 

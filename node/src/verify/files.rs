@@ -1,5 +1,4 @@
-//! Every file of `pages/`, `blobs/` and `chain/`: what it is, and whether its bytes are what its name
-//! says.
+//! Verifies that every file in `pages/`, `blobs/` and `chain/` is expected and matches its hash.
 
 use std::fs;
 use std::io::{self, BufReader};
@@ -23,9 +22,9 @@ enum Kind {
     Blob(Hash),
     /// The inner nodes of a large blob's hash tree.
     Outboard(Hash),
-    /// Half-written or half-fetched: checked group by group when it goes on.
+    /// Partly written or downloaded; it is verified when the transfer resumes.
     Unfinished,
-    /// Read by somebody else here.
+    /// Verified by another part of this module.
     Record,
     Unknown,
 }
@@ -104,7 +103,7 @@ fn list(folder: &Path) -> Result<Vec<(PathBuf, u64)>, StoreError> {
 }
 
 fn check_file(path: &Path) -> Result<Option<Problem>, OfflineError> {
-    // Opening a pipe would wait for whoever writes into it.
+    // Opening a pipe would block.
     if fs::symlink_metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
         return Ok(Some(Problem::at(path, "not a regular file")));
     }

@@ -1,4 +1,4 @@
-//! The chain, block by block: links, certificates and the control page after each.
+//! Verifies the chain block by block: hash links, certificates and the control page after each block.
 
 use std::fs::TryLockError;
 use std::path::Path;
@@ -119,9 +119,8 @@ impl Walk<'_> {
         Followed { read, before, plan }
     }
 
-    /// A snapshot is of the chain's block, and its control page is the one that the blocks lead to.
-    /// Where blocks are missing because a snapshot was taken over them, the walk goes on from its
-    /// control page.
+    /// Checks that a snapshot matches the chain's block and control page. After a gap in the chain,
+    /// verification resumes from the snapshot's control page.
     fn compare_with_snapshot(&mut self, followed: &Followed, problems: &mut Vec<Problem>) {
         let block = &followed.read.block.block;
         // What is wrong with a snapshot by itself is found where all files are checked.
@@ -144,7 +143,7 @@ impl Walk<'_> {
     }
 }
 
-/// Who signed at every height; what is wrong with that is a problem.
+/// Reads the voters at every height, recording any damage as a problem.
 pub(super) fn committees(
     folder: &SessionFolder,
     charter: &Charter,

@@ -1,10 +1,10 @@
-//! Checks a whole run from the files of a session's folder, without trusting whoever wrote them.
+//! Verifies a whole run from the files of a session's folder, without trusting their author.
 //!
-//! It only reads, and may run beside a node. `follow` reads the chain: links,
-//! certificates, and the control page folded block by block, which covers members, leases, draws and
-//! statements. `files` checks every byte of pages and blobs. `replay` computes the states again from
-//! the kept blobs: then the signatures under contributions, weights and digests are checked as well.
-//! `parent` looks up where a session that was founded on another one's state comes from.
+//! It only reads, and may run beside a node. `follow` checks the chain: links, certificates, and the control
+//! page after each block, which covers members, leases, contributor selection and statements. `files` checks
+//! every byte of pages and blobs. `replay` recomputes the states from the stored blobs, which also checks the
+//! signatures of contributions, their weights and the digests. `parent` checks the state that the session was
+//! created from.
 
 mod files;
 mod follow;
@@ -32,7 +32,7 @@ const MAX_PROBLEMS: usize = 100;
 /// How often files may vanish under the reader because a running node tidied up.
 const TRIES: usize = 3;
 
-/// Something that is not as it must be.
+/// A problem found by verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// The file.
@@ -45,29 +45,29 @@ pub struct Problem {
     pub reason: String,
 }
 
-/// What was found.
+/// The result of verification.
 #[derive(Debug, Clone, Default)]
 pub struct Verified {
     /// The session: the hash of its manifest, which is what an invitation names.
     pub session: Hash,
     /// Its name.
     pub name: String,
-    /// The session that it was founded on.
+    /// The parent session, if it has one.
     pub founded_on: Option<FoundedOn>,
     /// Who votes.
     pub voters: Vec<PeerKey>,
     /// The first height whose block is here.
     pub first: Height,
-    /// Heights before which blocks are missing: a snapshot was taken over them.
+    /// Heights before which blocks are missing because this peer caught up from a snapshot.
     pub gaps: Vec<Height>,
-    /// The last.
+    /// The last height.
     pub height: Height,
     /// The certified digest of its state.
     pub digest: Hash,
-    /// The height from whose state on everything was computed again.
+    /// The height from which all states were recomputed.
     pub replayed_from: Option<Height>,
-    /// Blocks whose members, draws and statements could not be checked, since the control page before
-    /// them is not known: those between a gap and the next snapshot that is kept.
+    /// Blocks whose members, contributor selection and statements could not be checked, because the preceding
+    /// control page is unknown: those between a gap and the next stored snapshot.
     pub unfollowed: u64,
     /// Hash of the block of each height.
     pub hashes: BTreeMap<Height, Hash>,
@@ -79,14 +79,14 @@ pub struct Verified {
     pub problems: Vec<Problem>,
 }
 
-/// How far it is.
+/// The progress of verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// A block was followed.
     Block(Height),
-    /// So many of all bytes of pages and blobs were hashed.
+    /// Bytes of pages and blobs hashed so far, and in total.
     Bytes(u64, u64),
-    /// A state of so many was computed again.
+    /// States recomputed so far, and in total.
     State(Height, Height),
 }
 
@@ -150,7 +150,7 @@ impl std::fmt::Display for Problem {
     }
 }
 
-/// A stranger's text without what would move the cursor about.
+/// Replaces control characters in untrusted text.
 fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c }).collect()
 }
@@ -179,7 +179,7 @@ pub fn verify(
     }
 }
 
-/// A session's constitution.
+/// Reads a session's charter.
 pub fn charter_of(folder: &SessionFolder) -> Result<Arc<Charter>, OfflineError> {
     let manifest = folder.manifest()?;
     let charter = Charter::new(manifest.manifest().clone())

@@ -1,7 +1,7 @@
-//! The session that this one was founded on, where its folder lies beside this one's.
+//! Verifies the parent state of a session, if the parent's folder is in the same data folder.
 //!
-//! The manifest's word for it is checked as such when the manifest is read: its digest is that of the
-//! pages. Whether that session's voters certified this digest only its own chain tells.
+//! Reading the manifest already checks that the digest matches the pages. Only the parent's own chain shows
+//! whether its voters certified that digest.
 
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::block::Height;
@@ -12,7 +12,7 @@ use super::{Followed, Problem, Verified, charter_of, follow};
 use crate::offline::OfflineError;
 use crate::store::SessionFolder;
 
-/// Where a session comes from.
+/// The parent state that a session was created from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundedOn {
     /// The session.
@@ -43,7 +43,7 @@ pub(super) fn check(
     Ok(())
 }
 
-/// What the parent's chain says; nothing if it does not have that height, or not whole.
+/// Checks against the parent's chain; `None` if that height is missing or damaged.
 fn look_up(beside: &SessionFolder, parent: &Parent) -> Result<Option<Result<(), String>>, OfflineError> {
     let Ok(charter) = charter_of(beside) else { return Ok(None) };
     if charter.session != parent.session {
@@ -60,7 +60,7 @@ fn look_up(beside: &SessionFolder, parent: &Parent) -> Result<Option<Result<(), 
     Ok(found.filter(|_| !damaged))
 }
 
-/// Nothing if the block's digest is right and the rest cannot be told, for want of earlier blocks.
+/// `None` if the digest matches but the rest cannot be checked without earlier blocks.
 fn compare(followed: &Followed, parent: &Parent) -> Option<Result<(), String>> {
     let certified = followed.read.block.block.digest;
     if certified != parent.digest {

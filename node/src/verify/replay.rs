@@ -1,4 +1,4 @@
-//! Every state computed again from the kept blobs, as every peer computed it.
+//! Recomputes every state from the stored blobs, as the peers did.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ pub(super) fn replay(
                 break;
             }
         }
-        // A node beside this may have gone on since the chain was followed.
+        // A running node may have added blocks since the chain was checked.
         told(Step::State(block.height - from, verified.height.saturating_sub(from)));
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! What only a check of meaning finds: everything here has the right checksums. (That no byte can be
-//! changed unnoticed is tested on the folders of real processes.)
+//! Tests of forgeries that have valid checksums. The end-to-end tests check that no byte can be changed
+//! unnoticed.
 
 use std::fs;
 use std::path::Path;
@@ -23,7 +23,7 @@ use driftless_protocol::session::event::{Record, Snapshot};
 use super::{Problem, Verified, verify};
 use crate::store::{Folder, Options, SessionFolder, SessionStore};
 
-/// A steward's run, written down as a node does.
+/// A sole-voter run, stored as a node would store it.
 pub(crate) struct Run {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) steward: Signer,
@@ -74,7 +74,7 @@ impl Run {
         self.store.persist(&Record::Block(certified), true).unwrap();
     }
 
-    /// The next slot, with the steward's contribution.
+    /// The next slot, with the sole voter's contribution.
     fn closing(&mut self) -> Closing {
         let before = self.state.control.height;
         let slot = Slot { stream: (before % 2) as u16, ordinal: (before / 2) as u32 };

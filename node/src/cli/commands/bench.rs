@@ -1,4 +1,4 @@
-//! `driftless bench`: the engine, the data plane, one slot.
+//! `driftless bench`: benchmarks of the training engine, the data plane and slot latency.
 
 use std::path::PathBuf;
 
@@ -99,7 +99,7 @@ pub struct ServeBlobsArguments {
     pub cap: Rate,
 }
 
-/// Measures what was asked for.
+/// Runs the selected benchmark.
 pub(crate) async fn run(options: &BenchArguments, output: Output) -> Result<(), CommandError> {
     match &options.what {
         None => engine(options, output),
@@ -156,7 +156,7 @@ fn engine(options: &BenchArguments, output: Output) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// A graphics card's steps, and its kernels one by one.
+/// Benchmarks training steps on a GPU, and each kernel separately.
 fn card(
     options: &BenchArguments,
     shape: Shape,
@@ -232,12 +232,12 @@ async fn blobs(options: &BenchBlobsArguments, output: Output) -> Result<(), Comm
     Ok(())
 }
 
-/// The serving process of `bench blobs`.
+/// Runs the server process of `bench blobs`.
 pub(crate) async fn serve(options: &ServeBlobsArguments) -> Result<(), CommandError> {
     Ok(bench::serve(&options.folder, options.size, options.cap).await?)
 }
 
-/// A rate as it is read back exactly.
+/// Formats a bandwidth so that it parses back exactly.
 fn rate_text(rate: Rate) -> String {
     rate.limit().map_or("unlimited".into(), |limit| format!("{limit}B"))
 }

@@ -1,4 +1,4 @@
-//! `driftless devices`: the graphics cards.
+//! `driftless devices`: lists the available GPUs.
 
 use driftless_compute::adapters;
 use serde_json::json;
@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::cli::error::CommandError;
 use crate::cli::output::Output;
 
-/// Lists them, the fastest kind first.
+/// Lists the GPUs, fastest kind first.
 pub(crate) fn run(output: Output) -> Result<(), CommandError> {
     let cards = adapters();
     for card in &cards {

@@ -1,4 +1,4 @@
-//! `invite` and `revoke`: who may come in, and who may not any more.
+//! `driftless invite` and `driftless revoke`: granting and withdrawing access to a session.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -73,11 +73,11 @@ pub struct RevokeArguments {
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A moment from now on, or the end of a day.
+/// Parses a duration from now, or a date (meaning the end of that day).
 fn when(text: &str) -> Result<SystemTime, String> {
     let text = text.trim();
     let date = || humantime::parse_rfc3339_weak(&format!("{text} 00:00:00")).ok().map(|at| at + DAY);
-    // Months and years are a calendar's.
+    // `humantime` also understands months and years.
     let lasts = humantime::parse_duration(text)
         .or_else(|_| quantity::span(text).map(|span| Duration::from_micros(span.0)));
     let at = match lasts {
@@ -114,7 +114,7 @@ pub(crate) async fn invite(
     Ok(())
 }
 
-/// Takes back a place, or an invitation.
+/// Revokes a membership or an invitation.
 pub(crate) async fn revoke(
     dir: &Path,
     options: &RevokeArguments,
@@ -135,7 +135,7 @@ pub(crate) async fn revoke(
     tell(dir, about(Verb::Revoke, &SessionArgument { session }).revoking(key), output).await
 }
 
-/// The key that was typed, or the one member whose key begins so.
+/// Resolves a full key, or a prefix that matches exactly one member.
 fn member(dir: &Path, typed: &str, which: &SessionArgument) -> Result<PeerKey, CommandError> {
     let typed = typed.trim().to_lowercase();
     if let Some(key) = PeerKey::from_hex(&typed) {

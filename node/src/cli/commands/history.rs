@@ -1,4 +1,4 @@
-//! `driftless history`: what every height counted, by whom.
+//! `driftless history`: lists the contributions and membership changes of each block.
 
 use std::io::{BufWriter, Write};
 use std::path::Path;
@@ -41,7 +41,7 @@ pub struct HistoryArguments {
     pub csv: bool,
 }
 
-/// One height.
+/// One block.
 #[derive(Debug, Serialize)]
 struct Row {
     event: &'static str,
@@ -54,9 +54,9 @@ struct Row {
     joined: Vec<String>,
     left: Vec<String>,
     convicted: Vec<String>,
-    /// Members that were shown out, and invitations that were taken back.
+    /// Revoked members and invitations.
     revoked: Vec<String>,
-    /// Members that left by rule: they were silent.
+    /// Members that were removed for inactivity.
     removed: Vec<String>,
     members: Option<usize>,
     tokens: Option<u64>,
@@ -79,7 +79,7 @@ struct Contribution {
     steps: u32,
     /// Tokens claimed.
     tokens: u64,
-    /// Tokens that it weighs.
+    /// Its aggregation weight, in tokens.
     weight: Option<u64>,
     bytes: u64,
     root: Option<String>,
@@ -89,7 +89,7 @@ struct Contribution {
 const COLUMNS: &str =
     "height,block,digest,attempt,precommits,stream,slot,member,steps,tokens,weight,bytes,root";
 
-/// Lists the heights of a folder.
+/// Lists the blocks of a session's folder.
 pub(crate) fn run(options: &HistoryArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
     if options.csv && output.is_json() {
         return Err(CommandError::Usage("--csv and --json exclude each other".into()));
@@ -174,7 +174,7 @@ fn row_of(followed: &Followed, charter: &Charter) -> Row {
     }
 }
 
-/// What a coordinator merged: an aggregation is what others call a slot.
+/// The updates that a coordinator merged, presented as a slot.
 fn merged(block: &Block, after: &ControlPage, charter: &Charter) -> Option<Closed> {
     let per_step = u64::from(charter.manifest.training.batch) * charter.tokens_per_sample();
     let last = after.coordination()?.schedule.version.checked_sub(1)?;
@@ -198,7 +198,7 @@ fn size(payload: &Payload) -> (u64, Option<String>) {
     (payload.bytes(), payload.blob().map(|(root, _)| root.to_string()))
 }
 
-/// Who was convicted, and who else is no member any more.
+/// The members that this block convicted, and those that it removed for inactivity.
 fn departures(followed: &Followed, left: &[String], revoked: &[String]) -> (Vec<String>, Vec<String>) {
     let (Some(before), Some(plan)) = (&followed.before, &followed.plan) else { return Default::default() };
     let new = plan.control.convicted.iter().filter(|key| !before.convicted.contains(key));

@@ -1,4 +1,4 @@
-//! `driftless identity`: the folder's key.
+//! `driftless identity`: prints or replaces the node's key.
 
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
@@ -38,7 +38,7 @@ pub(crate) fn run(options: &IdentityArguments, dir: &Path, output: Output) -> Re
     Ok(())
 }
 
-/// The identity of a folder, which gets one if it has none.
+/// The folder's identity, generated on first use.
 pub(crate) fn own(folder: &Folder) -> Result<Signer, CommandError> {
     if let Some(signer) = folder.identity()? {
         return Ok(signer);

@@ -1,4 +1,4 @@
-//! `driftless join`: from an invitation to a training member.
+//! `driftless join`: joins a session with an invitation and runs it.
 
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use crate::cli::report::short;
 use crate::cli::settings::{self, NetworkArguments, Settings, session_options};
 use crate::session::node::{JoinProgress, SessionOptions};
 
-/// So much of a text is shown that is not understood: an invitation is a secret.
+/// Characters of an invalid argument that an error shows. It may be an invitation, which is secret.
 const SHOWN: usize = 24;
 
 /// Join a session with an invitation and start training.
@@ -90,7 +90,7 @@ pub(crate) async fn run(options: &JoinArguments, dir: PathBuf, output: Output) -
             ));
         }
         JoinProgress::Fetching { name, length } => {
-            // Later ones show in the line of progress.
+            // Later files appear in the progress line.
             if tell.borrow().download.is_none() {
                 output.note(&format!("fetching {name}, {}", bytes(length)));
             }
@@ -120,7 +120,7 @@ pub(crate) fn with_invitation(options: SessionOptions, invitation: &Invitation) 
     SessionOptions { peers, ticket: invitation.ticket.clone(), invited, ..options }
 }
 
-/// The text itself, a file that holds it, or standard input; the command in front of it may be there.
+/// Reads an invitation from the argument, a file or standard input. A leading `driftless join` is ignored.
 pub(crate) fn read_invitation(argument: &str) -> Result<String, CommandError> {
     let text = read_text(argument)?;
     let bare = text.trim_start().strip_prefix("driftless join ").map(str::to_owned);
@@ -137,7 +137,7 @@ fn read_text(argument: &str) -> Result<String, CommandError> {
         result.map_err(|source| CommandError::File { path, source })?;
         return Ok(text);
     }
-    // A text with a prefix of ours is an invitation, good or bad, whatever files there are.
+    // Text with the invitation prefix is treated as an invitation, valid or not, unless it names a file.
     let path = Path::new(argument);
     let is_text = argument.trim_start().starts_with("driftless") && argument.contains('-') && !path.is_file();
     if is_text {
@@ -149,7 +149,7 @@ fn read_text(argument: &str) -> Result<String, CommandError> {
             result.map_err(|source| CommandError::File { path: path.to_owned(), source })?;
             Ok(text)
         }
-        // What is too long for a path is a text that lost its beginning.
+        // An argument too long for a path is probably an invitation without its prefix.
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidFilename) => {
             Err(neither(argument))
         }

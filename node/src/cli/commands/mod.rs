@@ -1,4 +1,4 @@
-//! The commands, one file each: arguments, help, what it does, tests.
+//! The subcommands. Each file holds a command's arguments, help, implementation and tests.
 
 pub mod audit;
 pub mod bench;

@@ -1,4 +1,4 @@
-//! `driftless join --list HOST`: what anybody may join.
+//! `driftless join --list HOST`: lists the open sessions known to a bootstrap node.
 
 use std::time::Duration;
 
@@ -18,10 +18,10 @@ use crate::cli::output::{Output, bytes};
 use crate::control::{Control, ControlConfig, ControlEvent};
 use crate::directory::{self, DIRECTORY, Listed};
 
-/// How long the entry point has to answer.
+/// Timeout for connecting to the bootstrap node.
 const ANSWER: Duration = Duration::from_secs(15);
 
-/// Prints the sessions, those of the most peers first. No folder is needed, and none is touched.
+/// Prints the sessions, largest first. This does not use the data folder.
 pub(crate) async fn run(host: &str, output: Output) -> Result<(), CommandError> {
     let addresses = addresses::entrance(host)?;
     let mut seed = [0; 32];
@@ -75,7 +75,7 @@ async fn connected(events: &mut mpsc::Receiver<ControlEvent>) -> Option<PeerKey>
     }
 }
 
-/// What is told of a session.
+/// A listed session.
 struct Session {
     id: Hash,
     name: String,
@@ -86,7 +86,8 @@ struct Session {
 }
 
 impl Session {
-    /// Only what the founder signed counts. Whoever joins by this invitation checks the chain from its beginning.
+    /// Trusts only the signed manifest. A peer that joins with this invitation verifies the chain from
+    /// genesis.
     fn read(listed: Listed) -> Option<Session> {
         let manifest = SignedManifest::from_bytes(&listed.manifest).ok()?;
         let charter = Charter::new(manifest.manifest().clone()).ok()?;

@@ -18,7 +18,7 @@ use crate::control::ControlError;
 use crate::session::node::NodeError;
 use crate::store::{Folder, SessionFolder};
 
-/// How often it is looked whether this machine has the address to listen on.
+/// Interval between attempts to bind the listen address.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
 /// Resume all sessions in the data folder.
@@ -30,7 +30,7 @@ pub struct RunArguments {
     pub network: NetworkArguments,
 }
 
-/// Runs all sessions until they end or are stopped, each as it was founded or joined.
+/// Runs all sessions with their stored options until they end or are stopped.
 pub(crate) async fn run(options: &RunArguments, dir: PathBuf, output: Output) -> Result<(), CommandError> {
     let typed = settings::typed(&options.network)?;
     let folder = Folder::open(dir)?;
@@ -70,8 +70,7 @@ pub(crate) async fn run(options: &RunArguments, dir: PathBuf, output: Output) ->
     }
 }
 
-/// Starts the node, as soon as this machine has the address that it shall listen on: after a boot, the
-/// network may come later.
+/// Starts the node once the machine has its listen address. After a boot, the network may come up late.
 async fn start(config: &Config, output: Output) -> Result<Foreground, CommandError> {
     let mut signals = Signals::new()?;
     let mut told = false;
@@ -118,12 +117,12 @@ async fn open(
     Ok(())
 }
 
-/// Where the sessions were told to listen: one node listens for all of them.
+/// Merges the sessions' stored addresses, since one node listens for all of them.
 fn kept_addresses(sessions: &[SessionFolder]) -> Settings {
     let mut all = Settings::default();
-    // A session whose settings are damaged says so when it is opened.
+    // Damaged settings are reported when the session is opened.
     for kept in sessions.iter().filter_map(|session| kept::settings(session).ok()) {
-        // One session that leaves the router alone does so for all.
+        // If one session disables UPnP, it is disabled for all.
         all.upnp = all.upnp.filter(|asks| !asks).or(kept.upnp).or(all.upnp);
         let lists = [
             (&mut all.listen, kept.listen),

@@ -1,4 +1,4 @@
-//! `driftless sample`: text from the newest outer parameters.
+//! `driftless sample`: generates text with a session's latest model.
 
 use std::io::Write;
 use std::path::Path;
@@ -44,7 +44,7 @@ pub struct SampleArguments {
     pub threads: Option<usize>,
 }
 
-/// Writes text.
+/// Generates and prints text.
 pub(crate) fn run(options: &SampleArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
     let offline = load(dir, options.state.session.as_deref(), output)?;
     let shape = shape_of(&offline.charter.manifest.model);
@@ -69,7 +69,7 @@ pub(crate) fn run(options: &SampleArguments, dir: &Path, output: Output) -> Resu
     Ok(())
 }
 
-/// The text after `prompt`, all at once.
+/// Returns the continuation of `prompt`.
 pub(crate) fn write_text(
     offline: &Offline,
     prompt: &str,
@@ -79,7 +79,7 @@ pub(crate) fn write_text(
     write(offline, prompt, length, sampling, None, |_| {})
 }
 
-/// The text after `prompt`; `each` is told every piece of it as it comes, the prompt first.
+/// Returns the continuation of `prompt`, streaming the prompt and then each piece to `each`.
 fn write(
     offline: &Offline,
     prompt: &str,
@@ -105,10 +105,10 @@ fn write(
     Ok(Pieces::after(tokenizer.as_ref(), &tokens).rest(&written))
 }
 
-/// Positions that are seen while text is written, at most: each token is as slow as there are more of them.
+/// Maximum context length during generation, since the cost per token grows with it.
 const MOST_SEEN: usize = 1024;
 
-/// An engine that sees more of the text than was trained on at once, where the model knows the positions.
+/// An inference engine with a longer context than in training, if the model supports one.
 fn writer(offline: &Offline, threads: Option<usize>) -> Result<CpuEngine, CommandError> {
     let (shape, parameters) = offline.model(&offline.state)?;
     let seen = |language: LanguageShape| {
@@ -120,7 +120,7 @@ fn writer(offline: &Offline, threads: Option<usize>) -> Result<CpuEngine, Comman
 
 fn text_of(tokenizer: Option<&Tokenizer>, tokens: &[u32]) -> String {
     match tokenizer {
-        // A token that no byte stands for is not text.
+        // A token above 255 is not a byte.
         None => {
             let bytes: Vec<u8> = tokens.iter().map(|token| u8::try_from(*token).unwrap_or(b'?')).collect();
             String::from_utf8_lossy(&bytes).into_owned()
@@ -129,7 +129,7 @@ fn text_of(tokenizer: Option<&Tokenizer>, tokens: &[u32]) -> String {
     }
 }
 
-/// Tokens as text that appears whole characters at a time.
+/// Incremental detokenizer that emits only whole characters.
 struct Pieces<'a> {
     tokenizer: Option<&'a Tokenizer>,
     tokens: Vec<u32>,
@@ -139,7 +139,7 @@ struct Pieces<'a> {
 }
 
 impl<'a> Pieces<'a> {
-    /// Some tokenizers leave out the space in front of a text's first word: what follows a prompt is no first word.
+    /// Starts from the prompt's tokens, because some tokenizers strip the space before a text's first word.
     fn after(tokenizer: Option<&'a Tokenizer>, prompt: &[u32]) -> Pieces<'a> {
         let tokens = if tokenizer.is_some() { prompt.to_vec() } else { Vec::new() };
         Pieces { told: text_of(tokenizer, &tokens).len(), tokenizer, tokens, waiting: 0 }
@@ -153,7 +153,7 @@ impl<'a> Pieces<'a> {
     fn push(&mut self, token: u32) -> Option<String> {
         self.tokens.push(token);
         let text = text_of(self.tokenizer, &self.tokens);
-        // A character that is not whole yet, or bytes that are none: wait a little.
+        // Wait a few tokens in case the UTF-8 sequence is incomplete.
         self.waiting += 1;
         if text.ends_with('\u{fffd}') && self.waiting < 4 {
             return None;
@@ -161,9 +161,9 @@ impl<'a> Pieces<'a> {
         self.waiting = 0;
         let piece = text.get(self.told..).map(str::to_owned);
         match self.tokenizer {
-            // Bytes stand for themselves.
+            // Bytes decode independently of what came before.
             None => self.tokens.clear(),
-            // A tokenizer may join what follows; keep the beginning.
+            // A tokenizer's output depends on earlier tokens, so keep them.
             Some(_) => self.told = text.len(),
         }
         piece
@@ -174,7 +174,7 @@ impl<'a> Pieces<'a> {
 mod tests {
     use super::*;
 
-    /// SentencePiece's way: a space is part of the word behind it, and a text begins with one that is left out.
+    /// In SentencePiece a space belongs to the following word, and the leading space of a text is stripped.
     #[test]
     fn what_follows_a_prompt_begins_with_its_space() {
         let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! `status`, `pause`, `resume`, `finish`, `leave`: questions to a running node.
+//! `status`, `pause`, `resume`, `finish`, `leave` and `reset`: requests to a running node.
 
 use std::path::Path;
 use std::time::Duration;
@@ -83,12 +83,12 @@ pub(crate) async fn status(dir: &Path, which: &SessionArgument, output: Output) 
     Ok(())
 }
 
-/// A question about what was typed.
+/// A request for the selected session.
 pub(crate) fn about(verb: Verb, which: &SessionArgument) -> Question {
     Question::new(verb, which.session.clone())
 }
 
-/// Asks for something and says that it was asked.
+/// Sends a request and prints a confirmation.
 pub(crate) async fn tell(dir: &Path, question: Question, output: Output) -> Result<(), CommandError> {
     let folder = Folder::open(dir)?;
     let verb = question.command;
@@ -112,7 +112,7 @@ pub(crate) async fn tell(dir: &Path, question: Question, output: Output) -> Resu
     Ok(())
 }
 
-/// Asks a session's founder to start the committee anew.
+/// Asks the creator's node to reset the committee.
 pub(crate) async fn reset(dir: &Path, options: &ResetArguments, output: Output) -> Result<(), CommandError> {
     let ResetArguments { end, seats } = options;
     if !end.yes {
@@ -127,7 +127,7 @@ pub(crate) async fn reset(dir: &Path, options: &ResetArguments, output: Output) 
     tell(dir, question, output).await
 }
 
-/// Asks a session to end here.
+/// Asks the node to finish or leave a session.
 pub(crate) async fn end(
     dir: &Path,
     verb: Verb,
@@ -137,7 +137,7 @@ pub(crate) async fn end(
     tell(dir, about(verb, &options.which).meant(options.yes), output).await
 }
 
-/// Leaves, also without a running node: then nobody is told, and `run` does not resume the session.
+/// Leaves a session. Without a running node the other members are not notified, but `run` will not resume it.
 pub(crate) async fn leave(dir: &Path, options: &EndArguments, output: Output) -> Result<(), CommandError> {
     let folder = Folder::open(dir)?;
     match end(dir, Verb::Leave, options, output).await {
@@ -170,7 +170,7 @@ pub(crate) async fn leave(dir: &Path, options: &EndArguments, output: Output) ->
     Ok(())
 }
 
-/// The other members of a session that cannot go on without this folder's peer; as its files say.
+/// The number of other members, if the stored state shows that the session cannot continue without this peer.
 fn needed_by(folder: &Folder, session: &SessionFolder) -> Result<Option<usize>, CommandError> {
     let Some(key) = folder.identity()?.map(|signer| signer.key()) else { return Ok(None) };
     let failed = |error| {
@@ -197,7 +197,7 @@ pub(crate) fn needs_yes(others: usize) -> String {
     )
 }
 
-/// What could be asked if a node were running.
+/// The error for a folder with no running node, suggesting how to start one.
 fn not_running(folder: &Folder) -> CommandError {
     let sessions = folder.sessions().map_or(0, |all| all.iter().filter(|session| !has_left(session)).count());
     let what = match sessions {
@@ -216,7 +216,7 @@ pub(crate) fn text_of(object: &Map<String, Value>, field: &str) -> String {
     }
 }
 
-/// What a session is doing; where it waits, in full.
+/// A session's state for `status`, with the reason and advice if it is waiting.
 fn state_lines(object: &Map<String, Value>, role: &str) -> Vec<String> {
     let wait = object.get("wait").and_then(|wait| Wait::deserialize(wait).ok());
     let state = text_of(object, "state");

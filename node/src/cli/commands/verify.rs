@@ -1,4 +1,4 @@
-//! `driftless verify`: whether a folder's run is what its voters signed.
+//! `driftless verify`: checks that the run stored in a folder is the one that its voters signed.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -48,7 +48,7 @@ pub(crate) fn run(options: &VerifyArguments, dir: &Path, output: Output) -> Resu
                 problems += verified.problems.len();
                 all.push((folder, verified));
             }
-            // The other peers of a demo are worth a look all the same.
+            // Continue with the demo's other peers.
             Err(error) if folders.len() > 1 => {
                 problems += 1;
                 output.object(
@@ -77,7 +77,7 @@ pub(crate) fn run(options: &VerifyArguments, dir: &Path, output: Output) -> Resu
     Ok(())
 }
 
-/// The data folders of a demo's peers; none if it is no demo's folder.
+/// The data folders of a demo's peers; empty if `dir` is not a demo folder.
 fn peers_of(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
     let mut peers = Vec::new();
     for number in 0.. {
@@ -90,7 +90,7 @@ fn peers_of(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
     Ok(peers)
 }
 
-/// Runs what verifies a folder, and says how far it is.
+/// Runs a verification while showing its progress.
 pub(crate) fn with_progress<T>(output: Output, work: impl FnOnce(&mut dyn FnMut(Step)) -> T) -> T {
     let mut progress = Progress::new(output, None);
     let mut told = |step: Step| match step {
@@ -195,12 +195,12 @@ fn text_of_parent(parent: &FoundedOn) -> String {
     format!("  created from session {session} height {height} digest {digest}: {known}\n")
 }
 
-/// A path as text; what is not text in it is replaced.
+/// A path as text, with invalid UTF-8 replaced.
 fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
-/// A height at which two folders have different blocks, and these two.
+/// Finds a fork: a height at which two folders have different blocks.
 fn contradiction<'a>(
     all: &[(&'a SessionFolder, Verified)],
 ) -> Option<(Height, &'a SessionFolder, &'a SessionFolder)> {

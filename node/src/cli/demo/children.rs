@@ -1,13 +1,13 @@
-//! The peers' processes: this program again, with the hidden command `__peer`.
+//! Describes a demo's peer processes, which run this program's hidden `__peer` command.
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-/// Lines of a log that are shown.
+/// Number of log lines shown after a failure.
 const TAIL_LINES: usize = 20;
-/// Bytes of a log's end that are read for them.
+/// Bytes read from the end of the log to find those lines.
 const TAIL_BYTES: u64 = 16 << 10;
 
 /// How a peer's process is started.

@@ -1,14 +1,14 @@
-//! `driftless demo`: a real session of several peer processes on this machine.
+//! `driftless demo`: runs a real session of several peer processes on this machine.
 //!
-//! | file | idea |
+//! | file | purpose |
 //! |---|---|
-//! | `setup` | keys, texts, manifest, invitation |
-//! | `children` | how each peer is started, and its log |
-//! | `processes` | keeps them running until the session ends |
-//! | `totals` | what they reported, added up |
-//! | `table`, `summary` | what a person sees meanwhile, and in the end |
-//! | `silos` | private rows and machines of different speed, for federated methods |
-//! | `slot` | `bench slot`: the same with next to no training |
+//! | `setup` | creates the keys, dataset, manifest and invitation |
+//! | `children` | the command line and log of each peer |
+//! | `processes` | supervises the peers until the session ends |
+//! | `totals` | aggregates the peers' events |
+//! | `table`, `summary` | the live table and the final summary |
+//! | `silos` | private data and different speeds, for federated methods |
+//! | `slot` | `bench slot`: a demo with almost no training |
 
 mod children;
 mod processes;
@@ -112,14 +112,14 @@ pub struct DemoArguments {
 pub struct Addresses {
     /// Its key.
     pub key: PeerKey,
-    /// Its control plane.
+    /// Its control plane addresses.
     pub addresses: Vec<String>,
 }
 
-/// What a peer is told on its standard input.
+/// The command that a peer reads from its standard input.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
-    /// Everybody, the peer itself included.
+    /// All peers, including the recipient.
     pub peers: Vec<Addresses>,
 }
 
@@ -135,7 +135,7 @@ impl Place {
             Some(dir) => {
                 std::fs::create_dir_all(dir)
                     .map_err(|source| CommandError::File { path: dir.to_owned(), source })?;
-                // The peers are started from here, but their folders are told to people.
+                // Make the path absolute, because it appears in suggested commands.
                 let path = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
                 Ok(Place::Kept(path))
             }
@@ -155,9 +155,9 @@ impl Place {
     }
 }
 
-/// Runs a demo from the first key to the last line.
+/// Runs a demo and prints its summary.
 ///
-/// The peers say as much in their logs as `verbose` asks for.
+/// `verbose` sets the log level of the peers.
 pub async fn run(
     options: &DemoArguments,
     dir: Option<&Path>,
@@ -166,7 +166,7 @@ pub async fn run(
 ) -> Result<(), CommandError> {
     let mut plan = plan(options, output)?;
     plan.arguments.extend((0..verbose).map(|_| "--verbose".into()));
-    // Before there is a folder that a signal would leave behind.
+    // Install the handlers first, so that a signal cannot leave the temporary folder behind.
     let signals = Signals::new()?;
     let place = Place::new(dir)?;
     let stage = setup::prepare(&plan, place.path())?;
@@ -202,12 +202,12 @@ pub async fn run(
     }
 }
 
-/// Tokens of a demo, if its model's learning rate is not planned for less: minutes of gpt:tiny.
+/// Default length of a demo in tokens, which takes a few minutes with gpt:tiny.
 const TOKENS: u64 = 1_536_000;
 
 pub(crate) fn plan(options: &DemoArguments, output: Output) -> Result<Plan, CommandError> {
     let wrong = |error: driftless_protocol::model::ModelError| CommandError::Usage(error.to_string());
-    // From nothing a byte a sample teaches a language model next to nothing.
+    // Zeroth-order methods can barely train a language model from scratch.
     let is_small = options.method.is_some_and(|method| method.is_fine_tuning() || method.is_for_silos());
     let usual = if is_small { "mlp:64-32-10" } else { "gpt:tiny" };
     let model = options.model.as_deref().unwrap_or(usual);
@@ -228,8 +228,9 @@ pub(crate) fn plan(options: &DemoArguments, output: Output) -> Result<Plan, Comm
         period: options.period,
         codec: options.codec,
         members: Some(peers as u32),
-        // The peers share this machine: who waits for a certificate leaves its cores to the others,
-        // so that the paper's rule costs no time, and a merge at tau is what the reference measured.
+        // The peers share this machine, so one that waits for a certificate frees its cores for the others.
+        // The paper's strict rule therefore costs no time, and merging at tau matches the reference
+        // measurements.
         strict: true,
         ..Overrides::default()
     };
@@ -242,9 +243,9 @@ pub(crate) fn plan(options: &DemoArguments, output: Output) -> Result<Plan, Comm
         None => options.tokens.unwrap_or_else(|| preset.training.budget_tokens.min(TOKENS)),
     };
     preset.training.budget_tokens = stop_at;
-    // What is small ends slots in seconds.
+    // A small model's slots take only seconds.
     let longest = if preset.model.parameters() < 1_000_000 { Span::seconds(15) } else { Span::seconds(600) };
-    // A slot that left somebody out would count fewer tokens, and there would be more slots.
+    // A slot that missed a peer would count fewer tokens, and the run would need more slots.
     let shortest = if options.slots.is_some() { longest } else { Span::seconds(1) };
     Ok(Plan {
         peers,
@@ -262,7 +263,8 @@ pub(crate) fn plan(options: &DemoArguments, output: Output) -> Result<Plan, Comm
     })
 }
 
-/// Tokens are counted with the first fragment, so a session ends with a slot of that one.
+/// Makes the session end after exactly `slots`. Tokens are counted with the first fragment, so the last slot
+/// must belong to it.
 fn fit_fragments(method: &mut Method, slots: u64, output: Output) {
     let fragments = match method {
         Method::StreamingDiLoCo(method) => &mut method.fragments,
@@ -304,7 +306,7 @@ fn introduce(plan: &Plan, place: &Place, output: Output) {
     }
 }
 
-/// A few lines from the final model of a peer's folder.
+/// Generates a short text with the final model in a peer's folder.
 fn first_words(dir: &Path) -> Result<String, CommandError> {
     let offline = Offline::load(offline::find(dir, None)?)?;
     let sampling = Sampling { temperature: 0.8, top_k: Some(40), seed: 1 };
@@ -313,7 +315,7 @@ fn first_words(dir: &Path) -> Result<String, CommandError> {
     Ok(written.trim_end().to_owned())
 }
 
-/// What the first peer's chain tells of silos.
+/// Reads the per-site statistics from the first peer's chain.
 fn told_of_silos(totals: &Totals, dirs: &[PathBuf]) -> Result<BTreeMap<PeerKey, Silo>, CommandError> {
     let Some(dir) = dirs.first().filter(|_| totals.facts.silos) else { return Ok(BTreeMap::new()) };
     let folder = offline::find(dir, None)?;

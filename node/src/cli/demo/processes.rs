@@ -1,7 +1,7 @@
-//! Keeps a demo's peers running until their session ends.
+//! Supervises a demo's peer processes until the session ends.
 //!
-//! A peer that dies is started again on its folder; one that keeps dying quickly ends the demo,
-//! with the end of its log.
+//! A peer that dies is restarted on its folder. One that keeps dying quickly ends the demo, which then shows
+//! the end of its log.
 
 use std::io::Write;
 use std::process::Command;
@@ -22,15 +22,15 @@ use crate::cli::output::Output;
 use crate::cli::report::{Line, Report};
 use crate::cli::signals::Signals;
 
-/// Happenings that wait.
+/// Capacity of the event queue.
 const QUEUE: usize = 256;
-/// How often the table is drawn.
+/// Refresh interval of the table.
 const DRAW: Duration = Duration::from_millis(250);
-/// A death sooner than this after the start, or before any block, is a quick one.
+/// An exit within this time of starting, or before any block, counts as a quick death.
 const QUICK: Duration = Duration::from_secs(10);
 /// Quick deaths in a row that end the demo.
 const QUICK_DEATHS: u32 = 3;
-/// How long an orderly stop may take.
+/// Time allowed for a graceful shutdown.
 const STOP: Duration = Duration::from_secs(20);
 /// How long a peer may take to finish after the first one did.
 const STRAGGLE: Duration = Duration::from_secs(120);
@@ -38,11 +38,11 @@ const STRAGGLE: Duration = Duration::from_secs(120);
 /// Why the peers are being stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Stopping {
-    /// The user wants it.
+    /// The user interrupted the demo.
     Asked,
     /// A peer keeps failing.
     Failed(String),
-    /// The session is over for some, and the others do not get there.
+    /// Some peers have finished, and the stragglers timed out.
     Straggling,
 }
 
@@ -51,7 +51,7 @@ struct Process {
     child: Option<Child>,
     started: Instant,
     addresses: Option<Addresses>,
-    /// It waits to be told who the others are.
+    /// It is waiting for the other peers' addresses.
     waits: bool,
     /// A block was applied since it was started.
     progressed: bool,
@@ -71,12 +71,12 @@ pub struct Processes {
     happenings: mpsc::Receiver<(usize, Said)>,
     sender: mpsc::Sender<(usize, Said)>,
     stopping: Option<Stopping>,
-    /// When whoever still runs is killed.
+    /// When the remaining processes are stopped or killed.
     deadline: Option<tokio::time::Instant>,
 }
 
 impl Processes {
-    /// Nobody runs yet.
+    /// Prepares the processes without starting them.
     pub fn new(stage: Stage, table: Table, output: Output, signals: Signals) -> Processes {
         let process = |spec| Process {
             spec,
@@ -104,7 +104,7 @@ impl Processes {
         }
     }
 
-    /// Starts everybody and returns the totals when everybody ended. Must run on the main thread.
+    /// Starts all peers and returns the totals once all have exited. Must run on the main thread.
     pub async fn run(mut self) -> Result<Totals, CommandError> {
         for index in 0..self.processes.len() {
             self.start(index)?;
@@ -184,12 +184,12 @@ impl Processes {
         Ok(())
     }
 
-    /// Tells those who wait who the others are, once all are known.
+    /// Sends all addresses to the waiting peers, once every peer has reported its own.
     fn introduce(&mut self) -> Result<(), CommandError> {
         let known: Option<Vec<Addresses>> =
             self.processes.iter().map(|process| process.addresses.clone()).collect();
         let Some(peers) = known else { return Ok(()) };
-        // One address of each first, so that one peer that is gone does not make it useless.
+        // Interleave the peers' addresses, so that the invitation survives the loss of one peer.
         let most = peers.iter().map(|peer| peer.addresses.len()).max().unwrap_or(0);
         let turns = (0..most).flat_map(|turn| peers.iter().filter_map(move |peer| named(peer, turn)));
         self.invitation.addresses = turns.take(Invitation::MAX_ADDRESSES).collect();
@@ -240,14 +240,14 @@ impl Processes {
         Ok(())
     }
 
-    /// Tells everybody to stop, by the end of their standard input.
+    /// Stops all peers by closing their standard input.
     fn stop(&mut self, why: Stopping) {
         self.stopping = Some(why);
         self.deadline = Some(tokio::time::Instant::now() + STOP);
         self.running().for_each(|child| child.stdin = None);
     }
 
-    /// The deadline passed: of finishing, then of stopping.
+    /// Handles the deadline: first stop the stragglers, then kill them.
     fn late(&mut self) {
         match &self.stopping {
             None => self.stop(Stopping::Straggling),

@@ -1,4 +1,4 @@
-//! A demo of silos: each has rows that no other has, and one machine is slower than the next.
+//! Sets up a federated demo: each site has its own rows and runs at a different speed.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -6,19 +6,19 @@ use std::time::Duration;
 use super::setup::{Plan, write};
 use crate::cli::error::CommandError;
 
-/// What a step takes on the fastest machine.
+/// Duration of a step at the fastest site.
 const FASTEST: Duration = Duration::from_millis(5);
-/// How many times as long it takes on the slowest.
+/// Ratio of the slowest site's step time to the fastest's.
 const SPREAD: u32 = 8;
 
-/// What a step takes in each silo, the fastest first.
+/// The step time of each site, fastest first.
 pub fn step_times(silos: usize) -> impl Iterator<Item = Duration> {
     let last = silos.saturating_sub(1).max(1) as f64;
     // Each is slower than the one before by the same factor.
     (0..silos).map(move |silo| FASTEST.mul_f64(f64::from(SPREAD).powf(silo as f64 / last)))
 }
 
-/// A file for each silo: those given, or the rows of the one that the program carries, dealt out.
+/// One file per site: the given files, or a round-robin split of the built-in dataset.
 pub fn parts(plan: &Plan, whole: &[PathBuf], dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
     if !plan.data.is_empty() {
         return match plan.data.len() == plan.peers {
@@ -37,7 +37,7 @@ pub fn parts(plan: &Plan, whole: &[PathBuf], dir: &Path) -> Result<Vec<PathBuf>,
     })?;
     let text = std::fs::read_to_string(path);
     let text = text.map_err(|source| CommandError::File { path: path.clone(), source })?;
-    // A header is a line with anything but numbers.
+    // A line that contains letters is a header.
     let (header, rows): (Vec<&str>, Vec<&str>) =
         text.lines().partition(|line| line.chars().any(char::is_alphabetic));
     let part = |silo: usize| {

@@ -1,9 +1,8 @@
-//! `driftless bench slot`: how long a slot takes when there is next to nothing to train.
+//! `driftless bench slot`: measures slot latency with almost no training.
 //!
-//! A demo of a one-million-parameter model in f32 whose slots have one inner step on one short
-//! sample: what is left is announcing, fetching, aggregating, deciding and applying. A slot's time
-//! is from the first announcement until the last peer applied the block that closed it, as seen by
-//! this process.
+//! It runs a demo of a model with one million float32 parameters and one short step per slot, so the time
+//! goes to announcing, fetching, aggregating, consensus and applying. A slot lasts from its first
+//! announcement until the last peer has applied its block, as observed by this process.
 
 use std::ops::Add;
 
@@ -47,11 +46,11 @@ struct SlotReport {
     bytes_per_peer: f64,
     /// The same in multiples of the model.
     times_model: f64,
-    /// What writing to the disk cost a peer per slot: barriers, bytes, seconds of all its threads.
+    /// Disk cost per peer and slot: fsyncs, bytes, and seconds summed over threads.
     fsyncs: f64,
     bytes_written: f64,
     disk_seconds: f64,
-    /// Those seconds in terms of the slot's.
+    /// The disk time as a share of the slot's duration.
     disk_share: f64,
     replicas_identical: bool,
 }
@@ -113,7 +112,7 @@ fn plan(options: &BenchSlotArguments) -> Result<Plan, CommandError> {
         deadline: DeadlineBounds { minimum: Span::seconds(1), maximum: Span::seconds(15) },
         threads: 1,
         devices: vec![Device::Cpu],
-        // Checkpoints are no part of a slot.
+        // Exclude checkpoints from the measurement.
         arguments: vec!["--checkpoint-every".into(), "1000000".into()],
     })
 }

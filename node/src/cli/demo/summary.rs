@@ -1,4 +1,4 @@
-//! The end of a demo in numbers.
+//! The final summary of a demo.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,10 +16,10 @@ pub struct Summary {
     event: &'static str,
     /// Nats per predicted byte or token of the final outer parameters.
     pub validation_loss: Option<f64>,
-    /// Share of the validation rows whose class is told, where there are classes.
+    /// Validation accuracy, for classification.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accuracy: Option<f64>,
-    /// A token is a row of a table.
+    /// Whether the model is tabular, so that a token is a row.
     #[serde(skip)]
     pub rows: bool,
     /// Tokens counted.
@@ -30,15 +30,15 @@ pub struct Summary {
     pub heights: u64,
     /// Every peer reported the same digest for every height, the last included.
     pub replicas_identical: bool,
-    /// Bytes sent by all over the encoded bytes that had to be sent.
+    /// Total bytes sent, divided by the encoded bytes that had to be sent.
     pub wire_overhead: Option<f64>,
-    /// Bytes of data-parallel training over the bytes sent.
+    /// Bytes that data-parallel training would send, divided by the bytes sent.
     pub data_parallel_factor: Option<f64>,
     /// Seconds until the last block was applied everywhere.
     pub seconds: f64,
     /// Seconds until the first slot was closed.
     pub first_slot_seconds: Option<f64>,
-    /// Why the replicas are not called identical.
+    /// Why the replicas could not be confirmed identical.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub difference: Option<String>,
     /// The peers.
@@ -58,16 +58,17 @@ pub struct PeerSummary {
     pub bytes_received: u64,
     /// Tokens trained per second.
     pub tokens_per_second: f64,
-    /// Share of its own validation rows whose class is told, where each peer has some.
+    /// Accuracy on its own validation set, in a federated demo.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accuracy: Option<f64>,
-    /// What the coordinator made of it, where there is one.
+    /// Its statistics at the coordinator, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silo: Option<Silo>,
 }
 
 impl Summary {
-    /// Adds up what was reported. `dirs` are the peers' folders, `silos` what the chain tells of federated ones.
+    /// Summarizes the reported events. `dirs` are the peers' folders, and `silos` the per-site statistics
+    /// from the chain.
     pub fn of(totals: &Totals, dirs: &[PathBuf], silos: &BTreeMap<PeerKey, Silo>) -> Summary {
         let facts = totals.facts;
         let others = facts.peers.saturating_sub(1) as u64;
@@ -105,7 +106,7 @@ impl Summary {
         }
     }
 
-    /// The same for a person.
+    /// The summary as text.
     pub fn text(&self) -> String {
         let mut lines = Vec::new();
         let digest = self.peers.first().and_then(|peer| peer.digest).map_or(String::new(), |d| d.short());
@@ -141,7 +142,7 @@ impl Summary {
 }
 
 impl Summary {
-    /// A line for each silo, and the one that the model serves worst.
+    /// A line for each site, and the lowest accuracy.
     fn silos(&self) -> Vec<String> {
         let line = |(index, peer): (usize, &PeerSummary)| {
             let silo = peer.silo.as_ref()?;
@@ -157,7 +158,7 @@ impl Summary {
     }
 }
 
-/// Why the replicas are not identical as far as anybody can tell; `None` if they are.
+/// Why the replicas cannot be confirmed identical; `None` if they are identical.
 fn difference(totals: &Totals) -> Option<String> {
     if let Some(height) = totals.contradictions.first() {
         return Some(format!("different digests were reported at height {height}"));
@@ -173,7 +174,7 @@ fn difference(totals: &Totals) -> Option<String> {
     None
 }
 
-/// What the peers found, who all judge by the same rows, or each by its own: then their mean.
+/// The accuracy on the shared validation set, or the mean over the sites' own sets.
 fn accuracy(totals: &Totals) -> Option<f64> {
     let found: Vec<f64> = totals.peers.iter().filter_map(|peer| peer.accuracy).collect();
     match totals.facts.silos {
@@ -189,7 +190,7 @@ fn validation_loss(totals: &Totals) -> Option<f64> {
     losses.find(|(height, _)| height == last).map(|(_, loss)| loss)
 }
 
-/// Whether peers found different losses for one state: they compute differently.
+/// Whether peers computed different losses for the same state.
 pub fn losses_differ(totals: &Totals) -> bool {
     let mut losses = totals.peers.iter().filter_map(|peer| peer.evaluated);
     losses.next().is_some_and(|first| losses.any(|other| other.0 == first.0 && other.1 != first.1))

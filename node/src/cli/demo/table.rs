@@ -1,5 +1,4 @@
-//! The live table: a line per peer, drawn again as they report; plain lines where nothing can be
-//! drawn.
+//! The demo's live table with one row per peer, or plain lines when there is no terminal.
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
@@ -12,7 +11,7 @@ use crate::cli::streams;
 pub struct Table {
     output: Output,
     live: Option<Live>,
-    /// Tell every block in a line.
+    /// Print a line for every block.
     plain: bool,
 }
 
@@ -52,7 +51,7 @@ impl Table {
         live.total.set_position(totals.tokens().min(totals.facts.stop_at));
     }
 
-    /// A block that every peer has now.
+    /// Reports a block that every peer has applied.
     pub fn block(&self, totals: &Totals, height: u64, seconds: f64) {
         let Some(block) = totals.heights.get(&height) else { return };
         if !self.plain {
@@ -73,7 +72,7 @@ impl Table {
     /// A line above the table.
     pub fn note(&self, text: &str) {
         match &self.live {
-            // What cannot be drawn is not worth ending for.
+            // A drawing error must not end the demo.
             Some(live) => drop(live.all.println(text)),
             None => self.output.note(text),
         }

@@ -1,4 +1,5 @@
-//! Answers the local socket: `status`, `pause`, `resume`, `finish`, `leave`, `invite`, `revoke`.
+//! Handles requests from the local socket: `status`, `pause`, `resume`, `finish`, `leave`, `invite` and
+//! `revoke`.
 
 use driftless_protocol::session::event::Command;
 use driftless_protocol::{Hash, PeerKey};
@@ -13,7 +14,7 @@ use crate::session::node::Wish;
 use crate::store::offline;
 
 impl Running {
-    /// The other members of a session that cannot go on without this peer.
+    /// The number of other members, if the session cannot continue without this peer.
     fn needed_by(&self) -> Option<usize> {
         let core = &self.status.borrow().status;
         let others = core.members.saturating_sub(usize::from(core.member));
@@ -94,7 +95,7 @@ impl Foreground {
         request.answer(Ok(objects));
     }
 
-    /// The sessions that a name or the beginning of an id fits; all without one.
+    /// The sessions that match a name or id prefix; all sessions if none is given.
     fn choose(&self, name: Option<&str>) -> Result<Vec<Hash>, String> {
         let Some(name) = name else { return Ok(self.sessions.keys().copied().collect()) };
         let fits = |(session, running): &(&Hash, &Running)| {

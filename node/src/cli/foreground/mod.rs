@@ -1,7 +1,8 @@
-//! A node in the foreground: its sessions run until they end or the user stops them.
+//! Runs a node in the foreground until its sessions end or the user stops them.
 //!
-//! Ctrl-C and SIGTERM stop in order without leaving; a second one stops at once, which is safe.
-//! `opening` shows a session until it runs, `asked` answers the local socket, `shown` puts a session into words.
+//! Ctrl-C and SIGTERM shut down gracefully without leaving the session; a second signal stops immediately,
+//! which is also safe. `opening` shows a session that is starting, `asked` serves the local socket, and
+//! `shown` formats a session's status.
 
 mod asked;
 mod opening;
@@ -29,16 +30,16 @@ use shown::{Waits, summary_of};
 
 pub(super) use opening::Opening;
 
-/// Lines that wait to be written.
+/// Capacity of the output queue.
 const LINES: usize = 256;
-/// How often the line of progress is drawn again.
+/// Refresh interval of the progress line.
 const DRAW: Duration = Duration::from_millis(500);
-/// How long an orderly stop may take.
+/// Time allowed for a graceful shutdown.
 const STOP: Duration = Duration::from_secs(60);
 
-/// What comes back from a session's task.
+/// A message from a session's task.
 enum News {
-    /// Something to write; for programs only, if it is of no interest to a person.
+    /// An event to print; a quiet one is printed only with `--json`.
     Line {
         line: Box<Line>,
         quiet: bool,
@@ -56,15 +57,15 @@ struct Running {
     outcome: Option<Result<Ending, NodeError>>,
 }
 
-/// A node with its sessions, and how it talks.
+/// A node with its sessions and its terminal output.
 pub(super) struct Foreground {
     node: Node,
     output: Output,
     progress: Progress,
     sessions: BTreeMap<Hash, Running>,
-    /// The session that does not run yet.
+    /// The session that is starting.
     opening: Option<Opening>,
-    /// It was told that it only follows, and why.
+    /// Whether the user already knows why this peer only follows.
     follows: bool,
     news: mpsc::Sender<News>,
     inbox: mpsc::Receiver<News>,
@@ -114,14 +115,14 @@ impl Foreground {
         self.output.line(&line, &self.progress);
     }
 
-    /// Tells where the node listens.
+    /// Reports the node's listen addresses.
     pub fn say_started(&self) {
         let addresses = self.node.listen_addresses().iter().map(ToString::to_string).collect();
         let dir = self.node.folder().path().display().to_string();
         self.say(Line::new(Report::Started { key: self.node.key(), addresses, dir }));
     }
 
-    /// Warns where nobody else can reach this node.
+    /// Warns if the node is not reachable from the internet.
     pub fn warn_if_alone(&self, config: &Config) {
         let all = config.node.advertise.iter().cloned().chain(self.node.listen_addresses());
         match all.map(|address| Reach::of(&address)).min() {
@@ -138,7 +139,7 @@ impl Foreground {
         }
     }
 
-    /// Tells that a session is over and runs on only for those who miss its end.
+    /// Reports that a session is complete and runs only to serve its last blocks.
     pub fn say_if_complete(&self, status: &SessionStatus) {
         let stop_at = self.sessions.get(&status.session).and_then(|running| running.stop_at);
         if stop_at.is_some_and(|stop_at| status.status.tokens >= stop_at) {
@@ -175,7 +176,7 @@ impl Foreground {
         Ok(status)
     }
 
-    /// Runs until every session ended. `stop` resolves when something else wants the end.
+    /// Runs until all sessions have ended, or until `stop` resolves and they have shut down.
     pub async fn run(mut self, stop: impl Future<Output = ()>) -> Result<(), CommandError> {
         let mut tick = tokio::time::interval(DRAW);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -209,7 +210,7 @@ impl Foreground {
         self.finish().await
     }
 
-    /// The tokens at which the only session ends, if it is the only one and does.
+    /// The token limit for the progress bar, if there is exactly one session and it has one.
     fn total(&self) -> Option<u64> {
         let mut all = self.sessions.values();
         all.next().and_then(|running| running.stop_at).filter(|_| all.next().is_none())
@@ -249,7 +250,7 @@ impl Foreground {
         driftless_compute::give_up();
     }
 
-    /// Shuts the network down and tells whether a session failed.
+    /// Shuts the network down and returns the first session error.
     async fn finish(mut self) -> Result<(), CommandError> {
         while let Ok(news) = self.inbox.try_recv() {
             self.take(news);
@@ -267,7 +268,7 @@ impl Foreground {
                 continue;
             }
             let news = running.waits.news(status.wait.as_ref());
-            // Programs are told of every wait as it begins.
+            // With `--json`, every wait is already reported when it begins.
             if let Some(news) = news.filter(|_| !self.output.is_json()) {
                 self.progress.above(&news);
             }
@@ -287,11 +288,11 @@ impl Foreground {
     }
 }
 
-/// Passes a session's events on, then its end.
+/// Forwards a session's events and then its outcome.
 async fn forward(mut handle: SessionHandle, news: mpsc::Sender<News>) {
     let session = handle.session;
     while let Some(event) = handle.events.recv().await {
-        // People are told of waits by `Waits`.
+        // In text mode, `Waits` decides which waits to report.
         let quiet = matches!(event.event, Event::Waiting(_));
         let line = Box::new(Line::of(session, event));
         if news.send(News::Line { line, quiet }).await.is_err() {

@@ -1,4 +1,4 @@
-//! A session that does not run yet: its files are fetched, or read from the disk.
+//! Shows the progress of a session that is downloading or loading its files.
 
 use std::time::{Duration, Instant};
 
@@ -11,33 +11,33 @@ use crate::cli::error::CommandError;
 use crate::cli::output::{Progress, bytes, duration};
 use crate::cli::report::{Line, Report, short};
 
-/// How far a session is that does not run yet.
+/// The progress of a session that is not running yet.
 #[derive(Debug, Clone)]
 pub(in crate::cli) struct Opening {
     /// The session.
     pub session: Hash,
     /// Its name, once it is known.
     pub name: String,
-    /// What is being done.
+    /// The current activity.
     pub what: String,
     /// The download, if there is one.
     pub download: Option<Download>,
 }
 
-/// How far a download is.
+/// The progress of a download.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::cli) struct Download {
-    /// Bytes that are here.
+    /// Bytes downloaded.
     pub arrived: u64,
-    /// How many there are.
+    /// Total bytes.
     pub length: u64,
-    /// What was here when it began: it may go on with an earlier one.
+    /// Bytes present at the start, since a download may resume an earlier one.
     first: u64,
     begun: Instant,
 }
 
 impl Download {
-    /// Bytes in a second, so far.
+    /// Average speed in bytes per second.
     fn rate(&self) -> u64 {
         let seconds = self.begun.elapsed().as_secs_f64();
         if seconds < 0.5 { 0 } else { ((self.arrived - self.first) as f64 / seconds) as u64 }
@@ -48,25 +48,25 @@ impl Download {
         (rate > 0).then(|| Duration::from_secs((self.length - self.arrived).div_ceil(rate)))
     }
 
-    /// How far it is, without the time that is left.
+    /// The progress as text, without the remaining time.
     fn text(&self) -> String {
         format!("{} of {}, {}/s", bytes(self.arrived), bytes(self.length), bytes(self.rate()))
     }
 }
 
 impl Opening {
-    /// A session of this name, with which this is done.
+    /// A starting session with its name and current activity.
     pub fn new(session: Hash, name: &str, what: &str) -> Opening {
         Opening { session, name: name.into(), what: what.into(), download: None }
     }
 
-    /// So much is here of what is fetched.
+    /// Updates the download progress.
     pub fn arrived(&mut self, bytes: u64, length: u64) {
         let first = Download { arrived: bytes, length, first: bytes, begun: Instant::now() };
         self.download.get_or_insert(first).arrived = bytes;
     }
 
-    /// What `status` shows of it.
+    /// The JSON object for `status`.
     pub(super) fn object(&self) -> Value {
         let download = self.download.map(|download| {
             let seconds_left = download.left().map(|left| left.as_secs());
@@ -93,12 +93,12 @@ impl Opening {
 }
 
 impl Foreground {
-    /// Remembers that whoever runs this knows why it only follows.
+    /// Records whether the user already knows why this peer only follows.
     pub fn told_to_follow(&mut self, told: bool) {
         self.follows = told;
     }
 
-    /// Waits for something before there is a session, unless the user stops it. `told` tells how far it is.
+    /// Awaits a step that precedes the session, unless the user interrupts. `told` carries its progress.
     pub async fn before<T>(
         &mut self,
         told: watch::Receiver<Opening>,
@@ -107,7 +107,7 @@ impl Foreground {
         self.meanwhile(told, true, what).await
     }
 
-    /// Waits for something; until then the local socket is answered, and other sessions go on.
+    /// Awaits a future while serving the local socket and the other sessions.
     pub(super) async fn meanwhile<T>(
         &mut self,
         mut told: watch::Receiver<Opening>,
@@ -135,7 +135,7 @@ impl Foreground {
         outcome
     }
 
-    /// Draws a download, or says how far it is.
+    /// Shows the download progress.
     fn show(&self, opening: &Opening, progress: &mut Option<Progress>) {
         let Some(download) = opening.download else { return };
         let Download { arrived, length, .. } = download;

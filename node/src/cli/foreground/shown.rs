@@ -1,4 +1,4 @@
-//! A session in words.
+//! Formats a session's status and decides which waits to report.
 
 use driftless_protocol::session::event::Waiting;
 
@@ -7,22 +7,22 @@ use crate::cli::report::{ending_word, reason};
 use crate::session::node::SessionStatus;
 use crate::session::wait::{Matter, Wait};
 
-/// Training waits now and then, in every slot: a person is told only of what takes long or needs them, and
-/// of the end of what they were told of.
+/// Filters waits for the terminal. Training waits briefly in every slot, so only waits that last long or need
+/// action are reported, together with their end.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
     told: Option<Matter>,
-    /// It is known why this peer only follows.
+    /// Whether the user already knows why this peer only follows.
     follows: bool,
 }
 
 impl Waits {
-    /// Nothing was told yet, unless why this peer only follows.
+    /// Starts with nothing reported, except possibly why this peer only follows.
     pub fn new(follows: bool) -> Waits {
         Waits { told: None, follows }
     }
 
-    /// What there is to tell, if anything, now that a session waits for this, or trains.
+    /// The message to print, if any, given the current wait (`None` while training).
     pub fn news(&mut self, wait: Option<&Wait>) -> Option<String> {
         let matter = wait.map(|wait| wait.matter);
         if matter == self.told && matter.is_some() {
@@ -39,7 +39,7 @@ impl Waits {
                 self.told = matter;
                 format!("training is waiting: {}", wait.text())
             }),
-            // What is as it should be ends what was not.
+            // A normal state ends the wait that was reported.
             _ => self.told.take().map(|_| match follows {
                 true => "the session has resumed".into(),
                 false => "training has resumed".into(),
@@ -66,12 +66,12 @@ fn state(status: &SessionStatus) -> Result<String, &Wait> {
         _ if status.disk.is_some() => "not voting: the disk cannot be written".into(),
         (.., Some(wait)) => return Err(wait),
         _ if core.waiting == Waiting::No => "training".into(),
-        // A session that is over waits for nobody.
+        // A finished session does not wait for anything.
         _ => "complete, and served for a moment to those who miss its end".into(),
     })
 }
 
-/// The line of progress.
+/// The progress line.
 pub(super) fn summary_of(status: &SessionStatus) -> String {
     let loss = status.loss.map_or(String::new(), |loss| format!("loss {loss:.3}, "));
     format!(

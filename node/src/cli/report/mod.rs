@@ -1,7 +1,7 @@
-//! What a node reports, as lines of JSON and as text for people.
+//! The events that a node reports, as JSON lines and as text.
 //!
-//! `run`, `new`, `join` and the peers of `demo` write one [`Line`] per event; `demo` reads its
-//! peers' lines with the same type and adds the peer's number to each.
+//! `run`, `new`, `join` and the peers of `demo` write one [`Line`] per event. `demo` parses its peers' lines
+//! with the same type and adds the peer's number to each.
 
 mod text;
 
@@ -13,7 +13,7 @@ use crate::disk_use::DiskUse;
 use crate::session::node::SessionEvent;
 use crate::session::wait::{Matter, Wait};
 
-/// One line: an event and what goes with every event.
+/// An event together with the fields that all events have.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Line {
     /// What happened.
@@ -34,15 +34,15 @@ pub struct Line {
     /// Bytes that both planes received since the node started.
     #[serde(default)]
     pub bytes_received: u64,
-    /// What writing to the disk cost since the session was opened.
+    /// Disk usage since the session was opened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_use: Option<DiskUse>,
 }
 
-/// The state that a session was founded on.
+/// The state of the parent session that a session was created from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParentState {
-    /// The session that it was in.
+    /// The parent session.
     pub session: Hash,
     /// Its height.
     pub height: u64,
@@ -52,7 +52,7 @@ pub struct ParentState {
     pub tokens: u64,
 }
 
-/// What happened.
+/// The kinds of event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Report {
@@ -65,27 +65,27 @@ pub enum Report {
         /// Its data folder.
         dir: String,
     },
-    /// A session was founded here; others join with this.
+    /// A session was created on this node.
     Founded {
         /// The session's name.
         name: String,
         /// The invitation's text.
         invitation: String,
-        /// The state of another session that it goes on from.
+        /// The parent state, if it continues another session.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         founded_on: Option<ParentState>,
     },
-    /// What a session needs is being fetched.
+    /// A session's files are being downloaded.
     Fetching {
-        /// What.
+        /// The file being downloaded.
         name: String,
-        /// Bytes that are here.
+        /// Bytes downloaded.
         bytes: u64,
-        /// How many there are.
+        /// Total bytes.
         length: u64,
-        /// The rate so far.
+        /// Average download speed.
         bytes_per_second: u64,
-        /// What is left at that rate.
+        /// Estimated time remaining.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         seconds_left: Option<u64>,
     },
@@ -94,16 +94,16 @@ pub enum Report {
         /// The height that admitted it.
         height: u64,
     },
-    /// This peer is no member any more.
+    /// This peer's membership ended.
     Removed {
         /// The height that removed it.
         height: u64,
     },
-    /// The founder took a peer's place back, or an invitation.
+    /// A membership or an invitation was revoked.
     Revoked {
         /// The peer's key, or the invitation's.
         key: PeerKey,
-        /// The height that says so.
+        /// The height of the block that revoked it.
         height: u64,
     },
     /// Inner steps were done.
@@ -119,7 +119,7 @@ pub enum Report {
     Announced {
         /// Its stream.
         stream: u16,
-        /// Its place in the stream.
+        /// The slot's index in the stream.
         ordinal: u32,
         /// Its blob.
         root: Hash,
@@ -149,55 +149,55 @@ pub enum Report {
         height: u64,
         /// Nats per predicted byte or token, or per row.
         loss: f64,
-        /// Share of the rows whose class is told, where there are classes.
+        /// Accuracy, for classification.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         accuracy: Option<f64>,
     },
-    /// How a house says that the model does on rows that it holds back.
+    /// A site reported its validation metrics.
     HeldOut {
-        /// The house.
+        /// The site.
         member: PeerKey,
         /// The model's height.
         height: u64,
         /// Nats per row.
         loss: f64,
-        /// Share of the rows whose class is told, where there are classes.
+        /// Accuracy, for classification.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         accuracy: Option<f64>,
     },
-    /// Training waits.
+    /// Training is waiting.
     Paused {
-        /// For what.
+        /// A short reason.
         reason: String,
-        /// The same in full.
+        /// The full explanation.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         wait: Option<Wait>,
     },
-    /// Training goes on.
+    /// Training has resumed.
     Resumed,
-    /// Others vote from the next height on.
+    /// The set of voters changes from the next height on.
     Seats {
         /// The height that changed them.
         height: u64,
-        /// How many there are.
+        /// The number of voters.
         seats: usize,
-        /// Whether this peer has one.
+        /// Whether this peer is a voter.
         seated: bool,
     },
-    /// The founder starts the committee anew.
+    /// The creator is resetting the committee.
     Reset {
         /// The new generation.
         generation: u32,
-        /// The height that it goes on from.
+        /// The height that the new committee continues from.
         height: u64,
-        /// The new seats.
+        /// The number of new voters.
         seats: usize,
     },
     /// Blocks or pages are being fetched.
     CatchingUp {
         /// Our height.
         height: u64,
-        /// The height known of.
+        /// The highest known height.
         target: u64,
     },
     /// The session ended here.
@@ -205,14 +205,14 @@ pub enum Report {
         /// `complete`, `left` or `stopped`.
         ending: String,
     },
-    /// Something is wrong that the session survives.
+    /// A problem that does not end the session.
     Warning {
-        /// What.
+        /// The message.
         text: String,
     },
     /// Something failed.
     Error {
-        /// What, and what to do.
+        /// The message.
         text: String,
     },
 }
@@ -222,14 +222,14 @@ pub enum Report {
 pub struct ClosedSlot {
     /// Its stream.
     pub stream: u16,
-    /// Its place in the stream.
+    /// The slot's index in the stream.
     pub ordinal: u32,
     /// Contributions counted.
     pub counted: usize,
 }
 
 impl Line {
-    /// A line of no session.
+    /// An event that belongs to no session.
     pub fn new(report: Report) -> Line {
         Line { report, peer: None, session: None, at: 0.0, bytes_sent: 0, bytes_received: 0, disk_use: None }
     }
@@ -290,7 +290,7 @@ impl From<Event> for Report {
     }
 }
 
-/// Why training waits, in a few words that stay the same for programs.
+/// The `reason` field of a `paused` event.
 pub fn reason(waiting: Waiting, wait: &Wait) -> String {
     match wait.matter {
         Matter::Voters => waiting_for(Waiting::Quorum).into(),
@@ -299,7 +299,7 @@ pub fn reason(waiting: Waiting, wait: &Wait) -> String {
     }
 }
 
-/// Why training waits, in words.
+/// A short reason for a wait. Programs match these strings, so they must not change.
 pub fn waiting_for(waiting: Waiting) -> &'static str {
     match waiting {
         Waiting::No => "nothing",

@@ -1,4 +1,4 @@
-//! What a person is told of each report.
+//! Formats events as text for the terminal.
 
 use super::{ParentState, Report};
 
@@ -10,7 +10,7 @@ impl ParentState {
 }
 
 impl Report {
-    /// What a person is told; nothing of what a status line shows anyway.
+    /// The event as text, or `None` if the progress line already covers it.
     pub fn text(&self) -> Option<String> {
         let text = match self {
             Report::Trained { .. }

@@ -1,7 +1,8 @@
-//! The flags of `new`, `join` and `run`: as typed (`NetworkArguments`), as kept in a file (`Settings`), resolved (`Config`).
+//! The options shared by `new`, `join` and `run`: as parsed (`NetworkArguments`), as stored in a file
+//! (`Settings`) and resolved (`Config`).
 //!
-//! An argument beats what a session's folder keeps, that beats `DIR/config.toml`, the file beats the default.
-//! Nothing is read from the environment but where the platform keeps data.
+//! The order of precedence is the command line, the session's stored options, `DIR/config.toml`, and the
+//! default. The environment supplies only the location of the data folder.
 
 #[cfg(test)]
 mod tests;
@@ -85,40 +86,40 @@ pub struct NetworkArguments {
     pub hours: Option<String>,
 }
 
-/// Settings that were written down; what was not is `None` or empty.
+/// Settings as stored in a file; unset ones are `None` or empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Settings {
     /// Where to listen.
     pub listen: Vec<String>,
-    /// Addresses that others shall dial.
+    /// Addresses to advertise to other peers.
     pub advertise: Vec<String>,
-    /// Entry points of the network.
+    /// Bootstrap nodes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bootstrap: Vec<String>,
     /// Ask a home router to forward this peer's ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upnp: Option<bool>,
-    /// Cap on what is sent.
+    /// Upload bandwidth limit.
     pub up: Option<Rate>,
-    /// Cap on what is received.
+    /// Download bandwidth limit.
     pub down: Option<Rate>,
-    /// What to compute on.
+    /// The device to train on.
     pub device: Option<Device>,
-    /// Share of a graphics card's time.
+    /// Limit on GPU utilization.
     pub gpu_share: Option<Share>,
-    /// Keep activations in 16 bits on a graphics card.
+    /// Store activations in float16 on the GPU.
     pub gpu_f16: Option<bool>,
     /// Compute threads.
     pub threads: Option<usize>,
     /// Keep every blob.
     pub keep_history: Option<bool>,
-    /// Bytes that may be written in a day.
+    /// Limit on disk writes per day, in bytes.
     #[serde(deserialize_with = "field::size")]
     pub writes_per_day: Option<u64>,
-    /// Take part in training; else only follow.
+    /// Whether to train, or only follow.
     pub contribute: Option<bool>,
-    /// Take a seat among the voters if elected.
+    /// Whether to be a candidate for the committee.
     pub stand: Option<bool>,
 }
 
@@ -144,7 +145,7 @@ impl From<&NetworkArguments> for Settings {
 }
 
 impl Settings {
-    /// These settings, and those of `other` where these say nothing.
+    /// Fills unset settings from `other`.
     pub fn or(self, other: Settings) -> Settings {
         let list = |own: Vec<String>, other: Vec<String>| if own.is_empty() { other } else { own };
         Settings {
@@ -165,7 +166,7 @@ impl Settings {
         }
     }
 
-    /// Reads a TOML file; one that is not there says nothing.
+    /// Reads a TOML file; a missing file gives the defaults.
     pub fn read(path: &Path) -> Result<Settings, ConfigError> {
         let text = match std::fs::read_to_string(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Settings::default()),
@@ -183,26 +184,26 @@ pub(crate) fn threads(text: &str) -> Result<usize, String> {
     }
 }
 
-/// How a node runs.
+/// The resolved configuration of a node.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Folder and addresses.
     pub node: NodeOptions,
-    /// Entry points of the network, each with its addresses.
+    /// Bootstrap nodes, each with its addresses.
     pub bootstrap: Vec<Vec<Multiaddr>>,
     /// Ask a home router to forward this peer's ports.
     pub upnp: bool,
-    /// Caps on a session's data plane.
+    /// Bandwidth limits of a session's data plane.
     pub caps: Caps,
-    /// What its engine may use.
+    /// The compute resources for training.
     pub compute: Compute,
     /// Keep every blob.
     pub keep_history: bool,
-    /// Bytes that may be written in a day.
+    /// Limit on disk writes per day, in bytes.
     pub writes_per_day: u64,
-    /// Take part in training; else only follow.
+    /// Whether to train, or only follow.
     pub contribute: bool,
-    /// Take a seat among the voters if elected.
+    /// Whether to be a candidate for the committee.
     pub stand: bool,
 }
 
@@ -214,32 +215,32 @@ pub enum ConfigError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The file's text is wrong.
+    /// The file is not valid.
     #[error("{}: {reason}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// What and where.
+        /// The problem and its position.
         reason: String,
     },
-    /// An address is none.
+    /// An address is not valid.
     #[error(
         "{text:?} is not a valid address to {purpose}; expected a port, IP:PORT, or a multiaddress such as \
          /ip4/0.0.0.0/udp/4001/quic-v1"
     )]
     Address {
-        /// What was written.
+        /// The given text.
         text: String,
-        /// `listen on` or `advertise`.
+        /// What the address is for, such as `listen on` or `advertise`.
         purpose: &'static str,
     },
     /// Something that this release cannot do yet.
     #[error("{0} is not available yet")]
     NotYet(&'static str),
-    /// There is no such graphics card.
+    /// There is no such GPU.
     #[error(transparent)]
     Device(#[from] GpuError),
     /// No folder was given and the platform names none.
@@ -263,7 +264,7 @@ pub fn data_folder(dir: Option<&Path>) -> Result<PathBuf, ConfigError> {
     folder.map(|folder| folder.join("driftless")).ok_or(ConfigError::NoFolder)
 }
 
-/// Resolves what was typed (and kept, below it) for the node of `dir`.
+/// Resolves the given settings against `DIR/config.toml` and the defaults.
 pub fn resolve(dir: PathBuf, written: Settings) -> Result<Config, ConfigError> {
     let settings = written.or(Settings::read(&dir.join("config.toml"))?);
     if let Some(Device::Gpu(adapter)) = &settings.device {
@@ -298,7 +299,7 @@ pub fn resolve(dir: PathBuf, written: Settings) -> Result<Config, ConfigError> {
     })
 }
 
-/// What was typed, unless this release cannot do it.
+/// The settings from the command line; fails for options that are not implemented.
 pub fn typed(arguments: &NetworkArguments) -> Result<Settings, ConfigError> {
     match (&arguments.monthly, &arguments.hours) {
         (Some(_), _) => Err(ConfigError::NotYet("--monthly")),
@@ -312,7 +313,7 @@ pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Settings of a peer of `demo`: this machine only, on a port that `run` finds again.
+/// Settings for a peer of `demo`: loopback only, on a port that `run` reuses.
 pub fn loopback(dir: PathBuf, compute: Compute) -> Config {
     let listen = Listen::Kept(Ipv4Addr::LOCALHOST.into());
     let node = NodeOptions { dir, listen, advertise: Vec::new() };
@@ -329,7 +330,7 @@ pub fn loopback(dir: PathBuf, compute: Compute) -> Config {
     }
 }
 
-/// How a session runs that needs no ticket and knows no peers yet.
+/// The options of a session with no ticket and no known peers.
 pub(crate) fn session_options(config: &Config) -> SessionOptions {
     SessionOptions {
         contribute: config.contribute,

@@ -1,4 +1,4 @@
-//! Settings are kept, read again, and give way to what is typed.
+//! Tests of storing settings and of their precedence.
 
 use super::{NetworkArguments, Settings, resolve, typed};
 use crate::bandwidth::Rate;

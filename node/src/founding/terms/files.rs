@@ -1,4 +1,4 @@
-//! Lists the data of a manifest: names, lengths, roots, samples.
+//! Builds the data section of a manifest: file names, lengths, hashes and the sample count.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use driftless_protocol::model::Model;
 use super::TermsError;
 use crate::engine::shape_of;
 
-/// The data section for these texts or tables.
+/// The data section for these text files or tables.
 pub fn list_data(
     paths: &[PathBuf],
     tokenizer: Option<&Path>,
@@ -48,7 +48,7 @@ pub(crate) fn list_data_as(
     Ok(Data::Public { files: list_files(paths)?, samples_per_epoch: samples })
 }
 
-/// Files as a manifest lists them: those of one name from several folders get names of their own.
+/// Lists files for a manifest, renaming those that share a name.
 pub(crate) fn list_files(paths: &[PathBuf]) -> Result<Vec<DataFile>, TermsError> {
     let mut files: Vec<DataFile> = Vec::new();
     for path in paths {

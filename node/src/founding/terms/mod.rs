@@ -1,4 +1,4 @@
-//! From what a founder says to a manifest: terms, files and the genesis digest.
+//! Builds and signs a manifest from the creator's configuration, including its file list and genesis digest.
 
 mod files;
 
@@ -28,10 +28,10 @@ use crate::founding::FoundingFiles;
 
 pub use super::presets::{Overrides, preset_for, preset_of};
 
-/// Tokens that a contribution from data of one's own may claim: its steps are a bound already.
+/// Tokens that a contribution from private data may claim; its step count already bounds them.
 pub const MOST_TOKENS: u64 = 1 << 40;
 
-/// How long slots wait: with FedAvg for all who are there, however slow they are.
+/// The slot deadlines. FedAvg waits for all connected sites, however slow.
 pub fn deadline_for(method: Option<MethodName>, usual: DeadlineBounds) -> DeadlineBounds {
     match method {
         Some(MethodName::FedAvg) => DeadlineBounds { minimum: usual.maximum, ..usual },
@@ -39,14 +39,14 @@ pub fn deadline_for(method: Option<MethodName>, usual: DeadlineBounds) -> Deadli
     }
 }
 
-/// What a founder decides; everything else follows from the model's preset.
+/// The configuration that a session's creator chooses; the rest comes from the model's preset.
 #[derive(Debug, Clone)]
 pub struct Terms {
     /// The session's name.
     pub name: String,
     /// Model, method, training.
     pub preset: Preset,
-    /// The texts.
+    /// The dataset's files.
     pub data: Vec<PathBuf>,
     /// Their tokenizer; bytes if there is none.
     pub tokenizer: Option<PathBuf>,
@@ -56,13 +56,13 @@ pub struct Terms {
     pub committee: Committee,
     /// Who may join.
     pub admission: Admission,
-    /// What becomes of the updates of a slot.
+    /// The aggregation rule.
     pub combine: Combine,
     /// Counted tokens at which the session ends.
     pub stop_at: Option<u64>,
     /// Bounds of slot deadlines.
     pub deadline: DeadlineBounds,
-    /// For whom a slot waits.
+    /// Whether a slot waits for stragglers.
     pub pacing: Pacing,
 }
 
@@ -71,14 +71,14 @@ pub struct Terms {
 pub struct Founding {
     /// The manifest.
     pub manifest: SignedManifest,
-    /// What becomes blobs.
+    /// The files to store as blobs.
     pub files: FoundingFiles,
 }
 
-/// Why no session can be founded so.
+/// Why a session cannot be created with this configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum TermsError {
-    /// No text was given.
+    /// No dataset was given.
     #[error("there is nothing to train on: give texts with --data FILE...")]
     NoData,
     /// A text or tokenizer.
@@ -91,9 +91,9 @@ pub enum TermsError {
     Tokenizer {
         /// The tokenizer.
         path: PathBuf,
-        /// Its tokens.
+        /// The tokenizer's vocabulary size.
         tokens: usize,
-        /// The model's.
+        /// The model's vocabulary size.
         vocabulary: usize,
     },
     /// The data are not what the model takes.
@@ -111,7 +111,7 @@ pub enum TermsError {
     /// The model's parameters do not fit its layout.
     #[error("the model's parameters do not fit: {0}")]
     Layout(#[from] LayoutError),
-    /// A file's name cannot be passed on.
+    /// A file's name cannot be stored in a manifest.
     #[error("{}: this file's name cannot be used in a manifest", .0.display())]
     FileName(PathBuf),
     /// A given file is not the one that the manifest file names.
@@ -122,7 +122,7 @@ pub enum TermsError {
     Unused {
         /// The option.
         option: &'static str,
-        /// Why nothing comes of it.
+        /// Why it does not apply.
         reason: &'static str,
     },
     /// The operating system gave no randomness.
@@ -133,7 +133,7 @@ pub enum TermsError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
 }
@@ -145,7 +145,7 @@ pub fn draw_seed() -> Result<[u8; 32], TermsError> {
     Ok(seed)
 }
 
-/// Writes a manifest by `terms` and signs it.
+/// Builds a manifest from `terms` and signs it.
 pub fn found(terms: &Terms, founder: &Signer) -> Result<Founding, TermsError> {
     let seed = draw_seed()?;
     let data = list_data(&terms.data, terms.tokenizer.as_deref(), &terms.preset.model, seed)?;
@@ -157,7 +157,7 @@ pub fn found_on(terms: &Terms, data: Data, seed: [u8; 32], founder: &Signer) -> 
     found_with(terms, data, FoundingFiles::default(), seed, founder)
 }
 
-/// The same with files of the model that it goes on with.
+/// The same with the files of a pretrained model.
 pub fn found_with(
     terms: &Terms,
     data: Data,
@@ -185,7 +185,8 @@ pub fn found_with(
     complete(manifest, terms.parameters.as_deref(), files, founder)
 }
 
-/// With these nobody but members hears anything, where the terms are for that.
+/// The manifest's rules version. Sessions meant only for members need the rules that close them to
+/// non-members.
 pub(crate) fn rules_for(manifest: &Manifest) -> u32 {
     match manifest.data.is_private() || manifest.is_for_members() {
         true => manifest.needed_rules().max(TABLE_RULES),
@@ -193,7 +194,7 @@ pub(crate) fn rules_for(manifest: &Manifest) -> u32 {
     }
 }
 
-/// Whoever has many keys has many votes in a median.
+/// Rejects a median or trimmed mean in an open session, where a Sybil attack could control it.
 pub(crate) fn refuse_strangers(manifest: &Manifest) -> Result<(), TermsError> {
     let counts_heads = matches!(manifest.combine, Combine::Median | Combine::TrimmedMean { .. });
     match counts_heads && manifest.admission == Admission::Open {
@@ -205,8 +206,8 @@ pub(crate) fn refuse_strangers(manifest: &Manifest) -> Result<(), TermsError> {
     }
 }
 
-/// Named members are trusted; one update among strangers' must not ruin the model. Bytes of samples are clipped by their
-/// method, and of masked updates nobody knows the length.
+/// Clips updates unless the members are named and therefore trusted, so that one update cannot ruin the
+/// model. One-byte methods clip by themselves, and the norm of a masked update is unknown.
 pub(crate) fn clip_for(committee: &Committee, admission: Admission, method: &Method) -> Option<Clip> {
     let strangers = !matches!(committee, Committee::Named { .. }) || admission == Admission::Open;
     let masked = method.codec() == Some(Codec::Masked);

@@ -1,4 +1,4 @@
-//! Acts on a session's outputs.
+//! Executes a session's outputs: storage, messages, transfers and compute commands.
 
 use std::time::Duration;
 
@@ -54,8 +54,8 @@ impl Driver {
         Ok(())
     }
 
-    /// A full disk stops this peer's statements, since nothing after the barrier is acted on, and
-    /// lets it go on by itself when there is space again.
+    /// Persists a record. On a full disk this blocks, so the peer sends nothing further until there is space
+    /// again.
     async fn persist(&mut self, record: Record, sync: bool) -> Result<(), DriverError> {
         let written = self.parts.store.persist(record, sync);
         tokio::pin!(written);
@@ -66,7 +66,7 @@ impl Driver {
             }
         };
         if let Err(error @ StoreError::WrongPage { .. }) = &result {
-            // The snapshot is left out; the session sees to its state.
+            // The snapshot is skipped, and the session repairs its state.
             self.feed(Input::StateDamaged(error.to_string()));
             return Ok(());
         }
@@ -101,7 +101,7 @@ impl Driver {
             to.iter().for_each(|peer| self.ask(*peer, bytes.clone()));
             return;
         }
-        // The session may know peers from before they were shown out.
+        // The session may still list peers that have been removed.
         for peer in to.iter().filter(|peer| self.parts.members.hears(peer)) {
             if let Err(error) = self.parts.control.send(session, *peer, bytes.clone()) {
                 tracing::debug!(to = %peer.short(), %error, "cannot send a message");
@@ -109,7 +109,7 @@ impl Driver {
         }
     }
 
-    /// A question whose reply is an input.
+    /// Sends a request and feeds the reply to the session.
     fn ask(&self, peer: PeerKey, bytes: Vec<u8>) {
         let (control, answers, session) =
             (self.parts.control.clone(), self.answers.clone(), self.session_id());
@@ -161,7 +161,7 @@ impl Driver {
         self.pushes.insert(root, push.abort_handle());
     }
 
-    /// Gives up whatever is under way of one blob.
+    /// Aborts all transfers of one blob.
     fn cancel(&mut self, root: &Hash) {
         let (fetch, push) = (self.fetches.remove(root), self.pushes.remove(root));
         fetch.into_iter().chain(push).for_each(|transfer| transfer.abort());
@@ -192,8 +192,8 @@ fn from_genesis(
     Ok(recovered)
 }
 
-/// Pushes to candidates, `copies` at a time, until that many hold the blob or none is left. One is
-/// enough if the others are slow: their pushes go on behind the announcement.
+/// Pushes to candidates, `copies` at a time, until that many hold the blob or none is left. One copy is
+/// enough if the others are slow; those pushes continue after the announcement.
 async fn push_copies(
     plane: DataPlane,
     root: Hash,

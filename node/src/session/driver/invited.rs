@@ -1,5 +1,5 @@
-//! The block that an invitation names. Seats that were given up long ago can still sign: without it, those who had
-//! them could show a joiner another chain.
+//! Checks that the chain contains the block named in the invitation. This prevents a long-range attack, in
+//! which former voters sign a different chain for a joining peer.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use tokio::time::timeout;
 use super::{Driver, DriverError};
 use crate::control::Control;
 
-/// So long peers are asked for the blocks between the invitation's and a snapshot: they may not have them any more.
+/// Timeout for fetching the blocks between the invitation's and a snapshot, which peers may not have kept.
 const ASKING: Duration = Duration::from_secs(10);
 
 impl Driver {
-    /// Looks whether this folder's chain, if it reaches so far, has the invitation's block.
+    /// Checks the invitation's block against the stored chain, if that is long enough.
     pub(super) async fn look_for_invited_on_disk(&mut self) -> Result<(), DriverError> {
         let Some((height, _)) = self.parts.invited else { return Ok(()) };
         let reader = self.parts.reader.clone();
@@ -25,7 +25,7 @@ impl Driver {
         blocks.iter().try_for_each(|block| self.compare(block.block.height, block.block.hash()))
     }
 
-    /// Looks at what is about to be written.
+    /// Checks a record before it is written.
     pub(super) async fn look_for_invited_in(&mut self, record: &Record) -> Result<(), DriverError> {
         match (self.parts.invited, record) {
             (Some(_), Record::Block(block)) => self.compare(block.block.height, block.block.hash()),
@@ -35,7 +35,7 @@ impl Driver {
                 let (control, session) = (self.parts.control.clone(), self.session_id());
                 match timeout(ASKING, ancestor(&control, session, height, &offer.block)).await {
                     Ok(Some(found)) => self.compare(height, found),
-                    // Then the seats at that height have to do.
+                    // Fall back to checking the voters at that height.
                     _ => Ok(()),
                 }
             }
@@ -57,7 +57,7 @@ impl Driver {
     }
 }
 
-/// The block of `height` that leads to `last`, from whoever still has all between them.
+/// The hash of the ancestor of `last` at `height`, from any peer that has all blocks in between.
 async fn ancestor(control: &Control, session: Hash, height: Height, last: &CertifiedBlock) -> Option<Hash> {
     if last.block.height == height {
         return Some(last.block.hash());
@@ -80,7 +80,7 @@ async fn ancestor(control: &Control, session: Hash, height: Height, last: &Certi
     None
 }
 
-/// Blocks of which each names the one before.
+/// A run of blocks in which each links to the previous one.
 #[derive(Debug)]
 struct Line {
     next: Height,
@@ -93,7 +93,7 @@ impl Line {
         Line { next, first: None, end: None }
     }
 
-    /// Goes on with `blocks`, as far as `last`. False if they lead no further.
+    /// Extends the run with `blocks`, up to height `last`. Returns false if it made no progress.
     fn follow(&mut self, blocks: &[CertifiedBlock], last: Height) -> bool {
         let before = self.next;
         for block in blocks.iter().map(|certified| &certified.block) {

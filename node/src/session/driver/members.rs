@@ -1,6 +1,8 @@
-//! Whose pushed blobs are taken, and how many: members and voters may push what is as long as a contribution, a
-//! handful at a time. Those who are drawn have room for theirs; the others, who may know of a block that is on its way
-//! here, share a quarter of it. What they pushed and no block names is swept up later.
+//! Tracks membership for the data plane, and limits the blobs that each member may push.
+//!
+//! Members and voters may push a few blobs at a time, each with the length of a contribution. Selected
+//! contributors have their own quota. The others, who may know of a block that has not arrived here yet,
+//! share a quarter of it. Pushed blobs that no block references are deleted later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,29 +20,29 @@ pub(crate) struct Members {
     /// Lengths of the session's contributions.
     lengths: BTreeSet<u64>,
     streams: usize,
-    /// How many are drawn at a time.
+    /// Maximum number of contributors selected per slot.
     contributors: usize,
-    /// Where nobody hears anything who was not invited: what invitations mean.
+    /// The charter of a closed session, for checking invitations.
     closed: Option<Arc<Charter>>,
     inner: Mutex<Inner>,
 }
 
-/// Invited keys that are remembered, whether they join or only follow.
+/// Maximum number of invited keys to remember, including followers.
 const MAX_INVITED: usize = 4096;
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Who showed which ticket since this process runs.
+    /// The ticket that each peer has presented since this process started.
     invited: BTreeMap<PeerKey, PeerKey>,
-    /// Which of them were used or revoked.
+    /// The control page, which records used and revoked tickets.
     control: Option<Control>,
     height: Height,
-    /// Members and seats at that height.
+    /// Members and voters at that height.
     known: BTreeSet<PeerKey>,
     voters: BTreeSet<PeerKey>,
-    /// Who contributes to the slots that are open.
+    /// The contributors selected for the open slots.
     drawn: BTreeSet<PeerKey>,
-    /// What was let in lately. At most [`Members::most`] per known key.
+    /// Recently accepted blobs. At most [`Members::most`] per known key.
     taken: BTreeMap<PeerKey, Vec<Taken>>,
 }
 
@@ -49,12 +51,12 @@ struct Taken {
     root: Hash,
     /// Our height then.
     at: Height,
-    /// Whether its sender was drawn.
+    /// Whether its sender was selected.
     drawn: bool,
 }
 
 impl Members {
-    /// Nobody but the members and seats of `state`, which the block `head` led to.
+    /// Starts with the members and voters of `state`, the state after block `head`.
     pub fn new(charter: &Arc<Charter>, state: &State, head: Hash) -> Members {
         let method = &charter.manifest.method;
         // A method may have two lengths: of a member's first contribution, and of those after it.
@@ -70,13 +72,13 @@ impl Members {
         Members { lengths, streams: charter.lengths.len(), contributors, closed, inner: Mutex::new(inner) }
     }
 
-    /// Blobs of one key that may come while `streams` blocks pass: in that time an honest one makes
-    /// a contribution for each slot that was open and each that opened.
+    /// Blobs that one key may push within `streams` blocks. In that time an honest peer contributes to each
+    /// slot that was open and each that opened.
     fn most(&self) -> usize {
         2 * self.streams + 2
     }
 
-    /// Whether a blob is taken from this peer now; if so, it counts.
+    /// Decides whether to accept a blob from this peer, and counts it if so.
     pub fn take(&self, from: &PeerKey, root: &Hash, length: u64) -> bool {
         let mut inner = self.lock();
         if !self.lengths.contains(&length) || !inner.known.contains(from) {
@@ -96,7 +98,7 @@ impl Members {
         room
     }
 
-    /// Whether this peer may hear and see what the session has.
+    /// Whether this peer may receive the session's messages and blobs.
     pub fn hears(&self, peer: &PeerKey) -> bool {
         let Some(charter) = &self.closed else { return true };
         let inner = self.lock();
@@ -105,18 +107,18 @@ impl Members {
             || inner.invited.contains_key(peer)
     }
 
-    /// Whether strangers are told nothing.
+    /// Whether non-members are refused.
     pub fn is_closed(&self) -> bool {
         self.closed.is_some()
     }
 
-    /// A peer shows its invitation. Returns whether it holds.
+    /// Checks a peer's invitation, and returns whether it is valid.
     pub fn invite(&self, peer: PeerKey, shown: &Admittance) -> bool {
         let Some(charter) = &self.closed else { return true };
         let mut inner = self.lock();
         let grant = inner.control.as_ref().map(|control| check_guest(charter, control, shown, peer));
         let Some(Ok(grant)) = grant else { return false };
-        // Whoever only follows uses it up as well.
+        // A follower uses up a single-use invitation too.
         let by_others = |(other, ticket): (&PeerKey, &PeerKey)| *other != peer && *ticket == shown.ticket;
         if grant.guest == Guest::One && inner.invited.iter().any(by_others) {
             return false;
@@ -127,18 +129,18 @@ impl Members {
         true
     }
 
-    /// Whether this peer is a member or has a seat.
+    /// Whether this peer is a member or a voter.
     pub fn knows(&self, peer: &PeerKey) -> bool {
         self.lock().known.contains(peer)
     }
 
-    /// Everybody who is in the session, and who of them votes.
+    /// All members, and the voters among them.
     pub fn members_and_voters(&self) -> (BTreeSet<PeerKey>, BTreeSet<PeerKey>) {
         let inner = self.lock();
         (inner.known.clone(), inner.voters.clone())
     }
 
-    /// The head may have moved.
+    /// Updates the membership if the head has moved.
     pub fn follow(&self, state: &State, head: impl FnOnce() -> Hash) {
         let height = state.control.height;
         let mut inner = self.lock();

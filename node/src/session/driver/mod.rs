@@ -1,8 +1,8 @@
-//! Drives one session: feeds it what happens, acts on what it says, in order.
+//! The event loop of one session: feeds inputs to the protocol and executes its outputs in order.
 //!
-//! The loop owns no policy: whatever decides is in `protocol`. Everything slow runs elsewhere
-//! (the engine and the store on threads of their own, transfers and candidate states as tasks) and
-//! comes back as an input through one bounded channel.
+//! The loop makes no decisions; those are in `protocol`. Slow work runs elsewhere (the engine and the store
+//! on their own threads, transfers and candidate states as tasks) and comes back as an input through one
+//! bounded channel.
 
 mod act;
 mod invited;
@@ -41,23 +41,23 @@ pub(crate) use neighbours::Neighbours;
 pub(crate) use peers::{Seen, source};
 pub use report::{SessionEvent, SessionStatus};
 
-/// Inputs from threads and tasks that wait for the session.
+/// Capacity of the queue of inputs from threads and tasks.
 pub(crate) const INPUTS: usize = 512;
-/// Events from the control plane that wait for the session.
+/// Capacity of the queue of control plane events.
 pub(crate) const NET: usize = 1024;
 
-/// What the control plane has for one session.
+/// A control plane event for one session.
 #[derive(Debug)]
 pub(crate) enum NetEvent {
-    /// A message for this peer, or gossip with the name to report it under.
+    /// A direct message, or gossip with the id under which to report its validity.
     Message { from: PeerKey, bytes: Vec<u8>, gossip: Option<GossipId> },
-    /// A question.
+    /// A request.
     Request { from: PeerKey, bytes: Vec<u8>, reply: ReplyHandle },
     /// A peer is connected.
     Connected { peer: PeerKey, seen: Seen },
     /// A peer is gone.
     Disconnected { peer: PeerKey },
-    /// Another process of a connected peer answers since `at`.
+    /// A connected peer restarted at `at`.
     Restarted { peer: PeerKey, seen: Seen, at: Instant },
 }
 
@@ -99,19 +99,19 @@ pub(crate) struct Parts {
     pub reader: StoreReader,
     pub worker: Option<ComputeWorker>,
     pub manifest: Arc<Vec<u8>>,
-    /// Whose pushed blobs the data plane takes.
+    /// Decides whose pushed blobs the data plane accepts.
     pub members: Arc<Members>,
-    /// Addresses that others should dial for blobs, as text: a machine may move.
+    /// Returns this peer's current data plane addresses, which can change.
     pub hello: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
     /// Proof that this peer was invited, for those who do not know it as a member yet.
     pub admittance: Option<Admittance>,
-    /// Take a seat if elected, once it is seen that others can dial this peer.
+    /// Whether to become a candidate once this peer is known to be dialable.
     pub stand: bool,
     /// Where connected peers listen.
     pub neighbours: Neighbours,
     /// The height and the block that the invitation names, until the chain is known to have it.
     pub invited: Option<(Height, Hash)>,
-    /// What is told of a wait depends on it.
+    /// The context for explaining waits.
     pub scene: Scene,
 }
 
@@ -120,12 +120,12 @@ pub(crate) struct Channels {
     pub inputs: mpsc::Receiver<Input>,
     pub net: mpsc::Receiver<NetEvent>,
     pub blobs: mpsc::Receiver<BlobEvent>,
-    /// Wishes of the user.
+    /// Commands from the user.
     pub commands: mpsc::Receiver<Input>,
 }
 
-/// A greeting may go down a connection whose other end died a moment ago, with a new one beside it:
-/// it is repeated after this long, until the other side greets back.
+/// Interval for repeating a hello until it is answered. The first may have gone over a connection that had
+/// just died.
 const GREET_AGAIN: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// One session with everything that acts for it.
@@ -136,12 +136,12 @@ pub(crate) struct Driver {
     answers: mpsc::Sender<Input>,
     addresses: Addresses,
     reporter: Reporter,
-    /// Why the store cannot write, if so.
+    /// The store's current write error, if any.
     trouble: watch::Receiver<Option<String>>,
     /// Transfers in progress.
     fetches: BTreeMap<Hash, AbortHandle>,
     pushes: BTreeMap<Hash, AbortHandle>,
-    /// When those who did not greet back are greeted again.
+    /// When to repeat unanswered hellos.
     greet_again: tokio::time::Instant,
     dialling: Dialling,
     origin: Instant,
@@ -192,7 +192,7 @@ impl Driver {
 
     async fn drive(&mut self, channels: &mut Channels) -> Result<Ending, DriverError> {
         loop {
-            // First, since transfers take theirs when they begin.
+            // Set the priorities first, since a transfer reads its priority when it starts.
             self.parts.plane.set_priorities(self.session.priorities());
             self.parts.members.follow(self.session.state(), || self.session.status().head);
             while let Some(output) = self.session.poll_output() {
@@ -207,7 +207,7 @@ impl Driver {
         }
     }
 
-    /// Waits for the next thing that happens and feeds it to the session.
+    /// Waits for the next event and feeds it to the session.
     async fn wait(&mut self, channels: &mut Channels) {
         let deadline = self.session.next_timeout().map(|time| self.instant(time));
         tokio::select! {
@@ -243,7 +243,7 @@ impl Driver {
             NetEvent::Connected { peer, seen } => {
                 self.addresses.connected(peer, seen);
                 self.greet(peer);
-                // Directly, where only a relay led to it before: now it is known where it is.
+                // A direct connection has replaced a relayed one, so the peer's address is now known.
                 if self.addresses.has_greeted(&peer) {
                     self.reach_out(peer);
                 }
@@ -260,7 +260,7 @@ impl Driver {
     }
 
     fn disconnected(&mut self, peer: PeerKey) {
-        // It may be back from another address long before the data plane notices that the old one is silent.
+        // The peer may return from a new address long before the data plane notices that the old one is dead.
         self.parts.plane.forget_before(&peer, Instant::now());
         self.addresses.disconnected(peer);
         self.feed(Input::Disconnected(peer));
@@ -310,7 +310,7 @@ impl Driver {
 
     async fn close(self) {
         let Parts { plane, store, worker, .. } = self.parts;
-        // The thread may be in the middle of an order; nobody waits for its answer any more.
+        // The thread may be in the middle of a command, whose result is not needed.
         drop(self.answers);
         let joined = tokio::task::spawn_blocking(move || drop(worker));
         store.close().await;
@@ -319,8 +319,8 @@ impl Driver {
     }
 }
 
-/// Whether a message is looked at that answers no question. Whoever sends blocks unasked would have many signatures
-/// checked; and who is told of one alone would believe that others are told, too.
+/// Whether an unsolicited message is processed. Unsolicited blocks would force many signature checks, and a
+/// block sent to one peer alone would make it believe that the others have it too.
 fn may_come_unasked(message: &Message, gossiped: bool) -> bool {
     match message {
         Message::Block(_) => gossiped,

@@ -1,5 +1,5 @@
-//! Where neighbours listen, for those who look for them, and whether others can dial this peer: a
-//! candidate for a seat has to know that, and asks members to try.
+//! Shares the addresses of connected members, and tests whether this peer is dialable. A candidate for the
+//! committee must be dialable, so it asks members to dial it back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,18 +15,18 @@ use tokio::time::Instant;
 use super::{Driver, Members};
 use crate::session::node::Neighbourhood;
 
-/// Members are asked again after this long.
+/// Interval between dial-back requests to one member.
 const ASK_AGAIN: Duration = Duration::from_secs(30);
-/// One member is dialled back this often at most, at so many addresses: the packets go where it says.
+/// Rate limit for dialling a member back, since the member chooses where the packets go.
 const DIAL_AGAIN: Duration = Duration::from_secs(20);
 const ADDRESSES: usize = 2;
-/// Addresses of one peer that others are told.
+/// Addresses shared per peer.
 const TOLD: usize = 4;
 
-/// Tells where connected peers listen.
+/// Returns the listen addresses of connected peers.
 pub(crate) type Neighbours = Arc<dyn Fn() -> Vec<(PeerKey, Vec<Multiaddr>)> + Send + Sync>;
 
-/// When who was asked, and who asked.
+/// The times of the last dial-back requests, sent and received.
 #[derive(Debug, Default)]
 pub(super) struct Dialling {
     asked: BTreeMap<PeerKey, Instant>,
@@ -40,7 +40,7 @@ fn is_due(last: &mut BTreeMap<PeerKey, Instant>, peer: PeerKey, pause: Duration)
 }
 
 impl Driver {
-    /// Stands for a seat once somebody dialled this peer, and asks members to dial it until then.
+    /// Becomes a candidate once another peer has dialled this one; until then, requests dial-backs.
     pub(super) fn stand_if_dialled(&mut self) {
         if !self.parts.stand {
             return;
@@ -57,7 +57,7 @@ impl Driver {
         }
     }
 
-    /// A member wants to know whether it can be dialled. (What comes of it, it sees itself.)
+    /// Dials a member that asked for it. The member observes the result itself.
     pub(super) fn dial_back(&mut self, from: PeerKey) {
         if !self.parts.members.knows(&from) || !is_due(&mut self.dialling.dialled_back, from, DIAL_AGAIN) {
             return;
@@ -72,7 +72,7 @@ impl Driver {
     }
 }
 
-/// Where connected members listen, for another member: voters first.
+/// Lists the addresses of connected members for another member, voters first.
 pub(super) fn introduce(
     neighbours: Vec<(PeerKey, Vec<Multiaddr>)>,
     members: &Members,

@@ -1,4 +1,4 @@
-//! Who is in the session and where their data planes listen.
+//! Exchanges hello messages, which establish the session's peers and their data plane addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -14,18 +14,18 @@ use crate::blobs::Source;
 use crate::control::{Control, Reach};
 use crate::session::node::Neighbourhood;
 
-/// So much later than the peer that dialled on the control plane the other one dials for blobs, if it has to.
-/// QUIC sends its first packet again after a second, then after two more.
+/// Delay before the peer that accepted the control connection dials the data plane too. QUIC retransmits its
+/// first packet after one second, then after two more.
 const FOLLOW: Duration = Duration::from_millis(800);
 /// Peers whose addresses are remembered.
 const MAX_PEERS: usize = 4096;
 
-/// Data-plane addresses by peer, as they told and as they are seen.
+/// Each peer's advertised and observed data plane addresses.
 #[derive(Debug, Default)]
 pub(super) struct Addresses {
     told: BTreeMap<PeerKey, Vec<SocketAddr>>,
     seen: BTreeMap<PeerKey, Seen>,
-    /// Connected peers whose greeting came.
+    /// Connected peers whose hello has arrived.
     greeted_by: BTreeSet<PeerKey>,
 }
 
@@ -36,8 +36,8 @@ impl Addresses {
         }
     }
 
-    /// Where a peer listened stays known, since it may come back, but only while there is room:
-    /// passers-by must not keep others' addresses out.
+    /// Keeps a disconnected peer's addresses in case it returns, but only while there is room, so that
+    /// short-lived peers cannot crowd out others.
     pub fn disconnected(&mut self, peer: PeerKey) {
         self.greeted_by.remove(&peer);
         if self.told.len() > MAX_PEERS / 2 {
@@ -51,7 +51,7 @@ impl Addresses {
         self.greeted_by.contains(peer)
     }
 
-    /// The IP address at which `peer` is seen.
+    /// The observed IP address of `peer`.
     pub fn seen(&self, peer: &PeerKey) -> Option<IpAddr> {
         self.seen.get(peer).and_then(|seen| seen.address)
     }
@@ -73,7 +73,7 @@ pub(crate) struct Seen {
     pub dialled: bool,
 }
 
-/// Where to dial a peer for blobs: where it is seen first, then where it says, if that is near.
+/// A peer's data plane addresses: the observed one first, then the advertised ones that are safe to dial.
 pub(crate) fn source(
     peer: PeerKey,
     seen: Option<IpAddr>,
@@ -97,7 +97,7 @@ impl Driver {
     /// Tells a connected peer that this one is in the session.
     pub(super) fn greet(&mut self, peer: PeerKey) {
         let known = self.addresses.greeted_by.contains(&peer);
-        // In a closed session each shows first that it is invited, and tells nobody else anything.
+        // In a closed session, a peer first presents its invitation, and sends nothing else to non-members.
         let shown = self.parts.admittance.as_ref().filter(|_| self.parts.members.is_closed());
         let shown = shown.map(|admittance| Message::Show(admittance.clone()));
         let hello =
@@ -110,7 +110,7 @@ impl Driver {
         }
     }
 
-    /// Greets again who is connected and did not greet back.
+    /// Repeats the hello to connected peers that have not answered.
     pub(super) fn greet_the_silent(&mut self) {
         self.greet_again = tokio::time::Instant::now() + super::GREET_AGAIN;
         for peer in self.parts.control.connected() {
@@ -120,7 +120,7 @@ impl Driver {
         }
     }
 
-    /// A peer is in the session: only now does the session know it.
+    /// Handles a peer's hello. Only now does the protocol learn of the peer.
     pub(super) fn hello(&mut self, peer: PeerKey, data: &[String], known: bool) {
         let told: Vec<SocketAddr> = data.iter().filter_map(|text| text.parse().ok()).collect();
         if self.addresses.told.len() < MAX_PEERS || self.addresses.told.contains_key(&peer) {
@@ -130,15 +130,15 @@ impl Driver {
         if !known {
             self.greet(peer);
         }
-        // However often it greets.
+        // Only once, however many hellos arrive.
         if first {
             self.reach_out(peer);
         }
         self.feed(Input::Connected(peer));
     }
 
-    /// Somebody wants blobs and says where it listens for them: a router lets it in if something went out to it.
-    /// One address is enough, since anybody may ask.
+    /// Dials a peer that wants blobs, which opens this side's NAT for it. Only one address is dialled, since
+    /// any peer may ask.
     pub(super) fn open_for(&self, peer: PeerKey, data: &[String]) {
         let told: Vec<SocketAddr> = data.iter().filter_map(|text| text.parse().ok()).collect();
         let seen = self.addresses.seen.get(&peer).and_then(|seen| seen.address);
@@ -153,9 +153,9 @@ impl Driver {
         });
     }
 
-    /// Opens a connection for blobs: nobody may be able to dial this peer, so the other side can only use one
-    /// that this one opens. Who dialled on the control plane dials here too; the other side follows if
-    /// nothing came of it, since a router lets nobody in before something went out to them.
+    /// Opens a data connection, since this peer may not be dialable. The peer that dialled the control
+    /// connection dials first. The other follows after a delay, because a NAT admits packets only from
+    /// addresses that it has sent to.
     pub(super) fn reach_out(&self, peer: PeerKey) {
         let Some(seen) = self.addresses.seen.get(&peer) else { return };
         let wait = if seen.dialled { Duration::ZERO } else { FOLLOW };

@@ -1,4 +1,4 @@
-//! What a driver tells of its session: events for logs, a status for whoever looks.
+//! Publishes a session's events and its current status.
 
 use std::time::{Duration, Instant};
 
@@ -25,11 +25,11 @@ pub struct SessionEvent {
     pub bytes_sent: u64,
     /// Bytes received on both planes since the process started.
     pub bytes_received: u64,
-    /// What writing cost since the session was opened.
+    /// Disk usage since the session was opened.
     pub disk_use: DiskUse,
     /// Time since the session was opened.
     pub at: Duration,
-    /// What keeps this peer from training, with an event that says so.
+    /// Why this peer is not training, for a waiting event.
     pub wait: Option<Wait>,
 }
 
@@ -40,7 +40,7 @@ pub struct SessionStatus {
     pub session: Hash,
     /// Its name.
     pub name: String,
-    /// The core's view.
+    /// The protocol's status.
     pub status: Status,
     /// Mean training loss of the last steps, in nats per token.
     pub loss: Option<f32>,
@@ -52,21 +52,21 @@ pub struct SessionStatus {
     pub bytes_sent: u64,
     /// Bytes received on both planes since the process started.
     pub bytes_received: u64,
-    /// What writing cost since the session was opened.
+    /// Disk usage since the session was opened.
     pub disk_use: DiskUse,
     /// Peers of this session that are connected.
     pub connected: usize,
-    /// What keeps this peer from training.
+    /// Why this peer is not training.
     pub wait: Option<Wait>,
     /// The last warning.
     pub warning: Option<String>,
-    /// Why the disk cannot be written, if so: nothing is said meanwhile.
+    /// The current disk write error, if any. The peer sends nothing while it lasts.
     pub disk: Option<String>,
     /// How the session ended, if it did.
     pub ended: Option<Ending>,
 }
 
-/// Keeps what events tell and passes them on.
+/// Accumulates the status from events and forwards them.
 pub(super) struct Reporter {
     events: mpsc::Sender<SessionEvent>,
     status: watch::Sender<SessionStatus>,
@@ -76,7 +76,7 @@ pub(super) struct Reporter {
     warning: Option<String>,
     disk: Option<String>,
     scene: Scene,
-    /// What keeps this peer from training, since when, and what was told of it.
+    /// The current obstacle to training and its start time; `told` is the last one reported.
     obstacle: Option<(Obstacle, Time)>,
     told: Option<Matter>,
     last: Option<Instant>,
@@ -114,7 +114,7 @@ impl Driver {
         (control.sent + plane.sent(), control.received + plane.received())
     }
 
-    /// What keeps this peer from training, in words.
+    /// Explains why this peer is not training.
     fn present_wait(&mut self) -> Option<Wait> {
         let now = self.now();
         let before = self.reporter.obstacle.take();
@@ -127,10 +127,10 @@ impl Driver {
         Some(wait)
     }
 
-    /// Tells what a wait turned out to be: the session says only that there is one.
+    /// Reports the cause of a wait; the session's event says only that there is one.
     pub(super) async fn report_wait(&mut self) {
         let matter = self.present_wait().map(|wait| wait.matter);
-        // It lasts, though nothing happens.
+        // The wait's duration changes even without events.
         self.reporter.stale |= matter.is_some();
         if matter.is_some() && matter != self.reporter.told {
             let waiting = match self.session.status().waiting {
@@ -141,7 +141,7 @@ impl Driver {
         }
     }
 
-    /// The store cannot write, or can again.
+    /// Reports that the store has become unwritable, or writable again.
     pub(super) fn store_trouble(&mut self) {
         let trouble = self.trouble.borrow_and_update().clone();
         let text = match &trouble {
@@ -152,17 +152,17 @@ impl Driver {
         let (bytes_sent, bytes_received) = self.traffic();
         let (event, at) = (Event::Warning(text), self.reporter.origin.elapsed());
         let disk_use = self.parts.reader.disk_use();
-        // The driver waits for the disk and must not wait for whoever reads this as well.
+        // The driver is blocked on the disk and must not also block on the event's reader.
         let event = SessionEvent { event, bytes_sent, bytes_received, disk_use, at, wait: None };
         let _ = self.reporter.events.try_send(event);
         self.reporter.disk = trouble;
-        // At once: this driver waits for the disk, and nothing else may come that would renew it.
+        // Publish now: the driver is blocked on the disk, so no later update may come.
         self.reporter.last = None;
         self.reporter.stale = true;
         self.report_status();
     }
 
-    /// Passes an event on. Frequent ones are dropped while nobody takes them; the others wait.
+    /// Forwards an event. Frequent events are dropped if the queue is full; the others wait.
     pub(super) async fn report(&mut self, event: Event) {
         self.reporter.stale = true;
         let lasting = self.reporter.told.is_some_and(Matter::outlasts_work);
@@ -177,7 +177,7 @@ impl Driver {
             Event::Trained { loss, speed, .. } => {
                 (self.reporter.loss, self.reporter.speed) = (Some(*loss), *speed);
             }
-            // Between two slots the last speed still tells something.
+            // Keep the last speed during the short wait between two slots.
             Event::Waiting(waiting) if !matches!(waiting, Waiting::No | Waiting::Certificate) => {
                 self.reporter.speed = 0;
             }
@@ -204,7 +204,7 @@ impl Driver {
             self.reporter.told = wait.as_ref().map(|wait| wait.matter);
         }
         if let Event::Joined { .. } = event {
-            // Whoever hears of it may ask at once for what a member may do.
+            // A reader of this event may immediately request something that needs membership.
             (self.reporter.last, self.reporter.stale) = (None, true);
             self.report_status();
         }
@@ -216,7 +216,7 @@ impl Driver {
         }
     }
 
-    /// Renews the status, if something changed and the last one is old enough.
+    /// Updates the status if something changed and the last update is old enough.
     pub(super) fn report_status(&mut self) {
         let fresh = self.reporter.last.is_some_and(|last| last.elapsed() < STATUS_EVERY);
         if self.ended.is_none() && (fresh || !self.reporter.stale) {
@@ -249,7 +249,7 @@ impl Driver {
     }
 }
 
-/// Whether it is one obstacle, whatever its numbers are.
+/// Whether two obstacles are of the same kind, ignoring their numbers.
 fn is_same(one: &Obstacle, other: &Obstacle) -> bool {
     match (one, other) {
         (Obstacle::Plain(one), Obstacle::Plain(other)) => one == other,

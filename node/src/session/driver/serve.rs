@@ -1,4 +1,4 @@
-//! Answers other peers from the store, without the session.
+//! Answers other peers' requests from the store, without involving the protocol.
 
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::limits;
@@ -10,7 +10,7 @@ use crate::control::ReplyHandle;
 use crate::store::StoreReader;
 
 impl Driver {
-    /// Answers one question on a thread that may wait for the disk.
+    /// Answers one request on a thread that may block on the disk.
     pub(super) fn serve(&mut self, from: PeerKey, bytes: &[u8], reply: ReplyHandle) {
         let question = match Message::from_bytes(bytes) {
             Ok(question) => question,

@@ -1,4 +1,4 @@
-//! Why a node cannot do what its user asked.
+//! The error type of a node.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ use crate::engine::EngineSetupError;
 use crate::session::driver::DriverError;
 use crate::store::StoreError;
 
-/// Why a node cannot do what its user asked.
+/// Why a node operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// The data folder: locked, damaged, full, not there.
@@ -27,13 +27,13 @@ pub enum NodeError {
     /// The data plane: a port in use.
     #[error(transparent)]
     Data(#[from] BindError),
-    /// What was promised about the privacy of updates.
+    /// The differential privacy settings.
     #[error(transparent)]
     Privacy(#[from] crate::engine::privacy::PrivacyError),
     /// The manifest is not valid.
     #[error(transparent)]
     Manifest(#[from] ManifestError),
-    /// The texts, the tokenizer or the model.
+    /// The dataset, the tokenizer or the model.
     #[error(transparent)]
     Engine(#[from] EngineSetupError),
     /// The engine's tensors are not the session's.
@@ -73,7 +73,7 @@ pub enum NodeError {
     /// An imported model's pages do not fit the manifest.
     #[error("the imported model does not match the manifest: {0}")]
     Imported(String),
-    /// The pages of the session that this one was founded on do not fit the manifest.
+    /// The parent session's pages do not match the manifest.
     #[error("the parent session's state does not match the manifest: {0}")]
     Inherited(String),
     /// A file is not the one that the manifest names.
@@ -99,7 +99,7 @@ pub enum NodeError {
     /// A table that does not fit the session's columns.
     #[error(transparent)]
     Table(#[from] driftless_tables::TableError),
-    /// A file of one's own is not where it was.
+    /// A private data file has been moved or deleted.
     #[error(
         "{}: no such file. If it has moved, give its new path with `driftless join INVITATION --data PATH`", .0.display()
     )]
@@ -115,37 +115,37 @@ pub enum NodeError {
         /// Its hash.
         root: Hash,
     },
-    /// Nobody in the invitation answers.
+    /// No peer in the invitation answers.
     #[error("the session does not answer at the invitation's addresses:\n{0}")]
     Unreachable(String),
-    /// Peers answer, but none gives what is needed.
+    /// Peers answer, but a download failed.
     #[error("cannot fetch {what}: {reason}")]
     Fetch {
-        /// What was asked for.
+        /// What was being fetched.
         what: String,
-        /// Why it did not come.
+        /// Why it failed.
         reason: String,
     },
-    /// Peers answer, and none can be reached for more than messages.
+    /// Peers answer through a relay, but none can be reached for a download.
     #[error(
         "cannot fetch {what}: the session answers through a relay, but no peer that has the file is \
          directly reachable. If this persists, {}",
         crate::session::wait::LET_IN
     )]
     OutOfReach {
-        /// What was asked for.
+        /// What was being fetched.
         what: String,
     },
-    /// Others let people into this session, or anybody may hear it.
+    /// The session is not closed, so invitations cannot be restricted or revoked.
     #[error(
         "invitations can be restricted or revoked only in a closed session (one created with --private, a \
          sole voter or named voters)"
     )]
     NotClosed,
-    /// Others invite to this session.
+    /// This peer may not invite or revoke.
     #[error("only the session's creator and members invited with `invite --role invite` can do this")]
     NotInviting,
-    /// The founder alone lets others invite.
+    /// Only the creator may grant the invite role.
     #[error(
         "only the session's creator can grant the invite role; this peer can invite with the roles follow, \
          contribute and vote"

@@ -1,4 +1,4 @@
-//! Founding: a session's folder with its files, and its genesis state.
+//! Creates a session's folder with its files, and builds the genesis state.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::founding::terms::Founding;
 use crate::store::{Options as StoreOptions, SessionStore, StoreError, StoreReader};
 
 impl Node {
-    /// Makes the folder of a session that is founded or joined here.
+    /// Creates the folder of a session that is being created or joined.
     pub fn found(&self, manifest: &SignedManifest, files: &FoundingFiles) -> Result<Hash, NodeError> {
         let charter = Charter::new(manifest.manifest().clone())?;
         let folder = self.inner.folder.session(charter.session);
@@ -38,11 +38,11 @@ impl Node {
     }
 }
 
-/// Where a session keeps texts of one's own that had to be made plain.
+/// The subfolder for private datasets that were converted to plain text.
 pub(super) const OWN_TEXTS: &str = "own-texts";
 
 impl Node {
-    /// Private texts that were made plain in `scratch` go into their session's folder.
+    /// Moves private datasets that were converted in `scratch` into the session's folder.
     pub fn adopt_texts(&self, founding: &Founding, scratch: &Path) -> Result<(), NodeError> {
         let (manifest, data) = (founding.manifest.manifest(), &founding.files.data);
         if !manifest.data.is_private() || !data.iter().any(|path| path.starts_with(scratch)) {
@@ -71,7 +71,8 @@ fn insert_data(charter: &Charter, blobs: &BlobStore, paths: &[PathBuf]) -> Resul
     }
 }
 
-/// Private data is only remembered by name: it never becomes a blob. `run` may be typed in another folder.
+/// Stores the paths of private data, which never becomes a blob. They are absolute, since `run` may be
+/// started in another folder.
 pub(super) fn keep_private_list(blobs: &BlobStore, paths: &[PathBuf]) -> Result<(), NodeError> {
     let absolute = |path: &PathBuf| Ok(std::path::absolute(path)?.display().to_string());
     let list: Result<Vec<String>, std::io::Error> = paths.iter().map(absolute).collect();
@@ -80,7 +81,7 @@ pub(super) fn keep_private_list(blobs: &BlobStore, paths: &[PathBuf]) -> Result<
         .map_err(|source| NodeError::Store(crate::store::StoreError::Io { path: file, source }))
 }
 
-/// Where the names of private texts are kept: beside the blobs, never among them.
+/// The file that lists the private data. It is outside the blob folder, so it is never served.
 fn private_list(blobs: &BlobStore) -> PathBuf {
     blobs.folder().parent().unwrap_or(Path::new(".")).join("private-data")
 }
@@ -116,7 +117,7 @@ pub(super) fn data_paths(charter: &Charter, reader: &StoreReader) -> Result<Vec<
     }
 }
 
-/// The blobs that a session's manifest names: joiners will ask for them as long as it lives.
+/// The blobs that a session's manifest names, which joining peers need for as long as it runs.
 pub(super) fn named_blobs(charter: &Charter) -> BTreeSet<Hash> {
     charter.texts().iter().chain(&charter.beginnings()).map(|file| file.root).collect()
 }

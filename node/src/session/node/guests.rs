@@ -1,4 +1,4 @@
-//! Invitations of a closed session that let in one guest alone, or for some time.
+//! Restricted invitations to a closed session: for one peer, for one role, or with an expiry time.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,28 +12,28 @@ use crate::store::{SessionFolder, StoreError};
 
 /// The file in a session's folder.
 const FILE: &str = "invitations";
-/// How often it is looked whether an invitation is over.
+/// Interval between checks for expired invitations.
 const EVERY: Duration = Duration::from_secs(5);
 
-/// Whom an invitation lets in, and until when.
+/// The restrictions of an invitation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wish {
-    /// This key alone.
+    /// Admit only this key.
     #[serde(default, rename = "for", skip_serializing_if = "Option::is_none")]
     pub key: Option<PeerKey>,
-    /// The first key alone that uses it.
+    /// Admit only the first key that uses it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub once: bool,
-    /// What the guest may do.
+    /// What the invited peer may do.
     #[serde(default)]
     pub role: Role,
-    /// Seconds since 1970.
+    /// The expiry time, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<u64>,
 }
 
 impl Wish {
-    /// Whom the ticket lets in, and as what.
+    /// The grant to put into the ticket.
     pub fn grant(&self) -> Grant {
         let guest = match self.key {
             Some(key) => Guest::Key(key),
@@ -44,7 +44,7 @@ impl Wish {
     }
 }
 
-/// An invitation that is revoked at its end.
+/// An invitation that is revoked when it expires.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct Ending {
     ticket: PeerKey,
@@ -61,14 +61,14 @@ fn endings(folder: &SessionFolder) -> Result<Vec<Ending>, StoreError> {
     }
 }
 
-/// Remembers when an invitation ends, before anybody has it.
+/// Stores an invitation's expiry time, before the invitation is handed out.
 pub(super) fn ends(folder: &SessionFolder, ticket: PeerKey, until: u64) -> Result<(), StoreError> {
     let mut endings = endings(folder)?;
     endings.push(Ending { ticket, until });
     folder.put(FILE, &serde_json::to_vec(&endings).unwrap_or_default())
 }
 
-/// Revokes invitations whose time is over, until it is dropped.
+/// Revokes invitations as they expire, until it is dropped.
 pub(super) async fn revoke_in_time(folder: SessionFolder, commands: mpsc::WeakSender<Input>) {
     let mut tick = tokio::time::interval(EVERY);
     let mut revoked = Vec::new();

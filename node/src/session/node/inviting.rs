@@ -1,4 +1,4 @@
-//! Invitations that this node makes.
+//! Creates invitations to this node's sessions.
 
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::block::Role;
@@ -21,7 +21,7 @@ impl Node {
         Ok(self.invitation_with(Some(ticket).filter(|_| status.status.invites), session, status))
     }
 
-    /// An invitation that lets in one guest alone, or for some time.
+    /// Creates a restricted invitation.
     pub fn invitation_for(
         &self,
         wish: Wish,
@@ -32,7 +32,7 @@ impl Node {
         if wish.role == Role::Invite && self.charter(session)?.token_issuer() != Some(self.key()) {
             return Err(NodeError::NotFounder);
         }
-        // No two of them are the same.
+        // A random serial number makes each ticket unique.
         let mut serial = [0; 8];
         SysRng
             .try_fill_bytes(&mut serial)
@@ -45,7 +45,7 @@ impl Node {
         Ok(self.invitation_with(Some(ticket), session, status))
     }
 
-    /// Whether this peer can limit invitations to a session, and take them back.
+    /// Checks that this peer can restrict and revoke invitations to a session.
     pub fn may_revoke(&self, session: Hash, status: &SessionStatus) -> Result<(), NodeError> {
         match (self.charter(session)?.is_closed(), status.status.invites) {
             (true, true) => Ok(()),
@@ -66,7 +66,7 @@ impl Node {
         invitation.shortened()
     }
 
-    /// Why nobody can train by this peer's invitations to a session, if so.
+    /// Why this peer's invitations do not allow training, if they do not.
     pub fn cannot_invite(&self, session: Hash, status: &SessionStatus) -> Result<Option<String>, NodeError> {
         let charter = self.charter(session)?;
         let cannot = || Scene::new(&charter, self.key(), Caps::default()).cannot_invite(&charter);

@@ -1,4 +1,4 @@
-//! Sorts the control plane's events by session.
+//! Routes the control plane's events to sessions, and tracks the connected peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,13 +17,13 @@ use crate::session::driver::{NET, NetEvent, Seen};
 #[derive(Clone)]
 pub(super) struct Router {
     routes: Arc<Mutex<BTreeMap<Hash, mpsc::Sender<NetEvent>>>>,
-    /// Who is connected, for those who wait for somebody.
+    /// The connected peers.
     connected: watch::Receiver<BTreeMap<PeerKey, Seen>>,
     /// Dials that failed, for error messages.
     tried: Arc<Mutex<Tried>>,
-    /// Where connected peers listen: as they are seen, then as they say.
+    /// The listen addresses of connected peers: observed first, then advertised.
     listening: Arc<Mutex<BTreeMap<PeerKey, Vec<Multiaddr>>>>,
-    /// Where this peer is seen from outside, by whom.
+    /// This peer's address as each other peer observes it.
     observed: Arc<Mutex<BTreeMap<PeerKey, IpAddr>>>,
     /// Where connected peers were dialled.
     dialled: Arc<Mutex<BTreeMap<PeerKey, Multiaddr>>>,
@@ -58,12 +58,12 @@ impl Router {
         self.lock().remove(&session);
     }
 
-    /// Who is connected, now and later.
+    /// Watches the connected peers.
     pub fn connected(&self) -> watch::Receiver<BTreeMap<PeerKey, Seen>> {
         self.connected.clone()
     }
 
-    /// Peers that this one can be reached through, now and later.
+    /// Watches the relays through which this peer can be reached.
     pub fn relays(&self) -> watch::Receiver<BTreeSet<PeerId>> {
         self.relays.subscribe()
     }
@@ -73,7 +73,7 @@ impl Router {
         self.observed.lock().unwrap_or_else(PoisonError::into_inner).values().copied().collect()
     }
 
-    /// Who is connected that was dialled at this address, or listens there.
+    /// The connected peer that was dialled at this address or listens there.
     pub fn found_at(&self, address: &Multiaddr) -> Option<PeerKey> {
         let dialled = self.dialled.lock().unwrap_or_else(PoisonError::into_inner);
         let found = dialled.iter().find(|(_, at)| *at == address).map(|(peer, _)| *peer);
@@ -81,13 +81,13 @@ impl Router {
         found.or_else(|| listens().map(|(peer, _)| peer))
     }
 
-    /// Where connected peers can be dialled by somebody, as far as anybody can tell.
+    /// All known addresses of connected peers.
     pub fn addresses(&self) -> Vec<(PeerKey, Vec<Multiaddr>)> {
         let listening = self.listening.lock().unwrap_or_else(PoisonError::into_inner);
         listening.iter().map(|(peer, addresses)| (*peer, addresses.clone())).collect()
     }
 
-    /// Where this peer can dial them.
+    /// The addresses of connected peers that this node may dial.
     pub fn addresses_from_here(&self, control: &Control) -> Vec<(PeerKey, Vec<Multiaddr>)> {
         let near = |peer| Neighbourhood::new(control, self.seen(&peer));
         self.addresses().into_iter().map(|(peer, all)| (peer, near(peer).of(all))).collect()
@@ -103,7 +103,7 @@ impl Router {
         self.listening.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, addresses);
     }
 
-    /// Where nobody was reached so far.
+    /// The failed dials so far.
     pub fn tried(&self) -> Tried {
         self.tried.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

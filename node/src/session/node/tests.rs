@@ -137,7 +137,7 @@ async fn four_nodes_train_a_text_and_end_with_the_same_bits() {
     }
 }
 
-/// A session of private data, with nobody in it but who founded it.
+/// A private session whose only member is its creator.
 struct Ward {
     founder: Peer,
     signer: Signer,
@@ -169,7 +169,7 @@ async fn found_ward(folder: &Path) -> Ward {
     Ward { founder, signer, manifest, session, running }
 }
 
-/// Somebody who was not invited, and is connected.
+/// A connected peer that was not invited.
 async fn stranger_to(ward: &Ward, folder: &Path) -> Peer {
     let stranger = start(folder.join("stranger")).await;
     let key = ward.signer.key();
@@ -179,7 +179,7 @@ async fn stranger_to(ward: &Ward, folder: &Path) -> Peer {
     stranger
 }
 
-/// What members gossip travels through others, and nobody hears more of it once a place or an invitation was taken back.
+/// Gossip travels through non-members, so it is encrypted, and the key changes after each revocation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_members_understand_the_gossip_of_a_closed_session() {
     let folder = tempfile::tempdir().unwrap();
@@ -212,7 +212,7 @@ async fn only_members_understand_the_gossip_of_a_closed_session() {
     ward.founder.node.shutdown().await;
 }
 
-/// Whoever was not invited to a session of private data is refused every question, on both planes, and the session goes on.
+/// A private session refuses every request of an uninvited peer, on both planes, and keeps running.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_closed_session_answers_those_alone_who_were_invited() {
     let folder = tempfile::tempdir().unwrap();

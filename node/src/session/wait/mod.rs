@@ -1,5 +1,5 @@
-//! Why a session does not train, in its user's words: what is the matter, since when, whether it mends
-//! itself, and what to do. The session knows the obstacle; nothing else decides what is said of it.
+//! Explains why a session is not training: the cause, its duration, whether it resolves itself, and what to
+//! do.
 
 mod scene;
 
@@ -11,39 +11,39 @@ use serde::{Deserialize, Serialize};
 pub(crate) use scene::LET_IN;
 pub use scene::Scene;
 
-/// What is the matter, in a word for programs.
+/// The cause of a wait, as a machine-readable value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Matter {
-    /// It looks for the others, and did not for long.
+    /// This peer has just started connecting to the others.
     Connecting,
-    /// It still finds out what it missed and what it signed.
+    /// It is finding out what it missed and what it signed.
     Listening,
     /// Too few voters answer.
     Voters,
-    /// Those who vote cannot be reached from here, though the session goes on.
+    /// The session is running, but the voters cannot be reached from here.
     OutOfReach,
-    /// It catches up.
+    /// It is catching up.
     Behind,
-    /// It only follows, as it was told to.
+    /// It only follows, as requested.
     Follows,
-    /// It only follows: its line is slower than the session can wait for.
+    /// It only follows, because its bandwidth is below the session's minimum.
     SlowLine,
-    /// It only follows: nobody who may do so invited it.
+    /// It only follows, because its invitation does not allow training.
     Uninvited,
     /// Its folder runs somewhere else as well.
     Twin,
-    /// It was shown out for good.
+    /// It was permanently removed from the session.
     ShownOut,
     /// It waits to become a member.
     Admission,
-    /// The session begins when more joined.
+    /// The session starts when more sites have joined.
     Beginning,
-    /// It waits to be drawn.
+    /// It waits to be selected as a contributor.
     Draw,
     /// It waits for samples.
     Lease,
-    /// It completes what it began, and leaves.
+    /// It is finishing the current slot before leaving.
     Leaving,
     /// It waits for the end of the round.
     Round,
@@ -58,7 +58,7 @@ pub enum Matter {
 }
 
 impl Matter {
-    /// After how long a person is told of it without asking; `None`: never, since it is as it should be.
+    /// How long this wait may last before it is reported; `None` for normal waits, which never are.
     pub fn patience(self) -> Option<Duration> {
         let seconds = match self {
             Matter::Paused | Matter::Stopped | Matter::Repair | Matter::Barred => 0,
@@ -72,7 +72,7 @@ impl Matter {
         Some(Duration::from_secs(seconds))
     }
 
-    /// Whether it is still there while the engine follows what others did.
+    /// Whether this wait persists while the engine applies other peers' updates.
     pub fn outlasts_work(self) -> bool {
         matches!(self, Matter::Twin | Matter::ShownOut)
     }
@@ -83,27 +83,27 @@ impl Matter {
     }
 }
 
-/// A wait in plain words.
+/// The explanation of a wait.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wait {
-    /// What is the matter, for programs.
+    /// The cause, for programs.
     pub matter: Matter,
-    /// The same for people.
+    /// The cause, for people.
     pub what: String,
-    /// Since how many seconds.
+    /// Its duration so far, in seconds.
     pub seconds: u64,
-    /// Whether it goes on by itself, at the latest when those who are missed are back.
+    /// Whether training resumes automatically, at the latest when the missing peers are back.
     pub mends_itself: bool,
     /// What comes next and what can be done, a sentence each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub advice: Vec<String>,
-    /// Voters that are missed.
+    /// The voters that do not answer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<PeerKey>,
 }
 
 impl Wait {
-    /// What is the matter, and a line for each advice.
+    /// The cause, followed by a line for each piece of advice.
     pub fn text(&self) -> String {
         let advice = self.advice.iter().map(|line| format!("\n  - {line}"));
         std::iter::once(self.what.clone()).chain(advice).collect()

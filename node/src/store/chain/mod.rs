@@ -1,8 +1,8 @@
-//! The chain on disk: certified blocks in append-only files, `chain/NNNNNNNN.blocks`.
+//! Stores certified blocks in append-only segment files, `chain/NNNNNNNN.blocks`.
 //!
-//! A file is named by the height of its first block; its header (`driftless_protocol::agreed::archive`) says whether that
-//! block continues the file before or follows a gap that a snapshot bridges. A file is never
-//! changed but at its end, and a new one begins when it has grown large.
+//! A file is named after the height of its first block. Its header (`driftless_protocol::agreed::archive`)
+//! says whether that block continues the previous file or follows a gap that a snapshot bridges. A new file
+//! is started when the current one has grown large.
 
 mod reader;
 mod walk;
@@ -24,7 +24,7 @@ pub(super) use walk::{Found, Torn, Walk};
 
 const SUFFIX: &str = "blocks";
 
-/// Where every block lies. Shared with whoever answers peers that lag.
+/// The location of every block, shared with the tasks that serve lagging peers.
 #[derive(Debug)]
 pub(super) struct Index {
     session: Hash,
@@ -113,7 +113,7 @@ pub(super) struct Chain {
     index: Arc<Index>,
     tip: Option<(Height, Hash)>,
     segment_bytes: u64,
-    /// An append failed half-way: what stands behind the last whole record must go first.
+    /// An append failed halfway, so the bytes after the last whole record must be removed first.
     unclean: bool,
 }
 
@@ -150,7 +150,7 @@ impl Chain {
             walk::cut(torn)?;
             disk.sync_folder(folder)?;
         }
-        // The process before may have been killed before the barrier behind its last block.
+        // The previous process may have been killed before it synced its last block.
         if let Some(last) = segments.last() {
             disk.sync(&last.file, &last.path)?;
         }
@@ -200,7 +200,7 @@ impl Chain {
             Some(stored) if stored.block != block.block => {
                 Err(StoreError::Fork { height, folder: self.folder.clone() })
             }
-            // Below what a snapshot jumped over.
+            // The block is identical, or lies in a gap that a snapshot bridged.
             _ => Ok(()),
         }
     }

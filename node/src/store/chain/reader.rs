@@ -1,4 +1,4 @@
-//! Reading a chain without a store: offline, or beside a node that is running.
+//! Reads a chain without opening the store, either offline or while a node is running.
 
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::block::{CertifiedBlock, Height};
@@ -8,10 +8,10 @@ use crate::store::acknowledged;
 use crate::store::error::StoreError;
 use crate::store::folder::SessionFolder;
 
-/// The blocks of a session's folder in order, each with its hash, links between them checked.
+/// Iterates over the blocks of a session's folder in order, checking the hash links.
 ///
-/// It only reads files. What a running node is about to write ends the iteration; what it relied
-/// on must be there and whole. An error ends the iteration as well.
+/// It only reads files. A record that a running node is still writing ends the iteration, but all
+/// acknowledged blocks must be intact. An error also ends the iteration.
 pub struct ChainReader {
     walk: Walk,
     failed: bool,
@@ -36,7 +36,7 @@ pub struct ReadBlock {
     pub block: CertifiedBlock,
     /// The block's hash.
     pub hash: Hash,
-    /// Blocks before it are missing here: a snapshot was taken over them.
+    /// Whether the preceding blocks are missing because this peer caught up from a snapshot.
     pub after_gap: bool,
     /// The file it lies in.
     pub file: std::path::PathBuf,
@@ -59,7 +59,7 @@ impl ChainReader {
         self.acknowledged
     }
 
-    /// What was being written last, once all blocks are read.
+    /// The unfinished record at the end, if any, once all blocks have been read.
     pub fn torn(&self) -> Option<TornTail> {
         let torn = self.walk.torn()?;
         Some(TornTail { file: torn.path.clone(), offset: torn.offset, height: torn.height })

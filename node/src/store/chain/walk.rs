@@ -1,4 +1,4 @@
-//! Reading the chain from its first file to its last, every byte checked.
+//! Scans the chain's files from first to last, verifying every byte.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -14,13 +14,13 @@ use crate::store::disk::numbered;
 use crate::store::error::StoreError;
 use crate::store::{frame, plain};
 
-/// A block with its place.
+/// A block with its location.
 #[derive(Debug)]
 pub(crate) struct Found {
     pub path: PathBuf,
     /// Whether it is the first record of its file.
     pub opens: bool,
-    /// Whether blocks before it are missing here (a snapshot was taken over them).
+    /// Whether the preceding blocks are missing because this peer caught up from a snapshot.
     pub after_gap: bool,
     /// Where its record begins and ends.
     pub offset: u64,
@@ -59,7 +59,7 @@ struct Segment {
     after_gap: bool,
 }
 
-/// What does not fit, and where the damaged record begins.
+/// The start of a damaged record, and the reason.
 struct Damage {
     offset: u64,
     reason: String,
@@ -212,7 +212,7 @@ impl Segment {
     /// The next record of the file.
     fn step(&mut self, session: Hash) -> io::Result<Step> {
         let offset = self.offset;
-        // A file without a whole record is as good as none.
+        // A file without a whole record is treated as absent.
         let begins = if self.opens { 0 } else { offset };
         let damaged = |reason: String| Ok(Step::Damaged(Damage { offset: begins, reason }));
         let mut prefix = [0; PREFIX];
@@ -244,8 +244,8 @@ impl Segment {
     }
 }
 
-/// Whether a damaged record is more than the write that was interrupted: a whole one lies behind it, or
-/// more bytes than the header of a file and one record have.
+/// Whether the damage is more than an interrupted write: a whole record follows it, or more bytes than one
+/// file header and one record.
 fn followed_by_record(path: &Path, offset: u64, session: Hash) -> Result<bool, StoreError> {
     const ONE_WRITE: u64 = (HEADER + PREFIX + LARGEST) as u64;
     let read = || -> io::Result<Option<Vec<u8>>> {

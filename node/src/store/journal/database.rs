@@ -1,8 +1,8 @@
-//! sled, with what it leaves to its user: barriers, and panics on damaged files.
+//! Wraps sled, adding real fsyncs and turning its panics on damaged files into errors.
 //!
-//! `flush()` alone is not a barrier on Linux (it is `sync_file_range`), so the database file is
-//! synced through an own handle after each; nothing is flushed behind our back; folder and `conf`
-//! are synced once at opening.
+//! On Linux `flush()` only calls `sync_file_range`, so the database file is synced through a separate handle
+//! after each flush. Background flushing is off. The folder and `conf` are synced once when the database is
+//! opened.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::PermissionsExt;
@@ -127,7 +127,7 @@ fn open_sled(folder: &Path) -> Result<sled::Db, StoreError> {
     }
 }
 
-/// Calls sled; its errors and its panics become ours.
+/// Calls sled, converting its errors and panics to `StoreError`.
 fn guarded<T>(folder: &Path, call: impl FnOnce() -> sled::Result<T>) -> Result<T, StoreError> {
     let damaged = |reason: String| StoreError::Journal { folder: folder.to_owned(), reason };
     match catch_unwind(AssertUnwindSafe(call)) {

@@ -1,4 +1,4 @@
-//! Reading the journal back: everything that must be there, and nothing else.
+//! Loads the journal and checks that it is complete.
 
 use std::path::Path;
 
@@ -90,8 +90,8 @@ impl Reading {
     }
 }
 
-/// The logged inputs of the running height, whole and in order. Parts of other heights, or behind
-/// a last part, are left-overs of a batch that was taken back.
+/// The logged inputs of the current height, whole and in order. Parts of other heights, or after a last part,
+/// are left over from a batch that was rolled back.
 fn assemble(parts: &[(Height, u32, u16, Vec<u8>)], meta: Meta) -> Result<Vec<Vec<u8>>, String> {
     let mut parts = parts.iter().filter(|(height, ..)| *height == meta.wal_height).peekable();
     let mut records = Vec::new();

@@ -1,7 +1,7 @@
-//! What this peer signed and what it was told in the running height.
+//! The journal: what this peer signed, and the write-ahead log of the current height.
 //!
-//! Both are local and small, and losing either could make an honest peer contradict itself. So
-//! every record is checked on its own (`entry.rs`), and one record says how many there must be.
+//! Both are local and small, and losing either could make an honest peer sign conflicting messages. Every
+//! record therefore has its own checksum (`entry.rs`), and a metadata record counts them.
 
 mod database;
 mod entry;
@@ -25,7 +25,7 @@ pub(super) use database::discard;
 
 /// Slots of a stream for which a signature is kept after they closed.
 const KEPT_CLOSED: u32 = 1024;
-/// Buffered changes of this many bytes are written without being asked.
+/// The buffer is flushed automatically when it reaches this size.
 const BUFFER: usize = 1 << 20;
 
 type Change = (Vec<u8>, Option<Vec<u8>>);
@@ -53,11 +53,11 @@ pub(super) struct Journal {
     signed: BTreeMap<Slot, Hash>,
     buffer: Vec<Change>,
     buffered_bytes: usize,
-    /// Whether `buffer` has records that nobody may rely on yet (and not only removals).
+    /// Whether `buffer` has records that are not durable yet, as opposed to only removals.
     awaited: bool,
 }
 
-/// Where a record began, to take it back.
+/// The position before a record, for rolling it back.
 pub(super) struct Savepoint {
     meta: Meta,
     wal_keys: usize,
@@ -116,7 +116,7 @@ impl Journal {
         self.buffered_bytes > BUFFER
     }
 
-    /// Whether somebody may wait for what is buffered.
+    /// Whether a caller may be waiting for buffered records to become durable.
     pub(super) fn is_awaited(&self) -> bool {
         self.awaited
     }
@@ -131,9 +131,9 @@ impl Journal {
         }
     }
 
-    /// Takes back what was added since, so that it can be added again, or not.
+    /// Rolls back to a savepoint, so that the record can be retried or dropped.
     ///
-    /// The failed batch may have reached the disk all the same: its keys are removed with the next.
+    /// The failed batch may have reached the disk anyway, so its keys are removed with the next batch.
     pub(super) fn take_back(&mut self, to: Savepoint) {
         let mut keys = self.wal_keys.split_off(to.wal_keys);
         if let Some(slot) = to.signed {
@@ -190,8 +190,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Forgets the inputs of earlier heights: `height` is the next. Not awaited by anybody, since
-    /// records of past heights are ignored.
+    /// Drops the inputs of earlier heights; `height` is the next one. This need not be durable, since records
+    /// of past heights are ignored.
     pub(super) fn cut(&mut self, height: Height) {
         let mut keys = std::mem::take(&mut self.wal_keys);
         keys.sort_unstable();
@@ -215,7 +215,7 @@ impl Journal {
         }
     }
 
-    /// The same where an update arrived, if it is this peer's: others' have numbers of their own.
+    /// The same when a federated update arrives, if it is this peer's; other sites number theirs separately.
     pub(super) fn arrived(&mut self, update: &Signed<Announcement>) {
         let slot = update.content.slot;
         if self.signed.get(&slot) == Some(&content_hash(update)) {

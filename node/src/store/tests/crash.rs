@@ -1,4 +1,4 @@
-//! The process dies at any step: what was acknowledged is there, the rest whole or not at all.
+//! Kills the process at every step: acknowledged records survive, and the others are complete or absent.
 
 use std::path::Path;
 

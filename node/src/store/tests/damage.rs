@@ -1,4 +1,4 @@
-//! Any flipped bit is found and named, or got over; never taken for what was written.
+//! Flips bits in stored files: damage is reported or repaired, and never read as valid data.
 
 use std::fs;
 

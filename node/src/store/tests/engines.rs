@@ -1,4 +1,4 @@
-//! Engines in files beside their checkpoints.
+//! Tests of the engine files that accompany large checkpoints.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! A disk that fails when it is told to.
+//! Fault injection for the store's disk operations.
 
 use std::fs::File;
 use std::io;

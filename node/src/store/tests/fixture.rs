@@ -1,4 +1,4 @@
-//! A small session's blocks, states and statements, and folders to put them in.
+//! Test fixtures: a small session's blocks, states, statements and folders.
 
 use std::fs;
 use std::path::Path;
@@ -76,7 +76,7 @@ pub(super) fn checkpoint(height: Height) -> Checkpoint {
     Checkpoint { height, bytes: vec![height as u8; 300] }
 }
 
-/// A contribution signed for a slot; `content` tells two of them apart.
+/// A contribution signed for a slot; `content` distinguishes two of them.
 pub(super) fn signed(stream: u16, ordinal: u32, content: u64) -> Signed<Announcement> {
     let scope = Scope { session: session(), generation: 0 };
     let announcement = Announcement {
@@ -157,7 +157,7 @@ pub(super) fn file_in(folder: &Path, suffix: &str) -> std::path::PathBuf {
     found.remove(0)
 }
 
-/// The founder's word for a new committee.
+/// The creator's signed committee reset.
 pub(super) fn reset(generation: u32) -> Signed<Reset> {
     let scope = Scope { session: session(), generation };
     let seats = vec![signer().key()];

@@ -1,4 +1,4 @@
-//! The data folder: identity, lock, sessions, socket.
+//! Tests of the data folder: identity, lock, sessions and socket.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,4 @@
-//! A full disk is told from damage, breaks nothing, and is over when there is space again.
+//! A full disk is distinguished from damage, breaks nothing, and is survived once there is space again.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! A peer that lagged takes a newer snapshot; the chain jumps over what it never had.
+//! Tests of gaps in the chain, which arise when a lagging peer catches up from a snapshot.
 
 use driftless_protocol::session::event::Record;
 

@@ -1,4 +1,4 @@
-//! What was signed is never signed otherwise; the log of a height comes back whole.
+//! Tests of the journal: a slot is never signed twice, and a height's log is recovered completely.
 
 use driftless_protocol::agreed::block::Slot;
 use driftless_protocol::session::event::Record;

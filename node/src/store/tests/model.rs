@@ -1,4 +1,4 @@
-//! Any order of records, restarts and kills: what comes back is what a list of records says.
+//! A model-based test: any sequence of records, restarts and kills recovers what a simple list predicts.
 
 use driftless_protocol::session::event::Record;
 use proptest::prelude::*;

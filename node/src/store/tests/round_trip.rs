@@ -1,4 +1,4 @@
-//! Whatever was persisted comes back, after an orderly close and after a kill.
+//! Everything persisted is recovered, after a clean close and after a kill.
 
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::state::{Array, PAGE_VALUES, State};

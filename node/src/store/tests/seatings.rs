@@ -1,4 +1,4 @@
-//! Blocks that changed the seats: they stay, also where the chain has a gap, and are checked.
+//! Blocks that changed the voters are kept across gaps in the chain, and are checked.
 
 use driftless_protocol::agreed::block::{CertifiedBlock, Height, Item, Seating};
 use driftless_protocol::session::event::Record;

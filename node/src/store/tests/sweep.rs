@@ -1,4 +1,4 @@
-//! Blobs that nobody needs go; what anybody may still need stays.
+//! Tests of garbage collection: unreferenced blobs are deleted, and needed ones are kept.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -136,7 +136,7 @@ fn own_announcements_and_proposals_of_the_running_height_keep_their_blobs_also_a
     store.close().unwrap();
     let (mut store, _) = open(dir.path()).unwrap();
     assert_eq!(store.sweep(&BTreeSet::new(), HOUR).unwrap(), 0);
-    // Another block closes the slot: nobody needs either any more.
+    // Another block closes the slot, so neither blob is needed any more.
     let other = old(&store, 3);
     persist(&mut store, &counting(&[other]), &[]);
     assert_eq!(store.sweep(&BTreeSet::new(), HOUR).unwrap(), 2);

@@ -1,5 +1,4 @@
-//! A block that was being written when the power went is cut and can be stored again; one that
-//! was relied on must be there.
+//! A block torn by a power cut is removed and can be stored again; an acknowledged block must be intact.
 
 use std::fs;
 use std::sync::Arc;

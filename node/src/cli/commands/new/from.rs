@@ -1,4 +1,4 @@
-//! `new --from`: a folder with a model, or a session that the new one goes on from.
+//! `new --from`: starts a session from a pretrained model or from another session's state.
 
 use std::path::{Path, PathBuf};
 
@@ -21,13 +21,13 @@ use crate::store::{Folder, SessionFolder, offline};
 
 /// What a session starts from.
 pub(super) enum Source {
-    /// A model.
+    /// A pretrained model.
     Model(Imported),
     /// Another session's newest state.
     Session(SessionFolder),
 }
 
-/// Finds out what was typed: a folder that is no session's or node's is a model's.
+/// Resolves the value of `--from`. A folder that is neither a session folder nor a data folder is a model.
 pub(super) fn source(from: &Path, folder: &Folder, scratch: &Path) -> Result<Source, CommandError> {
     let is_model = from.is_dir() && !from.join("chain").is_dir() && !from.join("sessions").is_dir();
     match from.to_str() {
@@ -41,17 +41,17 @@ pub(super) fn source(from: &Path, folder: &Folder, scratch: &Path) -> Result<Sou
     }
 }
 
-/// A model to go on with, and what goes to those who join.
+/// A pretrained model, and the files that joining peers need for it.
 pub(super) struct Beginning {
-    /// What is trained.
+    /// The shape of the trained model.
     pub shape: Shape,
-    /// Where that is the model itself.
+    /// The initial parameters; `None` with LoRA.
     pub parameters: Option<Vec<f32>>,
     pub tokenizer: Option<PathBuf>,
     pub files: FoundingFiles,
 }
 
-/// Makes room for the tokenizer's tokens, and puts into files what everybody needs.
+/// Resizes the embeddings for the tokenizer, and writes the files that all peers need.
 pub(super) fn beginning(
     from: &Path,
     model: Imported,
@@ -82,7 +82,8 @@ pub(super) fn beginning(
     Ok(Beginning { shape, parameters: None, tokenizer, files: FoundingFiles { base: Some(base), ..files } })
 }
 
-/// What the model's folder says of tokens and chats, and what is beside another tokenizer, as a file for those who join.
+/// Writes the token and chat template settings of the model (or of another tokenizer) to a file for joining
+/// peers.
 fn companions(
     from: &Path,
     tokenizer: Option<&Path>,
@@ -115,7 +116,7 @@ fn with_room_for(tokenizer: &Path, model: Imported, output: Output) -> Result<Im
     Ok(model.with_tokens(tokens))
 }
 
-/// Founds on a session, after its folder was verified.
+/// Verifies the parent session's folder and creates a session from its state.
 pub(super) fn found(
     parent: &SessionFolder,
     options: &NewArguments,
@@ -153,7 +154,7 @@ pub(super) fn found(
     Ok(founding)
 }
 
-/// The state of another session that a manifest names.
+/// The parent state that a manifest records.
 pub(super) fn parent_of(manifest: &Manifest) -> Option<ParentState> {
     let parent = manifest.origin.parent()?;
     Some(ParentState {
@@ -164,7 +165,7 @@ pub(super) fn parent_of(manifest: &Manifest) -> Option<ParentState> {
     })
 }
 
-/// The learning rate stays at its lowest once its budget is used up.
+/// Warns if the learning rate schedule has already ended.
 fn warn_of_budget(manifest: &Manifest, output: Output) {
     let (counted, budget) = (manifest.origin.progress().tokens, manifest.training.budget_tokens);
     if counted >= budget {

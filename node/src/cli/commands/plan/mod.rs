@@ -1,4 +1,4 @@
-//! `driftless plan`: what a session costs, by method and role, before anything runs.
+//! `driftless plan`: estimates the cost of a session for each method and role, without running it.
 
 mod shown;
 
@@ -27,7 +27,7 @@ use crate::engine::total_memory;
 use crate::founding::terms::Overrides;
 use shown::{object, text};
 
-/// Milliseconds between peers where nobody said otherwise.
+/// Default latency between peers, in milliseconds.
 const LATENCY: u64 = 25;
 
 /// Estimate the traffic, time, memory and disk space of a session, for each method and role.
@@ -106,16 +106,16 @@ fn latency(text: &str) -> Result<u64, String> {
     }
 }
 
-/// One method, planned.
+/// The estimate for one method.
 struct Planned {
     name: MethodName,
     manifest: Manifest,
     plan: Plan,
-    /// What does not fit, in words.
+    /// The reasons why it does not fit.
     misfits: Vec<String>,
 }
 
-/// Plans what was asked for and recommends one.
+/// Estimates the requested methods and recommends one.
 pub(crate) fn run(options: &PlanArguments, output: Output) -> Result<(), CommandError> {
     let names: Vec<MethodName> = match &options.method[..] {
         [] => MethodName::general().collect(),
@@ -153,7 +153,7 @@ pub(crate) fn run(options: &PlanArguments, output: Output) -> Result<(), Command
     }
 }
 
-/// What numbers of updates come to with such noise.
+/// Prints epsilon after 10, 100 and 1000 updates with this noise multiplier.
 fn tell_privacy(noise: f64, output: Output) -> Result<(), CommandError> {
     let terms = Terms { noise, clip: 1.0, budget: 1.0, delta: 1e-5 };
     terms.check().map_err(|error| CommandError::Usage(error.to_string()))?;
@@ -167,8 +167,7 @@ fn tell_privacy(noise: f64, output: Output) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// What a session that is about to be founded costs this machine, in a line; refused if it does not fit, unless it
-/// is to be founded all the same.
+/// Prints a one-line cost estimate for a new session, and fails if it does not fit unless `--force` is given.
 pub(crate) fn check(
     manifest: &Manifest,
     options: &NewArguments,
@@ -184,10 +183,10 @@ pub(crate) fn check(
     let own = Line { up: config.caps.up, down: config.caps.down };
     let around = Circumstances {
         peers: Peers { contributors, voters, followers: 0 },
-        // This one votes. The others' lines are not known.
+        // This peer is a voter. The other peers' bandwidth is unknown.
         lines: ByRole::new(|role| if role == Role::Voter { own } else { Line::default() }),
         latency: Span::millis(LATENCY),
-        // Nobody measured it: only times follow from it, and none is told.
+        // Not measured. It affects only times, which are not printed here.
         steps_per_second: 1.0,
         threads: config.compute.threads as u32,
         tokens: manifest.stop_at.unwrap_or(manifest.training.budget_tokens),
@@ -258,13 +257,13 @@ fn manifest(options: &PlanArguments, name: MethodName) -> Result<Manifest, Comma
         members: Some(options.peers),
         ..Overrides::default()
     };
-    // Who founds it and what it is trained on changes nothing here.
+    // The creator and the dataset do not affect the estimate.
     let committee = Committee::Elected { founder: PeerKey::default() };
     let data = Data::Private { max_tokens_per_slot: 1 << 40 };
     let manifest = overrides.apply(preset)?.manifest(committee, data);
     let lines = [Some(options.up), Some(options.down), options.voter_up, options.voter_down];
     let slowest = lines.into_iter().flatten().filter_map(Rate::limit).min();
-    // A session for these lines admits no slower ones: what it keeps for those who join follows from that.
+    // The session admits no slower links than these, which determines how much it keeps for joining peers.
     let slowest_link = slowest.unwrap_or(manifest.slowest_link);
     let manifest = Manifest { name: "plan".into(), slowest_link, ..manifest };
     manifest.check().map_err(|error| wrong(&error))?;

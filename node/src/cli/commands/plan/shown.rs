@@ -1,4 +1,4 @@
-//! A plan as an object for programs, and as tables for people.
+//! Formats a plan as JSON or as text tables.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{PlanArguments, Planned};
 use crate::cli::output::{bytes, duration};
 
-/// The roles that anybody has.
+/// The roles that at least one peer has.
 fn roles(around: &Circumstances) -> impl Iterator<Item = Role> {
     Role::ALL.into_iter().filter(|role| around.peers.with_role(*role) > 0)
 }
@@ -148,7 +148,7 @@ fn role_row(planned: &Planned, role: Role) -> String {
     )
 }
 
-/// Seconds, as short as they are.
+/// Formats a duration with a suitable unit.
 fn seconds(seconds: f64) -> String {
     match seconds {
         ..1.0 => format!("{:.0} ms", seconds * 1e3),
@@ -157,7 +157,7 @@ fn seconds(seconds: f64) -> String {
     }
 }
 
-/// A long time.
+/// Formats a duration of minutes or longer.
 fn long(seconds: f64) -> String {
     match seconds {
         ..259_200.0 => duration(Duration::from_secs_f64(seconds.max(0.0))),

@@ -1,4 +1,4 @@
-//! What the peers of a demo reported, added up. Pure: lines go in, the table and the summary read it.
+//! Aggregates the events that a demo's peers report, for the table and the summary. It does no I/O.
 
 #[cfg(test)]
 pub(super) mod tests;
@@ -23,13 +23,13 @@ pub struct Facts {
     pub parameters: u64,
     /// Counted tokens at which the session ends.
     pub stop_at: u64,
-    /// A token is a row of a table.
+    /// Whether the model is tabular, so that a token is a row.
     pub rows: bool,
     /// Each peer has data of its own.
     pub silos: bool,
 }
 
-/// A counter of a process that may be started again from zero.
+/// A counter that keeps its total across process restarts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counter {
     earlier: u64,
@@ -51,7 +51,7 @@ impl Counter {
     }
 }
 
-/// One peer as it reported itself.
+/// The reported state of one peer.
 #[derive(Debug, Clone, Default)]
 pub struct Peer {
     /// Its key, once it started.
@@ -60,7 +60,7 @@ pub struct Peer {
     pub state: String,
     /// Its session ended: `complete`, `left` or `stopped`.
     pub ended: Option<String>,
-    /// Inner steps, those that died with a process included.
+    /// Inner steps, including those lost in a crash.
     pub steps: u64,
     /// The step that its process reported last; `None` before the first report.
     step: Option<u64>,
@@ -72,15 +72,15 @@ pub struct Peer {
     pub head: Option<(u64, Hash)>,
     /// The last evaluation: height and loss.
     pub evaluated: Option<(u64, f64)>,
-    /// And the share of rows whose class was told.
+    /// The accuracy of that evaluation.
     pub accuracy: Option<f64>,
     /// Bytes sent.
     pub sent: Counter,
     /// Bytes received.
     pub received: Counter,
-    /// What writing cost its process so far.
+    /// Disk usage of its current process.
     disk: DiskUse,
-    /// Bytes sent before the first contribution of all, and what writing had cost when it was announced.
+    /// Bytes sent and disk usage at the session's first announcement.
     sent_before: u64,
     disk_before: DiskUse,
     /// Bytes sent and received when its last block was applied.
@@ -108,8 +108,7 @@ impl Peer {
         self.at_head.0.saturating_sub(self.sent_before)
     }
 
-    /// What writing cost from the first announcement to its last block; of a process that was
-    /// started again, since then.
+    /// Disk usage from the first announcement (or the last restart) to its last block.
     pub fn disk_use(&self) -> DiskUse {
         self.disk_at_head.since(self.disk_before)
     }
@@ -187,7 +186,7 @@ impl Totals {
         }
     }
 
-    /// A peer's process begins again: its counters do too.
+    /// Records that a peer's process restarted, which resets its counters.
     pub fn restarted(&mut self, peer: usize) {
         if let Some(peer) = self.peers.get_mut(peer) {
             peer.sent.restart();
@@ -199,7 +198,7 @@ impl Totals {
         }
     }
 
-    /// Takes a peer's line, `now` after the start. Returns the height that all peers have with it.
+    /// Processes a peer's event at time `now`. Returns the height, if all peers have now reached it.
     pub fn take(&mut self, index: usize, line: &Line, now: Duration) -> Option<u64> {
         let peer = self.peers.get_mut(index)?;
         let sent_before = peer.sent.total();
@@ -212,7 +211,7 @@ impl Totals {
                 peer.state = "connecting".into();
             }
             Report::Trained { step, loss, steps_per_second } => {
-                // A process that was started again goes on from its last checkpoint.
+                // A restarted process resumes from its last checkpoint.
                 let before = peer.step.unwrap_or(if peer.steps == 0 { 0 } else { step.saturating_sub(1) });
                 peer.steps += step.saturating_sub(before);
                 peer.step = Some(*step);
@@ -230,7 +229,7 @@ impl Totals {
                     for peer in &mut self.peers {
                         (peer.sent_before, peer.disk_before) = (peer.sent.total(), peer.disk);
                     }
-                    // When it says so, others may have fetched it already.
+                    // Other peers may already have fetched the update by the time it is reported.
                     self.peers[index].sent_before = sent_before;
                 }
             }
@@ -307,7 +306,7 @@ impl Totals {
         self.heights.last_key_value().map_or(0, |(_, block)| block.tokens)
     }
 
-    /// How far it came, for a session that does not come to its end.
+    /// Describes the progress of a session that was stopped early.
     pub fn so_far(&self) -> String {
         let height = self.heights.last_key_value().map_or(0, |(height, _)| *height);
         let digests = match self.contradictions.as_slice() {
@@ -323,7 +322,7 @@ impl Totals {
     }
 }
 
-/// A reason to wait, as it fits into a column.
+/// Shortens a reason for waiting to fit the table's column.
 fn waiting_word(reason: &str) -> &'static str {
     use driftless_protocol::session::event::Waiting;
     let words = [

@@ -1,4 +1,4 @@
-//! Reports of peers that restart, differ and end.
+//! Tests with peers that restart, disagree and finish.
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
-//! Members that this peer is not connected with, met through those that it is.
+//! Peer exchange: finds further members through those already connected.
 //!
-//! Whoever joined knows the peers that its invitation names, and those may be gone tomorrow. So
-//! members are asked where others listen until eight of them are connected, and all who vote: votes
-//! travel between voters directly. Whoever was met is dialled again where it listened last, as long as
-//! it is a member; while none is there, somebody may answer where the invitation says.
+//! A new member knows only the peers in its invitation, which may leave. It therefore asks members for
+//! addresses until it is connected to eight members and to all voters, since votes travel directly between
+//! voters. Known members are redialled at their last address. While none is connected, the invitation's
+//! addresses are tried again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,14 +19,14 @@ use crate::control::Control;
 use crate::session::driver::Members;
 use crate::session::node::router::Router;
 
-/// Connected members that are enough, beside the voters.
+/// Target number of connected members, in addition to the voters.
 const ENOUGH: usize = 8;
 /// Addresses of one peer that are dialled.
 const ADDRESSES: usize = 4;
-/// Somebody is asked this often while there are not enough.
+/// Interval between requests while below the target.
 const EVERY: Duration = Duration::from_secs(5);
-/// Ticks between two tries of the invitation's addresses after so many that led nowhere, or while others
-/// are connected who are no members as far as this peer's chain tells: it may be behind.
+/// Ticks between retries of the invitation's addresses after `TRIES` failures, or while only non-members are
+/// connected (this peer's chain may be behind).
 const RARELY: usize = 6;
 const TRIES: usize = 64;
 
@@ -41,7 +41,7 @@ pub(crate) struct Acquaintances {
 }
 
 impl Acquaintances {
-    /// Looks until it is dropped.
+    /// Runs until it is dropped.
     pub async fn run(&self) {
         let mut tick = tokio::time::interval(EVERY);
         let mut kept = BTreeSet::new();
@@ -78,7 +78,7 @@ impl Acquaintances {
         self.router.connected().borrow().keys().copied().collect()
     }
 
-    /// Members are dialled again after a loss; who is none any more is not.
+    /// Keeps redialling members after a disconnect, and stops for former members.
     fn keep_members(&self, kept: &mut BTreeSet<PeerKey>) {
         for (peer, addresses) in self.router.addresses_from_here(&self.control) {
             if self.members.knows(&peer) && !addresses.is_empty() {

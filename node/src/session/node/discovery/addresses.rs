@@ -1,4 +1,4 @@
-//! Where a node can be reached, and where it reaches others.
+//! Determines the addresses that a node advertises, and maintains its connections to known peers.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,12 +17,12 @@ use crate::blobs::DataPlane;
 use crate::control::{RELAYS, ip_of, is_relayed, key_of, to_relay};
 use crate::session::node::{Inner, Node, Reach};
 
-/// How long entering the network may take before everything else begins.
+/// How long startup waits for the bootstrap nodes.
 const ENTER: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// Enters the network at these places, each with its addresses, and stays connected with whoever answers
-    /// there: who cannot be dialled is reached through them. Returns once that is so, or after a few seconds.
+    /// Connects to these bootstrap nodes and stays connected, so that they can relay for this peer. Returns
+    /// once the relays are ready, or after a few seconds.
     pub async fn enter(&self, places: Vec<Vec<Multiaddr>>) {
         if places.is_empty() {
             return;
@@ -37,14 +37,14 @@ impl Node {
         let _ = tokio::time::timeout(ENTER, relays.wait_for(|relays| relays.len() >= wanted)).await;
     }
 
-    /// From now on a home router is asked to let others in, if there is one.
+    /// Starts asking the home router, if there is one, to forward this peer's ports.
     pub fn ask_router(&self) {
         let Inner { control, router, data_ports, .. } = &*self.inner;
         let (control, router, data) = (control.clone(), router.clone(), data_ports.taken());
         tokio::spawn(Forwarding { control, router, data }.keep());
     }
 
-    /// Where the control plane listens, what reaches farthest first, QUIC before TCP.
+    /// The control plane's listen addresses, widest reach first and QUIC before TCP.
     pub fn listen_addresses(&self) -> Vec<Multiaddr> {
         let mut addresses = self.inner.control.listen_addresses();
         let is_tcp = |address: &Multiaddr| address.iter().any(|part| matches!(part, Protocol::Tcp(_)));
@@ -52,16 +52,15 @@ impl Node {
         addresses
     }
 
-    /// Keeps connections with the peers whose keys are known, each at all of its addresses, and with those who lead to them:
-    /// one may have what the others cannot send from behind their routers. Returns the addresses where somebody is expected
-    /// whose key is not.
+    /// Maintains connections to the peers whose keys are known, and to their relays, which may hold blobs
+    /// that peers behind NAT cannot send. Returns the addresses that have no key.
     pub(crate) fn keep(&self, peers: &[(Option<PeerKey>, Multiaddr)]) -> Entrances {
         let mut known: BTreeMap<PeerKey, Vec<Multiaddr>> = BTreeMap::new();
         let mut unknown = Vec::new();
         let leading = peers.iter().filter(|(_, address)| is_relayed(address));
         let leading: Vec<_> = leading.map(|(_, address)| (None, to_relay(address))).collect();
         for (key, address) in peers.iter().chain(&leading) {
-            // Of a relayed address the relay's key is further to the front.
+            // In a relayed address the last key is the peer's; the relay's comes earlier.
             let named = match address.iter().last() {
                 Some(Protocol::P2p(peer)) => key_of(&peer),
                 _ => None,
@@ -78,8 +77,8 @@ impl Node {
         Entrances { control: self.inner.control.clone(), addresses: unknown }
     }
 
-    /// Tells where others dial this peer's data plane: at the control plane's addresses, and where others see
-    /// it, with its own port.
+    /// Returns a function that lists this peer's data plane addresses: its advertised, listening and observed
+    /// IP addresses with the data port.
     pub(crate) fn data_addresses(&self, plane: &DataPlane) -> Arc<dyn Fn() -> Vec<String> + Send + Sync> {
         let (advertise, control) = (self.inner.advertise.clone(), self.inner.control.clone());
         let router = self.inner.router.clone();
@@ -103,7 +102,7 @@ impl Node {
         })
     }
 
-    /// Where others can dial this node: what only this machine can use is left out, unless it is all there is.
+    /// The addresses to advertise. Loopback addresses are omitted unless there are no others.
     pub(crate) fn addresses_for_others(&self) -> Vec<Multiaddr> {
         let mut addresses = self.inner.advertise.clone();
         addresses

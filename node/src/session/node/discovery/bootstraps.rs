@@ -1,4 +1,4 @@
-//! Entry points of the network: peers that anybody can dial, who pass on messages to those whom nobody can.
+//! Connects to bootstrap nodes: publicly dialable peers that relay messages for peers behind NAT.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use driftless_protocol::PeerKey;
 use super::entrances::Entrances;
 use crate::session::node::router::Router;
 
-/// An entry point where nobody answered is tried again after this long, at first and later.
+/// Retry intervals for a bootstrap node that does not answer: at first, and after `TRIES` attempts.
 const SOON: Duration = Duration::from_secs(5);
 const LATER: Duration = Duration::from_secs(60);
 const TRIES: u32 = 64;
 
-/// One entry point, whose key is not known yet.
+/// One bootstrap node, whose key is not known yet.
 pub(crate) struct Bootstrap {
     pub entrances: Entrances,
     pub router: Router,
@@ -33,7 +33,7 @@ impl Bootstrap {
         }
     }
 
-    /// Who is connected there.
+    /// The peer connected at these addresses.
     fn peer(&self) -> Option<PeerKey> {
         self.entrances.addresses.iter().find_map(|address| self.router.found_at(address))
     }

@@ -1,4 +1,4 @@
-//! Addresses where somebody of a session is expected, and nobody knows who: those of an invitation.
+//! Dials addresses whose peer keys are unknown, such as those in an invitation.
 
 use std::time::Duration;
 
@@ -6,19 +6,19 @@ use libp2p::Multiaddr;
 
 use crate::control::Control;
 
-/// The next address is tried this long after the one before: often one of the first answers.
+/// Delay between dials, since one of the first addresses often answers.
 const STAGGER: Duration = Duration::from_millis(250);
-/// All are tried again after this long.
+/// Interval between rounds of dialling.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// Where to knock.
+/// Addresses to dial.
 pub(crate) struct Entrances {
     pub control: Control,
     pub addresses: Vec<Multiaddr>,
 }
 
 impl Entrances {
-    /// Tries each address once, without waiting for the ones before, until somebody was `met`.
+    /// Dials each address once, without waiting for earlier dials, until `met` returns true.
     pub async fn knock(&self, met: impl Fn() -> bool) {
         for address in &self.addresses {
             if met() {
@@ -29,7 +29,7 @@ impl Entrances {
         }
     }
 
-    /// Tries all again and again until it is dropped.
+    /// Keeps dialling all addresses until it is dropped.
     pub async fn keep_knocking(&self) {
         loop {
             self.knock(|| false).await;

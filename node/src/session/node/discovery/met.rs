@@ -1,7 +1,7 @@
-//! Who was met in a session, and where: the file `peers` in its folder.
+//! Stores the addresses of known members in the file `peers` in the session's folder.
 //!
-//! A restart dials them too: the peers that the invitation names may be gone, and whoever founded a
-//! session was invited by nobody.
+//! A restarted node dials them, since the peers in its invitation may be gone and the session's creator has
+//! no invitation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::session::driver::Members;
 use crate::session::node::router::Router;
 use crate::store::SessionFolder;
 
-/// Peers and addresses of each that are kept.
+/// Maximum number of peers stored, and of addresses per peer.
 const PEERS: usize = 64;
 const ADDRESSES: usize = 8;
 /// How often the list is renewed.
@@ -32,7 +32,7 @@ struct Entry {
     addresses: Vec<Multiaddr>,
 }
 
-/// Who was met before. A damaged file is as good as none: it is soon written again.
+/// Reads the known peers. A damaged file is ignored, since it is soon rewritten.
 pub(crate) fn read(folder: &SessionFolder) -> Met {
     let Ok(bytes) = std::fs::read(folder.path().join(FILE)) else { return Met::new() };
     let entries: Vec<Entry> = serde_json::from_slice(&bytes).unwrap_or_default();
@@ -44,7 +44,7 @@ pub(crate) struct Keeper {
     pub folder: SessionFolder,
     pub router: Router,
     pub control: Control,
-    /// Who is in the session.
+    /// The session's members.
     pub members: Arc<Members>,
 }
 

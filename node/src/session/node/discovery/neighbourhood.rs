@@ -1,5 +1,5 @@
-//! Which of the addresses that another peer tells can be meant for this one: 192.168.1.2 is somebody else in every
-//! home, and whoever told it could have this machine knock at any door in there.
+//! Filters the addresses that other peers advertise. 192.168.1.2 is a different machine in every private
+//! network, and a malicious peer could otherwise make this node probe its own LAN.
 
 use std::net::IpAddr;
 
@@ -8,9 +8,9 @@ use libp2p::Multiaddr;
 use super::listen::Reach;
 use crate::control::{Control, ip_of};
 
-/// What this machine shares with a peer that tells addresses.
+/// The networks of this machine and of the peer that advertises addresses.
 pub(crate) struct Neighbourhood {
-    /// Where that peer is seen.
+    /// The observed address of that peer.
     pub(crate) teller: Option<IpAddr>,
     /// This machine's addresses.
     pub(crate) own: Vec<IpAddr>,
@@ -21,8 +21,8 @@ impl Neighbourhood {
         Neighbourhood { teller, own: control.listen_addresses().iter().filter_map(ip_of).collect() }
     }
 
-    /// Whether an address may be dialled: it is public, its teller comes from such a network, or this machine is in
-    /// the same.
+    /// Whether an address may be dialled: it is public, the advertising peer is in such a network itself, or
+    /// it is in this machine's subnet.
     pub(crate) fn has(&self, address: IpAddr) -> bool {
         let reach = reach_of(address);
         let of_teller = || self.teller.is_some_and(|teller| reach_of(teller) >= reach);
@@ -30,7 +30,7 @@ impl Neighbourhood {
         reach == Reach::World || of_teller() || own()
     }
 
-    /// Those that may be dialled. A name may be anywhere.
+    /// Keeps the addresses that may be dialled. DNS names are always kept.
     pub(crate) fn of(&self, mut addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
         addresses.retain(|address| ip_of(address).is_none_or(|ip| self.has(ip)));
         addresses
@@ -41,7 +41,7 @@ fn reach_of(ip: IpAddr) -> Reach {
     Reach::of(&ip.to_canonical().into())
 }
 
-/// The part of an address that a home's machines have in common; few are larger.
+/// The subnet of an address: /24 for IPv4 and /64 for IPv6, which covers most home networks.
 fn network(ip: IpAddr) -> (bool, u128) {
     match ip.to_canonical() {
         IpAddr::V4(ip) => (true, u128::from(ip.to_bits() >> 8)),

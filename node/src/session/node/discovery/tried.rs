@@ -1,4 +1,4 @@
-//! Addresses where nobody of a session was found, and what came of each, for whoever has the invitation.
+//! Records failed dials, to explain to the user why an invitation's addresses do not work.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,12 +11,13 @@ use crate::control::{ip_of, is_relayed, to_relay};
 /// Addresses that are remembered.
 const MAX: usize = 16;
 
-/// What came of an address, what tells most first: it may be tried in several ways.
+/// The result of dialling an address, most informative first, since it may be dialled over several
+/// transports.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Outcome {
-    /// Somebody answers who is not in the session.
+    /// A node answers, but it is not in the session.
     Elsewhere,
-    /// A machine, and nobody who listens.
+    /// The connection was refused.
     Refused,
     Other(String),
     Silent,
@@ -24,7 +25,7 @@ enum Outcome {
 }
 
 impl Outcome {
-    /// What most failures mean; the transports wrap them in layers of their own types.
+    /// Classifies a failure by its message, because the transports wrap errors in their own types.
     fn of(reason: &str) -> Outcome {
         let lower = reason.to_lowercase();
         let known = [
@@ -49,12 +50,12 @@ impl Outcome {
     }
 }
 
-/// What was tried.
+/// The dialled addresses and their results.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tried(BTreeMap<String, Outcome>);
 
 impl Tried {
-    /// Nobody was reached there.
+    /// Records a failed dial.
     pub fn failed(&mut self, addresses: &[Multiaddr], reason: &str) {
         for address in addresses {
             let outcome = match Outcome::of(reason) {
@@ -66,7 +67,7 @@ impl Tried {
         }
     }
 
-    /// Somebody was reached who does not run the session.
+    /// Records a peer that answers but does not run the session.
     pub fn elsewhere(&mut self, ip: Option<IpAddr>) {
         self.note(ip.map_or_else(|| "another peer".into(), |ip| ip.to_string()), Outcome::Elsewhere);
     }
@@ -82,7 +83,7 @@ impl Tried {
         }
     }
 
-    /// A line for each address, then what it means.
+    /// A line for each address, followed by advice.
     pub fn text(&self) -> String {
         let mut lines: Vec<String> =
             self.0.iter().map(|(place, outcome)| format!("  {place}: {}", outcome.words())).collect();
@@ -107,7 +108,7 @@ impl Tried {
     }
 }
 
-/// An address as people write it; QUIC and TCP have the same port.
+/// Formats an address for people; QUIC and TCP share a port.
 fn place(address: &Multiaddr) -> String {
     let port = address.iter().find_map(|part| match part {
         Protocol::Tcp(port) | Protocol::Udp(port) => Some(port),

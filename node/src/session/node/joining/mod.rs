@@ -1,4 +1,4 @@
-//! Joining: from an invitation to a session's folder.
+//! Joins a session: fetches the manifest and files named by an invitation, and creates the session's folder.
 
 mod files;
 
@@ -29,34 +29,34 @@ use crate::session::wait::Scene;
 /// How long an invitation's addresses may take to answer.
 const ANSWER: Duration = Duration::from_secs(30);
 
-/// Whom one member turned away others may still let in: it may be behind.
+/// After a refusal, how long to wait for other members, since the refusing one may be behind.
 const OTHERS: Duration = Duration::from_secs(3);
 
-/// Whoever does not run the session is asked again after this long.
+/// Retry interval for a peer that does not run the session.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 
 /// Why a peer that answers gives no manifest.
 #[derive(Debug, thiserror::Error)]
 enum Wrong {
-    /// It tells this key nothing.
+    /// It refuses this key.
     #[error(
         "the session admits only invited peers, and this invitation is for another key, was already used, \
          or was revoked; ask the session's creator for a new one"
     )]
     TurnedAway,
-    /// What it said is of no use.
+    /// Its reply is invalid.
     #[error("{0}")]
     Answer(String),
 }
 
-/// What joining is doing, for whoever waits.
+/// Progress of joining a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JoinProgress {
     /// The manifest is here and checked.
     Manifest {
         /// The session's name.
         name: String,
-        /// The session and height that it was founded on.
+        /// The parent session and height, if it has one.
         parent: Option<(Hash, Height)>,
     },
     /// A file is being fetched.
@@ -66,31 +66,31 @@ pub enum JoinProgress {
         /// Its length in bytes.
         length: u64,
     },
-    /// So much is here of all that is fetched.
+    /// Progress of all downloads together.
     Arrived {
-        /// Bytes that are here.
+        /// Bytes downloaded.
         bytes: u64,
-        /// How many there are.
+        /// Total bytes.
         length: u64,
     },
-    /// What this house brings is little.
+    /// This site has very few rows.
     FewRows {
-        /// Its rows.
+        /// The number of rows.
         rows: usize,
     },
     /// This peer will only follow.
     OnlyFollows {
         /// Why.
         what: String,
-        /// What lets it train.
+        /// What to do in order to train.
         remedy: String,
     },
 }
 
-/// Fewer rows than this say little, and weigh accordingly.
+/// A site with fewer rows than this gets a note.
 const FEW_ROWS: usize = 30;
 
-/// How many rows some files have that fit the session's columns.
+/// Counts the rows of the files, checking them against the session's schema.
 async fn count_rows(files: Vec<PathBuf>, schema: Schema) -> Result<usize, NodeError> {
     if files.is_empty() {
         return Err(NodeError::PrivateData);
@@ -120,7 +120,7 @@ impl Node {
         seats.sort_unstable();
         let mut founding = charter.founding_seats();
         founding.sort_unstable();
-        // Who was elected since is compared with the chain.
+        // Voters elected since then are checked against the chain.
         let grows = matches!(charter.manifest.committee, Committee::Elected { .. }) && invitation.height > 0;
         if seats != founding && !grows {
             return Err(NodeError::Committee);
@@ -142,7 +142,7 @@ impl Node {
             files.data = self.own_texts(&charter.manifest, files.data).await?;
         }
         if let (true, Some(schema)) = (charter.manifest.data.is_private(), charter.manifest.data.schema()) {
-            // Before anything is made: another file may fit.
+            // Check before creating the folder, so that the user can retry with another file.
             let rows = count_rows(files.data.clone(), schema.clone()).await?;
             if rows < FEW_ROWS {
                 progress(JoinProgress::FewRows { rows });
@@ -152,13 +152,13 @@ impl Node {
         let is_public = !charter.manifest.data.is_private();
         let made = tokio::task::spawn_blocking(move || this.found(&manifest, &files)).await;
         if is_public {
-            // They are blobs now, as everybody has them.
+            // The files are stored as blobs now.
             let _ = std::fs::remove_dir_all(self.inner.folder.session(session).path().join(OWN_TEXTS));
         }
         made.map_err(|error| NodeError::Crashed(error.to_string()))?
     }
 
-    /// Files of one's own that lie elsewhere now.
+    /// Updates the paths of private data files that have moved.
     async fn take_moved(&self, session: Hash, data: Vec<PathBuf>) -> Result<(), NodeError> {
         let folder = self.inner.folder.session(session);
         let manifest = folder.manifest()?;
@@ -167,7 +167,7 @@ impl Node {
         }
         let data = self.own_texts(manifest.manifest(), data).await?;
         founding::keep_private_list(&BlobStore::open(folder.blobs())?, &data)?;
-        // Those that took the place of others before.
+        // Delete the converted copies of the previous files.
         let old = std::fs::read_dir(folder.path().join(OWN_TEXTS)).into_iter().flatten().flatten();
         old.map(|entry| entry.path()).filter(|path| !data.contains(path)).for_each(|path| {
             let _ = std::fs::remove_file(path);
@@ -175,7 +175,7 @@ impl Node {
         Ok(())
     }
 
-    /// Texts of one's own as plain ones, in the session's folder where they are not.
+    /// Converts private datasets to plain text in the session's folder where necessary.
     async fn own_texts(&self, manifest: &Manifest, data: Vec<PathBuf>) -> Result<Vec<PathBuf>, NodeError> {
         if !manifest.model.is_of_texts() || data.is_empty() {
             return Ok(data);
@@ -206,7 +206,7 @@ impl Node {
         }
     }
 
-    /// Asks whoever is connected, now and later, for the session's manifest.
+    /// Asks every peer that is or becomes connected for the session's manifest.
     async fn ask_around(&self, invitation: &Invitation) -> Result<(SignedManifest, PeerKey), NodeError> {
         let mut wrong: Option<Wrong> = None;
         let mut elsewhere: BTreeMap<PeerKey, Option<IpAddr>> = BTreeMap::new();
@@ -266,7 +266,7 @@ impl Node {
                         .map(Some)
                         .map_err(|error| Wrong::Answer(error.to_string()));
                 }
-                // Only those who were invited are told anything: it shows that, and asks again.
+                // A closed session answers only invited peers, so present the invitation and ask again.
                 (Message::Refused, Message::GetManifest, Some(ticket)) => {
                     Message::Show(ticket.admit(session, self.key()))
                 }

@@ -1,4 +1,4 @@
-//! What is said of each obstacle.
+//! The messages and advice for each obstacle to training.
 
 use std::time::Duration;
 
@@ -14,32 +14,32 @@ use crate::bandwidth::Caps;
 use crate::session::slow_line::SlowLine;
 use crate::text::{duration, quoted};
 
-/// For so long a peer that looks for the others is connecting, and nothing is wrong.
+/// How long connecting to the other peers counts as normal.
 const CONNECTING: Span = Span::seconds(10);
-/// For so long a peer that is behind looks for somebody who could give it what it lacks.
+/// How long a lagging peer may search for a download source before this is reported.
 const REACHING: Span = Span::seconds(20);
 /// What to do where two peers cannot open a connection to each other.
 pub(crate) const LET_IN: &str = "both are behind routers that let nobody in: one of them has to forward a port and name it \
     (`--listen PORT --advertise PUBLIC-IP:PORT`), or switch on UPnP in its router";
-/// Voters that are named at most.
+/// Maximum number of voters named in a message.
 const NAMED: usize = 4;
 
-/// What has to be known of a session to speak of it.
+/// The facts about a session that its wait messages need.
 #[derive(Debug, Clone)]
 pub struct Scene {
     name: String,
     me: PeerKey,
     founder: Option<PeerKey>,
-    /// Whether the founder can give the seats to others.
+    /// Whether the creator can reset the committee.
     resets: bool,
-    /// Whether somebody may show others out.
+    /// Whether members can be revoked.
     closed: bool,
-    /// Why this peer shall not train though its user wants it to.
+    /// The bandwidth limit that prevents this peer from training, if any.
     pub slow: Option<SlowLine>,
 }
 
 impl Scene {
-    /// The scene of the session of `charter` for the peer `me` with these caps.
+    /// The context for peer `me` with these bandwidth limits in the session of `charter`.
     pub fn new(charter: &Charter, me: PeerKey, caps: Caps) -> Scene {
         let manifest = &charter.manifest;
         let (founder, resets) = match &manifest.committee {
@@ -47,13 +47,13 @@ impl Scene {
             Committee::Steward { key } => (Some(*key), false),
             Committee::Named { .. } => (charter.token_issuer(), false),
         };
-        // Whoever founded a session has nobody to hold up, or was told by the plan.
+        // An initial voter delays no other peer, or was already warned by the plan.
         let founded = charter.founding_seats().contains(&me);
         let slow = SlowLine::of(manifest, caps).filter(|_| !founded);
         Scene { name: manifest.name.clone(), me, founder, resets, closed: charter.is_closed(), slow }
     }
 
-    /// Why this peer will only follow though it wants to train, and what to do, before it is in the session.
+    /// Before joining: why this peer will only follow although it wants to train, and the remedy.
     pub fn only_follows(&self, charter: &Charter, has_ticket: bool) -> Option<(String, String)> {
         let founded = charter.founding_seats().contains(&self.me);
         let issuer = charter.token_issuer().filter(|issuer| !has_ticket && !founded && *issuer != self.me);
@@ -61,7 +61,7 @@ impl Scene {
         slow.or_else(|| issuer.map(|issuer| uninvited(&self.who(&issuer))))
     }
 
-    /// What to say with an invitation that lets nobody train; nothing if this peer's own do.
+    /// The note for an invitation that does not allow training; `None` if this peer's invitations do.
     pub fn cannot_invite(&self, charter: &Charter) -> Option<String> {
         let issuer = charter.token_issuer().filter(|issuer| *issuer != self.me)?;
         let issuer = self.who(&issuer);
@@ -77,7 +77,7 @@ impl Scene {
         })
     }
 
-    /// A peer as its user may know it.
+    /// A peer's name in messages.
     fn who(&self, key: &PeerKey) -> String {
         match self.founder {
             Some(founder) if founder == *key => format!("the founder ({})", key.short()),
@@ -85,8 +85,8 @@ impl Scene {
         }
     }
 
-    /// An obstacle in words, `now`, when it has been there since `began`, so many peers of the session are connected, and
-    /// `files` can come from any of them.
+    /// Explains an obstacle that has lasted from `began` until `now`. `connected` is the number of connected
+    /// peers, and `files` is whether any of them can send files.
     pub fn explain(
         &self,
         obstacle: &Obstacle,
@@ -257,7 +257,7 @@ impl Scene {
         Wait { matter: Matter::Voters, what, seconds, mends_itself: true, advice, missing }
     }
 
-    /// What to do without these voters, of whom so many may be missing.
+    /// Advice for when these voters are missing and the quorum tolerates only `spare` absences.
     fn advice_without(&self, missing: &[PeerKey], spare: usize, connected: usize) -> Vec<String> {
         let name = quoted(&self.name);
         let founder = self.founder.filter(|founder| missing.contains(founder));
@@ -297,7 +297,7 @@ impl Scene {
     }
 }
 
-/// What is said to whoever has an invitation that lets nobody train, and what to do.
+/// The message and remedy for an invitation that does not allow training.
 fn uninvited(issuer: &str) -> (String, String) {
     (
         format!(
@@ -339,7 +339,7 @@ fn plain(waiting: Waiting, say: impl Fn(Matter, bool, &str, &[&str]) -> Wait) ->
                 "if this is the only one left: `driftless resume --vote` lets it take part again",
             ],
         ),
-        // The others have words of their own, or mean that a round is not over.
+        // The other cases have their own obstacles, or mean that the round is not over.
         _ => say(Matter::Round, true, "the others are not through with this round yet", &[]),
     }
 }

@@ -1,4 +1,4 @@
-//! Asks a home router to forward this peer's ports, once others see it at an address that is not its own.
+//! Asks the home router to forward this peer's ports once its observed address shows that it is behind NAT.
 
 mod pcp;
 mod upnp;
@@ -16,17 +16,17 @@ use crate::control::{Control, ip_of};
 use crate::session::node::Reach;
 use crate::session::node::router::Router;
 
-/// For how long the router is asked; it is asked again after half of that.
+/// Lifetime of a port mapping; it is renewed after half of this time.
 const LEASE: Duration = Duration::from_secs(3600);
-/// It is asked again after this long if it does not do it.
+/// Retry interval after the router refuses.
 const AGAIN: Duration = Duration::from_secs(600);
-/// How often it is looked whether there is a router.
+/// Interval between checks for NAT.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// What is forwarded, from the same number outside.
+/// A port to forward; the external port has the same number.
 type Port = (PortMappingProtocol, u16);
 
-/// Who wants to be dialled, and where.
+/// Maintains the node's port mappings.
 pub(crate) struct Forwarding {
     pub control: Control,
     pub router: Router,
@@ -34,7 +34,7 @@ pub(crate) struct Forwarding {
     pub data: watch::Receiver<BTreeSet<u16>>,
 }
 
-/// Why a router forwards nothing.
+/// Why port forwarding failed.
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
     #[error("no router answers: {0}")]
@@ -76,8 +76,8 @@ impl Forwarding {
         }
     }
 
-    /// Where others see this peer, as soon as that is not one of its own addresses. Once ports are forwarded, the
-    /// control plane lists the router's address, `outside`, among those.
+    /// Waits for an observed address that is not one of this peer's own. Once ports are forwarded, the
+    /// control plane lists the router's address, `outside`, among its own.
     async fn seen(&self, outside: Option<IpAddr>) -> IpAddr {
         let mut look = tokio::time::interval(LOOK);
         loop {
@@ -92,9 +92,9 @@ impl Forwarding {
         }
     }
 
-    /// Has all ports forwarded, and tells the control plane.
+    /// Forwards all ports and registers the external addresses with the control plane.
     async fn forward(&mut self, seen: IpAddr) -> Result<(), Refusal> {
-        // This machine's address on the way there; nothing is sent.
+        // Find the local address that routes there; nothing is sent.
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
         socket.connect((seen, 1))?;
         let own = socket.local_addr()?.ip();

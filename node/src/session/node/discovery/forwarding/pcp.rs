@@ -1,4 +1,4 @@
-//! Routers that forward ports by the Port Control Protocol, or its forerunner NAT-PMP.
+//! Port forwarding with the Port Control Protocol (PCP) or its predecessor NAT-PMP.
 
 use std::net::IpAddr;
 use std::num::NonZeroU16;
@@ -9,11 +9,11 @@ use igd_next::PortMappingProtocol;
 
 use super::{LEASE, Port, Refusal};
 
-/// A router that answers has done so after the first, half a second, or never.
+/// Short timeouts, since a router that supports the protocol answers within half a second.
 const ANSWER: TimeoutConfig =
     TimeoutConfig { initial_timeout: Duration::from_millis(250), max_retries: 2, max_retry_timeout: None };
 
-/// Has the ports of `own` forwarded by the default gateway, from the same numbers at `seen`.
+/// Asks the default gateway to forward the same port numbers from `seen` to `own`.
 pub(super) async fn forward(own: IpAddr, seen: IpAddr, ports: &[Port]) -> Result<(), Refusal> {
     let device = netdev::get_default_gateway().map_err(Refusal::NoGateway)?;
     let gateway =
@@ -40,7 +40,7 @@ pub(super) async fn forward(own: IpAddr, seen: IpAddr, ports: &[Port]) -> Result
         };
         let outside = mapping.external_port();
         if has != seen || outside != wanted {
-            // What nobody uses is open to nobody.
+            // Remove a mapping that will not be used.
             let _ = mapping.try_drop().await;
             return Err(match has == seen {
                 true => Refusal::Port { port: *port, reason: format!("it offers port {outside} instead") },

@@ -1,4 +1,4 @@
-//! Routers that forward ports by UPnP.
+//! Port forwarding with UPnP.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::{LEASE, Port, Refusal};
 /// How long a router has to answer.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// Has the ports of `own` forwarded by the router that answers first, from the same numbers at `seen`.
+/// Asks the first router that answers to forward the same port numbers from `seen` to `own`.
 pub(super) async fn forward(own: IpAddr, seen: IpAddr, ports: &[Port]) -> Result<(), Refusal> {
     let options = SearchOptions { timeout: Some(ANSWER), ..SearchOptions::default() };
     let gateway = search_gateway(options).await?;
