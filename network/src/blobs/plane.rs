@@ -1,6 +1,6 @@
 //! The endpoint: one UDP socket, one identity, both directions.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
@@ -129,6 +129,28 @@ impl Drop for CloseOnDrop {
     }
 }
 
+/// A bound UDP port for a data plane. No other program can take the port while this value lives.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct DataSocket {
+    socket: UdpSocket,
+    address: SocketAddr,
+}
+
+impl DataSocket {
+    /// Binds `address`; port 0 takes a free one.
+    pub fn bind(address: SocketAddr) -> Result<DataSocket, BindError> {
+        let failed = |source| BindError::Listen { address, source };
+        let socket = socket::bind(address).map_err(failed)?;
+        Ok(DataSocket { address: socket.local_addr().map_err(failed)?, socket })
+    }
+
+    /// The bound address.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
+
 impl DataPlane {
     /// Listens on `listen` (port 0 takes a free one) with the identity of `seed`, serving `store`.
     /// Must be called inside a tokio runtime. Events come through the returned bounded channel, which
@@ -140,10 +162,23 @@ impl DataPlane {
         caps: Caps,
         hooks: Hooks,
     ) -> Result<(DataPlane, mpsc::Receiver<BlobEvent>), BindError> {
+        DataPlane::start(DataSocket::bind(listen)?, seed, store, caps, hooks)
+    }
+
+    /// Like [`bind`](Self::bind), on a socket that is already bound.
+    #[doc(hidden)]
+    pub fn start(
+        socket: DataSocket,
+        seed: [u8; 32],
+        store: Arc<BlobStore>,
+        caps: Caps,
+        hooks: Hooks,
+    ) -> Result<(DataPlane, mpsc::Receiver<BlobEvent>), BindError> {
+        let DataSocket { socket, address } = socket;
         let (pair, key) = transport::keypair(seed)?;
         let traffic = Arc::new(Traffic::new(caps));
-        let listen_error = |source| BindError::Listen { address: listen, source };
-        let socket = socket::bind(listen, traffic.clone()).map_err(listen_error)?;
+        let listen_error = |source| BindError::Listen { address, source };
+        let socket = socket::shaped(socket, traffic.clone()).map_err(listen_error)?;
         let server = transport::server(&pair, transport::transport(caps, false))?;
         let endpoint = Endpoint::new_with_abstract_socket(
             transport::endpoint(&seed)?,

@@ -7,7 +7,7 @@
 
 use std::future::Future;
 use std::io::{self, IoSliceMut};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -68,8 +68,8 @@ impl Traffic {
     }
 }
 
-/// Binds a UDP socket with large kernel buffers, wrapped to be counted and capped.
-pub(crate) fn bind(listen: SocketAddr, traffic: Arc<Traffic>) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+/// Binds a UDP socket with large kernel buffers.
+pub(crate) fn bind(listen: SocketAddr) -> io::Result<UdpSocket> {
     let socket = socket2::Socket::new(
         socket2::Domain::for_address(listen),
         socket2::Type::DGRAM,
@@ -86,7 +86,12 @@ pub(crate) fn bind(listen: SocketAddr, traffic: Arc<Traffic>) -> io::Result<Arc<
         }
     }
     socket.bind(&listen.into())?;
-    let inner = TokioRuntime.wrap_udp_socket(socket.into())?;
+    Ok(socket.into())
+}
+
+/// Wraps a socket so that its traffic is counted and capped.
+pub(crate) fn shaped(socket: UdpSocket, traffic: Arc<Traffic>) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+    let inner = TokioRuntime.wrap_udp_socket(socket)?;
     Ok(Arc::new(ShapedSocket { inner, traffic, receive_timer: Mutex::new(None) }))
 }
 

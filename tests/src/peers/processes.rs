@@ -19,6 +19,8 @@ use super::transcript::Transcript;
 pub const PATIENCE: Duration = Duration::from_secs(180);
 /// Blocks over which the pace is measured.
 const PACE: usize = 8;
+/// Lines of its error output that are shown when a peer fails.
+const LOG_LINES: usize = 20;
 /// Lines that wait to be taken.
 const LINES: usize = 1 << 16;
 
@@ -209,8 +211,13 @@ impl Processes {
                 if !self.peers[peer].ending {
                     let status = self.reap(peer)?;
                     let log = self.peers[peer].part.records.with_extension("log");
+                    let text = std::fs::read_to_string(&log).unwrap_or_default();
+                    let lines: Vec<&str> = text.lines().collect();
+                    let last = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n  ");
                     let log = log.display();
-                    return Failure::broken(format!("peer {peer} ended by itself ({status}); see {log}"));
+                    return Failure::broken(format!(
+                        "peer {peer} ended by itself ({status}); {log} ends:\n  {last}"
+                    ));
                 }
             }
         }

@@ -113,9 +113,11 @@ impl Outcome {
     }
 }
 
-/// A running command that writes lines of JSON.
+/// A running command that writes lines of JSON. Its error output becomes the test's, which is shown if the test fails.
 pub struct Running {
     child: Child,
+    /// Disconnects when all error output was copied.
+    errors_copied: Receiver<()>,
     lines: Receiver<Value>,
     /// Everything it said so far.
     pub said: Vec<Value>,
@@ -134,7 +136,15 @@ impl Running {
 
     /// Starts a command of the program that was told `--json`.
     pub fn of(command: &mut Command) -> Running {
-        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let (id, stderr) = (child.id(), BufReader::new(child.stderr.take().unwrap()));
+        let (copying, errors_copied) = sync_channel(0);
+        std::thread::spawn(move || {
+            for line in stderr.split(b'\n').map_while(Result::ok) {
+                eprintln!("process {id}: {}", String::from_utf8_lossy(&line));
+            }
+            drop(copying);
+        });
         let stdout = BufReader::new(child.stdout.take().unwrap());
         let (sender, lines) = sync_channel(1 << 16);
         std::thread::spawn(move || {
@@ -145,7 +155,7 @@ impl Running {
                 }
             }
         });
-        Running { child, lines, said: Vec::new() }
+        Running { child, errors_copied, lines, said: Vec::new() }
     }
 
     /// Writes a line of JSON to its standard input.
@@ -218,6 +228,11 @@ impl Drop for Running {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
+        if std::thread::panicking() {
+            // Its own children may keep the pipe open.
+            let _ = self.errors_copied.recv_timeout(Duration::from_secs(1));
+            eprintln!("process {} last reported:{}", self.child.id(), self.tail());
+        }
     }
 }
 

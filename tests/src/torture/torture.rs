@@ -1,6 +1,6 @@
 //! The run: found the session, start everybody, inject the faults, let it heal, stop it, check.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -21,8 +21,8 @@ use crate::report::Report;
 use crate::terms;
 use crate::tmpfs;
 
-/// Ports that no system hands out to outgoing connections.
-const PORTS: std::ops::Range<u16> = 20_000..32_000;
+/// Below the ephemeral ports, and below those that nodes choose by themselves.
+const FIRST_PORT: u16 = 18_000;
 
 /// Everything of a run.
 pub struct Stage<'a> {
@@ -61,7 +61,7 @@ pub fn run(args: &Arguments, report: &mut Report) -> Result<(), Failure> {
     small.iter().try_for_each(|folder| tmpfs::mount_disk(folder))?;
     let homes = match &network {
         Some(_) => (0..peers).map(netns::home).collect(),
-        None => free_ports(peers),
+        None => own_addresses(peers),
     };
     let session = founding::found(&terms::wanted(args, place.path())?, place.path(), &homes)?;
     let part = |peer: usize| Part {
@@ -206,16 +206,11 @@ fn network(args: &Arguments, report: &mut Report, permitted: bool) -> Option<Net
     network.inspect_err(|failure| report.skipped(Kind::Cut, &format!("not possible here: {failure}"))).ok()
 }
 
-/// Addresses of this machine that are free on both planes.
-fn free_ports(count: usize) -> Vec<SocketAddr> {
-    let at = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let udp = |port| UdpSocket::bind(at(port)).is_ok();
-    let is_free = |port: &u16| udp(*port) && udp(*port + 1) && TcpListener::bind(at(*port)).is_ok();
-    // Where others look for ports at the same time they begin elsewhere.
-    let width = PORTS.end - PORTS.start;
-    let first = (std::process::id() % u32::from(width / 2)) as u16 * 2;
-    let all = (0..width / 2).map(move |step| PORTS.start + (first + step * 2) % width);
-    all.filter(is_free).take(count).map(at).collect()
+/// Addresses that stay free while a peer is down: their loopback IP address is made of this process's id, which has
+/// at most 22 bits, so no other run uses it.
+fn own_addresses(count: usize) -> Vec<SocketAddr> {
+    let ip = Ipv4Addr::from_bits(Ipv4Addr::new(127, 64, 0, 0).to_bits() + std::process::id());
+    (FIRST_PORT..).step_by(2).take(count).map(|port| SocketAddr::from((ip, port))).collect()
 }
 
 /// Where the run keeps its files.

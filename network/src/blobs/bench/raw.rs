@@ -27,7 +27,8 @@ fn endpoint(seed: u8) -> Result<Endpoint, BindError> {
     let server = transport::server(&pair, transport::transport(Caps::default(), false))?;
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
     let listen = |source| BindError::Listen { address, source };
-    let socket = socket::bind(address, Arc::new(Traffic::new(Caps::default()))).map_err(listen)?;
+    let traffic = Arc::new(Traffic::new(Caps::default()));
+    let socket = socket::bind(address).and_then(|socket| socket::shaped(socket, traffic)).map_err(listen)?;
     let config = transport::endpoint(&[seed; 32])?;
     Endpoint::new_with_abstract_socket(config, Some(server), socket, Arc::new(quinn::TokioRuntime))
         .map_err(listen)

@@ -35,6 +35,7 @@ use crate::store::{Folder, FolderLock};
 use discovery::acquaintances::Acquaintances;
 use discovery::data_ports::DataPorts;
 use discovery::met;
+use discovery::sockets::Sockets;
 use prepared::Prepared;
 use router::Router;
 
@@ -140,18 +141,16 @@ impl Node {
         let signer = folder.identity_or_new()?;
         let seed = signer.seed();
         let NodeOptions { listen, advertise, .. } = options;
-        let (listen, data_listen) = listen.resolve(&folder)?;
         let config = ControlConfig {
             seed,
-            listen,
+            listen: Vec::new(),
             external: advertise.clone(),
             agent: concat!("driftless/", env!("CARGO_PKG_VERSION")).to_string(),
             limits: Limits::default(),
         };
-        let (control, events) = Control::start(config).await?;
+        let Sockets { control, events, data_ports } = Sockets::open(listen, &folder, &config).await?;
         let router = Router::start(control.clone(), events);
         let invited = Mutex::default();
-        let data_ports = DataPorts::from(data_listen);
         let inner = Inner { advertise, data_ports, folder, _lock, signer, seed, control, router, invited };
         Ok(Node { inner: Arc::new(inner) })
     }
@@ -213,10 +212,10 @@ impl Node {
         let members = Arc::new(Members::new(&charter, session.state(), session.status().head));
         // Whoever joins has to fetch before anybody knows it; pushing is for those who are in.
         let hooks = Hooks { welcome: welcome(members.clone()), accept: acceptance(members.clone()) };
-        let (plane, blobs) = inner.data_ports.bind(|listen| {
-            DataPlane::bind(listen, inner.seed, reader.blobs().clone(), options.caps, hooks.clone())
-        })?;
-        let data_port = plane.local_addr().map_or(0, |at| at.port());
+        let socket = inner.data_ports.take()?;
+        let data_port = socket.address().port();
+        let (plane, blobs) =
+            DataPlane::start(socket, inner.seed, reader.blobs().clone(), options.caps, hooks)?;
         plane.also_serve(reader.pages().clone());
         plane.admit_links(charter.manifest.slowest_link);
         let (answers, inputs) = mpsc::channel(driver::INPUTS);

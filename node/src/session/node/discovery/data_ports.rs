@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::watch;
 
-use crate::blobs::{BindError, DataPlane};
+use crate::blobs::{BindError, DataSocket};
 
 /// So many ports are tried before any other is taken.
 const SIDE_BY_SIDE: u16 = 8;
@@ -13,48 +14,36 @@ const SIDE_BY_SIDE: u16 = 8;
 /// Hands out the ports; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct DataPorts {
-    /// The first session listens here.
+    /// The address that was asked for.
     first: SocketAddr,
+    /// The first session's socket. It is bound when the node starts, so no other program can take the port in between.
+    reserved: Arc<Mutex<Option<DataSocket>>>,
     taken: watch::Sender<BTreeSet<u16>>,
 }
 
 impl DataPorts {
-    pub fn from(first: SocketAddr) -> DataPorts {
-        DataPorts { first, taken: watch::Sender::default() }
+    /// Binds the first session's port.
+    pub fn reserve(first: SocketAddr) -> Result<DataPorts, BindError> {
+        let reserved = Arc::new(Mutex::new(Some(DataSocket::bind(first)?)));
+        Ok(DataPorts { first, reserved, taken: watch::Sender::default() })
     }
 
-    /// A place that nobody needs to know.
-    pub fn any(&self) -> SocketAddr {
-        SocketAddr::new(self.first.ip(), 0)
+    /// A socket on a port that the system chooses.
+    pub fn any(&self) -> Result<DataSocket, BindError> {
+        DataSocket::bind(SocketAddr::new(self.first.ip(), 0))
     }
 
-    /// Where a data plane may listen, best first; the only session has the one port that was asked for.
-    fn places(&self) -> Vec<SocketAddr> {
-        if self.first.port() == 0 || self.taken.borrow().is_empty() {
-            return vec![self.first];
-        }
-        let side_by_side = (0..SIDE_BY_SIDE).filter_map(|next| self.first.port().checked_add(next));
-        side_by_side.map(|port| SocketAddr::new(self.first.ip(), port)).chain([self.any()]).collect()
+    /// A socket for a session: the reserved one, else the next free port, else any port.
+    pub fn take(&self) -> Result<DataSocket, BindError> {
+        let reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let socket = reserved.or_else(|| self.next_free()).map_or_else(|| self.any(), Ok)?;
+        self.taken.send_if_modified(|taken| taken.insert(socket.address().port()));
+        Ok(socket)
     }
 
-    /// Starts a data plane at the first place that is free.
-    pub fn bind<T>(
-        &self,
-        start: impl Fn(SocketAddr) -> Result<(DataPlane, T), BindError>,
-    ) -> Result<(DataPlane, T), BindError> {
-        let places = self.places();
-        let mut bound = start(places[0]);
-        for at in &places[1..] {
-            if !matches!(bound, Err(BindError::Listen { .. })) {
-                break;
-            }
-            bound = start(*at);
-        }
-        let (plane, events) = bound?;
-        if let Ok(local) = plane.local_addr() {
-            self.taken.send_if_modified(|taken| taken.insert(local.port()));
-        }
-        Ok((plane, events))
+    fn next_free(&self) -> Option<DataSocket> {
+        let mut ports = (0..SIDE_BY_SIDE).filter_map(|next| self.first.port().checked_add(next));
+        ports.find_map(|port| DataSocket::bind(SocketAddr::new(self.first.ip(), port)).ok())
     }
 
     /// A session ended.
@@ -70,27 +59,16 @@ impl DataPorts {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
-    use crate::bandwidth::Caps;
-    use crate::blobs::{BlobStore, Hooks, Welcome};
-    use crate::session::node::EVERYWHERE;
-    use crate::store::Folder;
 
-    #[tokio::test]
-    async fn sessions_have_ports_side_by_side() {
-        let dir = tempfile::tempdir().unwrap();
-        let (_, first) = EVERYWHERE.resolve(&Folder::create(dir.path()).unwrap()).unwrap();
-        let store = Arc::new(BlobStore::open(dir.path().join("blobs")).unwrap());
-        let hooks = Hooks { welcome: Arc::new(|_| Welcome::No), accept: Arc::new(|_, _, _| false) };
-        let ports = DataPorts::from(first);
-        let open = || {
-            let start = |at| DataPlane::bind(at, [1; 32], store.clone(), Caps::default(), hooks.clone());
-            ports.bind(start).unwrap().0
-        };
-        let planes = [open(), open(), open()];
-        let found: Vec<u16> = planes.iter().map(|plane| plane.local_addr().unwrap().port()).collect();
+    #[test]
+    fn the_first_port_is_held_from_the_start_and_later_sessions_get_the_next_ones() {
+        let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let ports = (19_000..20_000).find_map(|port| DataPorts::reserve(at(port)).ok()).unwrap();
+        let first = ports.first;
+        assert!(std::net::UdpSocket::bind(first).is_err(), "the port is not held");
+        let sockets = [(); 3].map(|()| ports.take().unwrap());
+        let found: Vec<u16> = sockets.iter().map(|socket| socket.address().port()).collect();
         assert_eq!(found[0], first.port());
         assert!(found[1] > found[0] && found[2] > found[1], "{found:?}");
         assert!(found[2] < first.port() + SIDE_BY_SIDE, "{found:?}");

@@ -1,23 +1,13 @@
-//! Where a node listens, and the port that stays its own.
+//! Where a node listens, and which of its addresses it gives to others.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
-use std::ops::Range;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
-use rand::TryRng;
-use rand::rngs::SysRng;
 
 pub use crate::control::Reach;
-use crate::control::{both, relay_of};
-use crate::store::{Folder, StoreError};
-
-/// Ports are drawn from these: no system hands them out to outgoing connections, so what is free at
-/// the first start is most likely free at the next.
-const PORTS: Range<u16> = 20_000..32_000;
-/// So many are tried.
-const TRIES: usize = 64;
+use crate::control::relay_of;
 
 /// Where a node listens.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,21 +27,9 @@ pub enum Listen {
 /// What a node does that is not told.
 pub const EVERYWHERE: Listen = Listen::Kept(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
 
-impl Listen {
-    /// The addresses of the control plane and of the first data plane. Call it under the folder's
-    /// lock.
-    pub(crate) fn resolve(self, folder: &Folder) -> Result<(Vec<Multiaddr>, SocketAddr), StoreError> {
-        let (control, data) = match self {
-            Listen::At { control, data } => (control, data),
-            Listen::Kept(ip) => {
-                let port = kept_port(folder)?;
-                let at = |port| SocketAddr::new(ip, port);
-                // 0 lets the system pick; the data plane has the next one otherwise.
-                (both(at(port)), at(if port == 0 { 0 } else { port + 1 }))
-            }
-        };
-        Ok(if has_ipv6() { everywhere_on_both_families(control, data) } else { (control, data) })
-    }
+/// The addresses to bind for both planes, with those of IPv6 added where the machine has it.
+pub(super) fn to_bind(control: Vec<Multiaddr>, data: SocketAddr) -> (Vec<Multiaddr>, SocketAddr) {
+    if has_ipv6() { everywhere_on_both_families(control, data) } else { (control, data) }
 }
 
 /// Whoever listens on every interface means IPv6 as well as IPv4.
@@ -118,63 +96,9 @@ fn one_way_through_each_relay_first(addresses: Vec<Multiaddr>) -> Vec<Multiaddr>
     placed.into_iter().map(|(_, address)| address).collect()
 }
 
-/// The folder's port; drawn at its first start. While somebody else has it, another one that is free;
-/// 0 if none is found.
-fn kept_port(folder: &Folder) -> Result<u16, StoreError> {
-    let kept = folder.port()?;
-    if let Some(port) = kept.filter(|port| is_free(*port)) {
-        return Ok(port);
-    }
-    let mut drawn = std::iter::repeat_with(draw).take(TRIES).flatten();
-    let Some(port) = drawn.find(|port| is_free(*port)) else { return Ok(0) };
-    match kept {
-        Some(kept) => tracing::warn!(
-            "port {kept} is taken; this time listening on {port}: invitations that name {kept} do not work \
-             until it is free and the node starts again"
-        ),
-        None => folder.keep_port(port)?,
-    }
-    Ok(port)
-}
-
-fn draw() -> Option<u16> {
-    let mut bytes = [0; 2];
-    SysRng.try_fill_bytes(&mut bytes).ok()?;
-    Some(PORTS.start + u16::from_le_bytes(bytes) % (PORTS.end - PORTS.start))
-}
-
-/// Whether both planes can have it: the control plane the port itself, the data plane the next.
-fn is_free(port: u16) -> bool {
-    // A socket of IPv6 has the port on both families.
-    let any = if has_ipv6() { IpAddr::from(Ipv6Addr::UNSPECIFIED) } else { Ipv4Addr::UNSPECIFIED.into() };
-    let at = |port| SocketAddr::new(any, port);
-    let next = port.checked_add(1).filter(|_| port > 0);
-    let udp = |port| UdpSocket::bind(at(port)).is_ok();
-    next.is_some_and(|next| udp(port) && udp(next) && TcpListener::bind(at(port)).is_ok())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_folder_keeps_its_port_and_does_without_it_while_somebody_else_has_it() {
-        let dir = tempfile::tempdir().unwrap();
-        let folder = Folder::create(dir.path()).unwrap();
-        let resolve = || EVERYWHERE.resolve(&folder).unwrap();
-        let (control, data) = resolve();
-        let on = |ip: IpAddr| both(SocketAddr::new(ip, data.port() - 1));
-        let mut expected = on(Ipv4Addr::UNSPECIFIED.into());
-        if has_ipv6() {
-            expected.extend(on(Ipv6Addr::UNSPECIFIED.into()));
-        }
-        assert_eq!(control, expected);
-        assert_eq!(resolve(), (control.clone(), data));
-        let taken = UdpSocket::bind(data).unwrap();
-        assert_ne!(resolve().1, data);
-        drop(taken);
-        assert_eq!(resolve().1, data, "it is free again");
-    }
 
     #[test]
     fn every_interface_means_both_families() {
@@ -215,14 +139,5 @@ mod tests {
         assert!(told[..4].contains(&home), "{told:?}");
         let first: std::collections::BTreeSet<_> = told[..4].iter().filter_map(relay_of).collect();
         assert_eq!(first, relays.into());
-    }
-
-    #[test]
-    fn a_damaged_port_is_an_error_that_names_the_file() {
-        let dir = tempfile::tempdir().unwrap();
-        let folder = Folder::create(dir.path()).unwrap();
-        std::fs::write(dir.path().join("port"), "70000").unwrap();
-        let error = EVERYWHERE.resolve(&folder).unwrap_err().to_string();
-        assert!(error.contains("port") && error.contains("70000"), "{error}");
     }
 }

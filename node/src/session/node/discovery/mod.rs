@@ -2,7 +2,7 @@
 //!
 //! | question | file |
 //! |---|---|
-//! | Where does this peer listen? | `listen`, `data_ports` |
+//! | Where does this peer listen? | `listen`, `sockets`, `data_ports` |
 //! | Where do others reach it? | `addresses`, `forwarding` (a home router), `bootstraps` (entry points) |
 //! | Where is the first member? | `entrances` (an invitation's addresses), `tried` (what came of each) |
 //! | Where are the others? | `acquaintances` asks members, `met` remembers them for the next start |
@@ -21,4 +21,5 @@ pub(super) mod forwarding;
 pub(super) mod listen;
 pub(super) mod met;
 pub(super) mod neighbourhood;
+pub(super) mod sockets;
 pub(super) mod tried;

@@ -62,8 +62,8 @@ impl Node {
             false => Welcome::No,
         };
         let hooks = Hooks { welcome: Arc::new(welcome), accept: Arc::new(|_, _, _| false) };
-        let any = self.inner.data_ports.any();
-        let (plane, _events) = DataPlane::bind(any, self.inner.seed, store, caps, hooks)?;
+        let socket = self.inner.data_ports.any()?;
+        let (plane, _events) = DataPlane::start(socket, self.inner.seed, store, caps, hooks)?;
         let own = self.data_addresses(&plane)();
         let mut sources = self.sources(session, peer, &own).await?;
         let all = wanted.iter().map(|file| file.length).sum();
