@@ -43,7 +43,7 @@ enum Error {
     Identity(#[from] identity::IdentityError),
     #[error(transparent)]
     Mirror(#[from] MirrorError),
-    #[error("the system sends no signals: {0}")]
+    #[error("cannot install signal handlers: {0}")]
     Signals(std::io::Error),
 }
 
@@ -92,7 +92,7 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
     if arguments.json {
         println!("{{\"event\":\"listening\",\"port\":{}}}", arguments.port);
     } else {
-        println!("listening on port {}; others name it with --bootstrap HOST:{0}", arguments.port);
+        println!("listening on port {}; peers connect with --bootstrap HOST:{0}", arguments.port);
     }
     let service = Service {
         control: control.clone(),
@@ -174,7 +174,7 @@ impl Service {
             Ok(Message::Hello { .. }) => Message::Hello { data: mirror.addresses(), known: true },
             _ => return,
         };
-        tracing::debug!(%session, peer = %from.short(), "answers for a session");
+        tracing::debug!(%session, peer = %from.short(), "answering a request for a mirrored session");
         reply.send(answer.to_bytes());
     }
 }

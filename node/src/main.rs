@@ -25,7 +25,7 @@ fn main() -> ExitCode {
             code
         }
         Err(error) => {
-            eprintln!("error: the async runtime did not start: {error}");
+            eprintln!("error: cannot start the async runtime: {error}");
             ExitCode::FAILURE
         }
     }

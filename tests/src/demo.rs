@@ -78,7 +78,7 @@ fn without_json_there_are_plain_lines_and_what_to_try_next() {
     ]);
     let said = said.done();
     for expected in
-        ["block 1: one digest", "All 1 replicas are identical", "Sample from the model", "What to try next"]
+        ["block 1: same digest", "All 1 replicas are identical", "Sample from the model", "What to try next"]
     {
         assert!(said.contains(expected), "{expected:?} is not in {said}");
     }

@@ -212,5 +212,6 @@ fn a_tokenizer_with_more_tokens_than_its_model_is_noticed_before_anything_is_fou
     };
     let grown = new(["--from", &at("hf")]);
     assert!(grown.stdout.contains("vocabulary = 260") && grown.stderr.contains("4 more tokens"), "{grown:?}");
-    new(["--model", "gpt:tiny"]).refused(1, &["tokenizer.json", "260 tokens and the model 256"]);
+    new(["--model", "gpt:tiny"])
+        .refused(1, &["tokenizer.json", "260 tokens, but the model's vocabulary has only 256"]);
 }

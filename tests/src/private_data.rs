@@ -31,7 +31,7 @@ fn a_text_that_is_cut_short_while_it_is_trained_on_ends_no_process() {
     let mut founder = Running::start(found.iter().chain(&["--listen", "127.0.0.1:0", "--threads", "1"]));
     founder.event("trained");
     std::fs::write(&own, "gone").unwrap();
-    founder.until("word of it", |line| line.to_string().contains("own.txt changed while it was trained on"));
+    founder.until("word of it", |line| line.to_string().contains("own.txt changed during training"));
     founder.signal(libc::SIGINT);
     assert_eq!(founder.wait(), Some(0));
 }

@@ -51,7 +51,7 @@ impl Output {
         }
         match serde_json::to_string(object) {
             Ok(text) => say(Stdout, &text),
-            Err(error) => say(Stderr, &format!("this cannot be written as JSON: {error}")),
+            Err(error) => say(Stderr, &format!("cannot serialize the output as JSON: {error}")),
         }
     }
 

@@ -41,7 +41,7 @@ impl Signals {
 
     fn listen() -> Result<Signals, CommandError> {
         use tokio::signal::unix::{SignalKind, signal};
-        let failed = |error| CommandError::Failed(format!("signals cannot be received: {error}"));
+        let failed = |error| CommandError::Failed(format!("cannot install signal handlers: {error}"));
         Ok(Signals {
             interrupt: signal(SignalKind::interrupt()).map_err(failed)?,
             terminate: signal(SignalKind::terminate()).map_err(failed)?,

@@ -46,7 +46,8 @@ pub enum EngineSetupError {
     Shape(#[from] ShapeError),
     /// Training this model takes more memory than the machine has.
     #[error(
-        "training this model takes about {} GB of memory, this machine has {}: a smaller model, or a larger machine",
+        "training this model needs about {} GB of memory, but this machine has {} GB; use a smaller model \
+         or a machine with more memory",
         needed.div_ceil(1_000_000_000), total.div_ceil(1_000_000_000)
     )]
     Memory {
@@ -56,14 +57,15 @@ pub enum EngineSetupError {
         total: u64,
     },
     /// The LoRA base model cannot be loaded.
-    #[error("the model whose adapters are trained: {0}")]
+    #[error("cannot load the base model for LoRA: {0}")]
     Base(#[from] HuggingFaceError),
     /// The dataset does not match the model.
     #[error(transparent)]
     Mismatch(#[from] TrainError),
     /// The dataset has a different number of samples than the manifest says.
     #[error(
-        "these files have {found} training samples, the manifest says {expected}: other files or another tokenizer"
+        "these files contain {found} training samples, but the manifest expects {expected}; check that the \
+         dataset and tokenizer are the session's"
     )]
     Samples {
         /// The manifest's number.
@@ -190,7 +192,7 @@ impl TrainerEngine {
         match self.watched.iter().find(changed) {
             None => Ok(()),
             Some((path, _)) => Err(EngineFailure::Other(format!(
-                "{} changed while it was trained on: `driftless run` begins with it as it is now",
+                "{} changed during training; `driftless run` resumes with its new contents",
                 path.display()
             ))),
         }
@@ -253,7 +255,7 @@ impl TrainerEngine {
                 {
                     self.trainer.set_engine(engine);
                 } else {
-                    tracing::warn!("the processor trains from here on");
+                    tracing::warn!("training continues on the CPU");
                 }
                 if let Some(base) = self.base.clone()
                     && let Err(error) = self.set_base(&base)
@@ -269,13 +271,17 @@ impl TrainerEngine {
 
     fn check(&self, range: &Range<usize>, len: usize) -> Result<(), EngineFailure> {
         let fits = range.len() == len && range.end <= self.trainer.engine().parameter_count();
-        if fits { Ok(()) } else { Err(EngineFailure::Other(format!("no parameters at {range:?}"))) }
+        if fits {
+            Ok(())
+        } else {
+            Err(EngineFailure::Other(format!("the parameter range {range:?} does not match the model")))
+        }
     }
 }
 
 impl From<StoreError> for EngineFailure {
     fn from(error: StoreError) -> EngineFailure {
-        EngineFailure::Other(format!("the checkpoint is not kept: {error}"))
+        EngineFailure::Other(format!("cannot save the checkpoint: {error}"))
     }
 }
 

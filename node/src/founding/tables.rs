@@ -68,8 +68,8 @@ impl Wanted {
             Wanted::Whole(model) => match model.row() {
                 Some(sizes) if sizes == (inputs, outputs) => Ok(model),
                 _ => Err(format!(
-                    "the table's columns are {inputs} inputs and {outputs} outputs, which is not what the model has: leave \
-                     the sizes out, as in --model mlp or --model linear"
+                    "the table has {inputs} inputs and {outputs} outputs, which does not match the model's \
+                     sizes; omit the sizes, as in --model mlp or --model linear"
                 )),
             },
         }
@@ -98,19 +98,21 @@ pub fn lines(schema: &Schema) -> Vec<String> {
     let line = |name: &str, holds: String| format!("  {name:width$}  {holds}");
     let columns = schema.columns.iter().map(|column| {
         let holds = match &column.holds {
-            Kind::Number(scale) => format!("a number, middle {}, spread {}", scale.middle, scale.spread),
+            Kind::Number(scale) => {
+                format!("numeric, mean {}, standard deviation {}", scale.middle, scale.spread)
+            }
             Kind::Date(scale) => {
                 let day = driftless_tables::Cell::Date(f64::from(scale.middle)).to_text();
-                format!("a date, middle {day}, spread {} days", scale.spread)
+                format!("date, mean {day}, standard deviation {} days", scale.spread)
             }
             Kind::Category(words) => words.join(", "),
         };
         line(&column.name, holds)
     });
     let learned = match &schema.label.holds {
-        Target::Classes(names) => format!("is learned: {}", names.join(", ")),
+        Target::Classes(names) => format!("label, classes: {}", names.join(", ")),
         Target::Value(scale) => {
-            format!("is learned: a number, middle {}, spread {}", scale.middle, scale.spread)
+            format!("label, numeric, mean {}, standard deviation {}", scale.middle, scale.spread)
         }
     };
     let learned = line(&schema.label.name, learned);

@@ -38,8 +38,8 @@ pub fn plain(
     let chat = |chat: &_| match &template {
         Ok(Some(template)) => template.write(chat),
         Ok(None) => Err(
-            "a chat, and this model does not say how it reads them (it has no chat_template): take one that \
-                         does, or write each as a text, {\"text\": \"...\"}"
+            "this is a conversation, but the model has no chat_template; use a model that has one, or write \
+             each example as {\"text\": \"...\"}"
                 .into(),
         ),
         Err(error) => Err(error.clone()),

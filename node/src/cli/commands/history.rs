@@ -18,25 +18,25 @@ use crate::cli::streams::Stdout;
 use crate::store::offline;
 use crate::store::verify::{Followed, charter_of, follow};
 
-/// List what every height counted, by whom, with weights and bytes.
+/// List the contributions counted in each block, with their authors, weights and sizes.
 #[derive(Debug, Clone, Args)]
 #[command(
     after_help = "Examples:\n  driftless history plays --details\n  driftless history D/peer-0 --csv > run.csv"
 )]
 pub struct HistoryArguments {
-    /// Which state.
+    /// The session to read.
     #[command(flatten)]
     pub state: StateArgument,
-    /// The first height listed.
+    /// The first block height to list.
     #[arg(long, value_name = "HEIGHT")]
     pub from: Option<u64>,
-    /// The last height listed.
+    /// The last block height to list.
     #[arg(long, value_name = "HEIGHT")]
     pub to: Option<u64>,
-    /// A line for each contribution as well.
+    /// Also print a line for each contribution.
     #[arg(long)]
     pub details: bool,
-    /// Comma-separated values: a row for each contribution, and one for each height without any.
+    /// Print CSV, with a row for each contribution and one for each block that has none.
     #[arg(long, conflicts_with = "details")]
     pub csv: bool,
 }
@@ -92,7 +92,7 @@ const COLUMNS: &str =
 /// Lists the blocks of a session's folder.
 pub(crate) fn run(options: &HistoryArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
     if options.csv && output.is_json() {
-        return Err(CommandError::Usage("--csv and --json exclude each other".into()));
+        return Err(CommandError::Usage("--csv and --json cannot be used together".into()));
     }
     let folder = offline::find(dir, options.state.session.as_deref())?;
     let charter = charter_of(&folder)?;

@@ -17,29 +17,29 @@ use crate::cli::streams::Stdout;
 use crate::engine::shape_of;
 use crate::store::offline::Offline;
 
-/// Let a session's newest parameters write text.
+/// Generate text with a session's latest model.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless sample --prompt \"ROMEO:\" --length 200")]
 pub struct SampleArguments {
-    /// Which state.
+    /// The session to read.
     #[command(flatten)]
     pub state: StateArgument,
-    /// What the text begins with.
+    /// The text to continue.
     #[arg(long, default_value = "\n")]
     pub prompt: String,
-    /// Tokens to write.
+    /// Number of tokens to generate.
     #[arg(long, default_value_t = 300)]
     pub length: usize,
-    /// 0 always takes the likeliest token, 1 draws as the model says.
+    /// Sampling temperature: 0 is greedy decoding, and 1 samples from the model's distribution.
     #[arg(long, default_value_t = 0.8)]
     pub temperature: f32,
-    /// Draw from so many of the likeliest tokens only; 0 for all.
+    /// Sample only from this many of the most likely tokens; 0 means all.
     #[arg(long, default_value_t = 40)]
     pub top_k: usize,
-    /// The same seed writes the same text.
+    /// Random seed; the same seed generates the same text.
     #[arg(long, default_value_t = 0)]
     pub seed: u64,
-    /// Compute threads.
+    /// Number of CPU threads.
     #[arg(long, value_parser = threads)]
     pub threads: Option<usize>,
 }
@@ -49,7 +49,7 @@ pub(crate) fn run(options: &SampleArguments, dir: &Path, output: Output) -> Resu
     let offline = load(dir, options.state.session.as_deref(), output)?;
     let shape = shape_of(&offline.charter.manifest.model);
     if shape.text().is_none() {
-        return Err(no_text(&shape, "sampled: it writes no text"));
+        return Err(no_text(&shape, "used to generate text"));
     }
     let sampling = Sampling {
         temperature: options.temperature,

@@ -59,7 +59,7 @@ impl Table {
         }
         let digest = block
             .agreed()
-            .map_or("DIFFERENT digests".into(), |digest| format!("one digest {}", digest.short()));
+            .map_or("DIFFERENT digests".into(), |digest| format!("same digest {}", digest.short()));
         let losses: Vec<f32> = totals.peers.iter().filter_map(|peer| peer.loss).collect();
         let loss = losses.iter().sum::<f32>() / losses.len().max(1) as f32;
         let peers = totals.facts.peers;

@@ -79,14 +79,15 @@ pub struct Founding {
 #[derive(Debug, thiserror::Error)]
 pub enum TermsError {
     /// No dataset was given.
-    #[error("there is nothing to train on: give texts with --data FILE...")]
+    #[error("there is nothing to train on; pass a dataset with --data FILE...")]
     NoData,
     /// A text or tokenizer.
     #[error(transparent)]
     Data(#[from] DataError),
     /// The tokenizer is another model's.
     #[error(
-        "{}: it has {tokens} tokens and the model {vocabulary}: take the tokenizer that belongs to the model", path.display()
+        "{}: the tokenizer has {tokens} tokens, but the model's vocabulary has only {vocabulary}; use the \
+         model's own tokenizer", path.display()
     )]
     Tokenizer {
         /// The tokenizer.
@@ -109,16 +110,17 @@ pub enum TermsError {
     #[error(transparent)]
     Manifest(#[from] ManifestError),
     /// The model's parameters do not fit its layout.
-    #[error("the model's parameters do not fit: {0}")]
+    #[error("the model's parameters do not match its layout: {0}")]
     Layout(#[from] LayoutError),
     /// A file's name cannot be stored in a manifest.
-    #[error("{}: this file's name cannot be used in a manifest", .0.display())]
+    #[error("{}: the file name is missing or is not valid UTF-8, so it cannot go into a manifest; rename the \
+         file", .0.display())]
     FileName(PathBuf),
     /// A given file is not the one that the manifest file names.
     #[error("the manifest file's data section does not list the files given with --data")]
     OtherData,
     /// An option that the method has no use for.
-    #[error("{option} {reason}: leave it out")]
+    #[error("{option} {reason}; remove the option")]
     Unused {
         /// The option.
         option: &'static str,
@@ -126,7 +128,7 @@ pub enum TermsError {
         reason: &'static str,
     },
     /// The operating system gave no randomness.
-    #[error("no randomness: {0}")]
+    #[error("the operating system's random number generator failed: {0}")]
     Randomness(String),
     /// A file cannot be read.
     #[error("{}: {source}", path.display())]
@@ -200,7 +202,8 @@ pub(crate) fn refuse_strangers(manifest: &Manifest) -> Result<(), TermsError> {
     match counts_heads && manifest.admission == Admission::Open {
         true => Err(TermsError::Unused {
             option: "--open",
-            reason: "lets anybody in, and a median or a trimmed mean is for members that are known",
+            reason: "cannot be combined with a median or trimmed mean, which an attacker with many keys could \
+                 control",
         }),
         false => Ok(()),
     }

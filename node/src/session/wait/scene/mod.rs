@@ -19,8 +19,8 @@ const CONNECTING: Span = Span::seconds(10);
 /// How long a lagging peer may search for a download source before this is reported.
 const REACHING: Span = Span::seconds(20);
 /// What to do where two peers cannot open a connection to each other.
-pub(crate) const LET_IN: &str = "both are behind routers that let nobody in: one of them has to forward a port and name it \
-    (`--listen PORT --advertise PUBLIC-IP:PORT`), or switch on UPnP in its router";
+pub(crate) const LET_IN: &str = "both peers are probably behind NAT: one of them must forward a port and advertise it (`--listen PORT \
+     --advertise PUBLIC-IP:PORT`), or enable UPnP on its router";
 /// Maximum number of voters named in a message.
 const NAMED: usize = 4;
 
@@ -67,12 +67,12 @@ impl Scene {
         let issuer = self.who(&issuer);
         Some(match self.closed {
             true => format!(
-                "nobody gets in with this invitation: it takes one that {issuer} makes with `driftless invite`, or a \
-                 member that it let invite (`--role invite`)"
+                "this invitation admits no one: it must be created with `driftless invite` by {issuer}, or \
+                 by a member that has the invite role (`--role invite`)"
             ),
             false => format!(
-                "whoever joins with this invitation can only follow the session: to train they need one that {issuer} \
-                 makes with `driftless invite`"
+                "peers that join with this invitation can only follow the session; to train, they need one \
+                 that {issuer} creates with `driftless invite`"
             ),
         })
     }
@@ -80,7 +80,7 @@ impl Scene {
     /// A peer's name in messages.
     fn who(&self, key: &PeerKey) -> String {
         match self.founder {
-            Some(founder) if founder == *key => format!("the founder ({})", key.short()),
+            Some(founder) if founder == *key => format!("the creator ({})", key.short()),
             _ => key.short(),
         }
     }
@@ -112,8 +112,8 @@ impl Scene {
             Obstacle::Listening => say(
                 Matter::Listening,
                 true,
-                "asking the others what happened while this peer was away",
-                &["it goes on by itself, mostly within half a minute"],
+                "asking the other peers what happened while this peer was offline",
+                &["it resumes automatically, usually within 30 seconds"],
             ),
             Obstacle::Voters(absence) => {
                 let new = absence.away.iter().all(|(_, heard)| heard.is_none()) && lasted < CONNECTING;
@@ -129,37 +129,46 @@ impl Scene {
             Obstacle::OutOfReach(absence) => {
                 let who = match absence.away.as_slice() {
                     [(one, _)] => self.who(one),
-                    _ => "enough of those who vote".into(),
+                    _ => "a quorum of voters".into(),
                 };
                 let what = format!(
-                    "the session goes on, but {who} cannot be reached from here, as it takes to train"
+                    "the session is running, but {who} cannot be reached from here, which is required for \
+                     training"
                 );
                 say(
                     Matter::OutOfReach,
                     true,
                     &what,
                     &[
-                        "this peer tries again by itself, and follows meanwhile",
-                        &format!("if it lasts, {LET_IN}"),
+                        "this peer keeps retrying, and follows the session in the meantime",
+                        &format!("if this persists, {LET_IN}"),
                     ],
                 )
             }
             Obstacle::Behind { .. } if !files && lasted >= REACHING => say(
                 Matter::OutOfReach,
                 true,
-                "this peer hears the session through others, but nobody who has its state can be reached from here",
-                &["this peer tries again by itself", &format!("if it lasts, {LET_IN}")],
+                "this peer receives the session's messages through a relay, but cannot reach any peer to \
+                 download the model state",
+                &["this peer keeps retrying", &format!("if this persists, {LET_IN}")],
             ),
             Obstacle::Behind { height, target, pages } => {
                 let so_far = match pages {
-                    Some((missing, all)) => format!("{} of {all} parts of its state are here", all - missing),
+                    Some((missing, all)) => {
+                        format!("{} of {all} pages of the model state downloaded", all - missing)
+                    }
                     None => format!("block {height} of {target}"),
                 };
                 say(Matter::Behind, true, &format!("catching up with the session: {so_far}"), &[])
             }
             Obstacle::Follows => match &self.slow {
                 Some(slow) => say(Matter::SlowLine, false, &slow.to_string(), &[&slow.remedy()]),
-                None => say(Matter::Follows, false, "this peer only follows, as it was told to", &[]),
+                None => say(
+                    Matter::Follows,
+                    false,
+                    "this peer only follows, because it joined with --follow",
+                    &[],
+                ),
             },
             Obstacle::Uninvited { issuer } => {
                 let (what, remedy) = uninvited(&self.who(issuer));
@@ -168,62 +177,70 @@ impl Scene {
             Obstacle::Twin => say(
                 Matter::Twin,
                 false,
-                "this data folder, or a copy of it, runs somewhere else at the same time: another program signs \
-                 with this peer's key. This one contributes nothing more, or the others would show both out for good",
+                "this data folder, or a copy of it, is running somewhere else at the same time: another \
+                 process is signing with this peer's key. This peer has stopped contributing, because \
+                 otherwise the key would be removed from the session permanently",
                 &[
-                    "stop one of the two, then start the other one again",
-                    "for two machines in one session: let the second join with an empty folder (`--dir`), not with a copy",
+                    "stop one of the two, then restart the other",
+                    "to use two machines in one session, join on the second with an empty folder (`--dir`) \
+                     instead of a copy",
                 ],
             ),
             Obstacle::Convicted if self.closed => say(
                 Matter::ShownOut,
                 false,
-                "this peer was shown out for good: its place was taken back with `driftless revoke`, or its key signed two different \
-                 things for one round, as a data folder and a copy of it do that run at the same time",
-                &[
-                    "ask the founder. A new key (`driftless identity --new --yes --force`) needs a new invitation",
-                ],
+                "this peer was permanently removed from the session: either it was revoked with `driftless \
+                 revoke`, or its key signed two conflicting messages for one round, which happens when a \
+                 data folder and a copy of it run at the same time",
+                &["contact the session's creator; a new key (`driftless identity --new --yes --force`) \
+                     needs a new invitation"],
             ),
             Obstacle::Convicted => say(
                 Matter::ShownOut,
                 false,
-                "the others showed this peer out for good: its key signed two different things for one round. That \
-                 happens when a data folder and a copy of it run at the same time",
+                "this peer was permanently removed from the session, because its key signed two conflicting \
+                 messages for one round. This happens when a data folder and a copy of it run at the same \
+                 time",
                 &[
-                    "stop all of them but one",
-                    "give that one a key of its own: `driftless identity --new --yes --force`",
-                    "then join again with an invitation; what was trained so far is not lost",
+                    "stop all copies but one",
+                    "give the remaining one a new key: `driftless identity --new --yes --force`",
+                    "then join again with an invitation; the training done so far is not lost",
                 ],
             ),
             Obstacle::Admission => say(
                 Matter::Admission,
                 true,
-                "this peer asked to take part, and waits for the others to let it in",
-                &["the next block does, when the present round is over"],
+                "this peer has asked to join and is waiting to be admitted",
+                &["it will be admitted by the next block, when the current round ends"],
             ),
             Obstacle::Beginning { awaited } => {
-                let more = if *awaited == 1 { "one more has".into() } else { format!("{awaited} more have") };
-                let what = format!("the session begins when enough take part: {more} to join");
+                let more = if *awaited == 1 {
+                    "one more site has".into()
+                } else {
+                    format!("{awaited} more sites have")
+                };
+                let what = format!("training starts when enough sites take part: {more} to join");
                 say(
                     Matter::Beginning,
                     true,
                     &what,
-                    &["they join with the invitation that `driftless invite` prints"],
+                    &["they can join with the invitation that `driftless invite` prints"],
                 )
             }
             Obstacle::Draw => say(
                 Matter::Draw,
                 true,
-                "others were drawn for this round: not all members train in every one",
-                &["its turn comes by itself"],
+                "this peer was not selected for this round; only a sample of the members trains in each \
+                 round",
+                &["it will be selected in a later round"],
             ),
             Obstacle::Lease => say(
                 Matter::Lease,
                 true,
-                "this peer has used up the samples that it was given",
-                &["the next block brings new ones"],
+                "this peer has trained on all the samples assigned to it",
+                &["the next block assigns new ones"],
             ),
-            Obstacle::Leaving => say(Matter::Leaving, true, "completing what was begun, then leaving", &[]),
+            Obstacle::Leaving => say(Matter::Leaving, true, "finishing the current slot, then leaving", &[]),
             Obstacle::Plain(waiting) => plain(*waiting, say),
         }
     }
@@ -234,7 +251,7 @@ impl Scene {
             |heard: &Option<Time>| duration(Duration::from_micros(now.since(heard.unwrap_or_default()).0));
         let what = match away.as_slice() {
             [(one, heard)] => format!(
-                "{} has not answered for {}, and nothing is decided without it",
+                "{} has not answered for {}, and there is no quorum without it",
                 self.who(one),
                 silence(heard)
             ),
@@ -246,7 +263,7 @@ impl Scene {
                     named.push(format!("{} others", several.len() - NAMED));
                 }
                 format!(
-                    "{} of {voters} voters are here, and {needed} are needed to decide anything; not heard: {}",
+                    "{} of {voters} voters are online, and a quorum needs {needed}; no answer from: {}",
                     voters - several.len(),
                     named.join(", ")
                 )
@@ -268,31 +285,32 @@ impl Scene {
                 several => format!("{several} of them are back"),
             },
         };
-        let mut advice = vec![format!("it goes on by itself as soon as {back}")];
+        let mut advice = vec![format!("training resumes automatically as soon as {back}")];
         if connected == 0 {
             advice.push("no other peer of this session answers: is this machine online?".into());
         }
         if founder.is_some() {
             advice.push(
-                "if the founder has another address now: ask it for a new invitation (`driftless invite`), stop \
-                 this program and `driftless join` the new one"
+                "if the creator's address has changed, ask for a new invitation (`driftless invite`), stop \
+                 this program and `driftless join` with the new invitation"
                     .into(),
             );
         }
         let remedy = match founder {
             _ if self.resets && self.founder == Some(self.me) => {
-                format!("`driftless reset {name} --yes` gives the seats to those who are here")
+                format!("`driftless reset {name} --yes` makes the reachable peers the new voters")
             }
             None if self.resets => {
-                "the founder's `driftless reset --yes` gives the seats to those who are here".into()
+                "the creator can run `driftless reset --yes` to make the reachable peers the new voters"
+                    .into()
             }
             _ => format!(
-                "`driftless leave {name}`, then `driftless new {name}-2 --from {name}` founds a session that \
-                 goes on from here"
+                "`driftless leave {name}`, then `driftless new {name}-2 --from {name}` creates a session \
+                 that continues from here"
             ),
         };
         let gone = if missing.len() == 1 { "it is" } else { "they are" };
-        advice.push(format!("if {gone} gone for good: {remedy}"));
+        advice.push(format!("if {gone} gone permanently: {remedy}"));
         advice
     }
 }
@@ -301,46 +319,55 @@ impl Scene {
 fn uninvited(issuer: &str) -> (String, String) {
     (
         format!(
-            "this peer only follows: its invitation is not from {issuer}, and only those let others train"
+            "this peer only follows: its invitation is not from {issuer}, whose invitations alone allow \
+             training"
         ),
         format!(
-            "to train as well, `driftless join` an invitation that {issuer} makes with `driftless invite`"
+            "to train as well, `driftless join` with an invitation that {issuer} creates with `driftless \
+             invite`"
         ),
     )
 }
 
 fn plain(waiting: Waiting, say: impl Fn(Matter, bool, &str, &[&str]) -> Wait) -> Wait {
     match waiting {
-        Waiting::Paused => say(Matter::Paused, false, "paused by its user", &["`driftless resume` goes on"]),
+        Waiting::Paused => say(
+            Matter::Paused,
+            false,
+            "paused with `driftless pause`",
+            &["`driftless resume` resumes training"],
+        ),
         Waiting::Stopped => say(
             Matter::Stopped,
             false,
-            "training stopped itself: the loss or the parameters are not finite",
-            &["`driftless resume` begins again from the session's parameters"],
+            "training stopped because the loss or the parameters are not finite",
+            &["`driftless resume` restarts from the session's latest parameters"],
         ),
         Waiting::Spent => say(
             Matter::Stopped,
             false,
-            "training stopped itself: this house's privacy budget is used up",
-            &["this peer follows and votes; `driftless audit` lists what left"],
+            "training stopped because this site's privacy budget is used up",
+            &["this peer still follows and votes; `driftless audit` lists the updates that it sent"],
         ),
         Waiting::Repair => say(
             Matter::Repair,
             true,
-            "this peer's copy of the state was damaged and is rebuilt",
-            &["it goes on by itself; if it happens again, this machine's memory or disk may be failing"],
+            "this peer's copy of the model state was damaged and is being rebuilt",
+            &["training resumes automatically; if this happens again, this machine's memory or disk may \
+                 be failing"],
         ),
         Waiting::Barred => say(
             Matter::Barred,
             false,
-            "this key signs nothing: its folder seems to be an older copy, or runs somewhere else as well",
+            "this peer has stopped signing: its folder seems to be an older copy, or is also running \
+             somewhere else",
             &[
-                "stop the other one and go on there alone, if there is one",
-                "if this is the only one left: `driftless resume --vote` lets it take part again",
+                "if the newer folder still exists, stop this peer and continue only with that folder",
+                "if this is the only copy left, `driftless resume --vote` lets it take part again",
             ],
         ),
         // The other cases have their own obstacles, or mean that the round is not over.
-        _ => say(Matter::Round, true, "the others are not through with this round yet", &[]),
+        _ => say(Matter::Round, true, "the other peers have not finished this round yet", &[]),
     }
 }
 

@@ -33,13 +33,13 @@ fn the_first_seconds_of_connecting_are_no_trouble() {
     let wait = scene(2).explain(&alone, at(0), at(9), 0, true);
     assert_eq!(
         (wait.matter, wait.what.as_str()),
-        (Matter::Connecting, "connecting to the founder (01010101)")
+        (Matter::Connecting, "connecting to the creator (01010101)")
     );
     let wait = scene(2).explain(&alone, at(0), at(12), 0, true);
     assert_eq!(wait.matter, Matter::Voters);
     assert_eq!(
         wait.what,
-        "the founder (01010101) has not answered for 12 s, and nothing is decided without it"
+        "the creator (01010101) has not answered for 12 s, and there is no quorum without it"
     );
 }
 
@@ -48,7 +48,7 @@ fn a_member_without_its_founder_learns_what_to_do() {
     let wait = scene(2).explain(&absence(&[(1, Some(70))], 1, 1), at(95), at(130), 0, true);
     assert_eq!((wait.seconds, wait.mends_itself, wait.missing.as_slice()), (35, true, [FOUNDER].as_slice()));
     assert!(wait.what.contains("for 1 min 00 s"), "{}", wait.what);
-    let words = ["goes on by itself", "online", "new invitation", "new plays-2 --from plays"];
+    let words = ["resumes automatically", "online", "new invitation", "new plays-2 --from plays"];
     for (line, word) in wait.advice.iter().zip(words) {
         assert!(line.contains(word), "{line}");
     }
@@ -61,18 +61,19 @@ fn a_founder_without_a_quorum_can_reset_it_and_others_can_ask_for_that() {
     let wait = scene(1).explain(&two, at(40), at(50), 1, true);
     assert_eq!(
         wait.what,
-        "2 of 4 voters are here, and 3 are needed to decide anything; not heard: 03030303 for 40 s, 04040404 \
-         for 50 s"
+        "2 of 4 voters are online, and a quorum needs 3; no answer from: 03030303 for 40 s, 04040404 for 50 \
+         s"
     );
     assert_eq!(
         wait.advice,
         [
-            "it goes on by itself as soon as one of them is back",
-            "if they are gone for good: `driftless reset plays --yes` gives the seats to those who are here"
+            "training resumes automatically as soon as one of them is back",
+            "if they are gone permanently: `driftless reset plays --yes` makes the reachable peers the new \
+             voters"
         ]
     );
     let wait = scene(2).explain(&two, at(40), at(50), 1, true);
-    assert!(wait.advice[1].contains("the founder's `driftless reset --yes`"), "{:?}", wait.advice);
+    assert!(wait.advice[1].contains("the creator can run `driftless reset --yes`"), "{:?}", wait.advice);
 }
 
 #[test]
@@ -82,7 +83,7 @@ fn who_waits_for_a_turn_is_told_which() {
         .map(|obstacle| said(obstacle).matter);
     assert_eq!(matters, [Matter::Admission, Matter::Draw, Matter::Lease, Matter::ShownOut]);
     let uninvited = said(Obstacle::Uninvited { issuer: FOUNDER });
-    assert!(uninvited.what.contains("not from the founder (01010101)"), "{}", uninvited.what);
+    assert!(uninvited.what.contains("not from the creator (01010101)"), "{}", uninvited.what);
     assert!(!uninvited.mends_itself && uninvited.matter.only_follows());
 }
 
