@@ -1,5 +1,5 @@
-//! Measures the data plane beside bare quinn, between two processes on loopback:
-//! `cargo run --release --example blob_bench -- FOLDER BYTES PAIRS [CAP]`.
+//! Compares the data plane's throughput with plain QUIC, between two processes on loopback: `cargo run
+//! --release --example blob_bench -- FOLDER BYTES PAIRS [CAP]`.
 
 use std::path::PathBuf;
 

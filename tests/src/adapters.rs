@@ -1,4 +1,4 @@
-//! Two processes leave a model as it is and train adapters beside it, on chats.
+//! LoRA fine-tuning on chat data with two processes.
 
 use std::path::Path;
 
@@ -8,10 +8,11 @@ use serde_json::{Value, json};
 
 const SHAPE: GptShape = GptShape { layers: 2, heads: 2, width: 32, context: 64, vocabulary: 64 };
 
-/// A model with a tokenizer of words, and the way in which it reads chats.
+/// Writes a model with a word-level tokenizer and a chat template.
 pub fn write_model(folder: &Path) {
     let mut parameters = rng::initialise(SHAPE, 3);
-    // As large as trained ones: a head that stays small can never be sure.
+    // Scale the weights up to the size of trained ones, since a frozen small head cannot give confident
+    // predictions.
     for matrix in SHAPE.tensors().iter().filter(|tensor| tensor.shape.len() == 2) {
         parameters[matrix.range()].iter_mut().for_each(|value| *value *= 10.0);
     }
@@ -33,7 +34,7 @@ pub fn write_model(folder: &Path) {
     files.iter().for_each(|(name, file)| std::fs::write(folder.join(name), file.to_string()).unwrap());
 }
 
-/// Whatever is asked, the answer is one of two.
+/// Conversations whose answer is one of two, regardless of the question.
 pub fn chats(count: usize) -> String {
     let chat = |at: usize| {
         let (asked, answer) = (at * at % 50, ["w51 w52 w53", "w54 w55"][at % 2]);
@@ -60,7 +61,7 @@ fn adapters_learn_what_is_answered_and_leave_in_either_form() {
     let mut founder = Running::start([&new[..], &numbers, &["--listen", "127.0.0.1:0"]].concat());
     let invitation = founder.event("founded")["invitation"].as_str().unwrap().to_owned();
     let mut member = Running::start(["join", &invitation, "--dir", &at("member"), "--listen", "127.0.0.1:0"]);
-    // The founder may be through with its plan before the other one is there.
+    // The creator may finish its schedule before the other peer joins.
     let learned = |line: &Value| {
         line["event"] == "block"
             && line["counted"] == 2

@@ -1,4 +1,4 @@
-//! Every wrong file, word and port has an error of its own, and the program never panics.
+//! Every invalid file, option and port gives a specific error, and the program never panics.
 
 use std::path::Path;
 
@@ -66,7 +66,7 @@ fn invitations_that_are_damaged_foreign_or_of_the_future_are_refused() {
     let dir = folder.path().join("data");
     let join = |argument: &str| run(["join", argument, "--dir", text(&dir), "--listen", "127.0.0.1:0"]);
     let session = driftless_protocol::Hash::of(b"some session");
-    // Many seats: longer than the name of any file may be.
+    // With this many voters, the invitation is longer than any file name.
     let seats = (1..=8).map(|n| Signer::from_seed([n; 32]).key()).collect();
     let invitation =
         Invitation { session, height: 0, block: session, seats, addresses: Vec::new(), ticket: None };

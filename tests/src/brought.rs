@@ -1,4 +1,4 @@
-//! Models and texts as other programs saved them (`tests/data`).
+//! Fine-tuning with models and datasets saved by other programs (`tests/data`).
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ fn data(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("data").join(name)
 }
 
-/// Until the first exchange.
+/// Fine-tunes until the first exchange.
 fn tune(model: &Path, texts: &Path, dir: &Path) {
     let words = "new tune --period 2 --batch 1 --stop-at 1 --threads 1 --listen 127.0.0.1:0".split(' ');
     run(words.chain(["--from", text(model), "--data", text(texts), "--dir", text(dir)])).done();

@@ -1,4 +1,4 @@
-//! A short run of `driftless-torture`: five times processes are killed, and every promise holds.
+//! A short run of `driftless-torture`: processes are killed five times, and every invariant holds.
 
 use std::process::{Command, Stdio};
 

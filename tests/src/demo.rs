@@ -1,4 +1,4 @@
-//! Several peers end with one state, and their folders are of use afterwards.
+//! `demo`: all peers end with the same state, and their folders work with other commands.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! A peer is killed; the demo is killed; Ctrl-C; a peer keeps failing.
+//! `demo` under faults: a killed peer, a killed demo, Ctrl-C, and a peer that keeps failing.
 
 use std::path::Path;
 
@@ -79,7 +79,7 @@ fn a_peer_that_keeps_failing_ends_the_demo_with_its_log() {
     assert!(error.contains("an identity has 32 bytes"), "{error}");
 }
 
-/// Nobody invited these peers: they find each other where they met.
+/// These peers have no invitation, so they reconnect through their stored peer addresses.
 #[test]
 fn what_a_stopped_demo_began_is_finished_by_run() {
     let (folder, data) = folder_with_text();

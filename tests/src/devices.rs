@@ -1,4 +1,5 @@
-//! Processors and graphics cards train one model. Where there is no card a Vulkan driver in software does: so the model is tiny.
+//! CPUs and GPUs train one model together. Without a GPU a Vulkan software renderer is used, so the model is
+//! tiny.
 
 use driftless_tests::peers::program::{Running, folder_with_text, run, text};
 
@@ -8,13 +9,13 @@ fn two_processors_and_two_cards_hold_the_same_bits_at_every_height() {
     mixed("--model gpt:2-2-32-16 --method streaming-diloco --period 5 --tokens 61440");
 }
 
-/// Cards measure what parameters are worth that a byte moved along directions of their own making.
+/// With SPSA, GPUs generate the perturbations themselves.
 #[test]
 fn one_byte_per_sample_leads_processors_and_cards_to_the_same_bits() {
     mixed("--model gpt:1-1-8-8 --method spsa --period 8 --tokens 15360");
 }
 
-/// A demo whose second and fourth peer train on a card.
+/// Runs a demo whose second and fourth peers train on a GPU.
 fn mixed(session: &str) {
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("D");

@@ -1,9 +1,9 @@
-//! An elected committee of real processes: it grows from its founder, survives the founder's absence,
-//! and its chain is verified by whoever joined late.
+//! An elected committee of real processes grows from its creator and survives the creator's absence, and a
+//! late joiner verifies its chain.
 
 use driftless_tests::peers::program::{Running, SMALL, folder_with_text, run, text};
 
-/// Where a killed process is noticed at once.
+/// TCP, so that a killed process is noticed immediately.
 const LISTEN: &str = "/ip4/127.0.0.1/tcp/0";
 
 #[test]

@@ -1,4 +1,4 @@
-//! Public peers that lead others to each other, and nothing else.
+//! Bootstrap nodes: the session directory, relaying and port forwarding.
 
 use driftless_tests::hosts::{Asked, Families, Home, Host, Internet, Ports};
 use driftless_tests::peers::namespace::Namespace;
@@ -6,7 +6,7 @@ use driftless_tests::peers::namespace::Namespace;
 use super::two_machines::{counts, takes_part};
 use driftless_tests::hosts::Person;
 
-/// Somebody behind a router that drops what nobody asked for.
+/// A user behind a NAT that drops unsolicited packets.
 fn at_home(internet: &Internet) -> (Home, Host, Person) {
     let home = internet.home(Ports::Kept, Families::V4).unwrap();
     let host = home.host().unwrap();
@@ -25,7 +25,7 @@ fn whoever_has_no_invitation_finds_open_sessions() {
     joiner.asks(&format!("join --list {at}")).done();
     let (mut new, _) = founder.founds(&format!("--open --bootstrap {at}"));
     let listed = loop {
-        // Blocks are the clock: the entry point looks now and then.
+        // Wait block by block, since the bootstrap node refreshes its list periodically.
         new.event("block");
         let listed = joiner.asks(&format!("join --list {at}")).done();
         if !listed.is_empty() {
@@ -37,7 +37,7 @@ fn whoever_has_no_invitation_finds_open_sessions() {
     takes_part(joiner, listed["invitation"].as_str().unwrap(), &mut new);
 }
 
-/// Both routers change ports, and the founder's forwards some when it is asked in this way.
+/// Both peers are behind symmetric NAT, and the creator's router forwards ports through this protocol.
 fn makes_up_for_two_that_change_ports(by: Asked) {
     let Some(internet) = Internet::permitted() else { return };
     let public = internet.line(Families::V4).unwrap();
@@ -82,7 +82,7 @@ fn two_of_three_entry_points_may_go() {
 /// Bytes that a host sent and received so far.
 fn traffic(host: &Namespace) -> u64 {
     let said = String::from_utf8(host.run("cat", &["/proc/net/dev"], "").unwrap()).unwrap();
-    // Of each interface eight figures of what came, then those of what went; bytes are the first of both.
+    // Each interface has eight receive counters followed by the transmit counters; bytes come first in both.
     let of = |line: &str| {
         let (name, figures) = line.split_once(':')?;
         let figures: Vec<u64> = figures.split_whitespace().filter_map(|figure| figure.parse().ok()).collect();

@@ -1,4 +1,4 @@
-//! Four processes fine-tune an imported model with one byte per sample; the last of them comes late.
+//! Fine-tuning imported models, including four processes with one byte per sample and a late joiner.
 
 use driftless_compute::{
     AdamW, CpuEngine, Data, EngineOptions, GptShape, Optimizer, Shape, TINY_SHAKESPEARE, Trainer, huggingface,
@@ -121,7 +121,7 @@ fn a_model_that_one_has_learns_new_texts_and_keeps_what_it_knows() {
     assert_eq!(founder.wait(), Some(0));
     let told = founder.events("block").last().unwrap()["tokens"].as_u64().unwrap();
     let passes = told as f64 / OTHER_ENGLISH.len() as f64;
-    // A tenth is held back.
+    // A tenth is the validation set.
     assert!((1.7..2.1).contains(&passes), "{passes}");
 
     let losses = |texts: &str| {
@@ -139,7 +139,7 @@ fn a_model_that_one_has_learns_new_texts_and_keeps_what_it_knows() {
     assert!(after < before - 0.01 && knows < knew + 0.05, "{before} {after}, {knew} {knows}");
 }
 
-/// Of so many words.
+/// A word-level tokenizer with this many words.
 fn tokenizer(words: u32) -> String {
     let words: serde_json::Map<_, _> = (0..words).map(|id| (format!("w{id}"), id.into())).collect();
     let tokenizer = serde_json::json!({
@@ -150,7 +150,8 @@ fn tokenizer(words: u32) -> String {
     tokenizer.to_string()
 }
 
-/// Without them other programs go on for ever, or put a token of another model in front of each text.
+/// Without these settings, other programs never stop generating, or prepend another model's token to each
+/// text.
 #[test]
 fn what_a_model_says_of_its_tokens_and_chats_is_in_everybodys_export() {
     let folder = tempfile::tempdir().unwrap();
@@ -195,7 +196,7 @@ fn what_a_model_says_of_its_tokens_and_chats_is_in_everybodys_export() {
     assert_eq!(read("out/README.md"), "Ours.");
 }
 
-/// Marks for chats were added to a tokenizer, and its model was not told.
+/// Chat tokens were added to a tokenizer without resizing its model.
 #[test]
 fn a_tokenizer_with_more_tokens_than_its_model_is_noticed_before_anything_is_founded() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,10 +1,10 @@
-//! `new`, the local socket, an orderly stop, `run`, `leave`.
+//! The life cycle of a session: `new`, the local socket, a graceful stop, `run` and `leave`.
 
 use std::path::Path;
 
 use driftless_tests::peers::program::{Running, folder_with_text, pid_of, run, text};
 
-/// A session of one: the founder is the steward.
+/// Creates a session whose creator is its only member and voter.
 fn found(dir: &Path, data: &Path) -> Running {
     Running::start([
         "new",
@@ -46,7 +46,7 @@ fn a_running_node_answers_pauses_resumes_stops_and_goes_on() {
     ask(&["resume", founded["session"].as_str().unwrap()]).done();
     node.event("resumed");
 
-    // Every other process keeps its hands off the folder, and can read it all the same.
+    // Other processes cannot lock the folder, but can read it.
     let pid = pid_of(&dir).to_string();
     run(["run", "--dir", text(&dir)]).refused(1, &["in use by process", &pid]);
     run(["eval", "--dir", text(&dir), "--windows", "4"]).done();
@@ -62,7 +62,7 @@ fn a_running_node_answers_pauses_resumes_stops_and_goes_on() {
     let height = node.events("block").last().unwrap()["height"].as_u64().unwrap();
     run(["status", "--dir", text(&dir)]).refused(1, &["no node is running", "driftless run"]);
 
-    // It listens where it was told to when the session was founded.
+    // It listens on the address that was given when the session was created.
     let mut again = Running::start(["run", "--dir", text(&dir)]);
     let started = again.event("started");
     let addresses = started["addresses"].as_array().unwrap();

@@ -1,4 +1,4 @@
-//! Three houses learn one model from tables that stay where they are.
+//! Three sites train one model on private tables.
 
 use std::path::{Path, PathBuf};
 
@@ -102,7 +102,7 @@ fn whoever_comes_late_is_told_and_a_table_that_moved_is_found() {
     let founder = House::new(&patients(["age", "dose", "risk"], 0..100, 40));
     let other = House::new(&patients(["age", "dose", "risk"], 100..200, 40));
     let found = ["new", "ward", "--data", text(&founder.table), "--dir", text(&founder.dir), "--private"];
-    // Its learning rate has come down after the first round.
+    // The learning rate schedule ends after the first round.
     let mut first = Running::start(found.iter().chain(&["--tokens", "100"]).chain(&NODE));
     let invitation = first.event("founded")["invitation"].as_str().unwrap().to_owned();
     first.event("block");

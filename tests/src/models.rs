@@ -1,4 +1,4 @@
-//! `export`, `import`, `new --from`.
+//! A model survives `export`, `import` and `new --from`.
 
 use std::os::unix::fs::PermissionsExt;
 

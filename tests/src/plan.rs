@@ -1,4 +1,4 @@
-//! `plan` compares methods and refuses what does not fit; `new` founds nothing that does not fit by the same plan.
+//! `plan` compares methods and reports what does not fit; `new` refuses such sessions by the same estimate.
 
 use serde_json::Value;
 
@@ -22,7 +22,7 @@ fn every_method_is_planned_and_one_is_recommended() {
             plan["blobs"].as_array().unwrap().iter().map(|blob| blob.as_f64().unwrap()).collect();
         let received = plan["roles"]["voter"]["per_slot"]["blobs_received"].as_f64().unwrap();
         let mean = blobs.iter().sum::<f64>() / blobs.len() as f64;
-        // Where a byte a sample is sent, everybody has the contributions from the lists.
+        // With one byte per sample, contributions arrive inline in the lists.
         let fetched = if plan["codec"] == "a byte a sample" { 0.0 } else { 7.0 * mean };
         assert!((received - fetched).abs() < 1.0, "{plan}");
         assert!(plan["utilization"].as_f64().is_some_and(|share| share > 0.0 && share <= 1.0), "{plan}");
@@ -48,7 +48,7 @@ fn new_founds_nothing_that_does_not_fit_unless_it_is_made_to() {
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("data");
     let new = ["new", "crowd", "--dir", text(&dir), "--data", text(&data), "--listen", "127.0.0.1:0"];
-    // 1500 contributors, of whom 64 are drawn: no matter. A cap below the slowest line admitted is one.
+    // 1500 contributors are fine, since only 64 are selected. A bandwidth below the session's minimum is not.
     let slow = ["--up", "100kB", "--peers", "1500"];
     run(new.iter().chain(&slow)).refused(1, &["does not fit", "100.0 kB/s", "125.0 kB/s", "--force"]);
     assert!(std::fs::read_dir(dir.join("sessions")).is_err(), "nothing is left behind");

@@ -1,4 +1,4 @@
-//! Two silos train one model on texts that stay where they are.
+//! Two sites train one language model on private datasets.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use driftless_protocol::Hash;
 
 use driftless_tests::peers::program::{Running, run, text};
 
-/// The file of a session that trains on its founder's own text.
+/// Writes the manifest of a session that trains on its creator's private text.
 fn manifest(folder: &Path, own: &Path, dir: &Path) -> PathBuf {
     let words = "new draft --period 2 --stop-at 20000 --tokens 20000 --committee steward --print-manifest";
     let draft = ["--data", text(own), "--dir", text(dir)];
@@ -71,7 +71,7 @@ fn silos_train_on_texts_of_their_own_that_nobody_else_gets() {
     }
 }
 
-/// Wide characters at home, and lines of JSON for all: a joiner's own copy is the same file.
+/// A private UTF-16 file, and a shared JSON Lines file of which a joiner has its own copy.
 #[test]
 fn texts_are_taken_as_people_have_them() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! Real processes against the simulator: four peers train over sockets, and the simulator, which knows no
-//! more than their chain and their text, makes every contribution and every state again, bit for bit.
+//! Compares real processes with the simulator: four peers train over sockets, and the simulator reproduces
+//! every contribution and state bit for bit from their chain and dataset alone.
 
 use std::path::{Path, PathBuf};
 
@@ -93,8 +93,8 @@ fn same_bits(method: MethodName) {
     recorded_as_a_scenario(&session, &manifest);
 }
 
-/// The demo's terms, but for slots that wait for everybody, however busy the machine is: when one that was
-/// left out heard of it would not be in the chain.
+/// The demo's configuration, except that slots wait for all peers however busy the machine is. The chain does
+/// not record when an omitted peer learned of its omission.
 fn found(method: MethodName, dir: &Path, data: &Path) -> Manifest {
     let identity =
         |peer| Folder::create(dir.join(format!("peer-{peer}"))).unwrap().identity_or_new().unwrap();

@@ -1,4 +1,5 @@
-//! Silos on machines of their own learn one model with FedCompass, though the coordinator is killed.
+//! Federated sessions across machines: FedCompass with a killed coordinator, invitations, secure aggregation
+//! and differential privacy.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ fn a_coordinator_that_is_killed_loses_and_repeats_no_update() {
     let lines = [(); 3].map(|()| internet.line(Families::V4).unwrap());
     let people = lines.each_ref().map(|line| Person::at(&line.end));
     for (index, person) in (0..).zip(&people) {
-        // Houses of unequal size.
+        // Sites of unequal size.
         let rows = 200 * index..200 * index + 60 * (index + 1);
         person.keeps("ward.csv", &patients(["age", "dose", "risk"], rows, 40));
     }
@@ -41,7 +42,7 @@ fn a_coordinator_that_is_killed_loses_and_repeats_no_update() {
     let members: Vec<Value> = members.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(members.len(), 3);
     assert!(members.iter().all(|member| member["silo"]["updates"].as_u64() > Some(0)), "{members:?}");
-    // They told how a model does on rows that they hold back.
+    // They reported their validation metrics.
     let told = members.iter().filter(|member| member["held_out"]["accuracy"].is_f64());
     assert!(told.count() >= 2, "{members:?}");
     coordinator.asks("members --page ward.html").done();
@@ -80,7 +81,7 @@ fn each_invitation_lets_in_whom_it_was_made_for_and_can_be_taken_back() {
     let mut wards = ward.starts(&join(&for_ward));
     wards.event("joined");
 
-    // It may let in others, and no more than that.
+    // It may invite others, but cannot grant that right.
     let once = invite_by(ward, "--once");
     let mut labs = lab.starts(&join(&once));
     labs.event("joined");
@@ -102,14 +103,14 @@ fn each_invitation_lets_in_whom_it_was_made_for_and_can_be_taken_back() {
     let not_its = ward.asks("invite ward --role invite");
     assert!(not_its.code == Some(1) && not_its.stderr.contains("only the session's creator"), "{not_its:?}");
 
-    // Who may only follow hears everything and is no member.
+    // A follower receives everything but is not a member.
     let mut follower = stranger.starts(&join(&invite("--role follow")));
     follower.until("word that it only follows", |line| line["wait"]["matter"] == "uninvited");
     follower.event("block");
     follower.signal(libc::SIGINT);
     follower.wait();
 
-    // Who is in trains on, and the chain holds.
+    // The remaining members keep training, and the chain verifies.
     let height = new.event("block")["height"].as_u64().unwrap();
     wards.until("later blocks", |line| line["height"].as_u64() > Some(height + 2));
     wards.signal(libc::SIGINT);
@@ -152,8 +153,8 @@ fn of_masked_updates_only_the_sum_is_known() {
     let quality = people[1].asks("eval ward --data ward.csv").object();
     assert!(quality["quality"]["accuracy"].as_f64() > Some(0.9), "{quality}");
 
-    // What the coordinator holds of another house are bytes without any pattern: eight bytes of a small number would have five
-    // that are all alike.
+    // Another site's update must look random to the coordinator; unmasked, a small number would have five
+    // equal bytes out of eight.
     let audit = people[1].asks("audit ward").done();
     let update: Value = serde_json::from_str(audit.lines().next().unwrap()).unwrap();
     let blob = people[0].holds(update["root"].as_str().unwrap()).unwrap();
@@ -221,7 +222,7 @@ fn a_house_stops_at_its_privacy_budget_and_can_show_what_left() {
     let page = std::fs::read_to_string(page).unwrap();
     assert!(page.contains("epsilon 2.84 of 3") && page.contains(updates[4]["block"].as_str().unwrap()));
 
-    // A restart forgets nothing, and a larger budget afterwards is no privacy.
+    // The spent budget survives a restart.
     let mut again = Running::start(["run"].iter().chain(&node));
     again.until("the end of the budget", spent);
 }

@@ -1,4 +1,4 @@
-//! A steward's session: a member dies, the founder stops and comes back, the member comes back.
+//! A sole-voter session: a member dies, the creator restarts, and the member comes back.
 
 use driftless_tests::peers::program::{Running, SMALL, folder_with_text, run, text};
 
@@ -7,7 +7,7 @@ fn a_founder_comes_back_beside_a_dead_member_on_the_same_port() {
     let (folder, data) = folder_with_text();
     let [founder, member] = ["founder", "member"].map(|name| folder.path().join(name));
     let data = text(&data);
-    // No --listen: the port is drawn once and kept.
+    // Without --listen, the port is chosen once and kept.
     let mut new = Running::start([
         "new",
         "home",

@@ -1,5 +1,5 @@
-//! The founder is gone for good: another peer founds a session that goes on from its own folder, and a
-//! third one joins by the invitation alone.
+//! After a session's creator has gone permanently, another peer continues it with `new --from`, and a third
+//! peer joins the new session.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 const LISTEN: [&str; 4] = ["--listen", "127.0.0.1:0", "--threads", "1"];
 
-/// A session whose founder vanished, and what is left of it: the folder of another peer that stopped.
+/// The folder of a stopped member of a session whose creator has vanished.
 struct Orphaned {
     folder: TempDir,
     /// The last block that the peer applied.
@@ -80,7 +80,7 @@ fn another_peer_goes_on_from_its_folder_and_a_third_joins_it() {
     let mut joiner = Running::start(["join", &invitation, "--dir", text(&third)].into_iter().chain(LISTEN));
     joiner.until("a block that counts both", |line| line["event"] == "block" && line["counted"] == 2);
     joiner.event("block");
-    // A folder in which a node works founds nothing itself, and can be read by another one.
+    // A folder with a running node cannot create a session, but another folder can use it as the parent.
     let other = orphaned.dir("other");
     let in_use = ["new", "third", "--from", "again", "--dir", text(&heir)];
     run(in_use.into_iter().chain(LISTEN)).refused(1, &["in use by process"]);
@@ -114,7 +114,7 @@ fn another_peer_goes_on_from_its_folder_and_a_third_joins_it() {
     let line = format!("created from session {} height {} digest", origin.session, origin.height);
     assert!(said.contains(&line) && said.contains(&origin.digest.to_string()), "{said}");
 
-    // Its founder comes back to it, without the session that is over.
+    // The new session's creator resumes it, without the abandoned parent.
     run(["leave", "plays", "--dir", text(&heir)]).done();
     let height = own.keys().last().copied();
     let mut back = Running::start(["run", "--dir", text(&heir)]);
@@ -143,7 +143,7 @@ fn nothing_is_founded_on_what_is_damaged_or_under_terms_that_contradict() {
     in_heir(&["--from", "plays", "--stop-at", "1"]).refused(2, &["--stop-at", "tokens"]);
     run(["new", "plays", "--from", "plays", "--dir", text(&heir)]).refused(1, &["another name"]);
 
-    // Read from another peer's folder; what is not whole is named, and nothing is made of it.
+    // From another peer's folder: a damaged file is named, and no session is created.
     let session = find(&heir, Some("plays")).unwrap();
     let largest = |folder: &Path| {
         let files = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());

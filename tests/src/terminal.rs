@@ -1,4 +1,4 @@
-//! The program at a terminal: units, output that is lost, a hang-up, commands to paste.
+//! Terminal behaviour: units, lost output, SIGHUP, and suggested commands that can be pasted.
 
 use std::fs::File;
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! Whoever has an invitation takes part from another machine, and stays.
+//! A peer with an invitation joins from another machine and stays connected, in various network topologies.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +60,7 @@ fn two_homes_meet_through_somebody_whom_everybody_can_dial() {
     takes_part(&joiner, &invitation, &mut new);
 }
 
-/// Two people behind routers that give every connection another port, and an invitation of the first.
+/// Runs a test with two users behind symmetric NAT, and an invitation from the first.
 fn behind_awkward_routers(internet: &Internet, test: impl FnOnce([&Person; 2], &Person, &mut Running, &str)) {
     let public = internet.line(Families::V4).unwrap();
     let entry = Person::at(&public.end);
@@ -89,7 +89,7 @@ fn a_member_whom_both_reach_makes_up_for_awkward_routers() {
     let Some(internet) = Internet::permitted() else { return };
     behind_awkward_routers(&internet, |[founder, joiner], third, new, invitation| {
         let _third = takes_part(third, invitation, new);
-        // It leads others to the founder once a stranger found it: blocks are the clock.
+        // The third peer becomes a relay once a non-member has dialled it; wait for that block by block.
         let invitation = loop {
             new.event("block");
             let text = founder.asks("invite").object()["invitation"].as_str().unwrap().to_owned();
@@ -178,7 +178,7 @@ fn members_that_hang_are_dropped() {
     }
 }
 
-/// Until no connection is left; returns the height then. Blocks are the clock: the founder goes on alone.
+/// Waits block by block until the creator has no connections, and returns the height.
 #[track_caller]
 fn await_alone(founder: &Person, new: &mut Running) -> u64 {
     loop {

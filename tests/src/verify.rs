@@ -1,5 +1,4 @@
-//! A whole run is checked from its folders, offline: what is right passes, one wrong byte anywhere
-//! does not.
+//! `verify` accepts a correct run offline, and finds a single wrong byte anywhere in its folders.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -109,7 +108,7 @@ fn every_flip_is_found(session: &SessionFolder) {
     a_problem_fails_the_command(session, &files[0]);
 }
 
-/// Whether the damage is told with its file and the height or root that it concerns.
+/// Whether a problem names the damaged file and the height or root that it concerns.
 fn names(problems: &[Problem], path: &Path) -> bool {
     problems
         .iter()

@@ -1,4 +1,4 @@
-//! Whoever does not train is told why, and what to do.
+//! A peer that is not training reports why, and what to do.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::two_machines::{counts, takes_part};
 
-/// A founder's session with a block every so many steps, and its invitation.
+/// Creates a session with a block every `period` steps, and returns it with its invitation.
 fn found(dir: &Path, data: &Path, period: &str) -> (Running, String) {
     let words = ["new", "plays", "--period", period, "--listen", "127.0.0.1:0", "--threads", "1"];
     let folders = ["--model", SMALL, "--least-step", "100000", "--dir", text(dir), "--data", text(data)];
@@ -48,7 +48,7 @@ fn a_members_invitation_says_that_it_lets_nobody_train() {
     let wait = waits_for(&mut guest_runs, "uninvited");
     assert!(wait["what"].as_str().unwrap().contains(&key[..8]), "{wait}");
 
-    // Whoever was a member and shall only follow holds nobody up.
+    // A former member that rejoins as a follower does not delay the others.
     member_runs.signal(libc::SIGTERM);
     assert_eq!(member_runs.wait(), Some(0));
     join(&member, &invitation, &["--follow"]).event("removed");
@@ -61,7 +61,7 @@ fn a_slow_line_follows_and_a_download_tells_how_far_it_is() {
     let data = folder.path().join("long.txt");
     // Six seconds at that rate.
     std::fs::write(&data, &driftless_compute::TINY_SHAKESPEARE[..600_000]).unwrap();
-    // No block while this lasts: on that line it would take long to follow them.
+    // No block during the test, since following it on that link would take long.
     let (founder, invitation) = found(&folder.path().join("founder"), &data, "100");
     let dir = folder.path().join("slow");
     let mut slow = join(&dir, &invitation, &["--down", "800kbit"]);

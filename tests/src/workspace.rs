@@ -1,4 +1,4 @@
-//! The rules of the house, over `cargo metadata`: who may depend on whom, licences, versions.
+//! Workspace rules, checked with `cargo metadata`: allowed dependencies, licences and versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,7 +74,7 @@ const ALLOWED: [&str; 12] = [
     "MPL-2.0",
 ];
 
-/// Versions below which there are known holes.
+/// Versions below which there are known vulnerabilities.
 const AT_LEAST: [(&str, (u64, u64, u64)); 4] = [
     ("quinn-proto", (0, 11, 15)),
     ("libp2p-gossipsub", (0, 49, 4)),
@@ -82,7 +82,7 @@ const AT_LEAST: [(&str, (u64, u64, u64)); 4] = [
     ("libp2p-quic", (0, 13, 1)),
 ];
 
-/// Two versions of one of these would be two worlds that do not fit together.
+/// Two versions of one of these crates would have incompatible types.
 const SINGLE: [&str; 6] =
     ["ed25519-dalek", "quinn-proto", "rustls", "libp2p-core", "libp2p-swarm", "libp2p-identity"];
 
@@ -196,7 +196,7 @@ fn known_holes_are_not_in_the_lock_file_and_worlds_are_single() {
     assert!(versions["bincode"].iter().all(|version| version.0 == 2), "bincode 3.0.0 is a tombstone");
 }
 
-/// The protocol's rooms from the bottom up: each may use those before it.
+/// The protocol's layers from the bottom up; each may use those before it.
 const ROOMS: [&str; 6] = ["basics", "model", "method", "agreed", "session", "planner"];
 
 /// The code below a folder of the protocol, without comments and tests.

@@ -1,4 +1,4 @@
-//! Whether a disk still holds what was relied on, and nothing wrong.
+//! Checks that a disk image holds everything that was acknowledged, and nothing wrong.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use driftless_protocol::session::event::Record;
 use super::life::{Known, Life, known_of, open};
 use super::session::*;
 
-/// Opens the disk at `root` as after a start and compares; returns what can be relied on now.
+/// Opens the store at `root` as after a restart and compares it with `known`. Returns what it now holds.
 pub fn check(session: &Session, root: &Path, known: &Known, life: &Life) -> Result<Known, String> {
     let listed = driftless::store::Folder::open(root).and_then(|folder| folder.sessions());
     let listed = listed.map_err(|error| error.to_string())?.len();
@@ -71,7 +71,7 @@ pub fn check(session: &Session, root: &Path, known: &Known, life: &Life) -> Resu
         expect(whole, format!("checkpoint {} is another", found.height))?;
     }
     let found = Known { founded: listed == 1, ..known_of(&store, &recovered, known) };
-    // It goes on: the next vote and the next block.
+    // The store must accept the next vote and the next block.
     let records =
         [Record::Wal(session.wal(height + 1, found.wal)), Record::Block(session.block(height + 1).clone())];
     for record in records {

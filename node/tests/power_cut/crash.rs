@@ -1,4 +1,4 @@
-//! What a disk may hold after the power went.
+//! Generates the disk images that a power cut could leave. A barrier is an fsync.
 //!
 //! | what | survives |
 //! |---|---|
@@ -8,10 +8,9 @@
 //! | names in a folder before the folder's last barrier | yes |
 //! | names made, moved or removed since | the first few; outside of sled's folder any of them |
 //!
-//! A barrier of a file says nothing about its name, and one of a folder nothing about what is in
-//! the folders below. Nothing orders one file against another but barriers. sled renames its new
-//! index before it removes the old one and waits for neither, so it needs what file systems with a
-//! journal give: names change in order.
+//! A file's barrier does not cover its name, and a folder's barrier does not cover its subfolders. Only
+//! barriers order one file against another. sled renames its new index before it removes the old one and
+//! syncs neither, so it relies on the guarantee of journaling file systems that names change in order.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -22,7 +21,7 @@ use super::tree::{Node, Tree};
 
 pub const SECTOR: usize = 512;
 
-/// How one file or folder comes out of it.
+/// Which unsynced changes of a file or folder survive.
 #[derive(Debug, Clone, Copy)]
 enum Survival {
     Nothing,
@@ -31,11 +30,11 @@ enum Survival {
     Beginning,
     /// Each change, or not.
     Any,
-    /// Each sector for itself.
+    /// Each sector independently.
     Sectors,
 }
 
-/// The disk after the power went behind the first `at` changes.
+/// The disk after a power cut following the first `at` changes.
 pub fn cut(recording: &Recording, at: usize, rng: &mut StdRng) -> Tree {
     let mut tree = recording.before.clone();
     let mut pending: Vec<Vec<&Change>> = vec![Vec::new(); tree.nodes.len()];

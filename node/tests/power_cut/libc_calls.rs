@@ -1,9 +1,8 @@
-//! The C library's file functions, in place of the library's own in this test binary.
+//! Replaces the C library's file functions in this test binary, so that the recorder sees every call.
 //!
-//! The standard library and sled call these by name, and a definition in the executable wins over
-//! one in a shared library. Each does its system call, so nothing changes but that the recorder
-//! sees it. A function that changes files in a way the recorder does not know ends the process
-//! when it is used below the watched folder.
+//! The standard library and sled call these by name, and a definition in the executable takes precedence over
+//! one in a shared library. Each still makes its system call. A function that the recorder does not model
+//! aborts the process if it is used inside the watched folder.
 
 use std::ffi::CStr;
 use std::os::unix::ffi::OsStrExt;

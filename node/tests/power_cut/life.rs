@@ -1,5 +1,5 @@
-//! A peer's store from a start to the end of its power: random records, restarts, kills, a full
-//! disk, everything recorded, with what was acknowledged at each moment.
+//! Runs a store through random records, restarts, kills and full disks, recording every file change and what
+//! was acknowledged at each moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -20,12 +20,12 @@ use super::session::*;
 
 pub const OPTIONS: Options = Options { keep_history: false, segment_bytes: 3000 };
 
-/// What a peer relies on.
+/// What the store has acknowledged as durable.
 #[derive(Debug, Clone, Default)]
 pub struct Known {
     pub founded: bool,
     pub height: Height,
-    /// Blocks that a snapshot was taken over.
+    /// Blocks that were skipped by catching up from a snapshot.
     pub missing: BTreeSet<Height>,
     /// The two newest.
     pub snapshots: Vec<Height>,
@@ -34,12 +34,12 @@ pub struct Known {
     pub wal: usize,
     pub signed: BTreeSet<Slot>,
     pub blobs: BTreeSet<Slot>,
-    /// Whether the key signs nothing any more.
+    /// Whether the key has stopped signing.
     pub barred: bool,
 }
 
 impl Known {
-    /// What of this a start did not find.
+    /// The first acknowledged item that is missing from `found`.
     fn lost_in(&self, found: &Known) -> Option<String> {
         let open = |slot: &&Slot| height_of(**slot) > found.height;
         let lost = [
@@ -89,7 +89,7 @@ impl Known {
     }
 }
 
-/// What was recorded of a life.
+/// The recording of one run between two power cuts.
 pub struct Life {
     pub recording: Recording,
     /// By mark: what was acknowledged when it was made.
@@ -100,7 +100,7 @@ pub struct Life {
     pub full: u64,
 }
 
-/// A peer at work.
+/// A simulated peer that writes to the store.
 pub struct Peer<'a> {
     session: &'a Session,
     root: &'a Path,
@@ -117,7 +117,7 @@ pub struct Peer<'a> {
 }
 
 impl<'a> Peer<'a> {
-    /// Lives on the disk at `root`, on which `known` is relied on, for so many steps.
+    /// Runs for this many steps on the disk at `root`, which must hold `known`.
     pub fn live(session: &'a Session, root: &'a Path, known: Known, steps: usize, rng: StdRng) -> Life {
         let recorder = Recorder::start(root);
         let mut peer = Peer {
@@ -227,7 +227,7 @@ impl<'a> Peer<'a> {
         (next..next + 4).map(slot_of).find(|slot| Hash::of(&blob(*slot)) == *root)
     }
 
-    /// Deletes what nobody needs.
+    /// Deletes unneeded blobs.
     fn tidy(&mut self) {
         let told = &self.told;
         let unneeded = |slot: &Slot| !told.needs(*slot);
@@ -265,7 +265,7 @@ impl<'a> Peer<'a> {
         self.start();
     }
 
-    /// The process died; the next one starts, the machine did not stop.
+    /// Starts a new process after a kill; the machine kept running.
     fn again(&mut self) {
         self.kills += 1;
         self.store = None;
@@ -273,7 +273,7 @@ impl<'a> Peer<'a> {
         self.start();
     }
 
-    /// Opens the store, however often it takes; relies on what it finds.
+    /// Opens the store, retrying after faults, and adopts what it finds.
     fn start(&mut self) {
         let recovered = loop {
             match open(self.session, self.root) {
@@ -302,7 +302,7 @@ impl<'a> Peer<'a> {
     }
 }
 
-/// Opens the session's store, or founds it.
+/// Opens the session's store, or creates it.
 pub fn open(session: &Session, root: &Path) -> Result<(SessionStore, Recovered), StoreError> {
     let folder = Folder::create(root)?;
     let here = folder.session(session.manifest.id());

@@ -1,10 +1,9 @@
-//! The power goes at any instant: what was acknowledged is there afterwards.
+//! Power-cut tests: whenever the power fails, everything acknowledged survives.
 //!
-//! The store works on real files; every change of them is recorded on its way to the kernel
-//! (`libc_calls`, `recorder`) while a peer lives through random records, restarts, kills and a full
-//! disk (`life`, `session`). From the recording come disks as they may look after a power cut
-//! (`crash`): what was not waited for is kept, dropped or torn. Each is opened with the store and
-//! compared with what had been acknowledged (`check`).
+//! The store works on real files. Every change is recorded on its way to the kernel (`libc_calls`,
+//! `recorder`) while a peer goes through random records, restarts, kills and full disks (`life`, `session`).
+//! The recording yields disk images as a power cut could leave them (`crash`), in which unsynced changes are
+//! kept, dropped or torn. Each image is opened and compared with what had been acknowledged (`check`).
 #![cfg(all(target_os = "linux", target_pointer_width = "64"))]
 
 mod check;
@@ -70,7 +69,7 @@ fn nothing_acknowledged_is_lost_in_300_power_cuts() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// So that the test above means something: without one of the barriers it would fail.
+/// Shows that the test above has teeth: it fails if any one kind of barrier is removed.
 #[test]
 fn each_barrier_is_missed_when_it_is_gone() {
     type Forgets = fn(&Path) -> bool;
@@ -123,7 +122,7 @@ fn the_recorder_misses_nothing() {
     }
 }
 
-/// A folder for disks: in memory where there is one.
+/// A folder for disk images, in memory if possible.
 fn room() -> tempfile::TempDir {
     let memory = PathBuf::from("/dev/shm");
     tempfile::tempdir_in(&memory).or_else(|_| tempfile::tempdir()).unwrap()

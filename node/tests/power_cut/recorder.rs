@@ -1,4 +1,4 @@
-//! Writes down, in order, everything that happens to the files below one folder.
+//! Records, in order, every change to the files inside one folder.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -16,8 +16,8 @@ use super::tree::{Inode, Node, Tree};
 enum Fault {
     /// The disk is full for one call, after half a write.
     Full,
-    /// The process is as good as dead: nothing that it does has any effect. It hears that writes
-    /// and barriers succeed, because sled may wait for ever after one that failed.
+    /// The process counts as dead, so its calls have no effect. Writes and barriers still report success,
+    /// because sled may hang after a failure.
     Dead,
 }
 
@@ -131,7 +131,7 @@ impl Watch {
         Some(result)
     }
 
-    /// The barrier is written down and not waited for: the folder is a test's.
+    /// The barrier is recorded but not executed, since this is only a test folder.
     pub fn sync(&mut self, fd: c_int) -> Option<c_int> {
         let inode = self.file(fd)?;
         self.may_die();

@@ -1,4 +1,4 @@
-//! Everything that happened below a folder, in order.
+//! The recorded sequence of file system changes inside a folder.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ pub enum Change {
     Synced {
         inode: Inode,
     },
-    /// The test's own: what came before is to be compared with its entry of this number.
+    /// A marker from the test: the preceding changes are compared with its entry of this number.
     Mark(usize),
 }
 
@@ -70,7 +70,7 @@ impl Recording {
         paths
     }
 
-    /// The same as if nobody had waited for what `forgets` names.
+    /// The recording without the barriers on the paths that `forgets` selects.
     pub fn without_barriers(mut self, forgets: impl Fn(&Path) -> bool) -> Recording {
         let paths = self.paths();
         self.changes.retain(|change| !matches!(change, Change::Synced { inode } if forgets(&paths[*inode])));

@@ -1,4 +1,4 @@
-//! A session whose every record follows from a number, so that whatever comes back can be judged.
+//! A test session whose records are all derived from numbers, so that recovered data can be checked.
 
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::block::*;

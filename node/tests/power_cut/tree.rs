@@ -1,4 +1,4 @@
-//! A folder with everything in it, in memory: what lies on a disk.
+//! An in-memory copy of a folder tree, used as a disk image.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -1,8 +1,8 @@
-//! `driftless-bytes`: what a certified sample costs on the wire under one byte per sample.
+//! `driftless-bytes`: measures the traffic per certified sample of the one-byte-per-sample methods.
 //!
-//! Every peer is a process in a network namespace of its own, and the kernel counts what goes through its interface:
-//! IP, UDP, QUIC, acknowledgements, lists, signatures, votes, blocks, gossip. The counts are read whenever a batch is
-//! certified, so that the peer that ordered it is told from the others.
+//! Each peer is a process in its own network namespace, and the kernel counts everything on its interface:
+//! IP, UDP, QUIC, acknowledgements, lists, signatures, votes, blocks and gossip. The counters are read
+//! whenever a batch is certified, so that its sequencer can be distinguished from the other peers.
 
 mod args;
 mod session;
@@ -42,7 +42,8 @@ fn run(args: &Arguments) -> Result<bool, Failure> {
     Ok(measured.follows <= args.allowed)
 }
 
-/// A message for each sample to every other peer: a byte, 53 of IPv4, UDP and QUIC, sent or received.
+/// The cost of sending each sample to every other peer: one byte plus 53 bytes of IPv4, UDP and QUIC headers,
+/// sent or received.
 fn naive(args: &Arguments) -> f64 {
     let others = f64::from(args.peers) - 1.0;
     let (sent, received) = (others, others);

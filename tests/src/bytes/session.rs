@@ -1,4 +1,4 @@
-//! The session whose bytes are counted.
+//! Runs the session whose traffic is measured.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -24,13 +24,13 @@ pub struct Measured {
     pub batches: u32,
     /// Samples that were certified in them.
     pub samples: u64,
-    /// Bytes for each of those, sent and received, at a peer that did not order its batch, in the mean.
+    /// Mean bytes sent and received per sample at a peer other than the batch's sequencer.
     pub follows: f64,
-    /// The same at the peer that did.
+    /// The same at the sequencer.
     pub orders: f64,
-    /// Bytes a second while nobody trains, at one peer in the mean.
+    /// Mean bytes per second and peer while training is paused.
     pub idle: f64,
-    /// Steps in a second, certificates and all.
+    /// Steps per second, including certification.
     pub steps_per_second: f64,
 }
 
@@ -59,7 +59,7 @@ pub fn run(args: &Arguments, place: &Path) -> Result<Measured, Failure> {
     all.iter().try_for_each(|peer| processes.start(*peer))?;
     let counts = Counts { network: &network, peers, seats: session.charter.founding_seats(), keys };
     let measured = counts.batches(args, &mut processes)?;
-    // Pausing is the user's: each peer's own process hears it.
+    // Pause each peer as its user would.
     for folder in &session.folders {
         pause(&processes::program(args.program.as_deref())?, folder.path())?;
     }
@@ -108,7 +108,7 @@ impl Counts<'_> {
             heights += 1;
             let (bytes, tokens, now) = (self.all()?, processes.transcript.tokens, Instant::now());
             if let Some((before, counted, since)) = last.filter(|_| heights > args.skip) {
-                // In a named session that nothing happens in, every height closes the next slot.
+                // With named voters and no faults, every height closes the next slot.
                 let ordinal = height as usize - 1;
                 let orderer = self.seats[ordinal % self.seats.len()];
                 let certified = (tokens - counted) / per_step * u64::from(args.samples);

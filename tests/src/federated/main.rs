@@ -1,4 +1,5 @@
-//! What silos of unequal speeds learn together over a network of their own, and how soon: the figures of docs/federated.md.
+//! `driftless-silos`: measures time to accuracy of federated sites with unequal speeds, on a simulated
+//! internet.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -47,13 +48,13 @@ struct Arguments {
     options: String,
 }
 
-/// What a step takes on the fastest machine, in microseconds, and how many times as long on the slowest.
+/// The fastest site's step time in microseconds, and the ratio of the slowest to it.
 const FASTEST: f64 = 5000.0;
 const SPREAD: f64 = 8.0;
 /// Every fifth row is for testing.
 const TEST: usize = 5;
 
-/// What came of a run.
+/// The result of a run.
 struct Outcome {
     /// When the target was reached.
     reached: Option<Duration>,
@@ -90,7 +91,7 @@ fn session(arguments: &Arguments, method: &str, seed: u64) -> Result<Outcome, Fa
         person.keeps("mine.csv", part);
     }
     people[0].keeps("test.csv", &test);
-    // Every silo is slower than the one before by the same factor; the founder is the fastest.
+    // Each site is slower than the previous one by the same factor; the creator is the fastest.
     let pace = |silo: usize| {
         let step = FASTEST * SPREAD.powf(silo.min(CLIENTS - 1) as f64 / (CLIENTS - 1) as f64);
         format!("--threads 1 --least-step {}", step as u64)
@@ -139,14 +140,14 @@ fn session(arguments: &Arguments, method: &str, seed: u64) -> Result<Outcome, Fa
     })
 }
 
-/// On rows that nobody has. None while the session's folder is being made or written.
+/// Accuracy on the test set. `None` while the session's folder is being created or written.
 fn accuracy(founder: &Person) -> Option<f64> {
     let told = founder.asks("eval digits --data test.csv --threads 1");
     let told: Value = serde_json::from_str(&told.stdout).ok()?;
     told["quality"]["accuracy"].as_f64()
 }
 
-/// Each silo's rows, and those for testing.
+/// Each site's rows, and the test set.
 fn tables(arguments: &Arguments, seed: u64) -> (Vec<String>, String) {
     let text = String::from_utf8_lossy(DIGITS);
     let mut lines = text.lines();
@@ -160,7 +161,7 @@ fn tables(arguments: &Arguments, seed: u64) -> (Vec<String>, String) {
     let parts = if arguments.by_class { Parts::Classes } else { Parts::Dirichlet };
     let table = |rows: &[&str]| rows.join("\n") + "\n";
     let mut silos = share_of(&classes, parts, seed);
-    // The founder's table says which classes there are.
+    // The creator's table must contain every class, since it defines the schema.
     for class in classes.iter().collect::<BTreeSet<_>>() {
         if !silos[0].iter().any(|row| classes[*row] == *class) {
             silos[0].extend(classes.iter().position(|other| other == class));

@@ -1,4 +1,4 @@
-//! A router, and the hosts behind it.
+//! A simulated home network: a NAT router and the hosts behind it.
 
 use std::cell::Cell;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -7,19 +7,19 @@ use super::{Line, machine, routes};
 use crate::peers::failure::Failure;
 use crate::peers::namespace::Namespace;
 
-/// What a router makes of the ports that those behind it send from.
+/// How the NAT maps source ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ports {
-    /// They stay where they are free: others can foretell them.
+    /// Ports are preserved where possible, so they are predictable.
     Kept,
-    /// Every connection gets another.
+    /// Every connection gets a random port (symmetric NAT).
     Changed,
 }
 
-/// A home: hosts on one LAN, behind a router that drops what nobody there asked for. It translates IPv4
-/// addresses, and routes IPv6.
+/// Hosts on one LAN behind a router that drops unsolicited packets. It translates IPv4 addresses and routes
+/// IPv6.
 pub struct Home {
-    /// What joins it to everybody else.
+    /// Its link to the internet.
     pub line: Line,
     hosts: Cell<u8>,
 }
@@ -28,7 +28,7 @@ pub struct Home {
 pub struct Host {
     /// The machine.
     pub inside: Namespace,
-    /// Its address there, which is nobody else's business.
+    /// Its private address.
     pub ip: Ipv4Addr,
 }
 
@@ -79,7 +79,7 @@ impl Home {
         }
     }
 
-    /// A machine's IPv6 address there, if the line has such.
+    /// A host's IPv6 address, if the link has IPv6.
     fn ipv6(&self, number: u8) -> Option<Ipv6Addr> {
         let [first, second, ..] = self.line.ipv6()?.segments();
         Some(Ipv6Addr::new(first, second, 0, 1, 0, 0, 0, number.into()))

@@ -1,11 +1,11 @@
-//! What joins a machine to everybody else.
+//! A simulated link between a machine and the internet.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::peers::failure::Failure;
 use crate::peers::namespace::Namespace;
 
-/// Which kinds of address a line has.
+/// The address families of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Families {
     /// IPv4 alone.
@@ -16,7 +16,7 @@ pub enum Families {
     Both,
 }
 
-/// A line, and the machine at its end.
+/// A link, and the machine at its end.
 pub struct Line {
     /// The machine: a public host, or a router.
     pub end: Namespace,
@@ -69,7 +69,7 @@ impl Line {
         self.core.ip(&(up + &self.routes("replace")))
     }
 
-    /// Gives it another IPv4 address, as providers do over night.
+    /// Changes its IPv4 address, as providers do overnight.
     pub fn renumber(&mut self) -> Result<(), Failure> {
         let Some(before) = self.ipv4() else { return Ok(()) };
         self.core.ip(&self.routes("delete"))?;
@@ -79,7 +79,7 @@ impl Line {
         self.number()
     }
 
-    /// The machine learns its addresses and where everybody else is.
+    /// Configures the machine's addresses and default routes.
     fn number(&self) -> Result<(), Failure> {
         let ipv4 = self.ipv4().map(|ip| {
             format!(
@@ -97,7 +97,7 @@ impl Line {
         self.end.ip(&(ipv4.unwrap_or_default() + &ipv6.unwrap_or_default()))
     }
 
-    /// What everybody else knows of it, for `ip route`.
+    /// The routes to this link, for `ip route`.
     fn routes(&self, verb: &str) -> String {
         let port = self.port();
         let ipv4 = self.ipv4().map(|ip| format!("route {verb} {ip}/32 dev {port}\n"));

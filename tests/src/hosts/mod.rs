@@ -1,15 +1,15 @@
-//! An internet made of network namespaces, with no way out of this machine.
+//! A simulated internet of network namespaces, with no route out of this machine.
 //!
-//! Its addresses look global, since programs treat private and documentation addresses otherwise; they
-//! exist in these namespaces only. What is sent anywhere else is lost without a word, and so is what nobody
-//! behind a router asked for.
+//! Its addresses look public, because programs treat private and documentation addresses differently, but
+//! they exist only in these namespaces. Packets to any other address are dropped silently, and so are
+//! unsolicited packets at a NAT.
 //!
-//! | file | idea |
+//! | file | purpose |
 //! |---|---|
-//! | `line` | what joins a machine to everybody else: pulled, put back, given another address |
-//! | `home` | a router, and the hosts behind it |
-//! | `obliging` | it forwards ports when it is asked to |
-//! | `person` | types the commands of the README at a host |
+//! | `line` | a machine's link, which can be disconnected, reconnected and renumbered |
+//! | `home` | a NAT router and the hosts behind it |
+//! | `obliging` | port forwarding on request (UPnP, PCP) |
+//! | `person` | a user who runs commands on a host |
 
 mod home;
 mod line;
@@ -30,14 +30,14 @@ pub use line::{Families, Line};
 pub use obliging::Asked;
 pub use person::Person;
 
-/// What is between all lines. It only routes: nobody sees another's broadcasts.
+/// The core network between all links. It only routes, so broadcasts do not cross it.
 pub struct Internet {
     core: Namespace,
     lines: Cell<u8>,
 }
 
 impl Internet {
-    /// One without anybody. Fails where this process may not make it, or where `ip` or `nft` is missing.
+    /// An empty internet. Fails without the necessary privileges, or if `ip` or `nft` is missing.
     pub fn build() -> Result<Internet, Failure> {
         let core = machine()?;
         core.run("nft", &["list", "tables"], "")?;
@@ -46,8 +46,8 @@ impl Internet {
         Ok(Internet { core, lines: Cell::new(0) })
     }
 
-    /// The same for a test: where there can be none it says why, and past the harness, which would keep to itself what
-    /// a test says that passes.
+    /// The same for a test. If it cannot be built, the reason is printed past the harness, which hides the
+    /// output of passing tests.
     pub fn permitted() -> Option<Internet> {
         let skipped = |failure: &Failure| {
             drop(writeln!(stderr(), "skipped, because test hosts cannot be created: {failure}"))
@@ -55,26 +55,26 @@ impl Internet {
         Internet::build().inspect_err(skipped).ok()
     }
 
-    /// A line with a public host at its end.
+    /// A link with a public host at its end.
     pub fn line(&self, families: Families) -> Result<Line, Failure> {
         self.lines.set(self.lines.get() + 1);
         Line::new(&self.core, self.lines.get(), families)
     }
 
-    /// A line with a router at its end.
+    /// A link with a NAT router at its end.
     pub fn home(&self, ports: Ports, families: Families) -> Result<Home, Failure> {
         Home::new(self.line(families)?, ports)
     }
 }
 
-/// A machine without a cable. It uses IPv6 addresses at once, without asking for seconds whether they are taken.
+/// An unconnected machine. Duplicate address detection is off, so IPv6 addresses work immediately.
 fn machine() -> Result<Namespace, Failure> {
     let machine = Namespace::new()?;
     set(&machine, ["all", "default"].map(|which| format!("ipv6/conf/{which}/accept_dad")), "0")?;
     Ok(machine)
 }
 
-/// Lets a machine pass on what is for others.
+/// Enables IP forwarding.
 fn routes(machine: &Namespace) -> Result<(), Failure> {
     set(machine, ["ipv4/ip_forward", "ipv6/conf/all/forwarding"].map(String::from), "1")
 }

@@ -1,4 +1,4 @@
-//! A router that forwards ports to whoever asks it: Debian's `miniupnpd`.
+//! A router that forwards ports on request, using Debian's `miniupnpd`.
 
 use std::process::{Child, Command, Stdio};
 
@@ -28,7 +28,7 @@ upnp_nat_postrouting_chain=back
 allow 1024-65535 0.0.0.0/0 1024-65535
 ";
 
-/// How a router is asked.
+/// The port mapping protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Asked {
     /// By UPnP.

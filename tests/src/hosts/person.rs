@@ -1,4 +1,4 @@
-//! Somebody at one of the test hosts, who types what the README says.
+//! A simulated user who runs `driftless` commands on a test host.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -8,34 +8,34 @@ use tempfile::TempDir;
 use crate::peers::namespace::Namespace;
 use crate::peers::program::{self, Outcome, Running, folder_with_text};
 
-/// Somebody with a home folder at a machine.
+/// A user with a home folder on a machine.
 pub struct Person {
     machine: Namespace,
     home: TempDir,
 }
 
 impl Person {
-    /// Somebody who has a text to train on, and nothing of ours yet.
+    /// A user who has a training text and no Driftless data yet.
     pub fn at(machine: &Namespace) -> Person {
         Person { machine: machine.clone(), home: folder_with_text().0 }
     }
 
-    /// Has a file of such a name.
+    /// Writes a file into the home folder.
     pub fn keeps(&self, name: &str, content: &str) {
         std::fs::write(self.home.path().join(name), content).unwrap();
     }
 
-    /// Types `driftless WORDS`, which goes on.
+    /// Starts `driftless WORDS` in the background.
     pub fn starts(&self, words: &str) -> Running {
         Running::of(self.command(words).stdin(Stdio::null()))
     }
 
-    /// Types `driftless WORDS`, which ends by itself.
+    /// Runs `driftless WORDS` to completion.
     pub fn asks(&self, words: &str) -> Outcome {
         Outcome::of(&mut self.command(words))
     }
 
-    /// Founds a session that is decided every few steps; returns what runs and the invitation that it prints.
+    /// Creates a session with a block every few steps. Returns the process and its invitation.
     pub fn founds(&self, options: &str) -> (Running, String) {
         // Steps that sleep leave the cores to other tests.
         self.founds_at(
@@ -56,26 +56,26 @@ impl Person {
         self.starts(&format!("join {invitation} --threads 1"))
     }
 
-    /// Takes a copy of all that another has.
+    /// Copies another user's home folder.
     pub fn copies(&self, other: &Person) {
         let copied =
             Command::new("cp").arg("-r").arg(other.home.path().join(".")).arg(self.home.path()).status();
         assert!(copied.unwrap().success());
     }
 
-    /// How many blocks there are where it takes part.
+    /// The height of the user's session.
     pub fn height(&self) -> u64 {
         self.asks("status").object()["height"].as_u64().unwrap()
     }
 
-    /// Types `driftless-bootstrap OPTIONS`.
+    /// Starts `driftless-bootstrap OPTIONS`.
     pub fn leads_others(&self, options: &str) -> Running {
         let mut entry = Running::of(self.typed(&program::bootstrap(), options).stdin(Stdio::null()));
         entry.event("listening");
         entry
     }
 
-    /// What is in a file of such a name, wherever the program keeps it.
+    /// The contents of the file with this name, anywhere in the home folder.
     pub fn holds(&self, name: &str) -> Option<Vec<u8>> {
         let mut folders = vec![self.home.path().to_owned()];
         while let Some(folder) = folders.pop() {

@@ -1,4 +1,4 @@
-//! The hosts reach whom they should, and nobody else.
+//! Tests that the simulated hosts reach exactly the hosts that they should.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -9,14 +9,14 @@ use crate::peers::namespace::Namespace;
 
 const PORT: u16 = 4001;
 
-/// Who listens on that port.
+/// A socket bound to the test port.
 fn listener(at: &Namespace, any: &str) -> UdpSocket {
     let socket = at.visit(|| UdpSocket::bind((any, PORT))).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     socket
 }
 
-/// Waits for `word`, past which nothing may come; returns who said it.
+/// Waits for `word`, which must be the next datagram, and returns its sender.
 fn hear(socket: &UdpSocket, word: &str) -> SocketAddr {
     let mut heard = [0; 16];
     let (length, from) = socket.recv_from(&mut heard).unwrap();

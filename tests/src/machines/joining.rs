@@ -1,4 +1,4 @@
-//! From a pasted invitation to a block that counts both.
+//! Measures the time from joining to the first block that counts both peers.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -46,7 +46,7 @@ fn joins([founder, joiner]: [Person; 2], pace: &str, options: &str) -> Option<Du
     time_until(&mut new, 0, 2)
 }
 
-/// How soon a member is counted again after a minute without a cable.
+/// Measures how soon a member is counted again after a minute offline.
 pub fn cable(internet: &Internet, pace: &str) -> Time {
     let lines = [internet.line(Families::V4)?, internet.line(Families::V4)?];
     let [founder, member] = lines.each_ref().map(|line| Person::at(&line.end));

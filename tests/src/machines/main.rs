@@ -1,8 +1,9 @@
-//! `driftless-machines`: how soon machines train together, whatever is between them and whatever happens to it.
+//! `driftless-machines`: measures how soon peers train together in different network topologies and after
+//! network changes.
 //!
-//! | file | idea |
+//! | file | purpose |
 //! |---|---|
-//! | `joining` | from a pasted invitation to a block that counts both |
+//! | `joining` | the time from joining to the first block that counts both peers |
 //! | `moving` | addresses change while a session runs |
 
 mod joining;
@@ -64,7 +65,7 @@ fn main() -> ExitCode {
     exit_code(run(&Arguments::parse()))
 }
 
-/// Whether all was soon enough.
+/// Whether all measurements were within the limit.
 fn run(args: &Arguments) -> Result<bool, Failure> {
     let limit = Duration::from_secs(args.limit);
     let mut soon = true;

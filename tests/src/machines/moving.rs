@@ -1,4 +1,4 @@
-//! Addresses change while a session runs, with one entry point that stays.
+//! Measures recovery after peers change addresses during a session, with one fixed bootstrap node.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::time_until;
 /// Blocks that may have been under way when addresses changed.
 const UNDER_WAY: u64 = 4;
 
-/// A founder and two members at home.
+/// A creator and two members, each behind NAT.
 struct Session {
     homes: Vec<Home>,
     people: Vec<Person>,

@@ -1,28 +1,28 @@
-//! Why a run ends early.
+//! The error type of the test tools.
 
 use std::io;
 use std::process::ExitCode;
 
-/// A promise that broke, or something that kept us from looking.
+/// An invariant violation, or an error that prevented the check.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// A promise broke.
+    /// An invariant was violated.
     #[error("{0}")]
     Broken(String),
     /// The run itself could not be set up.
     #[error("{0}")]
     Setup(String),
-    /// The system refused something.
+    /// A system call failed.
     #[error("{what}: {source}")]
     System {
-        /// What we wanted.
+        /// The operation.
         what: String,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// The exit code of a run that tells whether all was as it has to be.
+/// The exit code for a run that returns whether its checks passed.
 pub fn exit_code(ended: Result<bool, Failure>) -> ExitCode {
     match ended {
         Ok(true) => ExitCode::SUCCESS,
@@ -35,7 +35,7 @@ pub fn exit_code(ended: Result<bool, Failure>) -> ExitCode {
 }
 
 impl Failure {
-    /// A promise that broke, in words.
+    /// An invariant violation with this message.
     pub fn broken<T>(text: impl Into<String>) -> Result<T, Failure> {
         Err(Failure::Broken(text.into()))
     }
@@ -45,7 +45,7 @@ impl Failure {
         Failure::Setup(error.to_string())
     }
 
-    /// A refusal of the system while we did `what`.
+    /// A system error during `what`.
     pub fn system(what: impl Into<String>) -> impl FnOnce(io::Error) -> Failure {
         let what = what.into();
         move |source| Failure::System { what, source }

@@ -1,7 +1,7 @@
-//! A session whose peers all vote, made with the product's own code: keys, manifest, folders.
+//! Creates the keys, manifest and folders of a test session whose peers all vote, using the product's own
+//! code.
 //!
-//! Every folder keeps an invitation that names all other peers, as if it had been joined with it:
-//! `driftless run` dials those.
+//! Each folder holds an invitation that names the other peers, so that `driftless run` dials them.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -24,10 +24,10 @@ use driftless_protocol::method::Combine;
 use super::failure::Failure;
 use super::random::Random;
 
-/// The session that is wanted. It has no end.
+/// The configuration of a test session, which has no token limit.
 #[derive(Debug, Clone)]
 pub struct Wanted {
-    /// What keys and samples are drawn from.
+    /// The random seed for keys and samples.
     pub seed: u64,
     /// Its name.
     pub name: String,
@@ -41,15 +41,15 @@ pub struct Wanted {
     pub tcp: bool,
 }
 
-/// A session that was founded.
+/// A session that was created.
 pub struct Session {
-    /// Its constitution.
+    /// Its charter.
     pub charter: Arc<Charter>,
     /// The peers' folders.
     pub folders: Vec<Folder>,
 }
 
-/// Founds a session in `dir`, whose peers listen at `homes`.
+/// Creates a session in `dir`, whose peers listen at `homes`.
 pub fn found(wanted: &Wanted, dir: &Path, homes: &[SocketAddr]) -> Result<Session, Failure> {
     let folders: Vec<Folder> = (0..homes.len())
         .map(|peer| Folder::create(dir.join(format!("peer-{peer}"))).map_err(Failure::setup))
@@ -86,7 +86,7 @@ fn identity(seed: u64, peer: usize, folder: &Folder) -> Result<Signer, Failure> 
     folder.identity_or_new().map_err(Failure::setup)
 }
 
-/// The manifest; its seed is drawn like everything else.
+/// The manifest; its seed is derived from the run's seed.
 pub fn manifest(wanted: &Wanted, signers: &[Signer]) -> Result<Founding, Failure> {
     let founder = signers.first().ok_or_else(|| Failure::setup("a session has peers"))?;
     let mut keys: Vec<_> = signers.iter().map(Signer::key).collect();
@@ -110,7 +110,7 @@ pub fn manifest(wanted: &Wanted, signers: &[Signer]) -> Result<Founding, Failure
     terms::complete(manifest, None, drawn.files, founder).map_err(Failure::setup)
 }
 
-/// What `peer` joined with, so to say.
+/// The invitation to store in the folder of `peer`.
 fn invitation(
     wanted: &Wanted,
     charter: &Charter,
@@ -120,7 +120,7 @@ fn invitation(
 ) -> Result<String, Failure> {
     let session: Hash = charter.session;
     let founder = signers.first().ok_or_else(|| Failure::setup("a session has peers"))?;
-    // Of many peers not all fit: each names those after it, so that of any two one knows the other.
+    // Not all addresses may fit. Each peer lists those after it, so that one of any two knows the other.
     let turn = signers.iter().zip(homes).enumerate().cycle().skip(peer + 1);
     let others = turn.take(signers.len() - 1);
     let address = |(_, (signer, home)): (usize, (&Signer, &SocketAddr))| {

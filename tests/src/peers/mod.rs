@@ -1,14 +1,14 @@
-//! Real processes, for tests and for tools such as `driftless-torture`.
+//! Runs real processes, for tests and for tools such as `driftless-torture`.
 //!
-//! | file | idea |
+//! | file | purpose |
 //! |---|---|
 //! | `founding` | keys, manifest and folders of a session whose peers all vote |
-//! | `processes` | the processes: started, killed, listened to |
-//! | `transcript` | what they said, and what they may never say |
-//! | `namespace` | a network of one's own, where that is permitted |
-//! | `netns` | a switch between such networks |
-//! | `program` | builds the program for a test, runs it, and reads what it says |
-//! | `random` | chance, all of it from the seed |
+//! | `processes` | starts, kills and monitors the processes |
+//! | `transcript` | tracks their events and checks invariants |
+//! | `namespace` | a private network namespace, where that is permitted |
+//! | `netns` | a switch between such namespaces |
+//! | `program` | builds the program for a test, runs it, and reads its output |
+//! | `random` | seeded random numbers |
 
 pub mod failure;
 pub mod founding;

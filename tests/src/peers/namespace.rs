@@ -1,4 +1,4 @@
-//! A network of its own for processes: a namespace without a name, gone when the last process and file in it are.
+//! Anonymous network namespaces, which disappear with their last process and file descriptor.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -26,7 +26,7 @@ impl Namespace {
         Ok(namespace)
     }
 
-    /// Does something in here. Sockets that are made stay here.
+    /// Runs a closure in this namespace. Sockets that it creates stay here.
     pub fn visit<T: Send>(&self, act: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
         elsewhere(|| enter(&self.0).and_then(|()| act()))
     }
@@ -36,7 +36,7 @@ impl Namespace {
         format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())
     }
 
-    /// The program will run in here.
+    /// Makes the command run in this namespace.
     pub fn hold(&self, command: &mut Command) {
         let inside = self.0.clone();
         // SAFETY: between fork and exec only async-signal-safe calls are allowed; setns is.
@@ -48,13 +48,13 @@ impl Namespace {
         self.run("ip", &["-batch", "-"], commands).map(drop)
     }
 
-    /// Runs a program that reads `input`; returns what it says.
+    /// Runs a program with `input` on standard input, and returns its output.
     pub fn run(&self, program: &str, words: &[&str], input: &str) -> Result<Vec<u8>, Failure> {
         let mut command = Command::new(program);
         command.args(words).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         self.hold(&mut command);
         let mut child = command.spawn().map_err(Failure::system(program))?;
-        // Whoever does not read to the end has a reason, and tells it.
+        // A program that exits early reports its own error.
         let _ = child.stdin.take().map(|mut stdin| stdin.write_all(input.as_bytes()));
         let said = child.wait_with_output().map_err(Failure::system(program))?;
         match said.status.success() {
@@ -77,7 +77,7 @@ fn enter(namespace: &File) -> io::Result<()> {
     }
 }
 
-/// Acts on a thread that ends right after, since it may not be where the others are.
+/// Runs a closure on a temporary thread, since it may change that thread's namespace.
 fn elsewhere<T: Send>(act: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     let acted = std::thread::scope(|scope| scope.spawn(act).join());
     acted.unwrap_or_else(|panic| std::panic::resume_unwind(panic))

@@ -1,6 +1,6 @@
-//! A network that can be cut: every peer has a network namespace of its own, joined by a pair of
-//! virtual interfaces to a switch; a cut moves some of the switch's ports to a second bridge. A token
-//! bucket at either end of the pair makes it a line of some rate.
+//! A test network that can be partitioned and throttled. Each peer has its own network namespace, connected
+//! to a switch by a veth pair. A partition moves some ports to a second bridge, and a token bucket at each
+//! end of the pair limits the link's bandwidth.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -11,10 +11,10 @@ use super::failure::Failure;
 use super::namespace::Namespace;
 
 const PORT: u16 = 4001;
-/// Where everybody is, and where those are who were cut off.
+/// The main bridge, and the bridge for partitioned peers.
 const BRIDGES: [&str; 2] = ["together", "apart"];
 
-/// What left at one end of a line.
+/// The traffic sent at one end of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub struct Carried {
     /// Bytes, those of Ethernet, IP and UDP with them.
@@ -86,8 +86,8 @@ impl Network {
         self.peers[peer].clone()
     }
 
-    /// Makes the peer's line one that carries so many bytes a second each way, before which so much waits
-    /// as leaves within `buffer`; what comes on top of that is lost.
+    /// Limits the peer's link to `rate` bytes per second each way, with a queue of length `buffer`; excess
+    /// packets are dropped.
     pub fn throttle(&self, peer: usize, rate: u64, buffer: Duration) -> Result<(), Failure> {
         let rate_text = format!("{}bit", 8 * rate);
         // Two packets, or what a clock of 100 Hz has to hand out at a time.
@@ -100,7 +100,7 @@ impl Network {
         Ok(())
     }
 
-    /// What the peer's line carried so far: from the peer, then to it.
+    /// The traffic on the peer's link so far: from the peer, then to it.
     pub fn carried(&self, peer: usize) -> Result<[Carried; 2], Failure> {
         let [up, down] = self.ends(peer).map(|(namespace, device)| {
             let said = namespace.run("tc", &["-s", "-j", "qdisc", "show", "dev", &device], "")?;
@@ -118,7 +118,7 @@ impl Network {
         Ok([link.stats64.tx, link.stats64.rx])
     }
 
-    /// The ends of a peer's line, by what leaves there: what the peer sends, what it receives.
+    /// The two ends of a peer's link: upload, then download.
     fn ends(&self, peer: usize) -> [(&Namespace, String); 2] {
         [(&self.peers[peer], "eth0".into()), (&self.switch, port(peer))]
     }
@@ -128,7 +128,7 @@ impl Network {
         some.iter().try_for_each(|peer| self.connect(*peer, BRIDGES[1]))
     }
 
-    /// Puts everybody together again.
+    /// Heals the partition.
     pub fn heal(&self) -> Result<(), Failure> {
         (0..self.peers.len()).try_for_each(|peer| self.connect(peer, BRIDGES[0]))
     }

@@ -1,6 +1,7 @@
-//! The peers' processes: `driftless run` on each folder, killed and started again, listened to.
+//! Manages the peers' processes: runs `driftless run` on each folder, kills and restarts it, and reads its
+//! events.
 //!
-//! None of them outlives this process, however it ends: the kernel kills them with it.
+//! The kernel kills them all when this process ends, however it ends.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -15,7 +16,7 @@ use super::failure::Failure;
 use super::namespace::Namespace;
 use super::transcript::Transcript;
 
-/// Nothing that the session owes takes longer, even where four peers share one slow core.
+/// Timeout for any expected progress, even when four peers share one slow core.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 /// Blocks over which the pace is measured.
 const PACE: usize = 8;
@@ -45,7 +46,7 @@ pub struct Part {
     pub listen: SocketAddr,
     /// Its network namespace, if it has one of its own.
     pub network: Option<Namespace>,
-    /// Beside this path what it says is kept, and its log.
+    /// The path prefix of the files for its output and log.
     pub records: PathBuf,
     /// It keeps every contribution, so that all states can be computed again.
     pub keep_history: bool,
@@ -56,7 +57,7 @@ struct Peer {
     process: Option<Child>,
     /// Its process is being ended by us.
     ending: bool,
-    /// It has not said its last yet.
+    /// Its output has not been closed yet.
     speaks: bool,
 }
 
@@ -144,7 +145,7 @@ impl Processes {
         }
     }
 
-    /// Sends a signal that ends each of these at once, then takes everything they still said.
+    /// Sends a terminating signal to each of these peers, then reads their remaining output.
     pub fn end(&mut self, peers: &[usize], signal: i32) -> Result<Vec<ExitStatus>, Failure> {
         for peer in peers {
             self.peers[*peer].ending = true;
@@ -187,7 +188,7 @@ impl Processes {
         Ok(begun.elapsed())
     }
 
-    /// Takes the next thing said before `end`; false if there is none.
+    /// Processes the next output before `end`; false if there is none.
     fn listen(&mut self, end: Instant) -> Result<bool, Failure> {
         let Ok((peer, what)) = self.heard.recv_timeout(end.saturating_duration_since(Instant::now())) else {
             return Ok(false);
@@ -207,7 +208,7 @@ impl Processes {
             }
             Said::End => {
                 self.peers[peer].speaks = false;
-                // What it wrote last may tell why: a panic is found there.
+                // Its log may explain why, for example with a panic.
                 if !self.peers[peer].ending {
                     let status = self.reap(peer)?;
                     let log = self.peers[peer].part.records.with_extension("log");
@@ -224,7 +225,7 @@ impl Processes {
         Ok(true)
     }
 
-    /// Where everybody stands.
+    /// Describes the state of every peer.
     fn describe(&self) -> String {
         let peers = self.transcript.peers.iter().enumerate().map(|(index, peer)| {
             let waits = peer.waits_for.as_deref().map_or(String::new(), |reason| format!(" ({reason})"));

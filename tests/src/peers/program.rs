@@ -1,4 +1,4 @@
-//! Builds the program once, runs it, and reads what it says.
+//! Builds the program once, runs it, and reads its output.
 
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Write};
@@ -57,7 +57,7 @@ pub fn path() -> &'static Path {
     })
 }
 
-/// The entry point's program.
+/// The path of `driftless-bootstrap`.
 pub fn bootstrap() -> PathBuf {
     path().with_file_name("driftless-bootstrap")
 }
@@ -67,14 +67,14 @@ pub fn run<S: AsRef<OsStr>>(arguments: impl IntoIterator<Item = S>) -> Outcome {
     Outcome::of(Command::new(path()).args(arguments))
 }
 
-/// How a command ended and what it said.
+/// A command's exit code and output.
 #[derive(Debug)]
 pub struct Outcome {
     /// Its exit code, if it ended by itself.
     pub code: Option<i32>,
-    /// What it said.
+    /// Its standard output.
     pub stdout: String,
-    /// What it said about itself.
+    /// Its standard error.
     pub stderr: String,
 }
 
@@ -119,7 +119,7 @@ pub struct Running {
     /// Disconnects when all error output was copied.
     errors_copied: Receiver<()>,
     lines: Receiver<Value>,
-    /// Everything it said so far.
+    /// All lines read so far.
     pub said: Vec<Value>,
 }
 
@@ -134,7 +134,7 @@ impl Running {
         Running::of(Command::new(path()).arg("--json").args(arguments).stdin(Stdio::piped()))
     }
 
-    /// Starts a command of the program that was told `--json`.
+    /// Starts a command that already has `--json`.
     pub fn of(command: &mut Command) -> Running {
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let (id, stderr) = (child.id(), BufReader::new(child.stderr.take().unwrap()));

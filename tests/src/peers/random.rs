@@ -1,4 +1,4 @@
-//! Chance, all of it from the seed: one stream per purpose, so that adding one moves no other.
+//! Seeded random numbers, with one stream per purpose so that adding a stream does not change the others.
 
 use driftless_protocol::Hash;
 use rand_chacha::ChaCha8Rng;
@@ -20,7 +20,7 @@ impl Random {
 
     /// A number below `bound`, which is not 0.
     pub fn below(&mut self, bound: u64) -> u64 {
-        // The bias is 2^-64 x bound: nothing that anybody could see.
+        // The bias of 2^-64 x bound is negligible.
         ((u128::from(self.0.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 

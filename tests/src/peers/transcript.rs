@@ -1,4 +1,4 @@
-//! What the peers said, and what they may never say. Pure: lines go in, questions are answered.
+//! Tracks the events that the peers report, and checks invariants on them. It does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use driftless_protocol::session::event::Waiting;
 
 use super::failure::Failure;
 
-/// What one peer said.
+/// What one peer has reported.
 #[derive(Debug, Default)]
 pub struct Peer {
     /// The height of the last block that its present process applied.
@@ -23,20 +23,20 @@ pub struct Peer {
     pub announced: BTreeMap<(u16, u32), Hash>,
     /// Announcements of its present process.
     pub announcements: usize,
-    /// It said that its disk is full, since it was last asked to listen for it.
+    /// Whether it has reported a full disk since this flag was reset.
     pub disk_full: bool,
-    /// It said that it signs nothing more.
+    /// Its warning that it has stopped signing, if any.
     pub barred: Option<String>,
     /// How the session ended for its present process.
     pub ended: Option<String>,
 }
 
-/// What all of them said.
+/// What all peers have reported.
 #[derive(Debug)]
 pub struct Transcript {
     /// The peers.
     pub peers: Vec<Peer>,
-    /// Every certified height that anybody ever reported, with its digest.
+    /// Every certified height that any peer reported, with its digest.
     pub certificates: BTreeMap<u64, Hash>,
     /// Tokens counted so far.
     pub tokens: u64,
@@ -45,13 +45,13 @@ pub struct Transcript {
 }
 
 impl Transcript {
-    /// Nothing was said yet.
+    /// An empty transcript.
     pub fn new(peers: usize) -> Transcript {
         let peers = (0..peers).map(|_| Peer::default()).collect();
         Transcript { peers, certificates: BTreeMap::new(), tokens: 0, may_be_barred: None }
     }
 
-    /// The highest certified height that anybody reported.
+    /// The highest certified height that any peer reported.
     pub fn highest(&self) -> u64 {
         self.certificates.last_key_value().map_or(0, |(height, _)| *height)
     }
@@ -83,7 +83,7 @@ impl Transcript {
         }
     }
 
-    /// A line of a peer. A promise may have broken with it.
+    /// Processes a peer's event, failing if it violates an invariant.
     pub fn take(&mut self, peer: usize, line: &Line) -> Result<(), Failure> {
         let of = &mut self.peers[peer];
         match &line.report {

@@ -1,4 +1,4 @@
-//! What three houses learn together from tables of their own, on rows that none of them had: the figures of docs/tables.md.
+//! `driftless-houses`: measures the test accuracy of three sites that train together on private tables.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -30,7 +30,7 @@ struct Arguments {
     keep: Option<PathBuf>,
 }
 
-/// Shares of the rows: for testing, and of the rest that of the second and the third house.
+/// Shares of the rows: the test set, and of the rest the second and third sites.
 const TEST: f64 = 0.25;
 const SECOND: f64 = 0.3;
 const THIRD: f64 = 0.1;
@@ -57,7 +57,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// One table as each house has it.
+/// One table, split among the sites.
 struct Split {
     houses: [String; 3],
     train: String,
@@ -65,7 +65,8 @@ struct Split {
 }
 
 impl Split {
-    /// The second house has its columns the other way round, the third the rows with the lowest values in the first column.
+    /// The second site has its columns reversed, and the third has the rows with the lowest values in the
+    /// first column.
     fn new(content: &str, seed: u64) -> Split {
         let mut lines = content.lines();
         let header = lines.next().unwrap_or_default();

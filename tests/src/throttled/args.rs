@@ -1,4 +1,4 @@
-//! What is typed.
+//! Command-line options of `driftless-throttled`.
 
 use std::path::PathBuf;
 
@@ -70,7 +70,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    /// H of the method at this place, if it was typed.
+    /// H of the method at this index, if it was given.
     pub fn period_of(&self, index: usize) -> Option<u32> {
         self.period.get(index).or(self.period.first().filter(|_| self.period.len() == 1)).copied()
     }

@@ -1,4 +1,4 @@
-//! What was measured beside what is planned under the same circumstances.
+//! Compares a measured session with the planner's estimate for the same conditions.
 
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::rate::Rate;
@@ -9,7 +9,7 @@ use driftless_tests::peers::netns::Carried;
 
 use crate::measure::Measured;
 
-/// One way between two peers with nothing else on their lines: below what anybody would notice.
+/// One-way latency between two peers on idle links, which is negligible.
 const LATENCY: Span = Span::millis(1);
 
 /// A method's session, and its plan.
@@ -22,11 +22,11 @@ pub struct Compared {
     pub streams: usize,
     /// The peers' mean.
     pub measured: Measured,
-    /// Of them, the slowest's and the fastest's share of the time.
+    /// The lowest and highest utilization among the peers.
     pub range: (f64, f64),
     /// What is planned for peers as fast as these.
     pub plan: Plan,
-    /// What the lines carried, all peers together.
+    /// The traffic on all peers' links.
     pub carried: [Carried; 2],
 }
 
@@ -70,7 +70,7 @@ impl Compared {
         })
     }
 
-    /// By how much more of the time than was planned the peers trained, as a share of that.
+    /// The relative difference between measured and estimated utilization.
     pub fn difference(&self) -> f64 {
         self.measured.utilization / self.plan.pace.utilization - 1.0
     }

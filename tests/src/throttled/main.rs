@@ -1,12 +1,13 @@
-//! `driftless-throttled`: sessions of real processes on slow lines, beside what the planner foretells.
+//! `driftless-throttled`: runs sessions of real processes on slow links and compares them with the planner's
+//! estimates.
 //!
-//! | file | idea |
+//! | file | purpose |
 //! |---|---|
-//! | `args` | what is typed |
-//! | `session` | one session: a line for each peer, the processes, what they said |
-//! | `measure` | steps, waits and bytes of the periods that count |
-//! | `compare` | the plan for the same circumstances |
-//! | `report` | a table for people, objects for programs |
+//! | `args` | command-line options |
+//! | `session` | runs one session, with a throttled link for each peer |
+//! | `measure` | steps, waits and bytes of the measured periods |
+//! | `compare` | the estimate for the same conditions |
+//! | `report` | text and JSON output |
 
 mod args;
 mod compare;

@@ -1,7 +1,7 @@
-//! What a session's peers did, from what they said. Pure: lines go in, numbers come out.
+//! Computes utilization and traffic from the events that a session's peers reported. It does no I/O.
 //!
-//! A period ends with the block that closes a slot of stream 0. On full lines these are evenly spaced, whatever the
-//! processors do in between; where lines have time, they follow the steps.
+//! A period ends with the block that closes a slot of stream 0. On saturated links these blocks are evenly
+//! spaced, whatever the CPUs do in between; otherwise they follow the steps.
 
 use driftless::cli::report::{Line, Report};
 
@@ -45,11 +45,11 @@ impl Measured {
     }
 }
 
-/// An order of steps that was carried out.
+/// A completed run of training steps.
 struct Trained<'a> {
     line: &'a Line,
     step: u64,
-    /// The peer's own measure of a step, in seconds: 7/8 of what it was and 1/8 of what the last one took.
+    /// The peer's smoothed step time in seconds: 7/8 of the previous value plus 1/8 of the last step.
     smoothed: f64,
 }
 
@@ -62,7 +62,7 @@ pub fn measure(lines: &[Line], skip: u32, count: u32) -> Option<Measured> {
     let trained: Vec<Trained> = lines.iter().filter_map(trained).collect();
     let (mut done, mut seconds) = (0.0, 0.0);
     for pair in trained.windows(2).filter(|pair| from.at < pair[1].line.at && pair[1].line.at <= to.at) {
-        // What was smoothed is told apart again.
+        // Undo the smoothing.
         let (steps, took) =
             ((pair[1].step - pair[0].step) as f64, 8.0 * pair[1].smoothed - 7.0 * pair[0].smoothed);
         (done, seconds) = (done + steps, seconds + took * steps);

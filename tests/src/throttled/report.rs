@@ -1,4 +1,4 @@
-//! What is said in the end: a table for people, or an object for each method.
+//! Formats the results as a text table, or as a JSON object per method.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! One session on throttled lines: founded, run for some periods, stopped.
+//! Runs one session on throttled links for a number of periods.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -17,16 +17,16 @@ use driftless_tests::peers::netns::{self, Carried, Network};
 use crate::args::Arguments;
 use driftless_tests::peers::processes::{self, Part, Processes};
 
-/// Somebody pressed Ctrl-C.
+/// Set when the user presses Ctrl-C.
 pub static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 /// What is left of a session.
 pub struct Session {
-    /// Its terms.
+    /// Its manifest.
     pub manifest: Manifest,
-    /// What each peer said.
+    /// The events of each peer.
     pub said: Vec<Vec<Line>>,
-    /// What each peer's line carried, up and down.
+    /// The traffic on each peer's link, up and down.
     pub carried: Vec<[Carried; 2]>,
 }
 
@@ -59,7 +59,7 @@ pub fn run(
     Ok(Session { manifest, said, carried })
 }
 
-/// Starts everybody and listens until all have seen `goal` slots of stream 0 closed.
+/// Starts all peers and waits until each has seen `goal` slots of stream 0 close.
 fn play(processes: &mut Processes, goal: u32, limit: Duration) -> Result<(), Failure> {
     let begun = Instant::now();
     let all = processes.everybody();
@@ -80,7 +80,7 @@ fn play(processes: &mut Processes, goal: u32, limit: Duration) -> Result<(), Fai
     Ok(())
 }
 
-/// A line for each peer.
+/// Builds a throttled link for each peer.
 fn network(args: &Arguments) -> Result<Network, Failure> {
     let needed = |failure: Failure| {
         Failure::setup(format!("a throttled network needs root, and the programs ip and tc: {failure}"))
@@ -121,7 +121,7 @@ fn records(place: &Path, peer: usize) -> PathBuf {
     place.join(format!("peer-{peer}"))
 }
 
-/// Everything that a peer said.
+/// Reads all events of a peer.
 fn read(records: &Path) -> Result<Vec<Line>, Failure> {
     let path = records.with_extension("said");
     let error = || Failure::system(path.display().to_string());

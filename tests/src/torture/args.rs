@@ -1,4 +1,4 @@
-//! What is typed.
+//! Command-line options of `driftless-torture`.
 
 use std::path::PathBuf;
 

@@ -1,6 +1,8 @@
-//! A kill every minute: how much is counted, beside a simulated world with the same terms and kills.
+//! Measures goodput with one kill per minute, and compares it with a simulation of the same configuration and
+//! kills.
 //!
-//! Steps are made to last so long that the processes do not compete for cores: else the others would gain what one loses.
+//! Steps are slowed down so that the processes do not compete for cores; otherwise the others would gain what
+//! one loses.
 
 use std::time::{Duration, Instant};
 

@@ -1,17 +1,18 @@
-//! `driftless-torture`: a session of real processes, faults from one printed seed, promises checked.
+//! `driftless-torture`: runs a session of real processes, injects faults from one printed seed, and checks
+//! invariants.
 //!
-//! | file | idea |
+//! | file | purpose |
 //! |---|---|
-//! | `args` | what is typed |
-//! | `random`, `plan` | every fault's kind, time and target, from the seed |
-//! | `terms` | which session is founded |
-//! | `faults/` | one file per kind of fault: inject it, see the others, see the recovery |
-//! | `goodput` | a kill every minute, beside the simulator's figure |
-//! | `tmpfs` | disks that can be full, where they are permitted |
-//! | `checks` | the folders in the end: one chain, nothing signed twice, nothing lost |
-//! | `report` | lines for people or programs; the last one is the summary |
+//! | `args` | command-line options |
+//! | `plan` | every fault's kind, time and target, from the seed |
+//! | `terms` | the session's configuration |
+//! | `faults/` | one file per kind of fault |
+//! | `goodput` | goodput with one kill per minute, compared with the simulator's |
+//! | `tmpfs` | small disks that can be filled, where they are permitted |
+//! | `checks` | checks of the folders after the run |
+//! | `report` | text and JSON output; the last line is the summary |
 //!
-//! How processes are founded, started, listened to and cut off: `tests/src/peers/`.
+//! The code that creates, starts, monitors and partitions the processes is in `tests/src/peers/`.
 
 mod args;
 mod checks;

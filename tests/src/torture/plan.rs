@@ -1,4 +1,4 @@
-//! Which faults come in which order, at what time and to whom: drawn before anything runs.
+//! Samples the order, timing and targets of all faults before the run starts.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ pub enum Kind {
     Kill,
     /// So many are killed that the others have no quorum.
     DoubleKill,
-    /// One process stands still.
+    /// One process is suspended.
     Stop,
     /// One disk, or as many as leave no quorum, are full.
     FullDisk,
-    /// The network falls into halves.
+    /// The network is partitioned into halves.
     Cut,
     /// A folder is an older copy of itself.
     OldCopy,
@@ -29,11 +29,11 @@ pub struct Fault {
     pub number: usize,
     /// What goes wrong.
     pub kind: Kind,
-    /// With whom; in a cut, one of the halves.
+    /// The affected peers; in a partition, one of the halves.
     pub targets: Vec<usize>,
     /// When, in thousandths of the time between two blocks.
     pub phase: u32,
-    /// How long, where that is for us to say.
+    /// Its duration, for faults that have one.
     pub lasts: Duration,
 }
 

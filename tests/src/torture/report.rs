@@ -1,4 +1,4 @@
-//! What the run says: lines for people, or one object a line; the last one is the summary.
+//! Reports a run's progress as text or JSON lines; the last line is the summary.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ pub struct Report {
     parameters: Value,
     injected: Vec<Injected>,
     skipped: BTreeMap<Kind, String>,
-    /// How often an older copy of a folder was told by its peer.
+    /// How often a peer detected that its folder is an older copy.
     barred: u32,
 }
 
@@ -91,7 +91,7 @@ impl Report {
         self.line("recovered", &text, object);
     }
 
-    /// A peer told that its folder is an older copy.
+    /// Records that a peer detected that its folder is an older copy.
     pub fn barred(&mut self) {
         self.barred += 1;
     }

@@ -1,4 +1,4 @@
-//! The session that faults are injected into: the demo's, without an end.
+//! The configuration of the session that faults are injected into: the demo's, without a token limit.
 
 use std::path::{Path, PathBuf};
 
@@ -53,7 +53,7 @@ pub mod tests {
     use super::*;
     use crate::founding;
 
-    /// A small session's constitution.
+    /// The charter of a small session.
     pub fn charter() -> Charter {
         let folder = tempfile::tempdir().unwrap();
         let args: Arguments = clap::Parser::parse_from(["t", "--seed", "3"]);

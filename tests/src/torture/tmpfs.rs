@@ -1,6 +1,6 @@
-//! Disks that can be full: a small file system in memory for a peer's folder, and a file that fills it.
+//! Small tmpfs disks for the peers' folders, and a file that fills them.
 //!
-//! They are mounted in a mount namespace of this process, so they are gone when it ends.
+//! They are mounted in this process's own mount namespace, so they disappear when it ends.
 
 use std::ffi::CString;
 use std::fs::{File, OpenOptions};
@@ -29,7 +29,7 @@ pub fn own_namespaces() -> Result<(), Failure> {
         }
         Err(error) => return Err(Failure::system("a mount namespace")(error)),
     }
-    // What is mounted here is nobody else's.
+    // Keep these mounts from propagating to other namespaces.
     mount(None, Path::new("/"), None, libc::MS_REC | libc::MS_PRIVATE, None)
         .map_err(Failure::system("private mounts"))
 }

@@ -1,4 +1,5 @@
-//! The run: found the session, start everybody, inject the faults, let it heal, stop it, check.
+//! Runs the test: creates the session, starts the peers, injects the faults, waits for recovery, stops and
+//! checks.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -116,7 +117,7 @@ impl Stage<'_> {
         Ok(findings)
     }
 
-    /// Lets it train on. The patience is for one block, not for all of them.
+    /// Trains until this many tokens are counted. The timeout applies to each block.
     pub fn reach(&mut self, tokens: u64) -> Result<(), Failure> {
         while self.processes.transcript.tokens < tokens {
             let next = self.processes.transcript.highest() + 1;
@@ -131,13 +132,13 @@ impl Stage<'_> {
         self.processes.everybody().into_iter().filter(|peer| !barred(peer)).collect()
     }
 
-    /// Waits for the drawn instant: a share of the time that a block takes.
+    /// Waits until the fault's moment, given as a share of the block interval.
     pub fn moment(&mut self, phase: u32) -> Result<(), Failure> {
         let pace = self.processes.pace().min(Duration::from_secs(10));
         self.processes.pass(pace * phase / 1000)
     }
 
-    /// Everybody stops in order, at one height if they are fast.
+    /// Stops all peers gracefully, at the same height if they are fast enough.
     fn stop(&mut self) -> Result<(), Failure> {
         let all = self.processes.everybody();
         let standing = self.standing();
@@ -155,7 +156,7 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// What the first peer's folder is worth.
+    /// Evaluates the model in the first peer's folder.
     fn evaluate(&self) -> Result<Loss, Failure> {
         let objects = self.ask(0, &["eval"])?;
         let object = objects.first().and_then(Value::as_object);

@@ -1,4 +1,4 @@
-//! The chains as they lie in the folders.
+//! Reads the chains in the peers' folders and compares them.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ impl Chain {
         self.blocks.last_key_value().map_or(0, |(height, _)| *height)
     }
 
-    /// Blocks that a snapshot was taken over.
+    /// The number of blocks skipped by catching up from a snapshot.
     pub fn missing(&self) -> usize {
         self.last() as usize - self.blocks.len()
     }
@@ -51,7 +51,7 @@ impl Chain {
         self.blocks.get(&height).map(|certified| certified.block.digest)
     }
 
-    /// Every block has a quorum's signatures, and none convicts anybody.
+    /// Checks that every block is signed by a quorum, and that none convicts a member.
     pub fn is_certified(&self, charter: &Charter) -> Result<(), Failure> {
         let seats = charter.founding_seats();
         let quorum = charter.quorum(seats.len());

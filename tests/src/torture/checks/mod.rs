@@ -1,11 +1,11 @@
-//! The folders in the end: one chain everywhere, nothing that was certified is lost, nothing was
-//! signed or counted twice, and the states are those that were certified.
+//! Checks the folders after a run: all have the same chain, nothing certified is lost, nothing was signed or
+//! counted twice, and the states match their certificates.
 //!
-//! | file | idea |
+//! | file | purpose |
 //! |---|---|
-//! | `chains` | the chains as they lie in the folders, compared |
-//! | `replay` | the whole chain, applied again from genesis |
-//! | `signed` | whatever is signed anywhere, each thing once |
+//! | `chains` | compares the stored chains |
+//! | `replay` | replays the whole chain from genesis |
+//! | `signed` | checks that no key signed conflicting statements |
 
 mod chains;
 mod replay;
@@ -22,7 +22,7 @@ use crate::torture::Stage;
 use chains::Chain;
 use signed::Signed;
 
-/// What was found to be right.
+/// Statistics of a successful check.
 #[derive(Debug, Default)]
 pub struct Findings {
     /// How long the session ran, in seconds.
@@ -37,17 +37,17 @@ pub struct Findings {
     pub counted: usize,
     /// Signed statements that were compared, each seen once or more.
     pub statements: usize,
-    /// Blocks that a folder does not have, because a snapshot was taken over them.
+    /// Blocks that a folder skipped by catching up from a snapshot.
     pub jumped_over: usize,
     /// The height up to which all states were computed again from genesis.
     pub replayed: u64,
     /// The state's digest at the height of the shortest chain.
     pub digest: Hash,
-    /// What the model is worth.
+    /// The model's validation loss.
     pub loss: Option<Loss>,
 }
 
-/// What a model is worth.
+/// The validation loss of a model.
 #[derive(Debug, Clone, Copy)]
 pub struct Loss {
     /// Validation loss in nats per byte.

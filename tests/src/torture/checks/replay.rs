@@ -1,6 +1,6 @@
-//! The whole chain is applied again from genesis, by the simulator's checkers, which compute every
-//! state and see to it that a quorum decided it and nothing is counted twice. A folder may have jumped over blocks: another
-//! has them.
+//! Replays the whole chain from genesis with the simulator's checkers, which recompute every state and check
+//! that a quorum decided it and that nothing is counted twice. Blocks that one folder skipped are taken from
+//! another.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

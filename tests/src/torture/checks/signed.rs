@@ -1,5 +1,5 @@
-//! Whatever is signed anywhere: in certificates, in blocks, in the logs of the running height, in
-//! the records of what was announced. The simulator's checker sees that no key contradicts itself.
+//! Collects all signed statements from certificates, blocks, write-ahead logs and announcement records, and
+//! checks with the simulator's checker that no key contradicts itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The network falls into halves: neither decides anything, both say that they wait, and when it
-//! is whole again everything goes on.
+//! Fault: the network is partitioned into halves. Neither half decides anything, both report that they wait,
+//! and the session resumes when the partition heals.
 
 use crate::failure::Failure;
 use crate::plan::Fault;

@@ -1,5 +1,5 @@
-//! So many are killed that the others have no quorum: those say that they wait, nothing is
-//! decided, and everything goes on when the killed ones are back.
+//! Fault: enough peers are killed to lose the quorum. The others report that they wait and decide nothing,
+//! and the session resumes when the killed peers return.
 
 use crate::failure::Failure;
 use crate::plan::Fault;

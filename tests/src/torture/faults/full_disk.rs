@@ -1,5 +1,5 @@
-//! Disks are full for a while: their peers say so and say nothing else, the session goes on without
-//! one and waits without two, and when there is space again the same processes go on.
+//! Fault: disks are full for a while. Their peers report it and send nothing else. The session continues
+//! without one peer and waits without two, and the same processes resume when there is space.
 
 use crate::failure::Failure;
 use crate::plan::{Fault, too_many};

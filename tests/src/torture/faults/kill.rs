@@ -1,4 +1,4 @@
-//! One process is killed: the others go on, and it comes back.
+//! Fault: one process is killed. The others continue, and it catches up after a restart.
 
 use crate::failure::Failure;
 use crate::plan::Fault;

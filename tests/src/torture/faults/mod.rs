@@ -1,4 +1,5 @@
-//! One file per kind of fault: inject it, see what the others do, see the recovery.
+//! One file per kind of fault. Each injects the fault, checks the other peers' reaction and waits for
+//! recovery.
 
 mod cut;
 mod double_kill;
@@ -38,7 +39,7 @@ impl Stage<'_> {
         })
     }
 
-    /// Nobody decides anything for so long.
+    /// Checks that no block is decided for this long.
     fn nobody_decides(&mut self, span: Duration, why: &str) -> Result<(), Failure> {
         let before = self.processes.transcript.highest();
         self.processes.pass(span)?;
@@ -68,7 +69,7 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// Everybody goes on: two heights that none of them has yet.
+    /// Waits until all peers have applied two new blocks.
     fn all_go_on(&mut self, how: &str) -> Result<(), Failure> {
         let all = self.processes.everybody();
         let (begun, goal) = (Instant::now(), self.processes.transcript.highest() + 2);

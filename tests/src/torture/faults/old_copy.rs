@@ -1,6 +1,5 @@
-//! A folder is put back to an older copy of itself: its peer must find out that it signed something
-//! since, sign nothing more, and follow. Then the newest folder comes back in its place, since nothing
-//! else was said in its name.
+//! Fault: a folder is replaced by an older copy. Its peer must discover that it has signed more since, stop
+//! signing, and follow. The newest folder is then restored, which is safe because the copy signed nothing.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! One process stands still: the others go on, and it catches up.
+//! Fault: one process is suspended. The others continue, and it catches up.
 
 use std::time::Instant;
 

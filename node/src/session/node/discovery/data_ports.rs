@@ -1,4 +1,5 @@
-//! The UDP ports of the sessions' data planes: side by side, so that a person can forward them as a range.
+//! Allocates the UDP ports of the sessions' data planes consecutively, so that they can be forwarded as a
+//! range.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -8,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::blobs::{BindError, DataSocket};
 
-/// So many ports are tried before any other is taken.
+/// Number of consecutive ports tried before an arbitrary one is used.
 const SIDE_BY_SIDE: u16 = 8;
 
 /// Hands out the ports; cheap to clone.
@@ -46,12 +47,12 @@ impl DataPorts {
         ports.find_map(|port| DataSocket::bind(SocketAddr::new(self.first.ip(), port)).ok())
     }
 
-    /// A session ended.
+    /// Frees the port of a session that ended.
     pub fn release(&self, port: u16) {
         self.taken.send_if_modified(|taken| taken.remove(&port));
     }
 
-    /// The ports that are in use, now and later.
+    /// Watches the ports in use.
     pub fn taken(&self) -> watch::Receiver<BTreeSet<u16>> {
         self.taken.subscribe()
     }

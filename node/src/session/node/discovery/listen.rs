@@ -12,10 +12,10 @@ use crate::control::relay_of;
 /// Where a node listens.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Listen {
-    /// At this address (unspecified: on every interface), on a port that is drawn once and kept in the
-    /// folder: an invitation stays good when its node is started again.
+    /// At this address (all interfaces if unspecified), on a port that is chosen once and stored in the
+    /// folder, so that invitations survive a restart.
     Kept(IpAddr),
-    /// Where somebody says.
+    /// At explicitly given addresses.
     At {
         /// The control plane.
         control: Vec<Multiaddr>,
@@ -24,7 +24,7 @@ pub enum Listen {
     },
 }
 
-/// What a node does that is not told.
+/// The default: all interfaces, on the stored port.
 pub const EVERYWHERE: Listen = Listen::Kept(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
 
 /// The addresses to bind for both planes, with those of IPv6 added where the machine has it.
@@ -32,7 +32,7 @@ pub(super) fn to_bind(control: Vec<Multiaddr>, data: SocketAddr) -> (Vec<Multiad
     if has_ipv6() { everywhere_on_both_families(control, data) } else { (control, data) }
 }
 
-/// Whoever listens on every interface means IPv6 as well as IPv4.
+/// Makes the IPv4 wildcard address cover IPv6 as well.
 fn everywhere_on_both_families(
     mut control: Vec<Multiaddr>,
     mut data: SocketAddr,
@@ -51,13 +51,13 @@ fn everywhere_on_both_families(
     (control, data)
 }
 
-/// Whether this machine has any address of IPv6.
+/// Whether this machine supports IPv6.
 fn has_ipv6() -> bool {
     UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_ok()
 }
 
-/// What others can dial, without what only this machine can use, unless that is all there is. Whoever
-/// takes the first few has some of each kind: a machine may have many addresses of one.
+/// Orders addresses for advertising, omitting loopback unless there is nothing else. The kinds are
+/// interleaved, so that the first few addresses include each kind.
 pub(crate) fn for_others(mut addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
     if addresses.iter().any(|address| Reach::of(address) < Reach::Machine) {
         addresses.retain(|address| Reach::of(address) < Reach::Machine);
@@ -78,7 +78,8 @@ pub(crate) fn for_others(mut addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
     one_way_through_each_relay_first(placed.into_iter().map(|(_, address)| address).collect())
 }
 
-/// Relayed addresses are long, and there is no room for two of each relay.
+/// Puts one address of each relay first. Relayed addresses are long, and an invitation has no room for two
+/// per relay.
 fn one_way_through_each_relay_first(addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
     let mut seen: BTreeMap<PeerId, usize> = BTreeMap::new();
     let mut placed: Vec<(usize, Multiaddr)> = addresses
