@@ -17,6 +17,7 @@
 //! | `succession` | `new --from` a session whose founder is gone: training goes on, the fork is named |
 //! | `models` | `export`, `import`, `new --from` |
 //! | `fine_tuning` | four processes fine-tune an imported model with one byte per sample |
+//! | `outputs` | no command overwrites its input or leaves a partial output |
 //! | `plan` | `plan` compares methods; `new` founds nothing that does not fit |
 //! | `private_data` | two silos train on texts that stay where they are |
 //! | `real_and_simulated` | the simulator makes the bits of four processes again, from their chain alone |
@@ -46,6 +47,7 @@ mod founding;
 mod houses;
 mod joining;
 mod models;
+mod outputs;
 mod plan;
 mod private_data;
 mod real_and_simulated;

@@ -5,6 +5,7 @@ pub mod child;
 pub mod commands;
 pub mod demo;
 pub mod error;
+mod files;
 mod foreground;
 pub(crate) mod hints;
 pub mod kept;

@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
+use driftless_output::Inputs;
 use serde_json::json;
 
 use super::CommandError;
 use crate::record::record;
+use crate::report::write_file;
 use crate::session_folder::SessionFolder;
 
 /// What to write down.
@@ -32,8 +34,8 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         say!("{}", recorded.text.trim_end());
         return Ok(());
     };
-    let failed = |error: std::io::Error| CommandError::Failed(format!("{}: {error}", out.display()));
-    std::fs::write(out, &recorded.text).map_err(failed)?;
+    let key = folder.path.join("../../identity");
+    write_file(out, &recorded.text, &Inputs::new([&folder.path, &key])).map_err(CommandError::Failed)?;
     let (heights, peers, tokens) = (recorded.heights, recorded.peers, recorded.tokens);
     let seconds = recorded.span.0 as f64 / 1e6;
     if arguments.json {

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::CommandError;
 use super::living::{live, summary};
 use crate::faults;
-use crate::report::Run;
+use crate::report::{Run, check_folder};
 use crate::scenario::{Plan, Scenario, ScenarioError};
 use crate::setup::Setup;
 use crate::world::World;
@@ -124,10 +124,12 @@ fn read(arguments: &Arguments, path: &Path) -> Result<Prepared, CommandError> {
     let scenario = Scenario::parse(&text).map_err(wrong)?;
     let stem = path.file_stem().map_or_else(|| "scenario".into(), |stem| stem.to_string_lossy());
     let folder = || PathBuf::from(format!("{stem}-{}", scenario.seed));
+    let out = arguments.out.clone().unwrap_or_else(folder);
+    check_folder(&out, path, &text).map_err(CommandError::Failed)?;
     Ok(Prepared {
         plan: scenario.plan().map_err(wrong)?,
         limit: scenario.limit,
-        out: Some(arguments.out.clone().unwrap_or_else(folder)),
+        out: Some(out),
         name: scenario.name,
         about: scenario.about,
         text,

@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+use driftless_output::Inputs;
 use serde_json::Value;
 
 use super::living::{live, summary};
 use super::{CommandError, threads};
-use crate::report::Run;
+use crate::report::{Run, check_folder, write_file};
 use crate::report::page::{STYLE, escaped};
 use crate::scenario::{Scenario, ScenarioError};
 
@@ -72,6 +73,9 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         let kind = if is_in_file { CommandError::Failed } else { CommandError::Usage };
         kind(format!("{shown}, {error}"))
     })?;
+    for point in &points {
+        check_folder(&point.folder, path, &point.text).map_err(CommandError::Failed)?;
+    }
     let summaries = run_all(arguments, &points)?;
     write(&out, arguments, &points, &summaries)?;
     let failed = summaries.iter().filter(|summary| !summary["error"].is_null()).count();
@@ -155,8 +159,6 @@ impl Point {
         let mut world = plan.world().map_err(|error| error.to_string())?;
         let over = live(&mut world, &plan, scenario.limit, &mut |_, _| {});
         let summary = summary(scenario.seed, &world, over.as_ref().err());
-        // Whatever is left of another scenario does not count as this one's.
-        let _ = std::fs::remove_file(self.folder.join("summary.json"));
         let run = Run {
             name: &scenario.name,
             about: &scenario.about,
@@ -215,9 +217,7 @@ fn write(
         .chain(rows.iter().map(|row| row.iter().map(|text| quoted(text)).collect::<Vec<_>>().join(",")))
         .fold(String::new(), |text, line| text + &line + "\n");
     for (name, text) in [("sweep.csv", csv), ("index.html", page(&arguments.scenario, &header, &rows))] {
-        let path = out.join(name);
-        std::fs::write(&path, text)
-            .map_err(|error| CommandError::Failed(format!("{}: {error}", path.display())))?;
+        write_file(&out.join(name), &text, &Inputs::new([&arguments.scenario])).map_err(CommandError::Failed)?;
     }
     eprintln!("{} shows all", out.join("index.html").display());
     Ok(())

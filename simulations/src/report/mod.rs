@@ -17,8 +17,10 @@ mod series;
 use std::fmt::Write;
 use std::path::Path;
 
+use driftless_output::{Inputs, OutputFile};
 use serde_json::Value;
 
+use crate::scenario::Scenario;
 use crate::world::World;
 
 pub use charts::Chart;
@@ -48,10 +50,9 @@ impl Run<'_> {
     pub fn write(&self, folder: &Path, plots: bool) -> Result<(), String> {
         let failed = |path: &Path, error: std::io::Error| format!("{}: {error}", path.display());
         std::fs::create_dir_all(folder).map_err(|error| failed(folder, error))?;
-        let write = |name: &str, text: &str| {
-            let path = folder.join(name);
-            std::fs::write(&path, text).map_err(|error| failed(&path, error))
-        };
+        let write = |name: &str, text: &str| write_file(&folder.join(name), text, &Inputs::default());
+        // The summary of an earlier run must not mark this one as complete.
+        let _ = std::fs::remove_file(folder.join("summary.json"));
         let charts = series::charts(self.world);
         if !self.scenario.is_empty() {
             write("scenario.toml", self.scenario)?;
@@ -96,6 +97,28 @@ impl Run<'_> {
         }
         text
     }
+}
+
+/// Checks, before anything runs, that writing a run of the scenario `text` to `folder` cannot destroy the file `source`.
+pub(crate) fn check_folder(folder: &Path, source: &Path, text: &str) -> Result<(), String> {
+    let is_unchanged = Scenario::text(source).is_ok_and(|original| original == text);
+    let is_replaced = |name: &str| match name {
+        "scenario.toml" => !is_unchanged,
+        "summary.json" | "events.jsonl" | "heights.csv" | "peers.csv" | "report.html" => true,
+        _ => name.ends_with(".svg"),
+    };
+    let inputs = Inputs::new([source]);
+    let existing = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    existing
+        .filter(|entry| entry.file_name().to_str().is_some_and(is_replaced))
+        .map(|entry| entry.path())
+        .try_for_each(|path| inputs.check(&path).map_err(|error| format!("{}: {error}", path.display())))
+}
+
+/// Replaces the file at `path`, unless it is one of `inputs`.
+pub(crate) fn write_file(path: &Path, text: &str, inputs: &Inputs) -> Result<(), String> {
+    let written = OutputFile::new(path, inputs).and_then(|file| file.write(text.as_bytes()));
+    written.map_err(|error| format!("{}: {error}", path.display()))
 }
 
 fn heights(world: &World) -> String {

@@ -73,6 +73,27 @@ fn wrong_use_is_exit_code_2_with_what_to_do() {
 }
 
 #[test]
+fn no_command_overwrites_its_input() {
+    let folder = tempfile::tempdir().unwrap();
+    let text = std::fs::read_to_string(scenario("partition.toml")).unwrap();
+    let input = "s/0000/scenario.toml";
+    std::fs::create_dir_all(folder.path().join("s/0000")).unwrap();
+    std::fs::write(folder.path().join(input), &text).unwrap();
+    let cases: [&[&str]; 5] = [
+        &["run", input, "--tokens", "100", "--out", "s/0000"],
+        &["sweep", input, "--vary", "tokens=100", "--out", "./s"],
+        &["table", "methods", "--data", input, "--figure", input],
+        &["table", "methods", "--data", input, "--results", input],
+        &["table", "methods", "--results", "new", "--figure", "./new"],
+    ];
+    for arguments in cases {
+        let (code, _, err) = said(&sim(folder.path(), arguments));
+        assert!(code == Some(1) && err.contains("is an input"), "{arguments:?}: {code:?} {err}");
+        assert_eq!(std::fs::read_to_string(folder.path().join(input)).unwrap(), text);
+    }
+}
+
+#[test]
 fn a_sweep_goes_on_with_the_runs_that_are_missing() {
     let folder = tempfile::tempdir().unwrap();
     let partition = scenario("partition.toml");

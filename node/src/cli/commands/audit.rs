@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::StateArgument;
 use crate::cli::error::CommandError;
+use crate::cli::files;
 use crate::cli::output::{Output, bytes, columns};
 use crate::engine::privacy::Privacy;
 use crate::engine::quality_page;
@@ -104,8 +105,7 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
         "epsilon": epsilon});
     output.result(&object, || sum.clone());
     if let Some(path) = &options.page {
-        let failed = |source| CommandError::File { path: path.clone(), source };
-        std::fs::write(path, page(name, &[&title, &sum], &updates)).map_err(failed)?;
+        files::write(path, page(name, &[&title, &sum], &updates), &files::session_inputs(&folder))?;
         output.note(&format!("wrote {}", path.display()));
     }
     Ok(())

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::StateArgument;
 use crate::cli::error::CommandError;
+use crate::cli::files;
 use crate::cli::output::Output;
 use crate::cli::settings::{cores, threads};
 use crate::engine::data_for;
@@ -151,8 +152,7 @@ fn judge(offline: &Offline, options: &EvalArguments, output: Output) -> Result<(
         let about = format!("Evaluated on {count} rows at height {height}, state {}", digest.short());
         let (schema, name) = (predictor.schema(), offline.charter.manifest.name.as_str());
         let judged = Judged { name, about, schema, told: &told, labels: &rows.labels, quality: &quality };
-        std::fs::write(path, page(&judged))
-            .map_err(|source| CommandError::File { path: path.clone(), source })?;
+        files::write(path, page(&judged), &files::session_inputs(&offline.folder).and(&options.data))?;
     }
     let object = json!({ "event": "evaluated", "height": height, "digest": digest, "rows": count, "quality": quality });
     output.result(&object, || {

@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use driftless_compute::Family;
 use driftless_compute::huggingface::{self, Companions, ExportOptions};
+use driftless_output::{Inputs, OutputFolder};
 use serde_json::json;
 
 use crate::cli::error::CommandError;
+use crate::cli::files;
 use crate::cli::hints::{dir_flag, quoted};
 use crate::cli::output::{Output, bytes};
 use crate::store::Folder;
@@ -61,7 +63,9 @@ pub(crate) fn run(options: &ImportArguments, dir: &Path, output: Output) -> Resu
     let companions = Companions::of_folder(&options.folder)?;
     let how =
         ExportOptions { tokenizer: imported.tokenizer.as_deref(), companions, ..ExportOptions::default() };
-    huggingface::export_with(&kept, &imported.shape, &imported.parameters, &how)?;
+    let folder = OutputFolder::new(&kept).map_err(files::failed(&kept))?;
+    huggingface::export_with(folder.staging(), &imported.shape, &imported.parameters, &how)?;
+    folder.commit(&Inputs::new([&options.folder]), |_| false).map_err(files::failed(&kept))?;
     let shape = imported.shape;
     let language = shape.language();
     let language = language.ok_or_else(|| {

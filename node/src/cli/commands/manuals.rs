@@ -4,10 +4,12 @@ use std::path::PathBuf;
 
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
+use driftless_output::{Inputs, OutputFolder};
 use serde_json::json;
 
 use crate::cli::Arguments;
 use crate::cli::error::CommandError;
+use crate::cli::files;
 use crate::cli::output::Output;
 
 /// Print a shell completion script.
@@ -38,9 +40,11 @@ pub(crate) fn completions(options: &CompletionsArguments, output: Output) -> Res
 }
 
 pub(crate) fn man(ManArguments { out }: &ManArguments, output: Output) -> Result<(), CommandError> {
-    let written =
-        std::fs::create_dir_all(out).and_then(|()| clap_mangen::generate_to(Arguments::command(), out));
-    written.map_err(|source| CommandError::File { path: out.clone(), source })?;
+    let written = OutputFolder::new(out).and_then(|folder| {
+        clap_mangen::generate_to(Arguments::command(), folder.staging())?;
+        folder.commit(&Inputs::default(), |_| false)
+    });
+    written.map_err(files::failed(out))?;
     let folder = out.display().to_string();
     output
         .result(&json!({ "event": "man", "folder": folder }), || format!("wrote the man pages to {folder}"));

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::StateArgument;
 use crate::cli::error::CommandError;
+use crate::cli::files;
 use crate::cli::output::{Output, columns};
 use crate::engine::quality_page;
 use crate::store::held_out::{self, Figures};
@@ -104,8 +105,7 @@ pub(crate) fn run(options: &MembersArguments, dir: &Path, output: Output) -> Res
             sum.unwrap_or_default()
         );
         let page = quality_page::table(name, "members", &[&about], &head, &cells, "");
-        let failed = |source| CommandError::File { path: path.clone(), source };
-        std::fs::write(path, page).map_err(failed)?;
+        files::write(path, page, &files::session_inputs(&folder))?;
         output.note(&format!("wrote {}", path.display()));
     }
     Ok(())

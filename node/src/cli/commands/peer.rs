@@ -3,11 +3,12 @@
 //! It writes where it listens to `DIR/addresses` and says so; then its standard input names the
 //! others, and the session begins. The end of standard input is the order to stop.
 
-use std::io::{BufRead, Write};
+use std::io::BufRead;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use driftless_output::Inputs;
 use driftless_protocol::agreed::invitation::Invitation;
 use driftless_protocol::agreed::manifest::{Manifest, SignedManifest};
 use libp2p::Multiaddr;
@@ -15,6 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::cli::demo::{Addresses, Order};
 use crate::cli::error::CommandError;
+use crate::cli::files;
 use crate::cli::foreground::Foreground;
 use crate::cli::output::Output;
 use crate::cli::settings::{self, session_options, threads};
@@ -150,14 +152,7 @@ async fn found(
 fn write_addresses(node: &Node) -> Result<(), CommandError> {
     let addresses = node.listen_addresses().iter().map(ToString::to_string).collect();
     let path = node.folder().path().join("addresses");
-    let failed = |source| CommandError::File { path: path.clone(), source };
     let text = serde_json::to_string(&Addresses { key: node.key(), addresses });
     let text = text.map_err(|error| CommandError::Failed(error.to_string()))?;
-    let temporary = path.with_extension("tmp");
-    let write = || {
-        let mut file = std::fs::File::create(&temporary)?;
-        file.write_all(text.as_bytes())?;
-        std::fs::rename(&temporary, &path)
-    };
-    write().map_err(failed)
+    files::write(&path, text, &Inputs::default())
 }

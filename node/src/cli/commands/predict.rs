@@ -1,15 +1,17 @@
 //! `driftless predict`: a file's rows with what the model makes of them.
 
-use std::io::{ErrorKind, Write};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use driftless_output::{Inputs, OutputFile, Stream};
 use driftless_protocol::agreed::manifest::Target;
 use driftless_tables::{Cell, Encoder, Sheet};
 use serde_json::{Map, Value, json};
 
 use super::eval::{ROWS, load, predictor};
 use crate::cli::error::CommandError;
+use crate::cli::files;
 use crate::cli::output::Output;
 use crate::cli::settings::threads;
 use crate::engine::predictor::Predictor;
@@ -52,7 +54,8 @@ fn predict(options: &PredictArguments, dir: &Path, output: Output) -> Result<(),
     if let Target::Classes(classes) = &schema.label.holds {
         names.extend(classes.iter().map(|class| format!("probability of {class}")));
     }
-    let writer = Writer::new(&options.out, output, names)?;
+    let inputs = files::session_inputs(&offline.folder).and([&options.file]);
+    let writer = Writer::new(options.out.as_deref(), &inputs, output, names)?;
     let mut group = Group { predictor, writer, rows: Vec::new(), features: Vec::new() };
     sheet.rows(&mut |line, cells| {
         let before = group.features.len();
@@ -97,33 +100,31 @@ impl Group {
     }
 }
 
-/// Rows as CSV, or as an object each.
+/// Writes rows as CSV, or as one JSON object each.
 struct Writer {
     names: Vec<String>,
-    csv: Option<csv::Writer<Box<dyn Write>>>,
+    csv: Option<csv::Writer<Sink>>,
     output: Output,
-    path: std::path::PathBuf,
+    path: PathBuf,
 }
 
 impl Writer {
     fn new(
-        out: &Option<std::path::PathBuf>,
+        out: Option<&Path>,
+        inputs: &Inputs,
         output: Output,
         names: Vec<String>,
     ) -> Result<Writer, CommandError> {
-        let path = out.clone().unwrap_or_else(|| "standard output".into());
-        let to: Option<Box<dyn Write>> = match out {
-            Some(path) => {
-                let file = std::fs::File::create(path);
-                Some(Box::new(file.map_err(|source| CommandError::File { path: path.clone(), source })?))
-            }
-            None if output.is_json() => None,
-            None => Some(Box::new(std::io::stdout())),
+        let path = out.unwrap_or(Path::new("standard output")).to_owned();
+        let sink = match out {
+            Some(out) => OutputFile::new(out, inputs).and_then(OutputFile::stream).map(Sink::File).map(Some),
+            // With `>> FILE` the rows would be appended to the file that is being read.
+            None => inputs.check(Path::new("/dev/stdout")).map(|()| (!output.is_json()).then_some(Sink::Stdout)),
         };
-        let mut writer = Writer { names, csv: to.map(csv::Writer::from_writer), output, path };
-        let names = writer.names.clone();
+        let csv = sink.map_err(files::failed(&path))?.map(csv::Writer::from_writer);
+        let mut writer = Writer { names, csv, output, path };
         if writer.csv.is_some() {
-            writer.row(names)?;
+            writer.row(writer.names.clone())?;
         }
         Ok(writer)
     }
@@ -144,7 +145,34 @@ impl Writer {
     }
 
     fn finish(self) -> Result<(), CommandError> {
-        let Some(mut csv) = self.csv else { return Ok(()) };
-        csv.flush().map_err(|source| CommandError::File { path: self.path, source })
+        let Some(csv) = self.csv else { return Ok(()) };
+        let finished = match csv.into_inner() {
+            Ok(Sink::File(file)) => file.commit(),
+            Ok(Sink::Stdout) => Ok(()),
+            Err(error) => Err(error.into_error()),
+        };
+        finished.map_err(files::failed(&self.path))
+    }
+}
+
+/// Where the CSV goes.
+enum Sink {
+    File(Stream),
+    Stdout,
+}
+
+impl Write for Sink {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            Sink::File(file) => file.write(bytes),
+            Sink::Stdout => io::stdout().write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self {
+            Sink::File(file) => file.flush(),
+            Sink::Stdout => io::stdout().flush(),
+        }
     }
 }

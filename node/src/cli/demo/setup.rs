@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use driftless_compute::Example;
+use driftless_output::Inputs;
 use driftless_protocol::agreed::committee::{Committee, MAX_SEATS, QuorumRule};
 use driftless_protocol::agreed::invitation::{Invitation, Ticket};
 use driftless_protocol::agreed::manifest::{Admission, Data, DeadlineBounds, Pacing, Preset};
@@ -15,6 +16,7 @@ use super::children::ChildSpec;
 use super::silos;
 use super::totals::Facts;
 use crate::cli::error::CommandError;
+use crate::cli::files;
 use crate::cli::hints::quoted;
 use crate::engine::device::Device;
 use crate::engine::shape_of;
@@ -103,11 +105,12 @@ pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
     };
     let session = founding.manifest.id();
     let manifest = dir.join("manifest");
-    write(&manifest, &founding.manifest.to_bytes())?;
+    let inputs = Inputs::new(&plan.data);
+    files::write(&manifest, founding.manifest.to_bytes(), &inputs)?;
     let ticket = Some(Ticket::issue(founder, session, 0));
     let invitation = Invitation { session, height: 0, block: session, seats, addresses: Vec::new(), ticket };
     let invitation_path = dir.join("invitation");
-    write(&invitation_path, invitation.to_text()?.as_bytes())?;
+    files::write(&invitation_path, invitation.to_text()?, &inputs)?;
     let path = PathBuf::from("this program");
     let program = std::env::current_exe().map_err(|source| CommandError::File { path, source })?;
     let steps: Vec<Duration> = match plan.silos {
@@ -168,7 +171,5 @@ fn data(plan: &Plan, dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
 
 /// Writes a file as a whole.
 pub fn write(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
-    let temporary = path.with_extension("tmp");
-    let done = std::fs::write(&temporary, bytes).and_then(|()| std::fs::rename(&temporary, path));
-    done.map_err(|source| CommandError::File { path: path.to_owned(), source })
+    files::write(path, bytes, &Inputs::default())
 }

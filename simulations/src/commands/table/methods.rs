@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use driftless_output::{Inputs, OutputFile};
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::quantity;
 use serde_json::json;
@@ -57,14 +58,18 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let cells: Vec<Cell> =
         rows.iter().flat_map(|row| row.rates.iter().take(rates).map(|rate| (*row, *rate))).collect();
     let progress = Progress::new(arguments.tokens * (cells.len() * arguments.choice.seeds.len()) as u64);
-    let open = |path| Results::open(path).map_err(|error| failed(path, &error));
+    let data = Inputs::new(&arguments.data);
+    let open = |path| data.check(path).and_then(|()| Results::open(path)).map_err(|error| failed(path, &error));
     let known = arguments.results.as_deref().map(open).transpose()?;
+    let inputs = data.and(&arguments.results);
+    let figure = |path| OutputFile::new(path, &inputs).map_err(|error| failed(path, &error));
+    let figure = arguments.figure.as_deref().map(figure).transpose()?;
     let results = cells::run_all(&cells, &arguments.choice, &progress, |(row, rate), seed| {
         run_cell(arguments, (row, rate), seed, known.as_ref(), &progress)
             .inspect(|outcome| tell_cell(arguments, row, rate, seed, *outcome))
             .map_err(|error| format!("{}: {error}", row.name))
     })?;
-    print(arguments, &rows, &results)
+    print(arguments, &rows, &results, figure)
 }
 
 fn failed(path: &Path, error: &dyn std::error::Error) -> CommandError {
@@ -181,7 +186,7 @@ impl Check {
 }
 
 /// Rows with a reference, and how many of them are as good as they have to be.
-fn print(arguments: &Arguments, rows: &[&Row], results: &[(Cell, Vec<Outcome>)]) -> Result<(), CommandError> {
+fn print(arguments: &Arguments, rows: &[&Row], results: &[(Cell, Vec<Outcome>)], figure: Option<OutputFile>) -> Result<(), CommandError> {
     let title = format!("{}, {PEERS} peers, {} tokens in all", arguments.model, arguments.tokens);
     // References and checks are of one task.
     let is_usual = arguments.model == "gpt:tiny" && arguments.data.is_none();
@@ -216,9 +221,9 @@ fn print(arguments: &Arguments, rows: &[&Row], results: &[(Cell, Vec<Outcome>)])
     }
     CHECKS.iter().filter(|_| is_usual).for_each(|check| check.print(arguments.choice.json, &means));
     say!("{}", json!({"table": "methods", "cells": referenced, "reached": reached}));
-    let Some(path) = &arguments.figure else { return Ok(()) };
+    let Some((path, figure)) = arguments.figure.as_ref().zip(figure) else { return Ok(()) };
     let svg = frontier::svg(&title, &points).map_err(|error| failed(path, &*error))?;
-    std::fs::write(path, svg).map_err(|error| failed(path, &error))
+    figure.write(svg.as_bytes()).map_err(|error| failed(path, &error))
 }
 
 fn print_row(as_json: bool, row: &Row, best: &Best) {

@@ -9,11 +9,13 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use driftless_compute::Tokenizer;
 use driftless_compute::huggingface::{self, Companions, ExportOptions, Precision};
+use driftless_output::OutputFolder;
 use serde_json::json;
 
 use super::StateArgument;
 use super::eval::{load, no_text};
 use crate::cli::error::CommandError;
+use crate::cli::files;
 use crate::cli::output::Output;
 use crate::engine::shape_of;
 use crate::founding::terms::TermsError;
@@ -77,24 +79,36 @@ pub(crate) fn run(options: &ExportArguments, dir: &Path, output: Output) -> Resu
     };
     let tokenizer = tokenizer.as_deref();
     let how = ExportOptions { tokenizer, companions, precision, ..ExportOptions::default() };
+    let folder = OutputFolder::new(&options.out).map_err(files::failed(&options.out))?;
     let written = match &options.adapters {
         Some(base) => {
-            huggingface::export_adapters(&options.out, &shape, &offline.parameters()?, base, &how)?;
+            huggingface::export_adapters(folder.staging(), &shape, &offline.parameters()?, base, &how)?;
             "adapter_config.json and adapter_model.safetensors, which PEFT can load"
         }
         None => {
             let (shape, parameters) = offline.model(&offline.state)?;
-            huggingface::export_with(&options.out, &shape, &parameters, &how)?;
+            huggingface::export_with(folder.staging(), &shape, &parameters, &how)?;
             "config.json and model.safetensors, which transformers' AutoModelForCausalLM can load"
         }
     };
-    model_card::write(&options.out, &offline)?;
+    model_card::write(&options.out, folder.staging(), &offline)?;
+    let is_stale = |name: &str| is_superseded(name, options.adapters.is_some());
+    folder.commit(&files::session_inputs(&offline.folder), is_stale).map_err(files::failed(&options.out))?;
     let (height, digest) = (offline.state.control.height, offline.state.digest());
     let object = json!({ "event": "exported", "out": options.out, "height": height, "digest": digest });
     output.result(&object, || {
         format!("wrote {} (height {height}, state {}): {written}", options.out.display(), digest.short())
     });
     Ok(())
+}
+
+/// Whether a file of an earlier export would be mistaken for a part of this one. A model and its adapters can share a folder.
+fn is_superseded(name: &str, exports_adapters: bool) -> bool {
+    let is_of_other_kind = match exports_adapters {
+        true => name == "config.json" || name.starts_with("model"),
+        false => name.starts_with("adapter_"),
+    };
+    huggingface::is_exported(name) && !is_of_other_kind
 }
 
 /// An earlier export is replaced; what makes a folder one of a hub's stays what it is, and so do other files, by refusing them.

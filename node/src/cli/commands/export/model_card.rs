@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::cli::error::CommandError;
+use crate::cli::files;
 use crate::store::offline::Offline;
 
 /// The file's name, by which hubs show it.
@@ -29,12 +30,12 @@ pub(super) fn opening(offline: &Offline, data: &str) -> String {
 }
 
 /// Writes the card of a language model, unless somebody wrote another one.
-pub(super) fn write(out: &Path, offline: &Offline) -> Result<(), CommandError> {
+pub(super) fn write(out: &Path, staging: &Path, offline: &Offline) -> Result<(), CommandError> {
     let path = out.join(CARD);
     if path.exists() && !std::fs::read_to_string(&path).is_ok_and(|text| text.contains(MARK)) {
         return Ok(());
     }
-    std::fs::write(&path, card(offline)?).map_err(|source| CommandError::File { path, source })
+    std::fs::write(staging.join(CARD), card(offline)?).map_err(files::failed(&path))
 }
 
 fn card(offline: &Offline) -> Result<String, CommandError> {

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use driftless_output::OutputFolder;
 use driftless_tables::onnx;
 use safetensors::tensor::{Dtype, TensorView};
 use serde_json::json;
@@ -9,6 +10,7 @@ use serde_json::json;
 use super::model_card::{self, CARD};
 use crate::cli::commands::eval::{held_out, predictor};
 use crate::cli::error::CommandError;
+use crate::cli::files;
 use crate::cli::output::Output;
 use crate::engine::quality::Quality;
 use crate::engine::shape_of;
@@ -36,10 +38,9 @@ pub(super) fn run(offline: &Offline, out: &Path, output: Output) -> Result<(), C
         .ok()
         .and_then(|files| tables::open(&files, &schema, offline.charter.manifest.seed).ok());
     let quality = rows.and_then(|rows| held_out(&rows, &mut predictor));
-    std::fs::create_dir_all(out).map_err(|source| CommandError::File { path: out.to_owned(), source })?;
+    let folder = OutputFolder::new(out).map_err(files::failed(out))?;
     let put = |name: &str, bytes: &[u8]| {
-        let path = out.join(name);
-        std::fs::write(&path, bytes).map_err(|source| CommandError::File { path, source })
+        std::fs::write(folder.staging().join(name), bytes).map_err(files::failed(&out.join(name)))
     };
     let about =
         [("session", session.to_string()), ("height", height.to_string()), ("digest", digest.to_string())];
@@ -51,6 +52,7 @@ pub(super) fn run(offline: &Offline, out: &Path, output: Output) -> Result<(), C
     });
     put(TERMS, format!("{terms:#}\n").as_bytes())?;
     put(CARD, card(offline, quality.as_ref()).as_bytes())?;
+    folder.commit(&files::session_inputs(&offline.folder), |_| false).map_err(files::failed(out))?;
     let object = json!({ "event": "exported", "out": out, "height": height, "digest": digest });
     output.result(&object, || {
         format!(

@@ -1,0 +1,27 @@
+//! Output files of commands. None may replace what the command reads, or what its session needs.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use driftless_output::{Inputs, OutputFile};
+
+use super::error::CommandError;
+use crate::store::SessionFolder;
+
+/// A session's folder, the private training data that it names, and the key and settings of its data folder.
+pub(crate) fn session_inputs(session: &SessionFolder) -> Inputs {
+    let data_folder = session.path().ancestors().nth(2);
+    let shared = ["identity", "config.toml", "sessions"].map(|name| Some(data_folder?.join(name)));
+    let private = std::fs::read_to_string(session.path().join("private-data")).unwrap_or_default();
+    Inputs::new([session.path()]).and(shared.into_iter().flatten()).and(private.lines())
+}
+
+/// Replaces the file at `path`, unless it is one of `inputs`.
+pub(crate) fn write(path: &Path, bytes: impl AsRef<[u8]>, inputs: &Inputs) -> Result<(), CommandError> {
+    OutputFile::new(path, inputs).and_then(|file| file.write(bytes.as_ref())).map_err(failed(path))
+}
+
+/// Adds the file's name to an I/O error.
+pub(crate) fn failed(path: &Path) -> impl Fn(io::Error) -> CommandError {
+    move |source| CommandError::File { path: PathBuf::from(path), source }
+}

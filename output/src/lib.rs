@@ -1,0 +1,26 @@
+//! How the Driftless programs write their output. This crate is internal to them and has no stable API.
+//!
+//! Every file that a command writes for its user goes through [`OutputFile`] or [`OutputFolder`]. Both refuse to replace one of
+//! the command's [`Inputs`], and both leave the previous content in place if the command fails.
+//!
+//! ```
+//! use driftless_output::{Inputs, OutputFile};
+//!
+//! let folder = tempfile::tempdir()?;
+//! let table = folder.path().join("patients.csv");
+//! std::fs::write(&table, "age\n61\n")?;
+//! let inputs = Inputs::new([&table]);
+//! assert!(OutputFile::new(&table, &inputs).is_err());
+//! OutputFile::new(&folder.path().join("report.txt"), &inputs)?.write(b"1 row\n")?;
+//! # Ok::<(), std::io::Error>(())
+//! ```
+
+mod file;
+mod folder;
+mod inputs;
+#[cfg(test)]
+mod tests;
+
+pub use file::{OutputFile, Stream};
+pub use folder::OutputFolder;
+pub use inputs::Inputs;

@@ -1,0 +1,66 @@
+//! Output files never replace an input, and are never left half written.
+
+use std::fs;
+use std::path::PathBuf;
+
+use driftless_tests::peers::program::{Outcome, Running, run, text};
+use tempfile::TempDir;
+
+use crate::houses::patients;
+
+/// A data folder with a finished session, trained on `train.csv` beside it.
+struct Site(TempDir);
+
+impl Site {
+    fn trained_on(table: &str) -> Site {
+        let site = Site(tempfile::tempdir().unwrap());
+        let (dir, file) = (site.path("data"), site.path("train.csv"));
+        fs::write(&file, table).unwrap();
+        let new = ["new", "ward", "--private", "--data", text(&file), "--dir", text(&dir), "--model", "linear"];
+        let options = ["--stop-at", "2000", "--listen", "127.0.0.1:0", "--threads", "1"];
+        assert_eq!(Running::start(new.iter().chain(&options)).wait(), Some(0));
+        site
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// Runs a command, in which `@NAME` stands for a file of this site.
+    fn run(&self, command: &str) -> Outcome {
+        let word = |word: &str| word.strip_prefix('@').map_or(word.into(), |name| self.path(name));
+        run(command.split(' ').chain(["--dir", "@data"]).map(word))
+    }
+}
+
+#[test]
+fn inputs_and_earlier_outputs_survive() {
+    let rows = patients(["age", "dose", "risk"], 0..600, 40);
+    let site = Site::trained_on(&rows);
+    fs::write(site.path("new.csv"), &rows).unwrap();
+    fs::hard_link(site.path("new.csv"), site.path("hard.csv")).unwrap();
+    std::os::unix::fs::symlink("new.csv", site.path("soft.csv")).unwrap();
+    let content = || ["new.csv", "train.csv", "data/identity"].map(|name| fs::read(site.path(name)).unwrap());
+    let before = content();
+    for command in [
+        "predict ward @new.csv --out @new.csv",
+        "predict ward @new.csv --out @hard.csv",
+        "predict ward @soft.csv --out @data/../new.csv",
+        "predict ward @new.csv --out @train.csv",
+        "eval ward --data @new.csv --page @soft.csv",
+        "members ward --page @data/identity",
+        "audit ward --page @train.csv",
+    ] {
+        let outcome = site.run(command);
+        assert!(outcome.code == Some(1) && outcome.stderr.contains("is an input"), "{outcome:?}");
+        assert_eq!(content(), before, "{command}");
+    }
+
+    // The bad row comes after several batches of predictions.
+    fs::write(site.path("bad.csv"), format!("{rows}old;1;low\r\n")).unwrap();
+    fs::write(site.path("out.csv"), "earlier").unwrap();
+    site.run("predict ward @bad.csv --out @out.csv").refused(1, &["bad.csv"]);
+    assert_eq!(fs::read_to_string(site.path("out.csv")).unwrap(), "earlier");
+    site.run("predict ward @new.csv --out @out.csv").done();
+    assert_eq!(fs::read_to_string(site.path("out.csv")).unwrap().lines().count(), 601);
+}
