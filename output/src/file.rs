@@ -79,8 +79,10 @@ impl OutputFile {
         fill: &mut dyn FnMut(&mut File) -> io::Result<()>,
     ) -> io::Result<()> {
         let mode = previous.clone().unwrap_or_else(|| Permissions::from_mode(0o666));
-        let mut temporary =
-            tempfile::Builder::new().prefix(".driftless-").permissions(mode).tempfile_in(parent(&self.path))?;
+        let mut temporary = tempfile::Builder::new()
+            .prefix(".driftless-")
+            .permissions(mode)
+            .tempfile_in(parent(&self.path))?;
         if let Some(previous) = previous {
             // This only restores bits that the umask cleared, and some file systems have no modes.
             let _ = temporary.as_file().set_permissions(previous);
@@ -123,7 +125,10 @@ impl Write for Stream {
 }
 
 fn forbids_rename(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem | ErrorKind::ResourceBusy)
+    matches!(
+        error.kind(),
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem | ErrorKind::ResourceBusy
+    )
 }
 
 /// Where a chain of symbolic links ends, whether or not a file is there. `None` for a loop or an open descriptor.

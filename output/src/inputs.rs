@@ -38,7 +38,8 @@ impl Inputs {
         let covers = |input: &&PathBuf| inode(input).is_some_and(|inode| covering.contains(&inode));
         let Some(input) = self.paths.iter().find(covers) else { return Ok(()) };
         let (what, input) = (if input.is_dir() { "a file in " } else { "" }, input.display());
-        let text = format!("this would overwrite {what}{input}, which is an input; choose another output path");
+        let text =
+            format!("this would overwrite {what}{input}, which is an input; choose another output path");
         Err(io::Error::new(io::ErrorKind::InvalidInput, text))
     }
 }

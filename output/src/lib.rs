@@ -14,13 +14,17 @@
 //! OutputFile::new(&folder.path().join("report.txt"), &inputs)?.write(b"1 row\n")?;
 //! # Ok::<(), std::io::Error>(())
 //! ```
+//!
+//! Text that others chose goes through [`printable`] on its way to a terminal, and through [`without_formula`] into a CSV file.
 
 mod file;
 mod folder;
 mod inputs;
 #[cfg(test)]
 mod tests;
+mod text;
 
 pub use file::{OutputFile, Stream};
 pub use folder::OutputFolder;
 pub use inputs::Inputs;
+pub use text::{printable, without_formula};

@@ -11,8 +11,10 @@ fn read(path: impl AsRef<Path>) -> String {
 }
 
 fn names(folder: &Path) -> Vec<String> {
-    let mut names: Vec<_> =
-        fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    let mut names: Vec<_> = fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect();
     names.sort();
     names
 }
@@ -28,7 +30,9 @@ fn an_input_is_refused_under_every_name() {
     symlink("in.csv", at("soft")).unwrap();
     symlink("session", at("linked")).unwrap();
     let inputs = Inputs::new([at("soft"), at("session"), at("missing")]);
-    for name in ["in.csv", "./in.csv", "session/../in.csv", "hard", "soft", "session/manifest", "linked/manifest"] {
+    for name in
+        ["in.csv", "./in.csv", "session/../in.csv", "hard", "soft", "session/manifest", "linked/manifest"]
+    {
         let error = OutputFile::new(&at(name), &inputs).unwrap_err();
         assert!(error.to_string().contains("is an input"), "{name}: {error}");
     }

@@ -9,6 +9,7 @@ use parquet::record::Field;
 
 use crate::cell::Cell;
 use crate::error::TableError;
+use crate::limits::max_expanded;
 use crate::sheet::{Each, Stop};
 
 const MILLIS_OF_DAY: f64 = 86_400_000.0;
@@ -28,7 +29,14 @@ impl std::fmt::Debug for Columnar {
 impl Columnar {
     pub(crate) fn open(path: &Path) -> Result<Columnar, TableError> {
         let file = File::open(path).map_err(|error| TableError::io(path, error))?;
+        let limit = max_expanded(file.metadata().map_err(|error| TableError::io(path, error))?.len());
         let reader = SerializedFileReader::new(file).map_err(|error| wrong(path, &error))?;
+        let mut chunks = reader.metadata().row_groups().iter().flat_map(|group| group.columns());
+        if chunks.any(|chunk| chunk.uncompressed_size().unsigned_abs() > limit) {
+            let reason =
+                format!("a column expands to more than {} MiB; save it with smaller row groups", limit >> 20);
+            return Err(TableError::file(path, reason));
+        }
         Ok(Columnar { path: path.to_owned(), reader })
     }
 

@@ -10,6 +10,7 @@ use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::read::MultiGzDecoder;
 
 use crate::error::TableError;
+use crate::limits::{Budget, Limited, MAX_ROW_BYTES};
 use crate::lines::Lines;
 
 /// Bytes that are read at a time.
@@ -113,10 +114,11 @@ fn is_page(start: &[u8]) -> bool {
 
 fn bytes(path: &Path, packing: Packing) -> std::io::Result<Box<dyn Read>> {
     let file = BufReader::with_capacity(CHUNK, File::open(path)?);
+    let budget = Budget::expanded(file.get_ref().metadata()?.len());
     Ok(match packing {
         Packing::None => Box::new(file),
-        Packing::Gzip => Box::new(MultiGzDecoder::new(file)),
-        Packing::Zstandard => Box::new(zstd::Decoder::with_buffer(file)?),
+        Packing::Gzip => Box::new(Limited(MultiGzDecoder::new(file), budget)),
+        Packing::Zstandard => Box::new(Limited(zstd::Decoder::with_buffer(file)?, budget)),
     })
 }
 
@@ -135,6 +137,7 @@ impl Text {
         let (mut buffer, mut kept) = (vec![0; CHUNK], 0);
         let (mut utf8, mut quotes, mut ends) = (true, false, [0, 0]);
         let mut first = true;
+        let line = Budget::record(MAX_ROW_BYTES);
         loop {
             let read = from.read(&mut buffer[kept..]).map_err(failed)?;
             let new = &buffer[kept..kept + read];
@@ -159,8 +162,11 @@ impl Text {
                 ));
             }
             quotes |= new.contains(&b'"');
-            for (end, count) in [b'\n', b'\r'].iter().zip(&mut ends) {
-                *count += new.iter().filter(|byte| *byte == end).count() as u64;
+            let found = [b'\n', b'\r'].map(|end| count(new, end));
+            ends = [ends[0] + found[0], ends[1] + found[1]];
+            match is_table && found == [0, 0] {
+                true => line.spend(read).map_err(failed)?,
+                false => line.renew(),
             }
             if utf8 {
                 // A character may go on in the next piece.
@@ -207,9 +213,13 @@ impl Text {
 
 /// As many as a file has if it goes on as it begins: what is far too large is not read to its end first.
 fn estimated_values(path: &Path, start: &[u8]) -> std::io::Result<u64> {
-    let count = |byte: u8| start.iter().filter(|one| **one == byte).count() as u64;
+    let count = |byte: u8| count(start, byte);
     let cells = [b',', b';', b'\t', b'|'].into_iter().map(count).max().unwrap_or(0) + count(b'\n');
     Ok(std::fs::metadata(path)?.len() / start.len().max(1) as u64 * cells)
+}
+
+fn count(bytes: &[u8], byte: u8) -> u64 {
+    memchr::memchr_iter(byte, bytes).count() as u64
 }
 
 /// UTF-16, with a byte-order mark or by its zeros.

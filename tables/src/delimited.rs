@@ -8,6 +8,7 @@ use csv::{ReaderBuilder, StringRecord, Terminator};
 use crate::cell::Cell;
 use crate::content::Text;
 use crate::error::TableError;
+use crate::limits::{Budget, Limited, MAX_ROW_BYTES, MAX_ROW_CELLS};
 use crate::sheet::{Each, Stop};
 
 /// What may stand between cells. A comma comes last: it may stand in numbers as well.
@@ -53,7 +54,8 @@ impl Delimited {
     }
 
     pub(crate) fn each(&self, with: &mut Each<'_>) -> Result<(), Stop> {
-        let mut reader = builder(self.separator).from_reader(self.text.open(&self.path)?);
+        let budget = Budget::record(MAX_ROW_BYTES);
+        let mut reader = builder(self.separator).from_reader(Limited(self.text.open(&self.path)?, &budget));
         let mut record = StringRecord::new();
         loop {
             let more = reader.read_record(&mut record).map_err(|error| match error.into_kind() {
@@ -62,6 +64,10 @@ impl Delimited {
             })?;
             if !more {
                 return Ok(());
+            }
+            budget.renew();
+            if record.len() > MAX_ROW_CELLS {
+                return Err(TableError::too_wide(&self.path, record.len() - 1).into());
             }
             // The reader stands behind the record, whose cells may go over several lines.
             let inside = record.as_slice().bytes().filter(|byte| *byte == b'\n').count() as u64;

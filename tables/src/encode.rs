@@ -39,7 +39,8 @@ pub fn read(paths: &[PathBuf], schema: &Schema) -> Result<Encoded, TableError> {
         let values = sheet.most_rows().saturating_mul(inputs as u64);
         let encoder = Encoder::new(&sheet, schema)?;
         encoder.needs_label()?;
-        encoded.features.reserve_exact(values.min(MAX_VALUES) as usize);
+        // The number of rows is only an upper bound, so the table may fit even if this fails.
+        let _ = encoded.features.try_reserve_exact(values.min(MAX_VALUES) as usize);
         sheet.rows(&mut |line, cells| {
             let label = encoder.label(line, cells)?;
             let whole = encoder.features(line, cells, &mut encoded.features)?;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use driftless_protocol::agreed::manifest::ManifestError;
+use driftless_protocol::agreed::manifest::{ManifestError, Schema};
 
 use crate::content::MAX_VALUES;
 
@@ -171,6 +171,10 @@ impl TableError {
     pub(crate) fn too_large(path: &Path) -> TableError {
         let reason = format!("more than {MAX_VALUES} values: use fewer rows or columns");
         TableError::file(path, reason)
+    }
+
+    pub(crate) fn too_wide(path: &Path, found: usize) -> TableError {
+        TableError::TooWide { path: path.to_owned(), found, maximum: Schema::MAX_COLUMNS }
     }
 
     pub(crate) fn cell(path: &Path, line: u64, error: CellError) -> TableError {

@@ -8,6 +8,8 @@ use crate::spelling;
 
 /// Rows that tell.
 const SAMPLE: usize = 200;
+/// The sample ends early when its rows take this much memory.
+const SAMPLE_BYTES: usize = 128 << 20;
 
 /// A file's columns.
 #[derive(Debug, PartialEq, Eq)]
@@ -41,7 +43,10 @@ struct Seen {
 
 /// The first rows of a file.
 #[derive(Debug, Default)]
-pub(crate) struct Sample(Vec<(u64, Vec<Option<Seen>>)>);
+pub(crate) struct Sample {
+    rows: Vec<(u64, Vec<Option<Seen>>)>,
+    bytes: usize,
+}
 
 impl Sample {
     pub(crate) fn add(&mut self, line: u64, cells: &[Cell<'_>]) -> Result<(), Stop> {
@@ -51,9 +56,12 @@ impl Sample {
         let mut row: Vec<Option<Seen>> = cells.iter().map(see).collect();
         row.truncate(row.iter().rposition(Option::is_some).map_or(0, |last| last + 1));
         if !row.is_empty() {
-            self.0.push((line, row));
+            row.shrink_to_fit();
+            self.bytes +=
+                size_of_val(&row[..]) + row.iter().flatten().map(|seen| seen.text.len()).sum::<usize>();
+            self.rows.push((line, row));
         }
-        if self.0.len() < SAMPLE { Ok(()) } else { Err(Stop::Enough) }
+        if self.rows.len() < SAMPLE && self.bytes < SAMPLE_BYTES { Ok(()) } else { Err(Stop::Enough) }
     }
 
     /// The layout, if this is a table.
@@ -67,10 +75,10 @@ impl Sample {
             let text = row.iter().flatten().next().is_some_and(|first| !first.is_value);
             text && (filled == 1 || 2 * filled < width)
         };
-        let titles = self.0.iter().take_while(|(_, row)| title(row)).count();
-        let above = titles.checked_sub(1).map_or(0, |last| self.0[last].0);
-        let (line, first) = self.0.get(titles)?;
-        match names(first, &self.0[titles + 1..], width) {
+        let titles = self.rows.iter().take_while(|(_, row)| title(row)).count();
+        let above = titles.checked_sub(1).map_or(0, |last| self.rows[last].0);
+        let (line, first) = self.rows.get(titles)?;
+        match names(first, &self.rows[titles + 1..], width) {
             Some(names) => Some(Layout { names, has_header: true, above: *line }),
             None => Some(Layout { above, ..Layout::unnamed(width) }),
         }
@@ -78,7 +86,7 @@ impl Sample {
 
     /// The cells of a row: as many as a tenth of the rows have, and more than one.
     fn width(&self) -> usize {
-        let mut widths: Vec<usize> = self.0.iter().map(|(_, row)| row.len()).collect();
+        let mut widths: Vec<usize> = self.rows.iter().map(|(_, row)| row.len()).collect();
         widths.sort_unstable_by(|a, b| b.cmp(a));
         let tenth = (widths.len() / 10).max(2).min(widths.len());
         tenth.checked_sub(1).map_or(0, |last| widths[last])

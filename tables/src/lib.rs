@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `sheet`, `header` | a file's columns and rows; which row names them |
 //! | `content`, `lines` | what a file is, and how its text is encoded |
+//! | `limits` | bounds on lines and on decompressed sizes |
 //! | `delimited`, `sparse`, `workbook`, `columnar` | CSV and its kin, LIBSVM, workbooks, Parquet |
 //! | `cell`, `number`, `date`, `spelling` | what stands in a cell, however it is written |
 //! | `marks` | how a column writes its numbers and dates |
@@ -25,6 +26,7 @@ mod describe;
 mod encode;
 mod error;
 mod header;
+mod limits;
 mod lines;
 mod marks;
 mod matching;

@@ -1,7 +1,7 @@
 //! Objects of a JSON file, one after another: a line each, or in a list.
 
 use std::fmt;
-use std::io::{BufRead, Read};
+use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, SeqAccess, Visitor};
@@ -9,8 +9,9 @@ use serde_json::{Map, Value};
 
 use crate::content::Text;
 use crate::error::TableError;
+use crate::limits::{self, Budget, Limited};
 
-/// A file whose first object is longer has none.
+/// The most bytes of an object. A file whose first line is longer is treated as plain text.
 const LONGEST: u64 = 64 << 20;
 /// Lines in front of it, at most.
 const LINES: usize = 8;
@@ -72,7 +73,9 @@ impl Objects {
             Wrong::Disk(error) => TableError::io(path, error),
         };
         if self.is_list {
-            let mut list = List { each, count: 0, wrong: None };
+            let budget = Budget::record(LONGEST);
+            let mut list = List { each, budget: &budget, count: 0, wrong: None };
+            let file = BufReader::new(Limited(file, &budget));
             let read = (&mut list).deserialize(&mut serde_json::Deserializer::from_reader(file));
             let unread = |error| Wrong::Content(format!("no JSON object: {error}"));
             return match (list.wrong, read) {
@@ -81,7 +84,7 @@ impl Objects {
                 (None, Err(error)) => Err(told(format!("object {}", list.count + 1), unread(error))),
             };
         }
-        for (line, number) in file.lines().zip(1..) {
+        for (line, number) in limits::lines(file, LONGEST).zip(1..) {
             let line = line.map_err(|error| TableError::io(path, error))?;
             if line.trim().is_empty() || is_mark(&line) {
                 continue;
@@ -102,6 +105,7 @@ fn is_mark(line: &str) -> bool {
 /// A list that is never whole in memory.
 struct List<'a, 'e> {
     each: &'a mut Each<'e>,
+    budget: &'a Budget,
     /// Objects read so far.
     count: u64,
     wrong: Option<Wrong>,
@@ -125,6 +129,7 @@ impl<'de> Visitor<'de> for &mut List<'_, '_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
         while let Some(object) = list.next_element()? {
             self.count += 1;
+            self.budget.renew();
             if let Err(wrong) = (self.each)(&object) {
                 self.wrong = Some(wrong);
                 return Err(A::Error::custom(""));

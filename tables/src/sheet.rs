@@ -102,7 +102,7 @@ impl Sheet {
         // Its last column is the label.
         let found = sheet.names().len() - 1;
         if found > Schema::MAX_COLUMNS {
-            return Err(TableError::TooWide { path: path.to_owned(), found, maximum: Schema::MAX_COLUMNS });
+            return Err(TableError::too_wide(path, found));
         }
         let values = sheet.most_rows().saturating_mul(found as u64);
         match sheet.is_plain() && values > MAX_VALUES {

@@ -1,7 +1,6 @@
 //! LIBSVM: lines of `label index:value ...`, zeros left out; `#` starts a comment. Indices begin with 1, or with 0 as
 //! scikit-learn writes them.
 
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::agreed::manifest::Schema;
@@ -9,6 +8,7 @@ use driftless_protocol::agreed::manifest::Schema;
 use crate::cell::Cell;
 use crate::content::Text;
 use crate::error::{CellError, TableError};
+use crate::limits::{self, MAX_ROW_BYTES};
 use crate::sheet::{Each, Stop};
 
 /// Lines that tell whether a text is one.
@@ -55,23 +55,23 @@ fn is_sparse(lines: &[String]) -> bool {
 impl Sparse {
     /// The text, if it is of this form.
     pub(crate) fn open(path: &Path, text: Text) -> Result<Option<Sparse>, TableError> {
-        let lines = BufReader::new(text.open(path)?).lines().take(SAMPLE);
+        let lines = limits::lines(text.open(path)?, MAX_ROW_BYTES).take(SAMPLE);
         let lines: Vec<String> =
             lines.collect::<Result<_, _>>().map_err(|error| TableError::io(path, error))?;
         if !is_sparse(&lines) {
             return Ok(None);
         }
         let mut sparse = Sparse { path: path.to_owned(), text, first: 1, features: 0 };
-        let (mut lowest, mut highest) = (1, 0);
+        let (mut lowest, mut highest) = (1, 0_usize);
         sparse.lines(&mut |_, _, entries| {
             lowest = entries.first().map_or(lowest, |(index, _)| lowest.min(*index));
             highest = entries.last().map_or(highest, |(index, _)| highest.max(*index));
             Ok(())
         })?;
-        (sparse.first, sparse.features) = (lowest, highest + 1 - lowest);
+        (sparse.first, sparse.features) = (lowest, highest.saturating_add(1) - lowest);
         match sparse.features {
             1..=Schema::MAX_COLUMNS => Ok(Some(sparse)),
-            found => Err(TableError::TooWide { path: path.to_owned(), found, maximum: Schema::MAX_COLUMNS }),
+            found => Err(TableError::too_wide(path, found)),
         }
     }
 
@@ -91,7 +91,7 @@ impl Sparse {
 
     fn lines(&self, with: &mut TakeLine<'_>) -> Result<(), Stop> {
         let mut entries = Vec::new();
-        for (line, number) in BufReader::new(self.text.open(&self.path)?).lines().zip(1..) {
+        for (line, number) in limits::lines(self.text.open(&self.path)?, MAX_ROW_BYTES).zip(1..) {
             let line = line.map_err(|error| TableError::io(&self.path, error))?;
             let Some(line) = content(&line) else { continue };
             let mut words = line.split_ascii_whitespace();

@@ -10,6 +10,8 @@ use crate::spelling;
 
 /// So many different words or numbers of a column are kept.
 const KEPT: usize = 1024;
+/// A column with a longer text than this is free text, not a category.
+const MAX_WORD_BYTES: usize = 4096;
 
 /// One column.
 #[derive(Debug, Default)]
@@ -112,6 +114,9 @@ impl Column {
     }
 
     fn note(&mut self, text: &str) {
+        if text.len() > MAX_WORD_BYTES {
+            self.words = None;
+        }
         let Some(words) = &mut self.words else { return };
         match words.get_mut(text) {
             Some(count) => *count += 1,

@@ -58,7 +58,11 @@ pub fn plain(path: &Path, forms: &Forms<'_>, folder: &Path) -> Result<PathBuf, T
         source.write(file, &mut out)?;
     }
     match out.any {
-        true => out.out.flush().map_err(failed).map(|()| into.clone()),
+        true => {
+            // The file may be renamed into a session, and must not turn out empty after a power cut.
+            out.out.flush().and_then(|()| out.out.get_ref().sync_all()).map_err(failed)?;
+            Ok(into.clone())
+        }
         false => Err(TableError::file(path, "it has no texts")),
     }
 }

@@ -1,4 +1,4 @@
-//! Output files never replace an input, and are never left half written.
+//! Output files never replace an input, and are never left half written. What others chose stays data.
 
 use std::fs;
 use std::path::PathBuf;
@@ -16,7 +16,8 @@ impl Site {
         let site = Site(tempfile::tempdir().unwrap());
         let (dir, file) = (site.path("data"), site.path("train.csv"));
         fs::write(&file, table).unwrap();
-        let new = ["new", "ward", "--private", "--data", text(&file), "--dir", text(&dir), "--model", "linear"];
+        let new =
+            ["new", "ward", "--private", "--data", text(&file), "--dir", text(&dir), "--model", "linear"];
         let options = ["--stop-at", "2000", "--listen", "127.0.0.1:0", "--threads", "1"];
         assert_eq!(Running::start(new.iter().chain(&options)).wait(), Some(0));
         site
@@ -63,4 +64,25 @@ fn inputs_and_earlier_outputs_survive() {
     assert_eq!(fs::read_to_string(site.path("out.csv")).unwrap(), "earlier");
     site.run("predict ward @new.csv --out @out.csv").done();
     assert_eq!(fs::read_to_string(site.path("out.csv")).unwrap().lines().count(), 601);
+}
+
+#[test]
+fn predictions_contain_no_formulas() {
+    let site = Site::trained_on(&patients(["age", "dose", "risk"], 0..200, 40).replace("high", "=1+1"));
+    fs::write(site.path("new.csv"), "age,dose,@note\n89,10,=A1\n40,-1,fine\n").unwrap();
+    let csv = site.run("predict ward @new.csv").done();
+    let rows: Vec<Vec<&str>> = csv.lines().map(|line| line.split(',').take(4).collect()).collect();
+    let expected = [
+        ["age", "dose", "'@note", "predicted risk"],
+        ["89", "10", "'=A1", "'=1+1"],
+        ["40", "-1", "fine", "low"],
+    ];
+    assert_eq!(rows, expected);
+}
+
+#[test]
+fn an_endless_schema_is_refused() {
+    let site = Site(tempfile::tempdir().unwrap());
+    fs::write(site.path("train.csv"), patients(["age", "dose", "risk"], 0..200, 40)).unwrap();
+    site.run("new ward --data @train.csv --schema /dev/zero --print-manifest").refused(1, &["longer than"]);
 }

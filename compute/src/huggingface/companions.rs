@@ -28,6 +28,25 @@ const LEFT_OUT: [&str; 7] = [
     "merges_file",
     "auto_map",
 ];
+/// Fields that are exported although their values are texts, lists or objects. Any other such field might name code or a file.
+const KNOWN: [&str; 16] = [
+    "added_tokens_decoder",
+    "backend",
+    "bad_words_ids",
+    "cache_implementation",
+    "chat_template",
+    "early_stopping",
+    "errors",
+    "exponential_decay_length_penalty",
+    "model_input_names",
+    "padding_side",
+    "sequence_bias",
+    "stop_strings",
+    "tokenizer_class",
+    "transformers_version",
+    "truncation_side",
+    "truncation_strategy",
+];
 /// Whatever `tokenizer.json` says.
 const TOKENIZER_CLASS: &str = "PreTrainedTokenizerFast";
 /// The longest file of all of them together.
@@ -165,10 +184,33 @@ impl Companions {
             match self.files.get(name) {
                 None => remove(&path)?,
                 Some(Value::String(text)) => put(&path, |path| fs::write(path, text))?,
-                Some(value) => put(&path, |path| fs::write(path, format!("{value:#}\n")))?,
+                Some(value) => {
+                    // The files may come from a session's creator, whose program need not have filtered them.
+                    let mut value = value.clone();
+                    value
+                        .as_object_mut()
+                        .into_iter()
+                        .for_each(|fields| fields.retain(|name, value| is_data(name, value)));
+                    put(&path, |path| fs::write(path, format!("{value:#}\n")))?;
+                }
             }
         }
         Ok(())
+    }
+}
+
+/// Whether a field is certain not to make `transformers` load code or read another file.
+fn is_data(name: &str, value: &Value) -> bool {
+    if LEFT_OUT.contains(&name) || name == "trust_remote_code" {
+        return false;
+    }
+    let names_tokens = ["_token", "_tokens", "_token_id"].iter().any(|suffix| name.ends_with(suffix));
+    match value {
+        Value::Null | Value::Bool(_) | Value::Number(_) => true,
+        Value::String(class) if name == "tokenizer_class" => {
+            class.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+        }
+        _ => names_tokens || KNOWN.contains(&name),
     }
 }
 
@@ -205,6 +247,26 @@ fn read_file(name: &str, path: &Path) -> Result<Value, HuggingFaceError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_export_names_no_code_and_no_files_whatever_the_creator_sent() {
+        let folder = tempfile::tempdir().unwrap();
+        let data = json!({ "eos_token": "</s>", "add_prefix_space": null, "model_max_length": 2048, "padding_side": "left" });
+        let code = json!({ "auto_map": { "AutoTokenizer": ["a/b--c.D", null] }, "trust_remote_code": true,
+            "custom_generate": "a/b", "tokenizer_class": "a/b--c.D", "gguf_file": "../x", "fast_tokenizer_files": ["x"] });
+        let mut sent = data.clone();
+        sent.as_object_mut().unwrap().extend(code.as_object().unwrap().clone());
+        let file = folder.path().join("settings");
+        fs::write(
+            &file,
+            json!({ "tokens": {}, "files": { TOKENIZER_CONFIG: sent, GENERATION: sent } }).to_string(),
+        )
+        .unwrap();
+        Companions::load(&file).unwrap().write(folder.path()).unwrap();
+        for name in [TOKENIZER_CONFIG, GENERATION] {
+            assert_eq!(read_json(&folder.path().join(name), CONFIG_BYTES).unwrap(), data);
+        }
+    }
 
     #[test]
     fn they_come_through_as_one_file_without_anybodys_paths() {

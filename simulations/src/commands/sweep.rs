@@ -11,8 +11,8 @@ use serde_json::Value;
 
 use super::living::{live, summary};
 use super::{CommandError, threads};
-use crate::report::{Run, check_folder, write_file};
 use crate::report::page::{STYLE, escaped};
+use crate::report::{Run, check_folder, csv_cell, write_file};
 use crate::scenario::{Scenario, ScenarioError};
 
 /// What to vary.
@@ -213,21 +213,15 @@ fn write(
         say!("{}", header.join("\t"));
         rows.iter().for_each(|row| say!("{}", row.join("\t")));
     }
-    let csv = std::iter::once(header.iter().map(|text| quoted(text)).collect::<Vec<_>>().join(","))
-        .chain(rows.iter().map(|row| row.iter().map(|text| quoted(text)).collect::<Vec<_>>().join(",")))
+    let csv = std::iter::once(header.iter().map(|text| csv_cell(text)).collect::<Vec<_>>().join(","))
+        .chain(rows.iter().map(|row| row.iter().map(|text| csv_cell(text)).collect::<Vec<_>>().join(",")))
         .fold(String::new(), |text, line| text + &line + "\n");
     for (name, text) in [("sweep.csv", csv), ("index.html", page(&arguments.scenario, &header, &rows))] {
-        write_file(&out.join(name), &text, &Inputs::new([&arguments.scenario])).map_err(CommandError::Failed)?;
+        write_file(&out.join(name), &text, &Inputs::new([&arguments.scenario]))
+            .map_err(CommandError::Failed)?;
     }
     eprintln!("{} shows all", out.join("index.html").display());
     Ok(())
-}
-
-fn quoted(text: &str) -> String {
-    match text.contains([',', '"', '\n']) {
-        true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text.to_owned(),
-    }
 }
 
 fn page(scenario: &Path, header: &[&str], rows: &[Vec<String>]) -> String {

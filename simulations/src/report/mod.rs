@@ -17,7 +17,7 @@ mod series;
 use std::fmt::Write;
 use std::path::Path;
 
-use driftless_output::{Inputs, OutputFile};
+use driftless_output::{Inputs, OutputFile, without_formula};
 use serde_json::Value;
 
 use crate::scenario::Scenario;
@@ -81,7 +81,7 @@ impl Run<'_> {
                 row.peer,
                 row.key,
                 row.role,
-                row.region,
+                csv_cell(&row.region),
                 row.step,
                 row.steps,
                 row.trained,
@@ -92,7 +92,7 @@ impl Run<'_> {
                 traffic.messages_received,
                 traffic.blobs_sent,
                 traffic.blobs_received,
-                row.ending
+                csv_cell(row.ending)
             );
         }
         text
@@ -119,6 +119,15 @@ pub(crate) fn check_folder(folder: &Path, source: &Path, text: &str) -> Result<(
 pub(crate) fn write_file(path: &Path, text: &str, inputs: &Inputs) -> Result<(), String> {
     let written = OutputFile::new(path, inputs).and_then(|file| file.write(text.as_bytes()));
     written.map_err(|error| format!("{}: {error}", path.display()))
+}
+
+/// A text as one CSV cell that is no formula.
+pub(crate) fn csv_cell(text: &str) -> String {
+    let text = without_formula(text);
+    match text.contains([',', '"', '\n', '\r']) {
+        true => format!("\"{}\"", text.replace('"', "\"\"")),
+        false => text.into_owned(),
+    }
 }
 
 fn heights(world: &World) -> String {

@@ -2,6 +2,7 @@
 
 mod forms;
 mod garbage;
+mod oversized;
 mod schemas;
 
 use std::path::PathBuf;

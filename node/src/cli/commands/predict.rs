@@ -1,10 +1,10 @@
 //! `driftless predict`: a file's rows with what the model makes of them.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use driftless_output::{Inputs, OutputFile, Stream};
+use driftless_output::{Inputs, OutputFile, Stream, printable, without_formula};
 use driftless_protocol::agreed::manifest::Target;
 use driftless_tables::{Cell, Encoder, Sheet};
 use serde_json::{Map, Value, json};
@@ -106,6 +106,7 @@ struct Writer {
     csv: Option<csv::Writer<Sink>>,
     output: Output,
     path: PathBuf,
+    is_terminal: bool,
 }
 
 impl Writer {
@@ -119,10 +120,13 @@ impl Writer {
         let sink = match out {
             Some(out) => OutputFile::new(out, inputs).and_then(OutputFile::stream).map(Sink::File).map(Some),
             // With `>> FILE` the rows would be appended to the file that is being read.
-            None => inputs.check(Path::new("/dev/stdout")).map(|()| (!output.is_json()).then_some(Sink::Stdout)),
+            None => {
+                inputs.check(Path::new("/dev/stdout")).map(|()| (!output.is_json()).then_some(Sink::Stdout))
+            }
         };
         let csv = sink.map_err(files::failed(&path))?.map(csv::Writer::from_writer);
-        let mut writer = Writer { names, csv, output, path };
+        let mut writer =
+            Writer { names, csv, output, path, is_terminal: out.is_none() && io::stdout().is_terminal() };
         if writer.csv.is_some() {
             writer.row(writer.names.clone())?;
         }
@@ -130,11 +134,18 @@ impl Writer {
     }
 
     fn row(&mut self, row: Vec<String>) -> Result<(), CommandError> {
+        let is_terminal = self.is_terminal;
+        let harmless = |cell: &String| match is_terminal {
+            true => without_formula(&printable(cell)).into_owned(),
+            false => without_formula(cell).into_owned(),
+        };
         match &mut self.csv {
-            Some(csv) => csv.write_record(&row).map_err(|error| match error.into_kind() {
-                csv::ErrorKind::Io(source) => CommandError::File { path: self.path.clone(), source },
-                other => CommandError::Failed(format!("{other:?}")),
-            }),
+            Some(csv) => {
+                csv.write_record(row.iter().map(harmless)).map_err(|error| match error.into_kind() {
+                    csv::ErrorKind::Io(source) => CommandError::File { path: self.path.clone(), source },
+                    other => CommandError::Failed(format!("{other:?}")),
+                })
+            }
             None => {
                 let object: Map<String, Value> =
                     self.names.iter().cloned().zip(row.into_iter().map(Value::from)).collect();

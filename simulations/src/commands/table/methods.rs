@@ -59,7 +59,8 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         rows.iter().flat_map(|row| row.rates.iter().take(rates).map(|rate| (*row, *rate))).collect();
     let progress = Progress::new(arguments.tokens * (cells.len() * arguments.choice.seeds.len()) as u64);
     let data = Inputs::new(&arguments.data);
-    let open = |path| data.check(path).and_then(|()| Results::open(path)).map_err(|error| failed(path, &error));
+    let open =
+        |path| data.check(path).and_then(|()| Results::open(path)).map_err(|error| failed(path, &error));
     let known = arguments.results.as_deref().map(open).transpose()?;
     let inputs = data.and(&arguments.results);
     let figure = |path| OutputFile::new(path, &inputs).map_err(|error| failed(path, &error));
@@ -186,7 +187,12 @@ impl Check {
 }
 
 /// Rows with a reference, and how many of them are as good as they have to be.
-fn print(arguments: &Arguments, rows: &[&Row], results: &[(Cell, Vec<Outcome>)], figure: Option<OutputFile>) -> Result<(), CommandError> {
+fn print(
+    arguments: &Arguments,
+    rows: &[&Row],
+    results: &[(Cell, Vec<Outcome>)],
+    figure: Option<OutputFile>,
+) -> Result<(), CommandError> {
     let title = format!("{}, {PEERS} peers, {} tokens in all", arguments.model, arguments.tokens);
     // References and checks are of one task.
     let is_usual = arguments.model == "gpt:tiny" && arguments.data.is_none();

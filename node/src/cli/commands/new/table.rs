@@ -12,6 +12,7 @@ use driftless_tables::{Described, Wishes, describe};
 use super::NewArguments;
 use super::founding::{overrides, terms_of};
 use crate::cli::error::CommandError;
+use crate::cli::files;
 use crate::cli::output::Output;
 use crate::founding::step_size;
 use crate::founding::tables::{self, Wanted};
@@ -178,9 +179,11 @@ fn houses(options: &TableArguments, rows: u64) -> Houses {
     Houses { weight, start_with: options.start_with.unwrap_or(1) }
 }
 
+/// A schema has to fit into a manifest; as TOML it takes a few times as much room.
+const MAX_SCHEMA_BYTES: u64 = 8 * Manifest::MAX_BYTES as u64;
+
 fn read_schema(path: &Path) -> Result<Schema, CommandError> {
-    let text = std::fs::read_to_string(path);
-    let text = text.map_err(|source| CommandError::File { path: path.to_owned(), source })?;
+    let text = files::read_text(path, MAX_SCHEMA_BYTES)?;
     let wrong =
         |reason: &dyn std::fmt::Display| CommandError::Failed(format!("{}: {reason}", path.display()));
     let schema: Schema = toml::from_str(&text).map_err(|error| wrong(&explain(&text, &error)))?;

@@ -1,0 +1,69 @@
+//! Text from other people, made harmless for terminals and spreadsheets.
+
+use std::borrow::Cow;
+use std::fmt::Write;
+
+/// Replaces control characters, which a terminal would execute, with escapes such as `\u001b`. Line feeds and tabs stay.
+///
+/// The escapes are those of JSON, so a line of JSON keeps its value.
+#[must_use]
+pub fn printable(text: &str) -> Cow<'_, str> {
+    let is_unsafe = |character: char| character.is_control() && !matches!(character, '\n' | '\t');
+    if !text.contains(is_unsafe) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.replace("\r\n", "\n").chars() {
+        if is_unsafe(character) {
+            let _ = write!(escaped, "\\u{:04x}", u32::from(character));
+        } else {
+            escaped.push(character);
+        }
+    }
+    Cow::Owned(escaped)
+}
+
+/// Puts an apostrophe before a CSV cell that a spreadsheet would evaluate as a formula
+/// ([CSV injection](https://owasp.org/www-community/attacks/CSV_Injection)). Numbers stay as they are.
+///
+/// In many locales spreadsheets split at semicolons or tabs instead of commas, so the text after those is treated as a cell too.
+#[must_use]
+pub fn without_formula(cell: &str) -> Cow<'_, str> {
+    const SEPARATORS: [char; 4] = [';', '\t', '\n', '\r'];
+    let parts =
+        || cell.split_inclusive(SEPARATORS).map(|part| (is_formula(part.trim_end_matches(SEPARATORS)), part));
+    if !parts().any(|(is_formula, _)| is_formula) {
+        return Cow::Borrowed(cell);
+    }
+    Cow::Owned(parts().flat_map(|(is_formula, part)| [if is_formula { "'" } else { "" }, part]).collect())
+}
+
+fn is_formula(text: &str) -> bool {
+    let text = text.trim_start_matches(|character: char| character.is_whitespace() || character == '"');
+    let digits = text.trim_start_matches(['+', '-']);
+    let is_number = text.parse::<f64>().is_ok()
+        || digits.chars().all(|character| character.is_ascii_digit() || ".,% ".contains(character));
+    text.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) && !is_number
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_are_escaped() {
+        assert_eq!(printable("Größe\t1\n"), "Größe\t1\n");
+        assert_eq!(printable("\x1b[2J\x07\x7f\u{9b}a\rb\r\n"), "\\u001b[2J\\u0007\\u007f\\u009ba\\u000db\n");
+    }
+
+    #[test]
+    fn formulas_are_defused_and_numbers_stay() {
+        for formula in ["=1+1", "+A1", "-1+1", "@SUM(A1)", " =1", "\"=1", "＝1", "-2+3+cmd|' /C calc'!A0"] {
+            assert_eq!(without_formula(formula), format!("'{formula}"));
+        }
+        assert_eq!(without_formula("a;=1;-2\t=3\n=4"), "a;'=1;-2\t'=3\n'=4");
+        for harmless in ["", "ill", "a=b", "-1", "+1", "-1.5e-3", "-1,5", "-5%", "-", "+++", "-inf"] {
+            assert_eq!(without_formula(harmless), harmless);
+        }
+    }
+}
