@@ -51,48 +51,48 @@ use output::Output;
 use report::{Line, Report};
 use streams::Stdout;
 
-/// Driftless trains one model over ordinary internet links.
+/// Driftless trains one model across many machines over ordinary internet links.
 ///
-/// Peers train locally and exchange a few bits per parameter now and then; at one height all of them
-/// hold the same parameters, bit for bit.
+/// Peers train locally on a CPU or GPU and periodically exchange compressed updates, as in DiLoCo. After each
+/// certified block, all peers hold the same parameters, bit for bit.
 #[derive(Debug, Parser)]
 #[command(name = "driftless", version, arg_required_else_help = true, subcommand_required = true)]
 #[command(after_help = "Example: driftless demo")]
 pub struct Arguments {
-    /// The data folder [default: the platform's, e.g. ~/.local/share/driftless; with demo one that is removed
-    /// afterwards].
+    /// The data folder [default: the platform's data directory, such as ~/.local/share/driftless; for demo, a
+    /// temporary folder].
     #[arg(long, global = true, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// Write one JSON object per line on standard output, and everything else on standard error.
+    /// Write one JSON object per line to standard output, and everything else to standard error.
     #[arg(long, global = true)]
     pub json: bool,
-    /// Say more on standard error; twice for everything.
+    /// Log more detail to standard error; repeat for debug and trace logs.
     #[arg(short, long, global = true, action = clap::ArgAction::Count)]
     pub verbose: u8,
-    /// What to do.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// What to do.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
-#[allow(missing_docs, reason = "the help of a command stands at its arguments")]
+#[allow(missing_docs, reason = "each command's help is on its arguments struct")]
 pub enum Command {
     Demo(DemoArguments),
     New(Box<NewArguments>),
     Join(JoinArguments),
     Run(RunArguments),
-    /// Show the running sessions.
+    /// Show the status of the running sessions.
     #[command(after_help = "Example: driftless status --json")]
     Status(SessionArgument),
-    /// Stop computing; keep following and voting.
+    /// Pause training. The peer keeps following the session and voting.
     #[command(after_help = "Example: driftless pause")]
     Pause(SessionArgument),
     Resume(ResumeArguments),
-    /// Complete the slot in flight, leave the session, end.
+    /// Finish the current slot, then leave the session.
     #[command(after_help = "Example: driftless finish 1f3a")]
     Finish(EndArguments),
-    /// Leave the session now; its folder stays.
+    /// Leave the session immediately. Its folder is kept.
     #[command(after_help = "Example: driftless leave 1f3a")]
     Leave(EndArguments),
     Reset(ResetArguments),
@@ -109,7 +109,7 @@ pub enum Command {
     Import(ImportArguments),
     Plan(PlanArguments),
     Bench(BenchArguments),
-    /// List the graphics cards that `--device gpu:CARD` can choose.
+    /// List the GPUs that can be selected with `--device gpu:NAME`.
     #[command(after_help = "Example: driftless devices --json")]
     Devices,
     Identity(IdentityArguments),
@@ -131,7 +131,11 @@ pub async fn run(arguments: Arguments) -> ExitCode {
     if let Some(dir) = arguments.dir.as_ref().filter(|_| !matches!(arguments.command, Command::Demo(_))) {
         hints::set_dir(dir);
     }
-    let lost = |why| Err(CommandError::Failed(format!("standard output is not complete: {why}")));
+    let lost = |why| {
+        Err(CommandError::Failed(format!(
+            "cannot write to standard output, so the output is incomplete: {why}"
+        )))
+    };
     let outcome = dispatch(arguments, output).await;
     if outcome.is_ok() {
         streams::drain(signals::stop_is_overdue()).await;

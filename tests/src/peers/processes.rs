@@ -32,7 +32,8 @@ pub fn program(named: Option<&Path>) -> Result<PathBuf, Failure> {
     match program.is_file() {
         true => program.canonicalize().map_err(Failure::system(program.display().to_string())),
         false => Err(Failure::setup(format!(
-            "{} is not there: build it (cargo build -p driftless, with --release if this was) or name it with --program",
+            "{} does not exist; build it (cargo build -p driftless, with --release if this program was) or \
+             give its path with --program",
             program.display()
         ))),
     }
@@ -182,7 +183,10 @@ impl Processes {
         let begun = Instant::now();
         while !wanted(&self.transcript) {
             if !self.listen(begun + PATIENCE)? {
-                return Failure::broken(format!("not in {PATIENCE:?}: {what}. {}", self.describe()));
+                return Failure::broken(format!(
+                    "timed out after {PATIENCE:?} waiting for: {what}. {}",
+                    self.describe()
+                ));
             }
         }
         Ok(begun.elapsed())
@@ -204,7 +208,7 @@ impl Processes {
             }
             Said::Log(text) => self.transcript.logged(peer, &text)?,
             Said::Garbled(text) => {
-                return Failure::broken(format!("peer {peer} wrote a line that is none: {text}"));
+                return Failure::broken(format!("peer {peer} wrote an invalid line: {text}"));
             }
             Said::End => {
                 self.peers[peer].speaks = false;

@@ -104,8 +104,9 @@ impl Stage<'_> {
         }
         let goal = self.processes.transcript.highest() + 2;
         let standing = self.standing();
-        self.processes
-            .until("everybody goes on in the end", |transcript| transcript.are_at(&standing, goal))?;
+        self.processes.until("all peers continue after the last fault", |transcript| {
+            transcript.are_at(&standing, goal)
+        })?;
         if self.processes.transcript.tokens < args.tokens {
             self.reach(args.tokens)?;
         }
@@ -121,7 +122,7 @@ impl Stage<'_> {
     pub fn reach(&mut self, tokens: u64) -> Result<(), Failure> {
         while self.processes.transcript.tokens < tokens {
             let next = self.processes.transcript.highest() + 1;
-            self.processes.until("the session goes on", |transcript| transcript.highest() >= next)?;
+            self.processes.until("the session continues", |transcript| transcript.highest() >= next)?;
         }
         Ok(())
     }
@@ -149,7 +150,7 @@ impl Stage<'_> {
             let ended = self.processes.transcript.peers[peer].ended.as_deref();
             if status.code() != Some(0) || ended != Some("stopped") {
                 return Failure::broken(format!(
-                    "peer {peer} does not stop in order: {status}, the session ended as {ended:?}"
+                    "peer {peer} did not shut down cleanly: {status}, the session ended as {ended:?}"
                 ));
             }
         }

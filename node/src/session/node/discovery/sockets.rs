@@ -62,8 +62,8 @@ impl Sockets {
                 None => folder.keep_port(port)?,
                 Some(kept) if kept == port => {}
                 Some(kept) => tracing::warn!(
-                    "port {kept} is taken; this time listening on {port}: invitations that name {kept} do not work \
-                     until it is free and the node starts again"
+                    "port {kept} is in use, so this run listens on {port}; invitations that contain port \
+                     {kept} will not work until it is free and the node is restarted"
                 ),
             }
             return Ok(sockets);
