@@ -1,4 +1,5 @@
-//! What all parts share: who this peer is, the certified head, who is in reach, and the outputs.
+//! The state that all parts of a session share: this peer's identity and options, the certified head,
+//! the reachable peers, and the output queue.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -22,29 +23,30 @@ use crate::basics::identity::{Hash, PeerKey, Scope, Signed, Signer};
 use crate::basics::mutant::Mutant;
 use crate::basics::time::{Span, Time};
 
-/// Peers that this one knows to be in reach, at most: all members, and as many others.
+/// The limit on reachable peers that are tracked: all members, and as many non-members.
 pub(super) const MAX_IN_REACH: usize = 2 * MAX_MEMBERS;
-/// A voter that says nothing for so long, not even where its chain ends, is not there.
+/// A voter that sends nothing for this long, not even its head, is considered absent.
 pub(super) const SILENT: Span = Span::seconds(25);
-/// The most joins, leaves and convictions that wait for a block.
+/// The limit on joins, leaves and bans that wait for a block.
 pub(super) const MAX_PENDING: usize = 256;
 /// The most proposals that wait to be checked: one for each attempt whose proposal consensus keeps.
 pub(super) const MAX_CHECKING: usize = 32;
 
-/// Contributions that one block can name: none takes fewer bytes of it than this.
+/// A lower bound on the bytes that one contribution takes in a block.
 const SMALLEST_COUNTED: usize = 96;
 /// Outputs of one call beside fetches: records, statements and events.
 const FEW: usize = 1024;
 
-/// What a peer wants in a session.
+/// A peer's local options for a session.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Contribute (ask for membership); a follower only applies blocks.
     pub contribute: bool,
-    /// Take a seat if elected (others can dial this peer, and it stays up), or do not; `None` while
-    /// that is not known: what this peer said before holds.
+    /// Whether to be a candidate for a seat, which requires being dialable and staying online. `None`
+    /// while that is unknown; this peer's earlier statement then stays in force.
     pub stand: Option<bool>,
-    /// The height of the invitation, and who voted then: a chain that says otherwise is another one.
+    /// The invitation's height and the voters at that height. A chain that disagrees is a different
+    /// chain.
     pub invited: Option<(Height, Vec<PeerKey>)>,
     /// The invitation's ticket, where admission asks for one.
     pub ticket: Option<Ticket>,
@@ -70,21 +72,21 @@ impl Default for Options {
     }
 }
 
-/// What a home machine's disk is asked to bear unless its owner says otherwise: 20 GB.
+/// The default daily write budget, chosen to spare a home machine's disk: 20 GB.
 pub const WRITES_PER_DAY: u64 = 20_000_000_000;
 
-/// Voters that are away, though they are needed.
+/// Absent voters that are needed for a quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Absence {
-    /// Who, and when each was heard last; `None` if not since this peer started.
+    /// The absent voters, and when each was last heard; `None` if not since this peer started.
     pub away: Vec<(PeerKey, Option<Time>)>,
     /// How many vote, this peer included if it does.
     pub voters: usize,
-    /// How many of them have to be there.
+    /// The quorum.
     pub needed: usize,
 }
 
-/// What every part is given.
+/// The shared state that every part receives.
 pub(super) struct Context {
     pub charter: Arc<Charter>,
     pub signer: Signer,
@@ -95,10 +97,10 @@ pub(super) struct Context {
     pub head: Hash,
     /// When the head was applied here.
     pub head_at: Time,
-    /// The founder's last word for a new committee.
+    /// The creator's latest reset of the committee.
     pub reset: Option<Signed<Reset>>,
     pub connected: BTreeSet<PeerKey>,
-    /// When each voter said something last: a connection may outlive whoever is behind it.
+    /// When each voter last sent a message. A connection can outlive the process behind it.
     heard_at: BTreeMap<PeerKey, Time>,
     /// The disk's daily budget.
     pub writes: Writes,
@@ -116,7 +118,7 @@ impl Context {
     ) -> Context {
         let me = signer.key();
         let issuer = charter.token_issuer().unwrap_or_default();
-        // With an invitation to follow it is as without one.
+        // An invitation that only allows following is treated as none.
         let ticket = options.ticket.filter(|ticket| ticket.lets_contribute(charter.session, issuer, me));
         Context {
             charter,
@@ -155,7 +157,7 @@ impl Context {
         self.charter.manifest.stop_at.is_some_and(|stop_at| self.state.control.counted_tokens >= stop_at)
     }
 
-    /// Whether a coordinator takes updates as they come.
+    /// Whether a coordinator accepts updates asynchronously (FedCompass).
     pub fn is_federated(&self) -> bool {
         self.state.control.coordination().is_some()
     }
@@ -191,7 +193,7 @@ impl Context {
         }
     }
 
-    /// Who votes on the next height.
+    /// The voters of the next height.
     pub fn voters(&self) -> &[PeerKey] {
         self.adopted_reset().map_or(&self.state.control.seats, |reset| &reset.content.seats)
     }
@@ -233,19 +235,19 @@ impl Context {
         Scope { session: self.charter.session, generation: self.generation() }
     }
 
-    /// Whether a quorum of those whom the head seats certified a later block.
+    /// Whether a quorum of the head's voters certified a later block.
     pub fn is_certified(&self, certified: &CertifiedBlock) -> bool {
         Mutant::BelievesCertificates.lives()
             || Sitting::of(&self.state.control).certifies(&self.charter, certified)
     }
 
-    /// Who signs the certificate of the block after the head.
+    /// The voters that sign the certificate of the block after the head.
     pub fn certifiers<'a>(&'a self, certified: &'a CertifiedBlock) -> &'a [PeerKey] {
         let seats = &self.state.control.seats;
         certified.block.reset().map_or(seats, |reset| &reset.content.seats)
     }
 
-    /// A voter said something. Those who vote no more are forgotten.
+    /// Records a message from a voter. Former voters are forgotten.
     pub fn hear(&mut self, now: Time, voter: PeerKey) {
         if self.heard_at.len() >= MAX_SEATS && !self.heard_at.contains_key(&voter) {
             let voters: BTreeSet<PeerKey> = self.voters().iter().copied().collect();
@@ -254,7 +256,7 @@ impl Context {
         self.heard_at.insert(voter, now);
     }
 
-    /// Whether a voter said something lately.
+    /// Whether a voter sent a message recently.
     pub fn speaks(&self, now: Time, key: &PeerKey) -> bool {
         let heard = self.heard_at.get(key).is_some_and(|at| now.since(*at) < SILENT);
         heard && self.connected.contains(key)
@@ -265,7 +267,7 @@ impl Context {
         self.voters().iter().filter(|key| **key != self.me && self.connected.contains(key)).copied().collect()
     }
 
-    /// The voters that say nothing, if those who do could not decide.
+    /// The silent voters, if the others do not form a quorum.
     pub fn absence(&self, now: Time) -> Option<Absence> {
         let voters = self.voters();
         let needed = self.charter.quorum(voters.len());
@@ -274,7 +276,7 @@ impl Context {
         (voters.len() - away.len() < needed).then_some(Absence { away, voters: voters.len(), needed })
     }
 
-    /// Whether so many voters said something lately that they could decide.
+    /// Whether a quorum of voters sent messages recently.
     pub fn hears_quorum(&self, now: Time) -> bool {
         // What was certified a moment ago was decided by a quorum.
         now.since(self.head_at) < SILENT || self.absence(now).is_none()
@@ -299,7 +301,7 @@ impl Context {
         self.outputs.push_back(Output::Persist { sync: true, record });
     }
 
-    /// How long pages take on the slowest link that the session admits.
+    /// The download time of these pages at the session's minimum bandwidth.
     pub fn longest_download<'a>(&self, pages: impl Iterator<Item = &'a Page>) -> Span {
         Span::seconds(page_bytes(pages) / self.charter.manifest.slowest_link.max(1) + 1)
     }
@@ -314,7 +316,7 @@ impl Context {
     /// Slots that are open at one time.
     pub fn slots_at_most(&self) -> usize {
         let method = &self.charter.manifest.method;
-        // Where there are none, an update is announced like a contribution.
+        // Without slots, an update is announced like a contribution.
         usize::from(method.streams()) * method.window().max(1) as usize
     }
 

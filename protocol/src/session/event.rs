@@ -1,4 +1,4 @@
-//! The whole surface of a session: what goes in, what comes out.
+//! The interface of a session: its inputs, outputs, stored records and events.
 
 use bincode::{Decode, Encode};
 
@@ -12,7 +12,7 @@ use crate::agreed::transition::{CandidateError, CandidateJob};
 use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::time::Span;
 
-/// What a driver tells a session.
+/// An input from the driver to a session.
 #[allow(clippy::large_enum_variant, reason = "most inputs are messages")]
 #[derive(Debug)]
 pub enum Input {
@@ -27,7 +27,7 @@ pub enum Input {
     Connected(PeerKey),
     /// A peer cannot be reached any more.
     Disconnected(PeerKey),
-    /// A peer that can be reached is another process than before.
+    /// A reachable peer is now a different process.
     Restarted(PeerKey),
     /// A blob of others is complete and durable in the store: fetched, or pushed to us.
     BlobStored(Hash),
@@ -40,7 +40,7 @@ pub enum Input {
         /// Who holds it.
         to: Vec<PeerKey>,
     },
-    /// The work ordered last is done.
+    /// The last engine command has finished.
     WorkDone(WorkDone),
     /// A candidate state was computed.
     Candidate {
@@ -56,12 +56,13 @@ pub enum Input {
     /// The answer to `Reload`: what a restart would find, its snapshot the genesis state if there is
     /// no other; or why there is no state on disk.
     Reloaded(Result<Box<Recovered>, String>),
-    /// A wish of the peer's user.
+    /// A command from the peer's user.
     Command(Command),
-    /// Like `Command::Reset`, with the voters that the founder's user chose: whoever is in reach and never votes is
-    /// not told from the others otherwise.
+    /// Like `Command::Reset`, with voters chosen by the user. This is needed if some voters are
+    /// reachable but never vote.
     Reseat(Vec<PeerKey>),
-    /// Takes back a peer's place, or an invitation by its ticket's key; who invites to a closed session alone can.
+    /// Revokes a member, or an invitation by its ticket's key. Only a peer that may invite to a closed
+    /// session can do this.
     Revoke(PeerKey),
 }
 
@@ -72,7 +73,8 @@ pub enum Command {
     Pause,
     /// Compute again.
     Resume,
-    /// Sign again: nothing else uses this key, and what it signed elsewhere is gone.
+    /// Allow signing again: the user confirms that nothing else uses this key and that the newer folder
+    /// is gone.
     VoteAgain,
     /// Complete the slot in flight, leave, end.
     Finish,
@@ -80,17 +82,17 @@ pub enum Command {
     Leave,
     /// Save a checkpoint and end without leaving.
     Stop,
-    /// Take a seat, or do not any more: others can dial this peer, and it stays up.
+    /// Become a candidate for a seat, or withdraw. A candidate must be dialable and stay online.
     Stand(bool),
-    /// Seat those who can be reached in the place of a committee that cannot decide any more; the
-    /// founder alone can.
+    /// Replace a committee that has lost its quorum with reachable members. Only the session's creator
+    /// can do this.
     Reset,
 }
 
 /// What a session asks of its driver, to be acted on in order.
 #[derive(Debug)]
 pub enum Output {
-    /// Write this down. With `sync` it is a barrier: nothing after it may be acted on before this
+    /// Write a record to disk. With `sync` it is a barrier: nothing after it may be acted on before this
     /// record, and every record before it, is durable.
     Persist {
         /// What to write.
@@ -105,7 +107,7 @@ pub enum Output {
         /// The message.
         message: Message,
     },
-    /// Gossip to everybody in the session.
+    /// Gossip to all peers in the session.
     Publish(Message),
     /// Fetch a blob; answered by `BlobStored` or `BlobFailed`.
     Fetch {
@@ -113,7 +115,7 @@ pub enum Output {
         root: Hash,
         /// Its exact length in bytes.
         length: u64,
-        /// Who is likely to have it, best first.
+        /// The peers that are likely to have it, best first.
         sources: Vec<PeerKey>,
     },
     /// Offer a blob until `copies` of the peers in `to` hold it, or one has and [`patience`] is over; answered by `Pushed`.
@@ -124,10 +126,11 @@ pub enum Output {
         to: Vec<PeerKey>,
         /// How many of them shall hold it.
         copies: usize,
-        /// Whoever does not hold it after so long hangs: the next candidate takes its place.
+        /// A peer that does not hold it after this long is considered stalled, and the next candidate
+        /// replaces it.
         within: Span,
     },
-    /// Run this where it blocks nobody; answered by `Candidate`.
+    /// Run this job on another thread; answered by `Candidate`.
     Evaluate(CandidateJob),
     /// Put a snapshot's pages together; answered by `Assembled`.
     Assemble(AssembleJob),
@@ -140,7 +143,7 @@ pub enum Output {
     Reload,
     /// Let the engine do this; answered by `WorkDone`. At most one at a time.
     Work(Work),
-    /// These blobs are not worth waiting for any more: fetches and pushes of them end, without an answer.
+    /// Cancel the fetches and pushes of these blobs. No answer is sent.
     Cancel(Vec<Hash>),
     /// These blobs are not needed any more.
     Forget(Vec<Hash>),
@@ -150,20 +153,21 @@ pub enum Output {
     Finished(Ending),
 }
 
-/// How long a push to several peers lasts at most, once `first` has passed until one of them holds the blob. Pushes that
-/// share a line end nearly together, and are all waited for: whoever comes next asks the author, whose line is free then.
-/// One copy is enough if the others are far slower.
+/// The timeout of a push to several peers, given the time `first` until the first of them held the blob.
+/// Pushes that share a link finish nearly together and are all waited for, so that the author's link is
+/// free for later requests. If the others are far slower, one copy is enough.
 pub fn patience(first: Span) -> Span {
     Span(first.0.saturating_add(first.0 / 4)).max(Span::seconds(2))
 }
 
-/// Bytes a second below which a fetch goes on from the next of its sources. Several share a source's line, so it is a part of the
-/// manifest's `slowest_link`; a member with a far thinner line would hold up all who ask it.
+/// The bandwidth, in bytes per second, below which a fetch switches to its next source. Several fetches
+/// share a source's link, so it is a fraction of the manifest's `slowest_link`. A member with a far
+/// slower link would otherwise delay all that fetch from it.
 pub fn least_rate(slowest_link: u64) -> u64 {
     slowest_link / 8
 }
 
-/// What a session wants written down.
+/// A record that a session asks its driver to store.
 #[derive(Debug, Clone)]
 pub enum Record {
     /// An own contribution, before it is announced.
@@ -183,24 +187,25 @@ pub enum Record {
     Snapshot(Snapshot),
     /// Blocks that changed the seats, on the way to a snapshot: a peer keeps all of them.
     Seatings(Vec<CertifiedBlock>),
-    /// The snapshot of others whose pages are being fetched; void once one as new is stored.
+    /// Another peer's snapshot whose pages are being fetched. It is void once an equally new one is
+    /// stored.
     Offer(SnapshotOffer),
     /// Local training state.
     Checkpoint(Checkpoint),
-    /// Why this key signs nothing more in this session, or that it does again.
+    /// Why this key may not sign in this session, or that it may again.
     Bar(Option<Bar>),
-    /// The founder's word for a new committee, before anything is signed for it.
+    /// A reset of the committee, stored before anything is signed for the new generation.
     Reset(Signed<Reset>),
 }
 
-/// Why a key signs nothing in a session, until its user says otherwise.
+/// A block on signing with a key in a session, until the user lifts it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Bar {
-    /// The key; another one in the same folder is not meant.
+    /// The blocked key. Another key in the same folder is not affected.
     pub key: PeerKey,
     /// What was found, and what to do, for its user.
     pub reason: String,
-    /// Its user said that it may go on; what ran at that moment is not over yet.
+    /// The user has lifted the block, but the height and slots that were open then have not ended yet.
     pub lifted: bool,
 }
 
@@ -241,7 +246,7 @@ pub struct Recovered {
     pub snapshot: Option<Snapshot>,
     /// Heights of all snapshots on disk, ascending.
     pub snapshots: Vec<Height>,
-    /// The snapshot of others whose pages were being fetched, if it is newer.
+    /// Another peer's snapshot whose pages were being fetched, if it is newer.
     pub offer: Option<SnapshotOffer>,
     /// All later certified blocks in order.
     pub blocks: Vec<CertifiedBlock>,
@@ -253,7 +258,7 @@ pub struct Recovered {
     pub checkpoint: Option<Checkpoint>,
     /// Why this key signs nothing, if so.
     pub bar: Option<Bar>,
-    /// The founder's last word for a new committee.
+    /// The creator's latest reset of the committee.
     pub reset: Option<Signed<Reset>>,
 }
 
@@ -265,7 +270,7 @@ pub enum Event {
         /// The height that admitted it.
         height: Height,
     },
-    /// This peer is no member any more.
+    /// This peer is no longer a member.
     Removed {
         /// The height that removed it.
         height: Height,
@@ -303,7 +308,7 @@ pub enum Event {
         /// Whether the session's `stop_at` is reached.
         last: bool,
     },
-    /// Who invites took a peer's place back, or an invitation.
+    /// An issuer revoked a member or an invitation.
     Revoked {
         /// The peer's key, or the ticket's.
         key: PeerKey,
@@ -316,21 +321,21 @@ pub enum Event {
         height: Height,
         /// Nats per predicted byte (or token) of the validation text, or per row.
         loss: f64,
-        /// Share of the rows whose class is told, where there are classes.
+        /// The accuracy, for classification.
         accuracy: Option<f64>,
     },
-    /// How a house says that the model does on rows that it holds back.
+    /// A site reported metrics on its validation set.
     HeldOut {
-        /// The house.
+        /// The site.
         member: PeerKey,
         /// The height of the parameters.
         height: Height,
         /// As of [`Event::Evaluated`].
         loss: f64,
-        /// Share of the rows whose class is told, where there are classes.
+        /// The accuracy, for classification.
         accuracy: Option<f64>,
     },
-    /// Others vote from the next height on.
+    /// The voters change from the next height on.
     Seats {
         /// The height that changed them.
         height: Height,
@@ -339,11 +344,11 @@ pub enum Event {
         /// Whether this peer has one.
         seated: bool,
     },
-    /// The founder starts the committee anew.
+    /// The session's creator reset the committee.
     Reset {
         /// The new generation.
         generation: u32,
-        /// The height that it goes on from.
+        /// The height from which it continues.
         height: Height,
         /// The new seats.
         seats: usize,
@@ -361,20 +366,20 @@ pub enum Event {
     },
 }
 
-/// Why training stands still.
+/// Why training is not running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Waiting {
-    /// Training goes on.
+    /// Training is running.
     No,
     /// For a certificate of the slot in flight.
     Certificate,
-    /// For membership, a lease, or to be drawn.
+    /// For membership, a lease, or selection.
     Turn,
     /// The user paused it.
     Paused,
     /// Training stopped itself: the loss or the parameters are not finite.
     Stopped,
-    /// Training stopped itself: what this peer may tell of its data is used up.
+    /// Training stopped itself: this peer's differential privacy budget is used up.
     Spent,
     /// Too few voters answer.
     Quorum,
@@ -382,7 +387,7 @@ pub enum Waiting {
     CatchUp,
     /// The state turned out to be wrong, and is rebuilt.
     Repair,
-    /// This key signs nothing, until its user says otherwise.
+    /// This key may not sign until the user allows it.
     Barred,
 }
 
@@ -393,6 +398,6 @@ pub enum Ending {
     Complete,
     /// This peer left the session.
     Left,
-    /// This peer stopped and can go on later.
+    /// This peer stopped and can resume later.
     Stopped,
 }

@@ -1,4 +1,4 @@
-//! The certified head, as far as slots are judged by it.
+//! A view of the certified head with what is needed to validate contributions to slots.
 
 use crate::agreed::block::Slot;
 use crate::agreed::charter::Charter;
@@ -6,7 +6,7 @@ use crate::agreed::membership::Member;
 use crate::agreed::state::State;
 use crate::basics::identity::{Hash, PeerKey, Scope};
 
-/// The certified ground on which slots are judged.
+/// The certified head against which slots are validated.
 #[derive(Clone, Copy)]
 pub struct Ground<'a> {
     /// The charter.
@@ -18,7 +18,7 @@ pub struct Ground<'a> {
 }
 
 impl Ground<'_> {
-    /// The scope of statements made on this ground.
+    /// The scope of statements made on this head.
     pub fn scope(&self) -> Scope {
         Scope { session: self.charter.session, generation: self.state.control.generation }
     }
@@ -28,14 +28,14 @@ impl Ground<'_> {
         self.state.base(&self.charter.manifest.method, slot).digest()
     }
 
-    /// Who is drawn for each of the open ordinals of all streams, stream 0 first.
+    /// The members selected for each open ordinal of all streams, stream 0 first.
     pub fn draws(&self) -> Vec<(u32, Vec<PeerKey>)> {
         let window = self.charter.manifest.method.window();
         let open = self.state.control.closed.iter().flat_map(|next| *next..next.saturating_add(window));
         open.map(|ordinal| (ordinal, self.drawn(ordinal))).collect()
     }
 
-    /// Who is drawn for an ordinal.
+    /// The members selected for an ordinal.
     pub fn drawn(&self, ordinal: u32) -> Vec<PeerKey> {
         let maximum = usize::from(self.charter.manifest.max_contributors);
         self.state.control.drawn(ordinal, self.head, maximum)

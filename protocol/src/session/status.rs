@@ -1,4 +1,4 @@
-//! What a driver may ask of a session. Nothing here changes it.
+//! Read-only queries with which a driver inspects a session.
 
 use std::borrow::Cow;
 
@@ -30,17 +30,17 @@ pub struct Status {
     pub member: bool,
     /// Whether this peer has a seat.
     pub voter: bool,
-    /// Whether whoever joins with its invitations may train.
+    /// Whether peers that join with its invitations may train.
     pub invites: bool,
-    /// Who votes on the next height.
+    /// The voters of the next height.
     pub seats: Vec<PeerKey>,
-    /// Whether nothing is decided while any one of them is away.
+    /// Whether a single absent voter stops all decisions.
     pub all_needed: bool,
     /// Local inner steps.
     pub step: u64,
-    /// Why training stands still.
+    /// Why training is not running.
     pub waiting: Waiting,
-    /// Why the chain may not go on here.
+    /// Why the chain is halted on this peer.
     pub halted: Option<String>,
     /// Why this peer signs nothing.
     pub barred: Option<String>,
@@ -83,7 +83,7 @@ impl Session {
         self.restart.chain_end(&self.cx)
     }
 
-    /// Whether gossip may travel on.
+    /// Whether a gossip message may be forwarded.
     pub fn vouches_for(&self, message: &Message) -> bool {
         match message {
             Message::Block(certified) => self.follow.spreading.vouches_for_block(&self.cx, certified),
@@ -92,12 +92,12 @@ impl Session {
         }
     }
 
-    /// What is gossiped of a message.
+    /// Encrypts a message for gossip, if the session is closed.
     pub fn encipher(&self, message: &Message) -> Vec<u8> {
         self.follow.ciphers.encipher(&self.cx, message)
     }
 
-    /// The message behind gossip, if it is for this peer.
+    /// Decrypts gossip, if this peer has the key.
     pub fn decipher<'a>(&self, bytes: &'a [u8]) -> Option<Cow<'a, [u8]>> {
         self.follow.ciphers.decipher(bytes)
     }
@@ -107,7 +107,7 @@ impl Session {
         self.collect.priorities(&self.cx, self.contribute.outgoing.blobs())
     }
 
-    /// Tells how much is held of everything, and how much may be. Cheap: it looks at lengths only.
+    /// Reports the size and bound of every collection. This is cheap, since it only reads lengths.
     pub fn holdings(&self, to: Tell<'_>) {
         let Session { cx, contribute, collect, decide, follow, restart, stepping, .. } = self;
         cx.holdings(to);

@@ -1,4 +1,4 @@
-//! `driftless-sim record`: a real session as a scenario.
+//! `driftless-sim record`: converts a real session into a scenario file.
 
 use std::path::PathBuf;
 
@@ -10,15 +10,15 @@ use crate::record::record;
 use crate::report::write_file;
 use crate::session_folder::SessionFolder;
 
-/// What to write down.
+/// Arguments of `record`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// A session's folder, a node's with one session, or a folder of `driftless demo --dir`
+    /// A session folder, a node's folder with one session, or the folder of `driftless demo --dir`
     pub session: PathBuf,
-    /// Where the scenario goes [default: standard output]
+    /// File to write the scenario to [default: standard output]
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// One JSON object on standard output
+    /// Print one JSON object
     #[arg(long, requires = "out")]
     pub json: bool,
 }
@@ -26,7 +26,7 @@ pub struct Arguments {
 /// Writes the scenario.
 ///
 /// # Errors
-/// No session, or one that the simulator cannot have.
+/// The folder has no session, or the session cannot be simulated.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let folder = SessionFolder::read(&arguments.session).map_err(CommandError::from_folder)?;
     let recorded = record(&folder).map_err(|error| CommandError::Failed(error.to_string()))?;
@@ -44,8 +44,8 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         say!("{object}");
     } else {
         say!(
-            "{heights} heights of {peers} peers, {tokens} tokens in about {seconds:.0} seconds: \
-             `driftless-sim run {}` runs them",
+            "recorded {heights} heights with {peers} peers, {tokens} tokens in about {seconds:.0} \
+             seconds; simulate them with `driftless-sim run {}`",
             out.display()
         );
     }

@@ -1,4 +1,4 @@
-//! `driftless-sim run`: one world.
+//! `driftless-sim run`: runs one simulation.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -15,39 +15,41 @@ use crate::scenario::{Plan, Scenario, ScenarioError};
 use crate::setup::Setup;
 use crate::world::World;
 
-/// What to run.
+/// Arguments of `run`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// A world written down as TOML (docs/scenarios.md); without one, the options below make it
+    /// A scenario file in TOML (see docs/scenarios.md); without one, the options below define the
+    /// simulation
     pub scenario: Option<PathBuf>,
-    /// Decides everything that chance decides [default: the scenario's, or 1]
+    /// Random seed [default: the scenario's, or 1]
     #[arg(long)]
     pub seed: Option<u64>,
-    /// Folder for events, tables and a page with plots [default: with a scenario, its name and the seed]
+    /// Output folder for events, tables and the HTML report [default: with a scenario, its name and the
+    /// seed]
     #[arg(long, value_name = "FOLDER")]
     pub out: Option<PathBuf>,
-    /// Plots as files, too
+    /// Also write the plots as files in this format
     #[arg(long, value_enum)]
     pub plot: Option<Plot>,
-    /// Peers, all of them voters
+    /// Number of peers, all of which vote
     #[arg(long, default_value_t = 4, conflicts_with = "scenario")]
     pub peers: usize,
-    /// Train gpt:tiny on the embedded text instead of the stand-in model
+    /// Train gpt:tiny on the embedded text instead of the mock model
     #[arg(long, conflicts_with = "scenario")]
     pub real: bool,
-    /// Tokens to train in all
+    /// Total number of tokens to train on
     #[arg(long, value_parser = quantity::count)]
     pub tokens: Option<u64>,
-    /// Of 1000 messages, how many are lost
+    /// Message loss, in messages per 1000
     #[arg(long, default_value_t = 0, conflicts_with = "scenario")]
     pub loss: u32,
-    /// Power cuts in the first half minute
+    /// Number of power cuts in the first 30 seconds
     #[arg(long, default_value_t = 0, conflicts_with = "scenario")]
     pub crashes: usize,
-    /// Virtual seconds after which it is given up [default: the scenario's, or 3600]
+    /// Time limit in virtual seconds [default: the scenario's, or 3600]
     #[arg(long, value_parser = seconds)]
     pub limit: Option<u64>,
-    /// One JSON object per line on standard output
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
 }
@@ -63,10 +65,10 @@ pub enum Plot {
     Svg,
 }
 
-/// How often a line tells how far it is.
+/// The interval between progress lines.
 const TELL: Duration = Duration::from_secs(5);
 
-/// A world, its limit, and what to call it.
+/// A simulation that is ready to run, with its time limit and name.
 struct Prepared {
     plan: Plan,
     limit: Span,
@@ -77,10 +79,10 @@ struct Prepared {
     out: Option<PathBuf>,
 }
 
-/// Runs it and prints what came of it.
+/// Runs the simulation and prints the result.
 ///
 /// # Errors
-/// A broken promise, or peers that did not come to the end.
+/// An invariant is violated, or some peers did not finish.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let prepared = match &arguments.scenario {
         Some(path) => read(arguments, path)?,
@@ -102,13 +104,14 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         let run =
             Run { name, about, scenario: text, regions: &plan.regions, summary: &summary, world: &world };
         run.write(out, arguments.plot.is_some()).map_err(CommandError::Failed)?;
-        eprintln!("{} shows it", out.join("report.html").display());
+        eprintln!("wrote the report to {}", out.join("report.html").display());
     }
     tell(arguments, &world, &summary);
     over
 }
 
-/// A scenario with what the options put in the place of its fields: what the folder shows is what ran.
+/// Reads a scenario and applies the options to its text, so that the output folder shows exactly what
+/// ran.
 fn read(arguments: &Arguments, path: &Path) -> Result<Prepared, CommandError> {
     let mut text = Scenario::text(path).map_err(|error| CommandError::Usage(error.to_string()))?;
     let wrong = |error: ScenarioError| CommandError::Failed(format!("{}, {error}", path.display()));
@@ -138,7 +141,7 @@ fn read(arguments: &Arguments, path: &Path) -> Result<Prepared, CommandError> {
 
 fn make(arguments: &Arguments) -> Result<Prepared, CommandError> {
     if !(1..=16).contains(&arguments.peers) || arguments.loss > 1000 {
-        return Err(CommandError::Usage("1 to 16 peers, and at most 1000 of 1000 messages lost".into()));
+        return Err(CommandError::Usage("--peers must be 1 to 16, and --loss at most 1000".into()));
     }
     let seed = arguments.seed.unwrap_or(1);
     let mut setup = Setup::small(seed, arguments.peers);

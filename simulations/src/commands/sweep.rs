@@ -1,4 +1,4 @@
-//! `driftless-sim sweep`: a scenario over a grid of values.
+//! `driftless-sim sweep`: runs a scenario over a grid of values.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -15,21 +15,21 @@ use crate::report::page::{STYLE, escaped};
 use crate::report::{Run, check_folder, csv_cell, write_file};
 use crate::scenario::{Scenario, ScenarioError};
 
-/// What to vary.
+/// Arguments of `sweep`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// The scenario (docs/scenarios.md)
+    /// The scenario file (see docs/scenarios.md)
     pub scenario: PathBuf,
-    /// A field and its values, once for each field
+    /// A field and its values; repeat the option for each field
     #[arg(long, required = true, value_name = "FIELD=VALUE,VALUE...", value_parser = axis)]
     pub vary: Vec<Axis>,
-    /// Folder for all runs [default: the scenario's name and "-sweep"]
+    /// Output folder for all runs [default: the scenario's name and "-sweep"]
     #[arg(long, value_name = "FOLDER")]
     pub out: Option<PathBuf>,
-    /// Runs at a time [default: the machine's cores]
+    /// Number of runs in parallel [default: the number of CPU cores]
     #[arg(long)]
     pub threads: Option<usize>,
-    /// One JSON object per line on standard output
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
 }
@@ -42,7 +42,7 @@ pub struct Axis {
 }
 
 fn axis(text: &str) -> Result<Axis, String> {
-    let wrong = || format!("{text:?} is no FIELD=VALUE,VALUE...");
+    let wrong = || format!("{text:?} must have the form FIELD=VALUE,VALUE...");
     let (field, values) = text.split_once('=').ok_or_else(wrong)?;
     let values: Vec<String> = values.split(',').map(|value| value.trim().to_owned()).collect();
     if field.is_empty() || values.iter().any(String::is_empty) {
@@ -58,10 +58,10 @@ struct Point {
     folder: PathBuf,
 }
 
-/// Runs every combination that is not there yet, and tells of all.
+/// Runs every combination that has no result yet, and summarizes all of them.
 ///
 /// # Errors
-/// A scenario or a field that is none, or runs that failed.
+/// The scenario or a field is invalid, or some runs failed.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let path = &arguments.scenario;
     let shown = path.display();
@@ -82,7 +82,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     if failed == 0 {
         return Ok(());
     }
-    Err(CommandError::Failed(format!("{failed} of {} runs failed: sweep.csv names them", points.len())))
+    Err(CommandError::Failed(format!("{failed} of {} runs failed: see sweep.csv", points.len())))
 }
 
 /// Every combination, checked before the first one runs.
@@ -109,7 +109,7 @@ fn run_all(arguments: &Arguments, points: &[Point]) -> Result<Vec<Value>, Comman
     let known: Vec<Option<Value>> = points.iter().map(Point::done).collect();
     let missing: Vec<usize> = (0..points.len()).filter(|index| known[*index].is_none()).collect();
     if missing.len() < points.len() {
-        eprintln!("{} of {} runs are there already", points.len() - missing.len(), points.len());
+        eprintln!("{} of {} runs are already complete", points.len() - missing.len(), points.len());
     }
     let threads = threads(arguments.threads);
     let (next, begun) = (AtomicUsize::new(0), Instant::now());
@@ -145,14 +145,14 @@ fn run_all(arguments: &Arguments, points: &[Point]) -> Result<Vec<Value>, Comman
 }
 
 impl Point {
-    /// What came of an earlier run of the very same scenario, if it was complete.
+    /// The result of an earlier complete run of exactly this scenario, if there is one.
     fn done(&self) -> Option<Value> {
         let before = std::fs::read_to_string(self.folder.join("scenario.toml")).ok()?;
         let summary = std::fs::read_to_string(self.folder.join("summary.json")).ok()?;
         (before == self.text).then(|| serde_json::from_str(&summary).ok()).flatten()
     }
 
-    /// Runs it. A broken promise is a result; a folder that cannot be written is an error.
+    /// Runs this point. A violated invariant is a result; a folder that cannot be written is an error.
     fn run(&self) -> Result<Value, String> {
         let scenario = Scenario::parse(&self.text).map_err(|error| error.to_string())?;
         let plan = scenario.plan().map_err(|error| error.to_string())?;
@@ -177,7 +177,7 @@ fn named(axes: &[Axis], values: &[String]) -> String {
     pairs.collect::<Vec<_>>().join(", ")
 }
 
-/// What a summary tells in the table.
+/// The fields of a summary that appear in the table.
 const COLUMNS: [&str; 7] =
     ["heights", "tokens", "seconds", "validation_loss", "bytes_sent", "replicas_identical", "error"];
 
@@ -220,7 +220,7 @@ fn write(
         write_file(&out.join(name), &text, &Inputs::new([&arguments.scenario]))
             .map_err(CommandError::Failed)?;
     }
-    eprintln!("{} shows all", out.join("index.html").display());
+    eprintln!("wrote the overview to {}", out.join("index.html").display());
     Ok(())
 }
 

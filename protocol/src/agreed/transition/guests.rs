@@ -95,7 +95,7 @@ pub(crate) fn may_invite(charter: &Charter, control: &ControlPage, key: &PeerKey
     charter.token_issuer() == Some(*key) || control.delegates().binary_search(key).is_ok()
 }
 
-/// Whether a member may take a seat. In a closed session, only the creator and members with that role
+/// Whether a member may take a seat. In a closed session, only initial voters and members with that role
 /// may.
 pub(crate) fn may_stand(charter: &Charter, control: &ControlPage, member: &PeerKey) -> bool {
     !charter.is_closed()

@@ -1,4 +1,5 @@
-//! Blobs from other peers: whom to ask, once, and again after a failure.
+//! Fetches blobs from other peers: chooses the sources, avoids duplicate requests, and retries after a
+//! failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ pub(super) const FETCH_AGAIN: Span = Span::seconds(1);
 /// Peers that are asked for one blob.
 const MAX_SOURCES: usize = 32;
 
-/// What is in the store, and what is on its way there.
+/// Which blobs are in the store, and which are being fetched.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Blobs {
     /// Known to be in the store, among those that matter now.
@@ -27,7 +28,7 @@ impl Blobs {
         self.held.contains(root)
     }
 
-    /// The store is asked for it again.
+    /// Forgets that a blob is held, so that the store is asked for it again.
     pub fn forget(&mut self, root: &Hash) {
         self.held.remove(root);
     }
@@ -45,7 +46,7 @@ impl Blobs {
         due.map(|(root, _)| root).collect()
     }
 
-    /// Forgets all but what is `needed` and pages that are awaited. Returns the fetches that are given up.
+    /// Forgets all blobs except those `needed` and awaited pages. Returns the fetches to cancel.
     pub fn keep(&mut self, needed: &BTreeSet<Hash>, is_page: impl Fn(&Hash) -> bool) -> Vec<Hash> {
         self.held.retain(|root| needed.contains(root));
         let useless = self.fetching.extract_if(.., |root, _| !needed.contains(root) && !is_page(root));
@@ -68,14 +69,14 @@ impl Blobs {
         }
         let keepers = keepers(cx);
         for (root, length, sources) in missing {
-            // Two may have made the same blob.
+            // Two members may have produced identical blobs.
             if !self.is_at_hand(&root) {
                 self.fetch_from(cx, root, length, sources, &keepers);
             }
         }
     }
 
-    /// Blobs that a block counts and that are not here, with whom to ask first.
+    /// The blobs that a block counts and that are missing, with their best sources.
     pub fn missing_blobs(&self, cx: &Context, block: &Block) -> Vec<(Hash, u64, Vec<PeerKey>)> {
         let closings = block.closings().chain(block.gathered());
         let counted = closings.flat_map(|closing| &closing.counted).map(|counted| {
@@ -96,7 +97,7 @@ impl Blobs {
         self.held.contains(root) || self.fetching.contains_key(root)
     }
 
-    /// Whether a blob comes, and so does everything else that was asked for.
+    /// Whether a blob is being fetched and no requested fetch has failed.
     pub fn is_on_its_way(&self, root: &Hash) -> bool {
         self.fetching.contains_key(root) && self.fetching.values().all(Option::is_none)
     }
@@ -120,7 +121,7 @@ impl Blobs {
         cx.outputs.push_back(Output::Fetch { root, length, sources });
     }
 
-    /// A blob cannot be had for now. One that was given up may fail, too.
+    /// Records a failed fetch. A fetch that was already cancelled may fail too.
     pub fn failed(&mut self, now: Time, root: &Hash) {
         if let Some(again) = self.fetching.get_mut(root) {
             *again = Some(now + FETCH_AGAIN);
@@ -134,7 +135,7 @@ impl Blobs {
     }
 }
 
-/// Whom to ask for anything: voters keep what blocks name, mirrors what was pushed to them.
+/// The fallback sources: voters keep the blobs that blocks name, and mirrors those pushed to them.
 fn keepers(cx: &Context) -> Vec<PeerKey> {
     let (mut keepers, others): (Vec<PeerKey>, Vec<PeerKey>) =
         cx.connected.iter().partition(|key| cx.state.control.seats.contains(key));

@@ -1,7 +1,7 @@
-//! Federated sessions: the coordinator takes updates as they come, and members deliver what they were given.
+//! The coordinator of a FedCompass session, which accepts updates asynchronously.
 //!
-//! There are no slots here. An update is announced until a block says that it arrived; the next steps follow from the
-//! schedule in the state, so no message carries them.
+//! There are no slots. A member announces its update until a block records its arrival. Its next
+//! assignment follows from the schedule in the state, so no message carries it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,9 +15,9 @@ use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::time::{Span, Time};
 use crate::session::context::Context;
 
-/// Updates of a member after which others should have delivered, too, ...
+/// The number of updates by one member after which the members' shares are compared.
 const MANY: u32 = 40;
-/// ... at least one for so many.
+/// The largest ratio between two members' numbers of updates that causes no warning.
 const FAIR: u32 = 4;
 
 /// An update that no block names yet.
@@ -30,16 +30,16 @@ pub(in crate::session) struct Update {
     arrived: Option<Span>,
 }
 
-/// What a coordinator knows beside the chain.
+/// The coordinator's local state, besides the chain.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Coordinating {
-    /// What this process's time and the coordinator's differ by: that goes on over restarts.
+    /// The offset between this process's time and the coordinator's, which continues across restarts.
     ahead: Option<i128>,
     /// By author.
     updates: BTreeMap<PeerKey, Update>,
     /// Updates that cannot be merged, by their blobs.
     refused: BTreeSet<Hash>,
-    /// The user knows that some silos count for more than others.
+    /// The user was warned that some sites have more weight than others.
     warned: bool,
 }
 
@@ -50,7 +50,7 @@ impl Coordinating {
         known.time.max(Span(u64::try_from(time).unwrap_or(0)))
     }
 
-    /// When the coordinator's time will be that.
+    /// Converts a coordinator's time to this process's time.
     fn moment(&self, at: Span) -> Time {
         Time(u64::try_from(i128::from(at.0) - self.ahead.unwrap_or(0)).unwrap_or(0))
     }
@@ -60,7 +60,7 @@ impl Coordinating {
         tell(to, "rejected updates", self.refused.len(), MAX_MEMBERS);
     }
 
-    /// A new head: the clock goes on, and what it names is not waited for any more.
+    /// Handles a new head: advances the clock and stops waiting for the updates that it lists.
     pub fn begin(&mut self, now: Time, cx: &mut Context) {
         let Some(known) = cx.state.control.coordination() else { return };
         self.ahead.get_or_insert(i128::from(known.time.0) - i128::from(now.0));
@@ -70,7 +70,7 @@ impl Coordinating {
         self.warn_of_skew(cx);
     }
 
-    /// Where the way to the coordinator takes longer than the steps, whoever is near delivers far more often.
+    /// If latency exceeds training time, nearby sites deliver far more updates than distant ones.
     fn warn_of_skew(&mut self, cx: &mut Context) {
         let counted =
             cx.state.control.members.iter().map(|member| member.counted).filter(|counted| *counted > 0);
@@ -86,7 +86,7 @@ impl Coordinating {
         ));
     }
 
-    /// Somebody announces an update. Returns whether it is news.
+    /// Handles an announced update. Returns whether it is new.
     pub fn update_received(
         &mut self,
         now: Time,
@@ -119,7 +119,8 @@ impl Coordinating {
         }
     }
 
-    /// An update cannot be merged: its author is told by what follows from that, nobody waits for it.
+    /// Rejects an update that cannot be merged and stops waiting for it. Its author learns this from the
+    /// chain.
     pub fn refuse_update(&mut self, member: &PeerKey) {
         if let Some(update) = self.updates.remove(member) {
             if self.refused.len() >= MAX_MEMBERS {
@@ -142,7 +143,7 @@ impl Coordinating {
         self.updates.values().map(|update| update.root).chain(pending)
     }
 
-    /// Whether the schedule has something to go on with.
+    /// Whether the schedule has new input.
     pub fn has_arrivals(&self, now: Time, cx: &Context) -> bool {
         let Some(known) = cx.state.control.coordination() else { return false };
         let arrived = self.updates.values().any(|update| update.arrived.is_some());
@@ -152,7 +153,7 @@ impl Coordinating {
         arrived || silent || known.schedule.due(now).is_some()
     }
 
-    /// When the next group runs out of time.
+    /// When the next group times out.
     pub fn next_group_timeout(&self, cx: &Context) -> Option<Time> {
         let known = cx.state.control.coordination()?;
         let (_, latest) = known.schedule.due(f64::INFINITY)?;

@@ -1,10 +1,10 @@
-//! How long a voter waits for a slot's announcements.
+//! Estimates the straggler timeout: how long a voter waits for a slot's announcements.
 //!
-//! A deadline is a duration from the voter's own receipt of the block that opened the slot; it is
-//! estimated locally, so there is no wall clock and nothing to agree on: median + k MAD of the
-//! times at which past slots were complete (after they had closed, if half of those drawn came too
-//! late), but at least half as much again as the median, within the manifest's bounds. (Peers as regular as clocks have deviations near zero: without the
-//! floor the smallest delay would leave somebody out.)
+//! A deadline is a duration from the voter's own receipt of the block that opened the slot. It is
+//! estimated locally, so no wall clock or agreement is needed. The estimate is the median + k MAD of the
+//! times at which past slots were complete (measured even after they closed, if half of the selected
+//! members were late), at least 1.5 times the median, and within the manifest's bounds. Very regular
+//! peers have a deviation near zero, so without the floor the smallest delay would exclude one of them.
 
 use std::collections::VecDeque;
 
@@ -12,8 +12,8 @@ use crate::basics::time::Span;
 
 /// Observations before the estimate is used.
 const ENOUGH: usize = 8;
-/// The deadline is at most this many of the voter's own slot times: whoever announces at the last
-/// moment, slot after slot, cannot draw the others' medians up for ever.
+/// The deadline is at most this multiple of the voter's own slot time, so that a member that always
+/// announces at the last moment cannot raise the median indefinitely.
 const OWN_SLOT_TIMES: u64 = 6;
 /// Median absolute deviations added to the median.
 const K: u64 = 6;
@@ -44,7 +44,7 @@ impl DeadlineEstimator {
         DeadlineEstimator { minimum, maximum, observed, center: Span::ZERO, spread: Span::ZERO }
     }
 
-    /// Notes that a slot's last drawn announcement came this long after the slot opened.
+    /// Records that a slot's last expected announcement arrived this long after the slot opened.
     pub fn observe(&mut self, span: Span) {
         if self.observed.len() == DeadlineEstimator::KEPT {
             self.observed.pop_front();
@@ -62,16 +62,16 @@ impl DeadlineEstimator {
             own_slot_time.map_or(self.maximum, |span| span.times(3))
         } else {
             let estimate = self.center + self.spread.times(K).max(Span(self.center.0 / 2));
-            // What was observed may be out of date: this voter knows how fast it is today.
+            // The observations may be outdated, but this voter knows its own current speed.
             own_slot_time
                 .map_or(estimate, |own| estimate.clamp(own + Span(own.0 / 2), own.times(OWN_SLOT_TIMES)))
         };
         wanted.clamp(self.minimum, self.maximum)
     }
 
-    /// How long those drawn have at least before a slot may close without an announcement of
-    /// theirs: the deadline, where it is an estimate; one that only is the bound is no reason to
-    /// hold up others.
+    /// The minimum time that the selected members get before a slot may close without their
+    /// announcements. This is the deadline if it was estimated; a deadline that is only the manifest's
+    /// bound is no reason to block other voters.
     pub fn earliest(&self, own_slot_time: Option<Span>) -> Span {
         match self.observed.len() < ENOUGH && own_slot_time.is_none() {
             true => self.minimum,
@@ -112,8 +112,8 @@ mod tests {
         assert_eq!(deadlines.deadline(None), Span::seconds(15));
     }
 
-    /// All peers became three times slower: slots close late and empty, and what completes just
-    /// after the next one opened is observed as fast.
+    /// All peers became three times slower. Slots close late and empty, and a contribution that
+    /// completes just after the next slot opened looks fast.
     #[test]
     fn a_voter_that_became_slower_gives_the_others_as_much_time_as_itself() {
         let mut deadlines = estimator();

@@ -1,10 +1,11 @@
-//! How long a slot waits for more, once enough contributions are here (decoupled pacing).
+//! The grace window of decoupled pacing: how long a slot waits for stragglers once enough contributions
+//! have arrived.
 //!
 //! Source: Douillard et al. 2026, "Decoupled DiLoCo", arXiv 2604.21428: a minimum quorum and an adaptive
-//! grace window. The window's length is ours: half as long again as it lately took from the quorum to the
-//! middle one of those drawn, and between an eighth and half of a slot's time. (Peers of one speed announce
-//! within moments of each other: without the floor half of them would miss every slot by as much, and two
-//! halves would close slots in turn.)
+//! grace window. The window's length is ours: 1.5 times the recent delay from the quorum to the median
+//! selected member, clamped to between an eighth and a half of a slot's time. Equally fast peers
+//! announce almost together, so without the floor half of them would narrowly miss every slot, and the
+//! two halves would close slots alternately.
 
 use std::collections::VecDeque;
 
@@ -16,19 +17,19 @@ const KEPT: usize = 16;
 /// The grace windows of one stream's slots.
 #[derive(Clone, Debug)]
 pub struct Grace {
-    /// Of those drawn, in hundredths.
+    /// The quorum, as a percentage of the selected members.
     quorum_percent: u8,
     spreads: VecDeque<Span>,
 }
 
 impl Grace {
-    /// A slot waits for so many hundredths of those drawn before its window begins.
+    /// The window begins once this percentage of the selected members has contributed.
     pub fn new(quorum_percent: u8) -> Grace {
         Grace { quorum_percent, spreads: VecDeque::new() }
     }
 
-    /// When a slot's window ends, if it began: `arrivals`, ascending, are those of contributions that are
-    /// here. Without a `slot_time` nobody knows how long is too long.
+    /// When a slot's window ends, if it has begun. `arrivals` are the ascending arrival times of its
+    /// contributions. Without a `slot_time`, there is no upper bound to apply.
     pub fn end(&self, arrivals: &[Time], drawn: usize, slot_time: Option<Span>) -> Option<Time> {
         let enough = arrivals.get(self.quorum(drawn) - 1)?;
         let slot_time = slot_time.unwrap_or(Span::ZERO);
@@ -38,7 +39,7 @@ impl Grace {
         Some(*enough + window)
     }
 
-    /// A slot closed. Where not even the middle one came, nothing is learned.
+    /// Records a closed slot. If the median member did not contribute, nothing is learned.
     pub fn observe(&mut self, arrivals: &[Time], drawn: usize) {
         let (enough, middle) = (arrivals.get(self.quorum(drawn) - 1), arrivals.get(drawn / 2));
         let Some((enough, middle)) = enough.zip(middle) else { return };

@@ -1,4 +1,5 @@
-//! Who is given a copy of a contribution, and who asks whom for it, so that all lines carry as much.
+//! Chooses the mirrors of a contribution and the order in which voters ask for it, so that all links
+//! carry a similar load.
 
 use super::Collect;
 use super::slots::COPIES;
@@ -6,15 +7,16 @@ use crate::basics::identity::PeerKey;
 use crate::session::context::Context;
 
 impl Collect {
-    /// Reachable peers, drawn contributors and voters first, starting after this peer's own place
-    /// so that not everybody asks the same ones.
+    /// Reachable peers, selected contributors and voters first. The list starts after this peer's own
+    /// key, so that peers choose different mirrors.
     pub fn mirror_candidates(&self, cx: &Context) -> Vec<PeerKey> {
         let circle = self.circle_after(cx, &cx.me);
         let rest = cx.connected.iter().filter(|key| !circle.contains(key));
         circle.iter().filter(|key| **key != cx.me).chain(rest).copied().collect()
     }
 
-    /// Drawn contributors whom others wait for, and voters, in reach, this peer too, by key, starting after `key`.
+    /// The reachable voters and awaited contributors, including this peer, ordered by key starting after
+    /// `key`.
     fn circle_after(&self, cx: &Context, key: &PeerKey) -> Vec<PeerKey> {
         let drawn = cx.ground().drawn(cx.state.control.closed[0]);
         let awaited = |key: &PeerKey| drawn.contains(key) && !self.slots.is_always_late(key);
@@ -26,9 +28,9 @@ impl Collect {
         circle
     }
 
-    /// Who has a contribution that was announced, in the order in which this voter asks them. Of the voters who were given no copy
-    /// the first after the author asks the author, the next ones its mirrors, and so on: all give as much, whichever mirror was
-    /// through first.
+    /// The holders of an announced contribution, in the order in which this voter asks them. Among the
+    /// voters without a copy, the first after the author asks the author, the next ones ask its mirrors,
+    /// and so on. This balances the load whichever mirror finished first.
     pub fn holders(&self, cx: &Context, author: PeerKey, mirrors: &[PeerKey]) -> Vec<PeerKey> {
         let circle = self.circle_after(cx, &author);
         // Those without a seat do not ask yet.

@@ -1,8 +1,9 @@
-//! Whose bytes go first where a line is the limit: an earlier slot's before a later one's.
+//! Transfer priorities for when bandwidth is the bottleneck: an earlier slot's blobs go before a later
+//! one's.
 //!
-//! Whoever lacks a contribution that a block counted cannot apply the block, begins its next push late, and everybody waits
-//! for that. So what the last slots counted comes before all that is open, at its source (`network`'s `uplink`) and where it
-//! arrives (`downlink`).
+//! A peer that lacks a counted contribution cannot apply the block, starts its next push late, and
+//! delays everyone. So the blobs that the last slots counted have priority over all open slots, both at
+//! the sender (`network`'s `uplink`) and at the receiver (`downlink`).
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use crate::basics::identity::Hash;
 use crate::basics::time::Span;
 use crate::session::context::Context;
 
-/// How long an offered blob waits at most for those that its receiver fetches: soon afterwards the receiver is taken for dead.
+/// The longest that an offered blob waits for its receiver's fetches. Soon after that, the receiver
+/// would be considered dead.
 pub const LONGEST_WAIT: Span = Span::seconds(10);
 
 /// The priority of each blob: the smallest number first.
@@ -33,15 +35,15 @@ impl Priorities {
         Priorities { due, others }
     }
 
-    /// The priority of a contribution. Others share that of the earliest open slot, and come after what was counted: whoever asks
-    /// for them is far behind, or only says so.
+    /// The priority of a blob. Unknown blobs get that of the earliest open slot, below the counted ones:
+    /// a peer that asks for them is far behind, or claims to be.
     pub fn of(&self, root: &Hash) -> u64 {
         self.due.get(root).copied().unwrap_or(self.others)
     }
 }
 
 impl Collect {
-    /// Of what was counted last, what others announced, and this peer's `own`.
+    /// The priorities of the last counted contributions, the announced ones, and this peer's `own`.
     pub fn priorities(&self, cx: &Context, own: impl Iterator<Item = (Slot, Hash)>) -> Priorities {
         let schedule = cx.charter.manifest.method.schedule();
         let due = |(slot, root): (Slot, Hash)| (root, schedule.due(slot.stream, slot.ordinal));
@@ -49,7 +51,7 @@ impl Collect {
         Priorities::new(self.counted.iter().copied().map(due), open.map(due).collect())
     }
 
-    /// Keeps what the last block counted that closed a slot.
+    /// Remembers the contributions of the last block that closed a slot.
     pub fn keep_counted(&mut self, block: &Block) {
         if block.closings().next().is_some() {
             let counted = block.closings().flat_map(|closing| {

@@ -1,4 +1,4 @@
-//! How the model does on the rows that each house holds back: its members tell each other. Nothing is decided by that.
+//! Exchanges validation metrics between sites. They are only reported and do not affect any decision.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use crate::session::context::Context;
 use crate::session::event::Event;
 use crate::session::message::Message;
 
-/// What this peer tells of its own rows, and heard of others'.
+/// This peer's sharing of validation metrics, and those it has received.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Figures {
-    /// Whether the others hear how the model does on this house's own rows.
+    /// Whether this site shares its validation metrics.
     tells: bool,
-    /// Of which height each member told last.
+    /// The height of each member's last report.
     heard: BTreeMap<PeerKey, Height>,
 }
 
@@ -24,7 +24,7 @@ impl Figures {
         tell(to, "sites that reported validation metrics", self.heard.len(), MAX_MEMBERS);
     }
 
-    /// From now on, where houses have rows of their own.
+    /// Enables sharing, if sites have their own rows.
     pub fn tell_others(&mut self, cx: &Context) {
         self.tells = cx.charter.manifest.data.is_private() && cx.charter.counts_rounds();
     }
@@ -55,7 +55,7 @@ impl Figures {
         }
     }
 
-    /// Whether all members in reach told how the present model does on their rows, where that is told.
+    /// Whether all reachable members have reported metrics for the current model, if metrics are shared.
     pub fn has_heard_figures(&self, cx: &Context) -> bool {
         let told = |key: &PeerKey| self.heard.get(key).is_some_and(|height| *height >= cx.height());
         let members = cx.connected.iter().filter(|key| cx.state.control.index_of(key).is_some());

@@ -1,4 +1,4 @@
-//! Candidate states of the next height, computed one at a time off the session's thread.
+//! Computes candidate states for the next height, one at a time and off the session's thread.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -29,12 +29,12 @@ pub(in crate::session) enum Purpose {
     Apply(CertifiedBlock),
 }
 
-/// A proposal that is being judged.
+/// A proposal that is being validated.
 #[derive(Debug)]
 pub(in crate::session) struct Proposed {
     pub block: Block,
     pub plan: Plan,
-    /// Since when nothing but this peer's own work stands between it and a vote.
+    /// Since when the vote has waited only for this peer's own computation.
     pub since: Option<Time>,
 }
 
@@ -50,7 +50,7 @@ pub(in crate::session) struct Candidates {
 }
 
 impl Candidates {
-    /// Whatever was under way rests on a state that is wrong.
+    /// Abandons all work in progress, because it rests on a wrong state.
     pub fn give_up(&mut self) {
         self.running = None;
         self.ready.clear();
@@ -71,14 +71,14 @@ impl Candidates {
         matches!(self.running, Some((_, Purpose::Apply(_))))
     }
 
-    /// Lets a proposal wait to be judged; returns the one that has to go for it, if so.
+    /// Queues a proposal for validation. Returns the one that is evicted for it, if any.
     pub fn wait(&mut self, proposed: Proposed) -> Option<Proposed> {
         let gone = self.is_full().then(|| self.checking.pop_front()).flatten();
         self.checking.push_back(proposed);
         gone
     }
 
-    /// Lets the one wait again that had waited longest; returns it if there is no room.
+    /// Requeues the oldest proposal, or returns it if there is no room.
     pub fn wait_again(&mut self, proposed: Proposed) -> Option<Proposed> {
         if self.is_full() {
             return Some(proposed);
@@ -129,8 +129,8 @@ impl Candidates {
     }
 }
 
-/// What the contributions of a candidate state have to agree with: what was certified is beyond doubt, and what
-/// others propose may be doubted for a time only, or a few could stop everything.
+/// The audits that a candidate state's contributions must pass. A certified block is never audited, and
+/// others' proposals only for a limited time, or a few voters could halt the session.
 fn audits(
     now: Time,
     cx: &Context,

@@ -1,4 +1,5 @@
-//! Another voter's proposal: it gets a vote if it leaves nobody out and its digest is the one computed here.
+//! Validates another voter's proposal. It gets a vote if it omits no contribution unfairly and its
+//! digest matches the one computed here.
 
 use super::Decide;
 use super::candidates::{Proposed, Purpose};
@@ -13,16 +14,16 @@ use crate::session::context::Context;
 use crate::session::machines::batch::Batch;
 
 impl Decide {
-    /// A proposal came: what can be said at once is said, the rest waits for blobs or deadlines.
+    /// Handles a proposal: rejects it at once if possible, and otherwise waits for blobs or deadlines.
     pub fn proposal_to_check(&mut self, now: Time, cx: &mut Context, slots: &Slots, block: Block) {
         match cx.plan(&block) {
-            // The founder's other word, if this is one, is not what this voter goes by.
+            // A proposal with a different reset from the one this voter adopted is invalid.
             Ok(_) if block.reset() != cx.adopted_reset() => {
                 self.voting.consensus.validity(now, block.hash(), false);
             }
             Ok(plan) => {
                 self.pending.note_contradictions(cx, slots, &block);
-                // What waited longest is asked about again if it is proposed again.
+                // An evicted proposal is validated again if it is proposed again.
                 if let Some(gone) = self.candidates.wait(Proposed { block, plan, since: None }) {
                     self.voting.consensus.validity(now, gone.block.hash(), false);
                 }
@@ -34,7 +35,7 @@ impl Decide {
         }
     }
 
-    /// Judges waiting proposals as far as their blobs are here.
+    /// Validates the waiting proposals whose blobs have arrived.
     pub fn check_proposals(
         &mut self,
         now: Time,
@@ -79,7 +80,7 @@ impl Decide {
         None
     }
 
-    /// The state after a proposal was computed here too: this voter knows how to vote.
+    /// Handles the computed state of a proposal, which decides this voter's vote.
     pub fn proposal_checked(
         &mut self,
         now: Time,

@@ -1,7 +1,8 @@
-//! A voter of an elected committee says that it is there, and as a proposer whom it heard.
+//! Attendance in an elected committee: each voter announces its presence, and each proposer records the
+//! voters that it heard from.
 //!
-//! Presences are recorded, not precommits: voters slower than a quorum learn the certificate first and never precommit,
-//! so they would seem silent though they do all their work.
+//! Presence messages are recorded rather than precommits, because voters slower than a quorum learn of
+//! the certificate first and never precommit. They would seem silent although they do all their work.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +14,14 @@ use crate::session::context::Context;
 use crate::session::message::Message;
 use crate::session::readiness::Readiness;
 
-/// Which voters are there.
+/// The presence messages received.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Elections {
     /// The block that the rest is about.
     block: Hash,
     own: Option<Signed<Presence>>,
     heard: BTreeMap<PeerKey, Signature>,
-    /// Of those who applied the next block already.
+    /// Presence messages from voters that have already applied the next block.
     early: BTreeMap<PeerKey, Signed<Presence>>,
 }
 
@@ -30,7 +31,7 @@ impl Elections {
         tell(to, "early presences", self.early.len(), MAX_SEATS);
     }
 
-    /// A voter that begins a height says that it is there.
+    /// Announces this voter's presence at the start of a height.
     pub fn begin_presence(&mut self, cx: &mut Context, readiness: Readiness) {
         if !cx.is_elected() || self.block == cx.head {
             return;
@@ -46,7 +47,7 @@ impl Elections {
         self.say_present(cx, readiness, voters);
     }
 
-    /// Tells other voters that this one is there, if it is.
+    /// Sends this voter's presence to other voters, if it can vote.
     pub fn say_present(&self, cx: &mut Context, readiness: Readiness, to: Vec<PeerKey>) {
         let own = self.own.clone().filter(|_| self.block == cx.head);
         if let Some(own) = own.filter(|_| readiness.can_vote(cx)) {
@@ -54,14 +55,14 @@ impl Elections {
         }
     }
 
-    /// A voter is there, by its own word.
+    /// Handles a voter's presence message.
     pub fn presence_received(&mut self, cx: &Context, from: PeerKey, presence: Signed<Presence>) {
         let Presence { height, block } = presence.content;
         if !cx.is_elected() || from != presence.by || !cx.state.control.seats.contains(&from) {
             return;
         }
         if height == cx.height() + 1 {
-            // Seats change: whoever spoke of an earlier block may have none any more.
+            // Seats change, so a sender for an earlier block may no longer have one.
             self.early.retain(|_, early| early.content.height == height);
             self.early.insert(from, presence);
         } else if block == cx.head
@@ -79,7 +80,7 @@ impl Elections {
         }
     }
 
-    /// Whom this proposer heard, for its block.
+    /// The roll call for this proposer's block.
     pub fn roll(&self, cx: &Context) -> Option<Item> {
         let seats = &cx.state.control.seats;
         if !cx.is_elected() || seats.len() < 2 || self.block != cx.head {

@@ -1,4 +1,5 @@
-//! A voter's work: `voting` drives `consensus`, `proposing` makes a block, `checking` computes another's again.
+//! A voter's work: `voting` drives Tendermint consensus, `proposing` builds a block, and `checking`
+//! recomputes another voter's block.
 
 pub(super) mod candidates;
 mod checking;
@@ -45,13 +46,13 @@ impl Decide {
         }
     }
 
-    /// There is another head.
+    /// Handles a new head.
     pub fn leave_height(&mut self, cx: &Context) {
         self.candidates.give_up();
         self.resets.said.retain(|vote| vote.height > cx.height());
     }
 
-    /// Forgets whatever this voter was about to say.
+    /// Discards everything that this voter was about to sign.
     pub fn start_over(&mut self, cx: &Context) {
         self.voting = Voting::new(&cx.charter, &cx.signer);
     }

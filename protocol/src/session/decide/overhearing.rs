@@ -1,5 +1,5 @@
-//! What the other voters say while this one does not vote: it may be asked for it, and it may be the
-//! only one who heard it.
+//! Records the other voters' messages while this one does not vote. A restarted voter may ask for them,
+//! and this peer may be the only one that received them.
 
 use super::Decide;
 use super::consensus::{Consensus, Timeouts};
@@ -10,7 +10,7 @@ use crate::session::message::Message;
 use crate::session::readiness::Readiness;
 
 impl Decide {
-    /// A statement of another voter: kept by an observer, which verifies it and says nothing.
+    /// Passes another voter's statement to an observer, which verifies it and sends nothing.
     pub fn overhear(&mut self, now: Time, cx: &Context, readiness: Readiness, statement: Message) {
         if !cx.is_voter() || !readiness.knows_itself() || cx.is_complete() {
             return;
@@ -26,11 +26,11 @@ impl Decide {
             observer.start_height(now, height, generation, cx.head, seats);
         }
         observer.take_in(now, statement);
-        // What it would want to know concerns voters.
+        // The observer's outputs only matter to a voter.
         while observer.poll_output().is_some() {}
     }
 
-    /// This voter takes in what it overheard: from now on it is asked for what it was told itself.
+    /// Moves the observed statements into this voter's own consensus instance.
     pub fn take_in_overheard(&mut self, now: Time, cx: &Context, readiness: Readiness) {
         if !readiness.can_vote(cx) {
             return;
@@ -41,7 +41,7 @@ impl Decide {
         self.observer = None;
     }
 
-    /// What this voter was told by others is overheard from now on.
+    /// Moves the statements that this voter received into an observer.
     pub fn turn_to_overhearing(&mut self, cx: &Context, readiness: Readiness) {
         // An observer says nothing, so no time runs for it.
         let since = cx.head_at;
@@ -50,7 +50,7 @@ impl Decide {
         }
     }
 
-    /// What a seat said last at the height after the head, as far as this peer was told.
+    /// A seat's latest statements at the height after the head, as far as this peer received them.
     pub fn statements_of(&self, cx: &Context, key: &PeerKey) -> Vec<Message> {
         let running = [Some(&self.voting.consensus), self.observer.as_ref()].into_iter().flatten();
         let running = running.filter(|consensus| consensus.height() == cx.height() + 1);

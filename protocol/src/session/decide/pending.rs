@@ -1,4 +1,4 @@
-//! Joins, farewells, candidacies, revocations and evidence, until a block has them.
+//! The pool of joins, leaves, candidacies, revocations and evidence that wait for a block.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ impl Pending {
         tell(to, "evidence", self.evidence.len(), MAX_PENDING);
     }
 
-    /// Makes room for another word of this key on a seat.
+    /// Removes a key's pending candidacy to make room for a newer one.
     pub fn withdraw_stand(&mut self, key: &PeerKey) {
         self.stands.remove(key);
     }
@@ -63,7 +63,7 @@ impl Pending {
         }
     }
 
-    /// This peer's user takes back a place, or an invitation.
+    /// Revokes a member or an invitation at the user's command.
     pub fn revoke(&mut self, cx: &mut Context, key: PeerKey) {
         let scope = Scope { session: cx.charter.session, generation: 0 };
         let word = cx.signer.seal(Domain::Revocation, scope, Revocation { key });
@@ -75,7 +75,7 @@ impl Pending {
         self.keep_evidence(cx, Evidence::Revoked(word));
     }
 
-    /// Tells the voters what no block says yet.
+    /// Resends the revocations that are not in a block yet.
     fn repeat_revocations(&self, cx: &mut Context) {
         let own = self.evidence.iter().filter_map(|evidence| match evidence {
             Evidence::Revoked(word) if word.by == cx.me => Some(Message::Revoke(word.clone())),
@@ -86,7 +86,8 @@ impl Pending {
         }
     }
 
-    /// A block shows what its author showed to others.
+    /// A block reveals what a member announced to other voters, which may contradict what it announced
+    /// here.
     pub fn note_contradictions(&mut self, cx: &mut Context, slots: &Slots, block: &Block) {
         for evidence in slots.contradictions(cx.ground(), block) {
             self.keep_evidence(cx, evidence);
@@ -121,7 +122,7 @@ impl Pending {
         joins.chain(leaves).chain(convictions).chain(stands).collect()
     }
 
-    /// Drops statements that the new head made true or stale.
+    /// Drops statements that the new head has fulfilled or made stale.
     pub fn forget_stale(&mut self, cx: &mut Context) {
         let (charter, scope, control) = (&cx.charter, cx.scope(), &cx.state.control);
         let next = control.height + 1;

@@ -1,4 +1,4 @@
-//! Who gets the seats where the founder starts a committee anew.
+//! Chooses the new voters when the session's creator resets the committee.
 
 use crate::agreed::committee::MAX_SEATS;
 use crate::agreed::election;
@@ -12,7 +12,7 @@ pub(super) fn is_of_session(cx: &Context, peer: &PeerKey) -> bool {
     control.index_of(peer).is_some() || control.seats.contains(peer)
 }
 
-/// Voters that say something, and candidates in the place of the others.
+/// The responsive voters, with candidates replacing the others.
 pub(super) fn seats_of_those_in_reach(now: Time, cx: &Context) -> Result<Vec<PeerKey>, String> {
     let control = &cx.state.control;
     let there = |key: &&PeerKey| **key == cx.me || cx.speaks(now, key);
@@ -36,7 +36,7 @@ pub(super) fn seats_of_those_in_reach(now: Time, cx: &Context) -> Result<Vec<Pee
     Ok(seats)
 }
 
-/// Those whom the founder's user chose, if they could decide.
+/// The voters that the user chose, if a quorum of them is reachable.
 pub(super) fn seats_of_chosen(cx: &Context, mut chosen: Vec<PeerKey>) -> Result<Vec<PeerKey>, String> {
     chosen.sort_unstable();
     chosen.dedup();

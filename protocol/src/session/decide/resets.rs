@@ -1,9 +1,9 @@
-//! A committee that lost its quorum, and the founder's word that seats others in its place.
+//! Resets, with which the session's creator replaces a committee that has lost its quorum.
 //!
-//! The word names the last block that the old committee decided; whoever holds a later one answers
-//! with it, and the word is void then. The next block begins with it, so that the chain tells why
-//! others sign from there on. Of several the highest generation holds; two of one generation stop a
-//! peer, and so does a reset below its own head that others went on from: it asks its user.
+//! A reset names the last block that the old committee decided. A peer that holds a later block answers
+//! with it, which voids the reset. The next block begins with the reset, so the chain shows why the
+//! signers change. Of several resets, the highest generation wins. A peer halts and asks its user if it
+//! sees two resets of one generation, or a reset below its own head from which other peers continued.
 
 use super::Decide;
 use super::reseating::{is_of_session, seats_of_chosen, seats_of_those_in_reach};
@@ -19,7 +19,8 @@ use crate::session::machines::catch_up::CatchUp;
 use crate::session::message::Message;
 use crate::session::readiness::Readiness;
 
-/// So long nobody decides after a reset: whoever holds a later certificate has to be heard first.
+/// No block is decided for this long after a reset, so that a peer with a later certificate can present
+/// it first.
 const LAST_CALL: Span = Span::seconds(10);
 /// Precommits of earlier generations that are remembered.
 const MAX_SAID: usize = 16;
@@ -46,7 +47,7 @@ impl Decide {
         cx.adopted_reset().map(|_| self.resets.since.max(cx.head_at) + LAST_CALL)
     }
 
-    /// Keeps a reset that is news. Returns whether others vote on the next height now.
+    /// Stores a new reset. Returns whether it changes the voters of the next height.
     pub fn keep_reset(&mut self, now: Time, cx: &mut Context, reset: Signed<Reset>) -> bool {
         let known = cx.reset.as_ref().map_or(0, |known| known.content.generation);
         if reset.content.generation <= known {
@@ -67,7 +68,7 @@ impl Decide {
     }
 }
 
-/// The founder's signed word, or why there can be none.
+/// Signs a reset, or explains why that is not possible.
 pub(in crate::session) fn plan_reset(
     now: Time,
     cx: &Context,
@@ -111,7 +112,7 @@ pub(in crate::session) fn plan_reset(
     Ok(cx.signer.seal(Domain::Reset, scope, Reset { generation, height, parent: cx.head, seats }))
 }
 
-/// Whether the founder's word is to be kept; `Err` is why this peer has to halt.
+/// Whether to accept a reset. `Err` is the reason why this peer must halt.
 pub(in crate::session) fn judge_reset(
     cx: &mut Context,
     readiness: Readiness,
@@ -139,7 +140,7 @@ pub(in crate::session) fn judge_reset(
         catch_up.told_head(from, height);
     }
     if height < cx.height() {
-        // It is void, unless others went on from it already: then this peer has to know.
+        // The reset is void, unless other peers already continued from it, which this peer must detect.
         let own = cx.height();
         cx.send(vec![from], Message::Head { height: own });
         cx.send(vec![from], Message::GetBlocks { from: height + 1 });
@@ -148,14 +149,14 @@ pub(in crate::session) fn judge_reset(
     Ok(height > cx.height() || parent == cx.head)
 }
 
-/// Passes the last reset on to a peer that was met anew.
+/// Forwards the last reset to newly connected peers.
 pub(in crate::session) fn pass_reset_on(cx: &mut Context, to: Vec<PeerKey>) {
     if let Some(reset) = cx.reset.clone() {
         cx.send(to, Message::Reset(reset));
     }
 }
 
-/// Whether gossip about a reset may travel on.
+/// Whether a gossiped reset may be forwarded.
 pub(in crate::session) fn vouches_for_reset(cx: &Context, reset: &Signed<Reset>) -> bool {
     election::check_reset(&cx.charter, cx.state.control.generation, reset).is_ok()
 }

@@ -1,4 +1,5 @@
-//! The ways back: after a restart, a state that went wrong, a committee that lost its quorum.
+//! Recovery sequences: after a restart, after state corruption, and after the committee has lost its
+//! quorum.
 
 use crate::agreed::block::{Height, Reset};
 use crate::basics::identity::{PeerKey, Signed};
@@ -26,7 +27,7 @@ impl Session {
         };
         self.begin_height(now);
         self.contribute.take_up_checkpoint(&mut self.cx, restoring.checkpoint, restoring.counted_since);
-        // Whoever begins with the others is not back: it has to wait for them.
+        // A peer that starts together with the others is not returning, and has to wait for them.
         if self.cx.height() > 0 || !restoring.signed.is_empty() || !restoring.wal.is_empty() {
             self.contribute.training.come_back();
             let members = self.cx.state.control.members.iter().map(|member| member.key);
@@ -43,7 +44,7 @@ impl Session {
         }
     }
 
-    /// Begins to listen, with the log of the height that was running.
+    /// Starts asking the voters what this key signed, keeping the log of the running height.
     pub(in crate::session) fn listen(&mut self, now: Time, wal: Vec<WalRecord>) {
         let Session { cx, follow, restart, .. } = self;
         restart.begin_listening(now, wal);
@@ -52,7 +53,7 @@ impl Session {
         }
     }
 
-    /// A peer answered what this key said.
+    /// Handles a peer's answer about what this key signed.
     pub(in crate::session) fn statements_received(
         &mut self,
         now: Time,
@@ -63,7 +64,7 @@ impl Session {
         if !self.restart.heeds_answer(&self.cx, &mut self.follow.catch_up, from, head) {
             return;
         }
-        // Others' statements come from themselves.
+        // Other keys' statements are only taken from their authors.
         let votes = votes.into_iter().filter(|vote| vote.by == self.cx.me).map(Message::Vote);
         let proposal = proposal.filter(|(proposal, _)| proposal.by == self.cx.me);
         let proposal = proposal.map(|(proposal, block)| Message::Propose { proposal, block });
@@ -81,7 +82,7 @@ impl Session {
         self.restart.answered(from, head);
     }
 
-    /// What was signed before is known now.
+    /// Resumes signing, now that everything signed before is known.
     pub(in crate::session) fn speak_again(&mut self, now: Time) {
         let Some(wal) = self.restart.stop_listening(now, &mut self.cx, &mut self.contribute) else { return };
         self.begin_height(now);
@@ -94,7 +95,7 @@ impl Session {
         }
         self.decide.take_in_overheard(now, &self.cx, self.restart.readiness());
         self.vote(now);
-        // It was due for as long as nothing could be signed: no later moment is named for it.
+        // The request was due while nothing could be signed, so no timer is set for it.
         self.participation.ask_to_join(
             now,
             &mut self.cx,
@@ -104,8 +105,8 @@ impl Session {
         );
     }
 
-    /// A height that is not decided without this voter: it takes what it said there, from its own log
-    /// and from those who heard it, for said, and goes on from that.
+    /// Votes at a height that cannot be decided without this voter. It adopts its earlier statements,
+    /// from its own log and from other voters, and continues from them.
     pub(in crate::session) fn vote_late(&mut self, now: Time) {
         let Some(met) = self.restart.needed_after_all(now, &self.cx) else { return };
         self.decide.start_over(&self.cx);
@@ -126,7 +127,7 @@ impl Session {
         }
     }
 
-    /// What the disk holds; `Err` if it leads to no state.
+    /// Handles the data reloaded from disk; `Err` if no state can be built from it.
     pub(in crate::session) fn reloaded(&mut self, now: Time, result: Result<Box<Recovered>, String>) {
         let Some((snapshot, recovered)) =
             self.restart.disk_was_read(&mut self.cx, &mut self.follow.catch_up, result)
@@ -140,7 +141,8 @@ impl Session {
         self.replay_from(now, *recovered);
     }
 
-    /// The founder's user asks for a reset: the seats go to those who were `chosen`, else to those who can be reached.
+    /// Resets the committee at the user's command. The seats go to the `chosen` members, or else to
+    /// reachable ones.
     pub(in crate::session) fn reset_committee(&mut self, now: Time, chosen: Option<Vec<PeerKey>>) {
         let Session { cx, follow, restart, .. } = self;
         match plan_reset(now, cx, restart.readiness(), &follow.catch_up, chosen) {

@@ -1,4 +1,5 @@
-//! The next certified block: its blobs, the state after it, and whether that has the certified digest.
+//! Applies the next certified block: fetches its blobs, computes the resulting state, and compares its
+//! digest with the certified one.
 
 use super::Follow;
 use crate::agreed::block::{CertifiedBlock, Height};
@@ -31,7 +32,7 @@ pub(in crate::session) struct Applying {
     hash: Hash,
     /// Made once: checking a block costs a signature per contribution.
     plan: Option<Plan>,
-    /// A blob that is on its way, without which nothing goes on.
+    /// A blob that is being fetched and blocks all progress.
     lacks: Option<Hash>,
 }
 
@@ -52,7 +53,7 @@ impl Follow {
         self.applying = None;
     }
 
-    /// Whether a blob that came may be all that was missing: not if the block to apply lacks another.
+    /// Whether this blob may have been the last one missing.
     pub fn may_go_on_with(&self, root: &Hash) -> bool {
         let lacks = self.applying.as_ref().and_then(|applying| applying.lacks);
         lacks.is_none_or(|lacks| lacks == *root)
@@ -130,7 +131,7 @@ impl Follow {
         None
     }
 
-    /// A blob cannot be had for now: if the next block needs it, a snapshot may have to do.
+    /// Handles a failed fetch. If the next block needs the blob, a snapshot may have to replace it.
     pub fn blob_failed(&mut self, cx: &Context, root: Hash) {
         self.catch_up.page_failed(&root);
         let names = |applying: &Applying| applying.certified.block.blobs().any(|named| named == root);
@@ -140,7 +141,7 @@ impl Follow {
     }
 }
 
-/// Holds what this peer computed against what a quorum certified.
+/// Compares this peer's digest with the certified one.
 pub(in crate::session) fn compare_digests(
     certified: CertifiedBlock,
     computed: Result<State, CandidateError>,

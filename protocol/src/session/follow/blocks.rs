@@ -1,4 +1,4 @@
-//! Where everybody's chain ends, and blocks from those who are further.
+//! Exchanges chain heads with other peers, and fetches blocks from those that are ahead.
 
 use super::Follow;
 use super::catch_up::Ask;
@@ -11,19 +11,20 @@ use crate::session::context::Context;
 use crate::session::event::Event;
 use crate::session::message::{BlockReply, Message};
 
-/// Neighbours that one beacon goes to, beside those that vote with this peer.
+/// The number of neighbours that each beacon goes to, besides the other voters.
 const TOLD: usize = 16;
-/// How often peers tell where their chain ends.
+/// The interval at which peers announce their head.
 const BEACON: Span = Span::seconds(10);
 /// A vote on the head's own height that comes this long after the head was applied is a repeated one.
 const LATE: Span = Span::seconds(1);
 
 impl Follow {
-    /// A peer told where its chain ends. Returns whether it was not as far before.
+    /// Handles a peer's announced head. Returns whether it has advanced.
     pub fn head_received(&mut self, cx: &mut Context, from: PeerKey, height: Height) -> bool {
         let news = self.catch_up.told_head(from, height);
         if height < cx.height() && height + 1 >= cx.height() {
-            // One behind: it may have missed the gossip. Further behind, it asks for itself.
+            // A peer that is one block behind may have missed the gossip. One that is further behind
+            // asks for blocks itself.
             let height = cx.height();
             cx.send(vec![from], Message::Head { height });
         }
@@ -55,7 +56,7 @@ impl Follow {
         }
     }
 
-    /// Asks somebody who is further for blocks, or for a snapshot.
+    /// Requests blocks or a snapshot from a peer that is ahead.
     pub fn ask_for_blocks(&mut self, now: Time, cx: &mut Context) {
         // A kept history has no gaps, as long as others have what is in them.
         let longest = match cx.options.keep_history {
@@ -78,15 +79,16 @@ impl Follow {
     fn next_question(&mut self, now: Time, cx: &Context, longest: u64) -> Option<Ask> {
         loop {
             match self.catch_up.ask(now, cx.height(), longest) {
-                // What it told was handled after it went.
+                // Its head was handled after it disconnected.
                 Some(ask) if !cx.connected.contains(&ask.of()) => self.catch_up.forget(&ask.of()),
                 ask => return ask,
             }
         }
     }
 
-    /// Votes travel between voters only, and one of a height to come is taken from its author only: it
-    /// cannot be verified before that height begins, and a forged one would take its place.
+    /// Votes are exchanged only between voters. A vote for a future height is accepted only from its
+    /// author: it cannot be verified before that height begins, and a forged one would displace the real
+    /// one.
     pub fn is_welcome(
         &mut self,
         now: Time,
@@ -103,9 +105,9 @@ impl Follow {
         height <= cx.height() + 1 || from == by
     }
 
-    /// To whom a beacon goes, if one is due.
-    /// Voters tell each other every time; of the others so many get their turn: in a crowd everybody has
-    /// many neighbours, and somebody always tells.
+    /// The recipients of a beacon, if one is due. Voters always send to each other, and a few other
+    /// neighbours take turns. In a large session every peer has many neighbours, so it always hears from
+    /// some.
     pub fn told_now(&mut self, now: Time, cx: &Context) -> Option<Vec<PeerKey>> {
         if now < self.next_beacon {
             return None;
@@ -120,8 +122,8 @@ impl Follow {
     }
 }
 
-/// Whoever still votes on a height that is decided missed its block. (Ordinary votes come
-/// late too: a quorum does not wait for all.)
+/// A peer that still votes on a decided height has missed its block. Ordinary votes arrive late too,
+/// since a quorum does not wait for everyone.
 fn answer_statement(now: Time, cx: &mut Context, from: PeerKey, height: Height) {
     let late = height < cx.height() || now >= cx.head_at + LATE;
     if height <= cx.height() && late {

@@ -1,4 +1,4 @@
-//! Members of a closed session gossip in a cipher that changes whenever somebody is shown out.
+//! Manages the gossip key of a closed session, which is rotated whenever a member is removed.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use crate::session::message::Message;
 
 /// The ciphers that this peer knows.
 pub(in crate::session) struct Ciphers {
-    /// By the number of keys that were out; none where anybody may hear.
+    /// Keyed by the number of banned keys; empty in an open session.
     known: BTreeMap<u32, Cipher>,
     word: Option<Signed<Circle>>,
 }
@@ -23,7 +23,7 @@ impl Ciphers {
         Ciphers { known: first.into_iter().collect(), word: None }
     }
 
-    /// What is gossiped of a message. The block that shows somebody out is the last that they hear.
+    /// Encrypts a message for gossip. The block that removes a member is the last one that it can read.
     pub fn encipher(&self, cx: &Context, message: &Message) -> Vec<u8> {
         let (bytes, out) = (message.to_bytes(), out(cx));
         let is_last = matches!(message, Message::Block(certified)
@@ -32,7 +32,7 @@ impl Ciphers {
         cipher.map_or(bytes.clone(), |(_, cipher)| cipher.seal(&bytes))
     }
 
-    /// The message behind gossip, if it is for this peer. Others may not have heard of the newest cipher yet.
+    /// Decrypts gossip, if this peer has the key. Other peers may not have the newest key yet.
     pub fn decipher<'a>(&self, bytes: &'a [u8]) -> Option<Cow<'a, [u8]>> {
         let known = &self.known;
         match known.is_empty() {
@@ -41,7 +41,7 @@ impl Ciphers {
         }
     }
 
-    /// The founder has a new word for the others once somebody was shown out.
+    /// After a member was removed, the session's creator issues a new secret to the others.
     pub fn close_circle(&mut self, cx: &mut Context) {
         let out = out(cx);
         if cx.charter.is_closed() && cx.charter.token_issuer() == Some(cx.me) && out > self.told_out() {
@@ -60,7 +60,8 @@ impl Ciphers {
         }
     }
 
-    /// Tells the founder's word to those who are left. A peer that does not know yet who was shown out tells nobody.
+    /// Sends the creator's secret to the remaining members. A peer that does not yet know who was
+    /// removed sends nothing.
     pub fn tell_circle(&self, cx: &mut Context, mut to: Vec<PeerKey>) {
         if let Some(word) = &self.word
             && word.content.out <= out(cx)
@@ -75,12 +76,12 @@ impl Ciphers {
     }
 }
 
-/// How many keys and invitations have no part any more.
+/// The number of banned keys and revoked invitations.
 fn out(cx: &Context) -> u32 {
     u32::try_from(cx.state.control.convicted.len()).unwrap_or(u32::MAX)
 }
 
-/// A reset changes nothing about who is in.
+/// A reset does not change the membership.
 fn circle_scope(cx: &Context) -> Scope {
     Scope { session: cx.charter.session, generation: 0 }
 }

@@ -1,4 +1,5 @@
-//! The chain: `blocks` and `offers` get it from others, `applying` computes it, `snapshots` keeps it, `spreading` passes it on.
+//! Follows the chain: `blocks` and `offers` get it from other peers, `applying` computes its states,
+//! `snapshots` stores them, and `spreading` gossips new blocks.
 
 pub(super) mod applying;
 mod blocks;
@@ -19,7 +20,7 @@ use ciphers::Ciphers;
 use snapshots::Snapshots;
 use spreading::Spreading;
 
-/// This peer's way along the chain.
+/// This peer's state for following the chain.
 pub(super) struct Follow {
     pub catch_up: CatchUp,
     /// The certified block to apply next.
@@ -28,7 +29,7 @@ pub(super) struct Follow {
     pub spreading: Spreading,
     pub ciphers: Ciphers,
     pub next_beacon: Time,
-    /// Whose turn it is to be told.
+    /// The position of the next neighbour to get a beacon.
     beacon_turn: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Another peer's snapshot: its offer is checked and written down, then its pages are fetched.
+//! Downloads another peer's snapshot: verifies and stores the offer, then fetches its pages.
 
 use super::Follow;
 use super::catch_up::{AssembleJob, OfferError, check_offer};
@@ -24,7 +24,7 @@ impl Follow {
             return;
         }
         let Some(mut offer) = offer else { return self.catch_up.no_snapshot() };
-        // They are written down, also if they lead a part of the way only.
+        // They are stored even if they lead only part of the way.
         self.sitting(cx).keep_leading(&cx.charter, &mut offer.seatings);
         if self.is_of_another_chain(cx, &offer) {
             cx.warn(format!(
@@ -56,8 +56,8 @@ impl Follow {
         }
     }
 
-    /// Whether other peers voted at the invitation's height than it names: those who voted long ago and
-    /// have nothing to lose any more could make up another chain.
+    /// Whether the offer's voters at the invitation's height differ from the invitation's. This defends
+    /// against a long-range attack, in which former voters with nothing to lose forge another chain.
     fn is_of_another_chain(&self, cx: &Context, offer: &SnapshotOffer) -> bool {
         let Some((height, invited)) = &cx.options.invited else { return false };
         let start = self.sitting(cx);
@@ -71,7 +71,7 @@ impl Follow {
         !more && last.map_or(&start.seats, |seating| &seating.seats) != invited
     }
 
-    /// Who votes, as far as this peer followed that.
+    /// The latest committee that this peer has verified.
     pub fn sitting(&self, cx: &Context) -> Sitting {
         self.catch_up.walked.clone().unwrap_or_else(|| Sitting::of(&cx.state.control))
     }
@@ -83,20 +83,20 @@ impl Follow {
         let (height, target) = (cx.height(), self.catch_up.target());
         cx.event(Event::CatchingUp { height, target });
         for page in pages {
-            // Of an earlier attempt, perhaps: the store answers at once then.
+            // It may remain from an earlier attempt, in which case the store answers at once.
             blobs.forget(&page);
             self.fetch_page(cx, blobs, page);
         }
     }
 
-    /// Goes on with a snapshot whose pages were being fetched before a restart.
+    /// Resumes a snapshot download after a restart.
     pub fn take_up_snapshot(&mut self, cx: &mut Context, blobs: &mut Blobs, offer: SnapshotOffer) {
         if check_offer(&cx.charter, &mut self.sitting(cx), cx.height(), &offer).is_ok() {
             self.take_snapshot(cx, blobs, offer);
         }
     }
 
-    /// Each page of another peer first, so that many give a part.
+    /// Each page is first requested from a different peer, to spread the load.
     fn fetch_page(&self, cx: &mut Context, blobs: &mut Blobs, root: Hash) {
         let Some((index, length)) = self.catch_up.page_place(&root) else { return };
         let mut sources: Vec<PeerKey> = cx.connected.iter().copied().collect();

@@ -1,4 +1,4 @@
-//! What a peer's user is told of a block.
+//! Emits the events and warnings with which a block is reported to the user.
 
 use crate::agreed::block::{Block, Evidence, Item, Payload, Slot};
 use crate::session::context::Context;
@@ -7,7 +7,7 @@ use crate::session::event::Event;
 pub(in crate::session) fn report(cx: &mut Context, block: &Block, was_member: bool) {
     let mut closed: Vec<_> = block.closings().map(|closing| (closing.slot, closing.counted.len())).collect();
     if let Some(known) = cx.state.control.coordination().filter(|_| !block.merged().is_empty()) {
-        // What others call a slot is an aggregation here.
+        // With FedCompass, an aggregation is reported as a slot.
         let ordinal = u32::try_from(known.schedule.version - 1).unwrap_or(u32::MAX);
         closed.push((Slot { stream: 0, ordinal }, block.merged().len()));
     }
@@ -35,7 +35,7 @@ pub(in crate::session) fn report(cx: &mut Context, block: &Block, was_member: bo
     }
 }
 
-/// Whoever joins after the learning rate came down teaches little.
+/// A peer that joins after the learning rate has decayed has little effect.
 fn warn_if_late(cx: &mut Context) {
     let training = &cx.charter.manifest.training;
     if cx.state.control.counted_tokens < training.budget_tokens {

@@ -1,8 +1,8 @@
-//! Which snapshots are written, and how long they and the blobs after them stay.
+//! Decides which snapshots are written, and how long they and the later blobs are kept.
 //!
-//! A peer that takes a snapshot needs its pages and then the blobs of all blocks after it. So a
-//! snapshot stays, after the next one took its place, for four times as long as the slowest link
-//! that the manifest admits takes to download it.
+//! A peer that downloads a snapshot needs its pages and then the blobs of all later blocks. So after a
+//! snapshot is superseded, it is kept for four times its download time at the session's minimum
+//! bandwidth.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -39,8 +39,8 @@ impl Snapshots {
         tell(to, "snapshots", self.kept.len(), AT_MOST);
     }
 
-    /// Drops those that nobody can be downloading any more; returns the oldest that stays, 0 while
-    /// there is no older one than the newest to go back to.
+    /// Drops the snapshots that no peer can still be downloading. Returns the oldest remaining height,
+    /// or 0 while there is only one snapshot.
     fn retain(&mut self, now: Time, grace: Span) -> Height {
         while self.kept.len() > ALWAYS {
             let replaced = self.kept[1].1;
@@ -72,7 +72,7 @@ impl Snapshots {
         cx.is_complete() || (occasion && cx.writes.snapshots.is_due_at(now, height / every))
     }
 
-    /// Writes a snapshot, and lets go of what nobody needs any more.
+    /// Writes a snapshot, and releases the data that is no longer needed.
     pub fn store(&mut self, now: Time, cx: &mut Context, snapshot: Snapshot, needed: BTreeSet<Hash>) {
         cx.writes.snapshots.spent(now, page_bytes(snapshot.pages()));
         self.kept.push_back((snapshot.height(), now));

@@ -1,8 +1,8 @@
-//! Spreading a decided block by gossip.
+//! Gossips a decided block.
 //!
-//! The deciding attempt's proposer does it at once, and the next voter that speaks only if nothing of the
-//! block came to it in a while, in case that one is gone. Two voters rarely hold the same certificate, so
-//! a crowd would carry the block once for each of them.
+//! The proposer of the deciding attempt publishes it at once. In case that proposer is gone, the next
+//! responsive voter publishes it if it has not seen the block after a while. Two voters rarely hold the
+//! same certificate, so if all voters published, gossip would carry the block once for each.
 
 use crate::agreed::block::{CertifiedBlock, Height};
 use crate::agreed::election::Sitting;
@@ -11,7 +11,7 @@ use crate::session::context::Context;
 use crate::session::event::Output;
 use crate::session::message::Message;
 
-/// By then gossip comes back from the neighbours of whoever began it.
+/// By this time, gossip has come back from the publisher's neighbours.
 const IN_VAIN: Span = Span::seconds(1);
 
 /// Whose turn it is to spread a block.
@@ -19,7 +19,7 @@ const IN_VAIN: Span = Span::seconds(1);
 pub(in crate::session) enum Turn {
     /// The deciding attempt's proposer.
     First,
-    /// The first seat after it whose voter speaks.
+    /// The next seat whose voter is responsive.
     Next,
 }
 
@@ -28,7 +28,7 @@ pub(in crate::session) enum Turn {
 pub(in crate::session) struct Spreading {
     /// The highest block that is being spread.
     heard: Height,
-    /// The last block that this peer applied, and who voted on it.
+    /// The last block that this peer applied, and its committee.
     applied: Option<(Height, Sitting)>,
     /// A block that this voter spreads at this moment, unless it hears of it before.
     due: Option<(Time, CertifiedBlock)>,
@@ -51,15 +51,15 @@ impl Spreading {
         self.due.take_if(|(_, certified)| certified.block.height <= height);
     }
 
-    /// Whether a gossiped block may travel on: a certified one that is news, or was a moment ago. (Old ones
-    /// could be repeated for ever, and who passes them on would look like the flooder.) Each set of
-    /// precommits that is a quorum makes another certificate, so one of each height has to do.
+    /// Whether a gossiped block may be forwarded: it must be certified and recent. Old blocks could be
+    /// replayed forever, and peers that forward them would look like flooders. Every quorum of
+    /// precommits is a different certificate, so only one per height is forwarded.
     pub fn vouches_for_block(&self, cx: &Context, certified: &CertifiedBlock) -> bool {
         certified.block.height > self.heard && self.is_recent(cx, certified)
     }
 
-    /// Others spread a block. One that this peer would not pass on does not count: whoever sent it may
-    /// have sent it to nobody else.
+    /// Records that others are spreading a block. A block that this peer would not forward does not
+    /// count, since its sender may have sent it to no other peer.
     pub fn heard_spread(&mut self, cx: &Context, certified: &CertifiedBlock) {
         if self.is_recent(cx, certified) {
             self.heard(certified.block.height);
@@ -102,7 +102,7 @@ impl Spreading {
         }
     }
 
-    /// Spreads what nobody else did.
+    /// Publishes the blocks that no other peer has published.
     pub fn spread_due(&mut self, now: Time, cx: &mut Context) {
         if let Some((_, certified)) = self.due.take_if(|(at, _)| *at <= now) {
             self.publish_block(cx, certified);

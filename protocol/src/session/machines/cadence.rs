@@ -1,8 +1,8 @@
-//! How often large things are written: the disk of a volunteer's machine wears out.
+//! Rate-limits large writes, to limit the wear on a volunteer's disk.
 //!
-//! Snapshots and checkpoints are worth more the newer they are, and on a large model they are what
-//! is written most. Each has a share of the bytes that may be written in a day; some of it may be
-//! used ahead, so that a young session and a small model have all they like.
+//! Snapshots and checkpoints are more useful the newer they are, and for a large model they are most of
+//! the writes. Each gets a share of the daily write budget. Part of the share may be used in advance, so
+//! that young sessions and small models are not limited.
 
 use crate::basics::mutant::Mutant;
 use crate::basics::time::{Span, Time};
@@ -46,7 +46,7 @@ impl Cadence {
         u64::from(number.trailing_zeros()) >= rarity
     }
 
-    /// So many bytes were written.
+    /// Records a write of `bytes` bytes.
     pub fn spent(&mut self, now: Time, bytes: u64) {
         let cost = u128::from(DAY.0) * u128::from(bytes) / u128::from(self.share.max(1));
         self.paid = self.paid.max(now) + Span(u64::try_from(cost).unwrap_or(u64::MAX));

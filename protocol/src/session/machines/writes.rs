@@ -1,8 +1,8 @@
-//! What is written in a day, of all kinds together.
+//! Divides the daily disk write budget between contributions, snapshots and checkpoints.
 //!
-//! Contributions are written by every peer that may have to give them to others, whether that is
-//! much or little. Snapshots and checkpoints share what they leave, down to a fifth of the budget: a
-//! session without snapshots could not let go of contributions, nor take anybody in.
+//! Every peer that may have to serve contributions writes them, whatever their size. Snapshots and
+//! checkpoints share the rest, but get at least a fifth of the budget: a session without snapshots could
+//! neither delete contributions nor admit new peers.
 
 use super::cadence::{Cadence, DAY};
 use crate::basics::time::{Span, Time};
@@ -42,7 +42,7 @@ impl Writes {
         writes
     }
 
-    /// So many bytes of contributions were written.
+    /// Records a write of `bytes` bytes of contributions.
     pub fn contributed(&mut self, now: Time, bytes: u64) {
         let lasted = now.since(self.since);
         if lasted > WINDOW {
@@ -53,8 +53,8 @@ impl Writes {
         self.share_the_rest(now);
     }
 
-    /// Bytes of contributions in a day, once, when they leave less than the rarest snapshots and
-    /// checkpoints take.
+    /// The daily bytes of contributions, returned once, when they leave too little for even the rarest
+    /// snapshots and checkpoints.
     pub fn excess(&mut self, now: Time) -> Option<u64> {
         let rate = self.rate(now);
         let exceeds = now.since(self.since) >= AT_LEAST && rate > self.budget - self.least();
@@ -88,7 +88,7 @@ mod tests {
     const DAYS: u64 = 20;
 
     /// Bytes written in 20 days of a `gpt:gpt2` session of `peers`, every slot counting all, and whether
-    /// its user is told that it is too much.
+    /// its user is warned that it is too much.
     fn days_of_gpt2(peers: u64, step: Span) -> (u64, bool) {
         let preset = Manifest::preset("gpt:gpt2").unwrap();
         let parameters = preset.model.parameters();

@@ -1,4 +1,5 @@
-//! Spot checks of the others' samples. What they find can leave a contribution out, and nothing else.
+//! Audits of other members' one-byte samples. A failed audit can exclude a contribution, and has no
+//! other effect.
 
 use std::collections::BTreeMap;
 
@@ -14,22 +15,24 @@ use crate::session::collect::slots::Slots;
 use crate::session::context::Context;
 use crate::session::contribute::training::Training;
 
-/// Batches for which a voter proposes nothing of whoever made up samples: until others have found out as well, and for
-/// as long as it takes to be shown out a few times over.
+/// The number of batches for which a voter proposes nothing from a member that faked samples. That is
+/// long enough for other voters to find out too, and for the member to be removed several times over.
 const DISTRUST: u32 = 32;
 
-/// Who is not believed, and why not yet.
+/// The members that are distrusted or suspected.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Doubts {
-    /// Found once, in a batch that this peer ordered, and until which batch that is remembered. Whoever orders can show lists to
-    /// one peer that others have not, so that its samples are right and seem wrong.
+    /// Members that failed one audit, with the batch's sequencer and the batch until which this is
+    /// remembered. A sequencer can show one peer different lists from the others, so that its correct
+    /// samples seem wrong.
     suspected: BTreeMap<PeerKey, (Option<PeerKey>, u32)>,
     /// Until which batch.
     distrusted: BTreeMap<PeerKey, u32>,
 }
 
 impl Doubts {
-    /// Of whom too much was found to believe the next batches: at parameters that are certified, or under two orderers.
+    /// Distrusts a member for the next batches if it failed an audit at certified parameters, or under
+    /// two different sequencers.
     fn found(&mut self, member: PeerKey, certain: bool, orderer: Option<PeerKey>, ordinal: u32) {
         let until = ordinal.saturating_add(DISTRUST);
         let other = self.suspected.get(&member).is_some_and(|(before, _)| *before != orderer);
@@ -53,8 +56,8 @@ impl Doubts {
 }
 
 impl Stepping {
-    /// A contribution says something else than was measured, in a step that it signs or, if not, in one of which the lists
-    /// say it.
+    /// Handles a contribution that contradicts an audit, in a step that its author signed or that only
+    /// the lists attribute to it.
     pub fn doubt(
         &mut self,
         cx: &Context,
@@ -71,7 +74,7 @@ impl Stepping {
         }
     }
 
-    /// A batch begins: nothing is proposed of whoever made up samples lately.
+    /// At the start of a batch, disputes the contributions of members that recently faked samples.
     pub fn dispute_distrusted(&mut self, slots: &mut Slots, slot: Slot) {
         self.doubts.forget(slot.ordinal);
         for member in self.doubts.distrusted.keys() {
@@ -79,7 +82,7 @@ impl Stepping {
         }
     }
 
-    /// A list came of this orderer, or was made.
+    /// Records the sequencer of the latest list.
     pub fn note_orderer(&mut self, training: &mut Training, orderer: PeerKey) {
         if self.lists_by.replace(orderer).is_some_and(|before| before != orderer) {
             training.batch_mut().into_iter().for_each(Batch::orderer_changed);
@@ -87,18 +90,18 @@ impl Stepping {
     }
 }
 
-/// Voters check, where they have the others' data.
+/// Voters audit if they have the other members' data.
 pub(super) fn begin_audits(cx: &Context, slot: Slot, method: &OneByte) -> Audits {
     let public = !cx.charter.manifest.data.is_private();
     if !(cx.is_voter() && public && method.audit > 0.0) {
         return Audits::default();
     }
-    // A signature that nobody else can make, and that nobody sees.
+    // The seed is a signature that no other peer can make or see.
     let signature = cx.signer.sign(Domain::Audit, cx.scope(), &slot);
     Audits::new(method, Hash::of(&signature.0))
 }
 
-/// Another's samples were measured again.
+/// Handles the result of an audit.
 pub(in crate::session) fn audited(
     training: &mut Training,
     slot: Slot,

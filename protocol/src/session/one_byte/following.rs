@@ -1,4 +1,5 @@
-//! Following: own samples go to whoever orders, lists come back, and what they say nobody has to fetch.
+//! A member's side of a batch: it sends its samples to the sequencer and applies the lists that come
+//! back.
 
 use super::batch::{Batch, List};
 use super::{Stepping, TELL_AGAIN, UNSOUND};
@@ -46,7 +47,7 @@ impl Stepping {
         }
     }
 
-    /// Sends own samples that are not listed to whoever orders them.
+    /// Sends this peer's unlisted samples to the sequencer.
     pub fn send_samples(&mut self, now: Time, cx: &mut Context, open_batch: Option<&Batch>) {
         let Some(batch) = open_batch else { return };
         let (orderer, orders) = (self.orderer(cx, batch), self.orders(now, cx, batch));
@@ -78,7 +79,7 @@ impl Stepping {
         }
     }
 
-    /// Whoever orders sent a step's list.
+    /// Handles a step's list from the sequencer.
     pub fn list_received(
         &mut self,
         now: Time,
@@ -98,7 +99,7 @@ impl Stepping {
             self.note_orderer(training, from);
             self.note_list(now, cx, training.batch(), slots, next);
         } else if step > batch.listed() {
-            // One is missing: whoever orders is asked soon.
+            // A list is missing, so ask the sequencer soon.
             self.sent.take_if(|(_, at)| now >= *at + TELL_AGAIN);
         }
     }

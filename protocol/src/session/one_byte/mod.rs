@@ -1,10 +1,12 @@
-//! Batches of steps: one peer orders the samples of each step, the others measure, send and follow.
+//! Runs the batches of one-byte methods: one peer, the sequencer, lists the samples of each step, and
+//! the others measure, send and follow.
 //!
-//! Of the voters in reach one orders a batch, another one the next. It lists a step once all whom it waits for
-//! sent their samples, or some others' waited long enough; it does not wait again for whoever was left out,
-//! until something of it comes. Where no list comes, a batch ends early: what was listed is signed and counted.
+//! The reachable voters take turns as sequencer, one batch each. The sequencer lists a step once all
+//! awaited members have sent their samples, or the first samples have waited long enough. It does not
+//! wait for an omitted member again until it hears from it. If no list arrives, the batch ends early,
+//! and the listed steps are signed and counted.
 //!
-//! Samples and lists are messages of the control plane, which lose nothing while a connection lasts.
+//! Samples and lists are control-plane messages, which are not lost while a connection lasts.
 
 pub(super) mod auditing;
 mod following;
@@ -28,48 +30,49 @@ use crate::method::OneByte;
 use auditing::{Doubts, begin_audits};
 use batch::Batch;
 
-/// Lists that one answer tells, ...
+/// The largest number of lists in one answer.
 const TOLD: u32 = 64;
-/// Samples wait for others four times as long as a step took lately, ...
+/// Samples wait for the other members' for this multiple of the recent step time.
 const PATIENCE: u64 = 4;
-/// ... and how often a member gets an answer.
+/// The shortest interval between two answers to one member.
 const TELL_AGAIN: Span = Span::millis(250);
-/// Samples whose list does not come are sent again after as long as a step took lately, but not sooner than this, ...
+/// Unlisted samples are resent after the recent step time, but no sooner than this.
 const SEND_AGAIN: Span = Span::millis(500);
-/// ... or later than this.
+/// The longest interval at which unlisted samples are resent.
 const SEND_AGAIN_MOST: Span = Span::seconds(5);
-/// A batch in which this peer waits for a list for so long, or eight times as long as one took lately, ends, ...
+/// A batch ends if this peer waits for a list for this long, or for eight recent step times if that is
+/// longer.
 const STALLED: Span = Span::seconds(10);
-/// ... but it waits no longer than this.
+/// The upper bound on that wait.
 const STALLED_MOST: Span = Span::seconds(120);
 /// Lists that come sooner after the one before were not waited for.
 const BURST: Span = Span::millis(5);
-/// So many steps in a row without a finite loss stop training.
+/// This many consecutive steps without a finite loss stop training.
 const UNSOUND: u32 = 3;
-/// Two lists are so far apart at least: no peer takes more than 200 messages a second of another
-/// (`node`: `control/rate`).
+/// The shortest interval between two lists, because no peer accepts more than 200 messages per second
+/// from another (`network`: `control/rate`).
 const SHORTEST_STEP: Span = Span::millis(10);
-/// ... but at least so long, ...
+/// The shortest time that samples wait for the other members'.
 const SHORTEST: Span = Span::millis(200);
-/// ... at most so long, ...
+/// The longest time that samples wait for the other members'.
 const LONGEST: Span = Span::seconds(2);
-/// ... and so much longer in a batch's first step: blocks do not come to all at once.
+/// The extra wait in a batch's first step, since a block does not reach all peers at once.
 const OPENING: Span = Span::seconds(1);
 
-/// This peer's part in ordering and following.
+/// This peer's state for sequencing and following a batch.
 #[derive(Debug, Default)]
 pub(super) struct Stepping {
-    /// How often another was chosen in this batch, because none came from the one before.
+    /// How many sequencers were skipped in this batch because they sent no list.
     passed_over: usize,
-    /// Samples that are not listed yet, by step and place among those drawn.
+    /// Samples that are not listed yet, by step and index among the selected members.
     waiting: BTreeMap<(u32, usize), Vec<u8>>,
-    /// Since when the first of the next step's wait.
+    /// Since when the first samples of the next step have waited.
     since: Option<Time>,
-    /// When members that asked for lists were last answered, by their place.
+    /// When each member that asked for lists was last answered, by its index.
     told: BTreeMap<usize, Time>,
-    /// Of whom this peer, which orders and does not know all lists, asked for them.
+    /// The peer that this sequencer asked for the lists that it lacks.
     asked: Option<PeerKey>,
-    /// Who was left out of a list, a bit for each place, and sent nothing since.
+    /// A bitmap of the members that were omitted from a list and have sent nothing since.
     left_out: u64,
     /// When own samples were sent last, and of which step.
     sent: Option<(u32, Time)>,
@@ -84,14 +87,14 @@ pub(super) struct Stepping {
     opened: Time,
     /// How long a step took lately.
     step_time: Option<Span>,
-    /// Whose list came last, or was made.
+    /// The sequencer of the last list.
     lists_by: Option<PeerKey>,
-    /// Whose samples were found to be made up.
+    /// The members that failed audits.
     doubts: Doubts,
 }
 
 impl Stepping {
-    /// Another batch runs.
+    /// Starts a new batch.
     pub fn begin(&mut self, now: Time) {
         let (step_time, unsound) = (self.step_time, self.unsound);
         let doubts = std::mem::take(&mut self.doubts);
@@ -111,7 +114,7 @@ impl Stepping {
         if next > 1
             && let Some(last) = self.progress
         {
-            // A wait for one that does not come is not the others' pace.
+            // Waiting for a missing list says nothing about the others' speed.
             let most = self.step_time.map_or(STALLED_MOST, |time| time.times(2).max(SHORTEST_STEP));
             let took = now.since(last).min(most);
             if took < BURST {
@@ -153,7 +156,8 @@ impl Stepping {
         let drawn = cx.ground().drawn(slot.ordinal);
         if let Some(batch) = training.batch_mut().filter(|batch| batch.slot == slot) {
             if batch.drawn() != drawn {
-                // Somebody left: for whoever comes back now, places in lists mean others.
+                // A member left, so a peer that comes back now would read the lists' indices
+                // differently.
                 batch.end();
             }
             return;
@@ -167,7 +171,8 @@ impl Stepping {
         self.dispute_distrusted(slots, slot);
     }
 
-    /// A list came or was made: how long a batch takes at this pace, voters have to know before it is over.
+    /// Handles a new list, and updates the estimate of the batch's duration, which voters need before it
+    /// ends.
     fn note_list(
         &mut self,
         now: Time,
@@ -196,13 +201,13 @@ impl Stepping {
         slots.set_own_slot_time(span);
     }
 
-    /// Somebody is there: if it orders, it may not know what was sent to it.
+    /// A peer connected. If it is the sequencer, it may have missed this peer's samples.
     pub fn sends_again(&mut self, cx: &Context, open_batch: Option<&Batch>, peer: &PeerKey) {
         let orders = open_batch.is_some_and(|batch| self.orderer(cx, batch) == Some(*peer));
         self.sent.take_if(|_| orders);
     }
 
-    /// Who orders the batch, as far as this peer can tell.
+    /// The batch's sequencer, as far as this peer knows.
     fn orderer(&self, cx: &Context, batch: &Batch) -> Option<PeerKey> {
         let voters = cx.voters();
         let first = batch.slot.ordinal as usize % voters.len().max(1);
@@ -212,7 +217,8 @@ impl Stepping {
         in_reach.get(self.passed_over % in_reach.len().max(1)).copied()
     }
 
-    /// Whether this peer orders: it is its turn, or it takes no part itself, no list comes, and somebody asks it to.
+    /// Whether this peer is the sequencer: it is its turn, or it does not contribute itself, no list is
+    /// arriving, and a member asks it to.
     fn orders(&self, now: Time, cx: &Context, batch: &Batch) -> bool {
         let apart = batch.drawn().binary_search(&cx.me).is_err();
         let last = self.progress.unwrap_or(self.opened);
@@ -238,8 +244,8 @@ impl Stepping {
         self.send_samples(now, cx, training.batch());
     }
 
-    /// A batch of which nothing is signed when its slot closes was for nothing: it ends before that, with as many steps as
-    /// there are.
+    /// Ends the batch early, with the steps done so far, because work that is unsigned when the slot
+    /// closes is lost.
     fn end_in_time(&self, now: Time, cx: &Context, training: &mut Training) {
         if self.last_call(cx, training.batch()).is_some_and(|at| now >= at) {
             training.batch_mut().into_iter().for_each(Batch::end);
@@ -253,7 +259,7 @@ impl Stepping {
         Some(self.opened + Span(longest.0 - longest.0 / 4))
     }
 
-    /// No list comes: what was listed is signed, or another peer orders.
+    /// No list is arriving: the listed steps are signed, or another peer becomes the sequencer.
     fn end_stalled(&mut self, now: Time, cx: &Context, training: &mut Training) {
         let Some(at) = self.stall(cx, training.batch()) else { return };
         if now < at {

@@ -1,4 +1,5 @@
-//! Ordering: whoever orders gathers samples, lists the step, and tells everybody.
+//! The sequencer's side of a batch: it gathers samples, lists each step, and sends the list to all
+//! members.
 
 use super::batch::{Batch, List};
 use super::{PATIENCE, Stepping, TELL_AGAIN, TOLD};
@@ -26,7 +27,7 @@ impl Stepping {
         self.since.get_or_insert(now);
     }
 
-    /// Somebody sent its samples of a step.
+    /// Handles a member's samples of a step.
     pub fn samples_received(
         &mut self,
         now: Time,
@@ -69,7 +70,7 @@ impl Stepping {
             // Members could make lists up: they are asked only where no voter has any, and none was made since this peer started.
             let alone = cx.voters() == [cx.me] && self.step_time.is_none();
             if ahead && self.asked.is_none() && (alone || cx.voters().contains(&from)) {
-                // It has lists of who ordered before, or of this peer before it was restarted.
+                // The member has lists from an earlier sequencer, or from this peer before its restart.
                 self.asked = Some(from);
                 cx.send(vec![from], Message::Samples { slot, step: listed, bytes: vec![0; bytes.len()] });
             }
@@ -80,7 +81,8 @@ impl Stepping {
     /// How long the samples of the next step that are here wait for others.
     pub fn waits_until(&self, batch: &Batch) -> Option<Time> {
         let (here, patience) = (self.samples_here(batch.listed()), self.patience(batch.listed()));
-        // Fewer than half move nothing: they wait for longer, but not for ever, or nobody would be missed.
+        // A step with fewer than half of the members is skipped, so wait longer. The wait is still
+        // bounded, or absent members would never be dropped.
         let patience = if 2 * here < batch.drawn().len() { patience.times(PATIENCE) } else { patience };
         self.since.filter(|_| here > 0).map(|since| since + patience)
     }
@@ -104,7 +106,7 @@ impl Stepping {
         self.samples_here(step) > 0 && (all || waited) && self.next_list().is_none_or(|next| now >= next)
     }
 
-    /// Lists the next step, and tells everybody.
+    /// Lists the next step and sends the list to all members.
     pub fn list_step(&mut self, now: Time, cx: &mut Context, training: &mut Training, slots: &mut Slots) {
         let Some(batch) = training.batch_mut() else { return };
         let (slot, step) = (batch.slot, batch.listed());

@@ -1,4 +1,4 @@
-//! Ends: `stop_at` reached, finish, leave, stop.
+//! Ends this peer's session: when `stop_at` is reached, or on the commands finish, leave and stop.
 
 use std::collections::BTreeSet;
 
@@ -15,16 +15,18 @@ use crate::session::machines::catch_up::CatchUp;
 use crate::session::message::Message;
 use crate::session::readiness::Readiness;
 
-/// How long a complete session serves those who did not acknowledge the last block: they may have to
-/// ask several times, and are told where the chain ends every ten seconds only.
+/// How long a completed session serves peers that have not acknowledged the last block. They may need
+/// several requests, and hear of the head only every ten seconds.
 const SERVE: Span = Span::seconds(20);
-/// And those in reach that get nearer to it, however slowly: when all have gone nobody can give it to them.
+/// How long it serves reachable peers that are still making progress, however slowly. Once all peers
+/// have exited, they could not get the last block.
 const SERVE_MOST: Span = Span::seconds(600);
-/// How long a complete session waits for the others' word on the last model, once one more of them has it.
+/// How long a completed session waits for the other sites' validation metrics after one more of them has
+/// the last block.
 const FIGURES: Span = Span::seconds(5);
-/// How long a farewell waits for its block.
+/// How long a request to leave waits for its block.
 const FAREWELL: Span = Span::seconds(10);
-/// A farewell is repeated after this long.
+/// The interval at which a request to leave is resent.
 const FAREWELL_AGAIN: Span = Span::seconds(1);
 
 /// How this session is ending.
@@ -34,7 +36,7 @@ pub(in crate::session) enum Ending {
     Complete(Complete),
     /// The slot in flight is completed first.
     Finish,
-    /// A farewell is on its way.
+    /// A request to leave has been sent.
     Leave { since: Time, again: Time },
     /// A checkpoint is saved first.
     Stop,
@@ -47,9 +49,9 @@ pub(in crate::session) enum Ending {
 pub(in crate::session) struct Complete {
     since: Time,
     acknowledged: BTreeSet<PeerKey>,
-    /// When the last of them did.
+    /// When the last peer acknowledged it.
     grown: Time,
-    /// When one that lacks it told of a step towards it.
+    /// When a peer that lacks it last reported progress.
     nearer: Time,
 }
 
@@ -70,7 +72,7 @@ impl Participation {
         }
     }
 
-    /// Says farewell now.
+    /// Asks to leave now.
     pub fn leave(&mut self, now: Time, cx: &Context, training: &mut Training) {
         if !cx.is_complete() {
             training.set_paused(true, &cx.state);
@@ -91,7 +93,7 @@ impl Participation {
             return;
         }
         let height = cx.height();
-        // Others may have been there first, and say so once.
+        // Other peers may have reached it first, and announce that only once.
         let acknowledged = catch_up.who_has(height).collect();
         self.ending = Some(Ending::Complete(Complete { since: now, acknowledged, grown: now, nearer: now }));
         orders.request_evaluation();
@@ -100,7 +102,7 @@ impl Participation {
         cx.send(to, Message::Head { height });
     }
 
-    /// A peer told where its chain ends; `news` if it was not as far before.
+    /// Handles a peer's announced head; `news` is true if it has advanced.
     pub fn acknowledged(&mut self, now: Time, cx: &Context, peer: PeerKey, height: Height, news: bool) {
         let last = cx.height();
         let Some(Ending::Complete(complete)) = &mut self.ending else { return };
@@ -124,7 +126,7 @@ impl Participation {
         }
     }
 
-    /// Goes on with an ending, as far as it can. Returns whether a farewell is to be said.
+    /// Advances the ending as far as possible. Returns whether to send a request to leave.
     pub fn drive_ending(
         &mut self,
         now: Time,
@@ -179,7 +181,7 @@ fn serves_until(cx: &Context, complete: &Complete) -> [Time; 2] {
     [all, (complete.nearer + patience).min(complete.since + SERVE_MOST).max(all)]
 }
 
-/// Whether all have the last block who can be expected to take it.
+/// Whether all peers that can be expected to get the last block have it.
 fn has_served(now: Time, cx: &Context, complete: &Complete) -> bool {
     let [all, those_in_reach] = serves_until(cx, complete);
     let lacks = |key: &PeerKey| *key != cx.me && !complete.acknowledged.contains(key);

@@ -1,4 +1,4 @@
-//! This peer's place in the session: it asks to join, for a seat, to go.
+//! Manages this peer's membership: its requests to join, to be a candidate for a seat, and to leave.
 
 mod ending;
 
@@ -16,7 +16,7 @@ use ending::Ending;
 /// A request to join is repeated after this long.
 const JOIN_AGAIN: Span = Span::seconds(2);
 
-/// A word that is not in a block yet is repeated after this long.
+/// The interval at which a candidacy that is not in a block yet is resent.
 const STAND_AGAIN: Span = Span::seconds(5);
 
 /// What this peer asked for, and how it ends.
@@ -32,8 +32,8 @@ impl Participation {
         cx.options.contribute && self.ending.is_none() && !cx.is_member() && readiness.may_sign()
     }
 
-    /// Whoever was a member and shall only follow leaves, so that nobody waits for its contributions. A voter
-    /// stays: it has a seat to fill.
+    /// A member that is configured to only follow leaves, so that no voter waits for its contributions.
+    /// A voter stays, since it has a seat to fill.
     fn wants_out(&self, cx: &Context, readiness: Readiness) -> bool {
         let member = cx.is_member() && !cx.is_voter();
         !cx.options.contribute && self.ending.is_none() && member && readiness.may_sign()
@@ -57,7 +57,7 @@ impl Participation {
         self.next_join = now + JOIN_AGAIN;
         let ticket = cx.options.ticket.as_ref();
         let admittance = ticket.map(|ticket| ticket.admit(cx.charter.session, cx.me));
-        // What a member grants that may invite is known here only.
+        // Only here is it known what a ticket from a member that may invite grants.
         let granted = |shown| transition::check_guest(&cx.charter, &cx.state.control, shown, cx.me);
         if admittance
             .as_ref()
@@ -79,7 +79,7 @@ impl Participation {
         }
     }
 
-    /// Asks for a seat, or to be asked no more.
+    /// Declares or withdraws this peer's candidacy.
     pub fn ask_for_seat(&mut self, now: Time, cx: &mut Context, readiness: Readiness, pending: &mut Pending) {
         let Some(stands) = self.wants_to_say(cx, readiness).filter(|_| now >= self.next_stand) else {
             return;
@@ -92,7 +92,8 @@ impl Participation {
         cx.send(cx.other_voters(), Message::Stand(signed));
     }
 
-    /// What the chain does not say yet of this peer's wish for a seat. (Who has one wants no other.)
+    /// This peer's candidacy, if the chain does not reflect it yet. A voter does not ask for another
+    /// seat.
     fn wants_to_say(&self, cx: &Context, readiness: Readiness) -> Option<bool> {
         let stands = cx.options.stand.filter(|stands| !(*stands && cx.is_voter()))?;
         let member = cx.state.control.member(&cx.me)?;
@@ -101,7 +102,7 @@ impl Participation {
         (cx.is_elected() && member.stands != stands && may).then_some(stands)
     }
 
-    /// When this peer asks again to join, to go or for a seat.
+    /// When this peer next repeats a request to join, to leave or for a seat.
     pub fn timeouts(&self, cx: &Context, readiness: Readiness) -> [Option<Time>; 2] {
         let join =
             (self.wants_to_join(cx, readiness) || self.wants_out(cx, readiness)).then_some(self.next_join);

@@ -1,8 +1,8 @@
-//! A peer that comes back asks what its key said, and signs nothing before it knows.
+//! After a restart, a peer asks the voters what its key signed, and signs nothing until it knows.
 //!
-//! It asks voters, so many that it could decide with them and that every quorum there ever was has
-//! one among them, and waits until its chain ends where theirs do. Whoever is asked answers from its
-//! own log too, so that peers that all come back at once can tell each other.
+//! It asks enough voters that it could form a quorum with them and that every past quorum includes one
+//! of them, and waits until its chain has caught up with theirs. Voters also answer from their own logs,
+//! so that peers that all restart at once can inform each other.
 
 use std::collections::BTreeMap;
 
@@ -19,31 +19,31 @@ use crate::session::machines::catch_up::CatchUp;
 use crate::session::machines::consensus::WalRecord;
 use crate::session::message::{Message, Statements};
 
-/// Who claims a longer chain and shows nothing of it for so long is not believed; so few that all of
-/// them may lie are not waited for longer, whatever others show.
+/// A peer that claims a longer chain and shows none of it for this long is not believed. A group small
+/// enough to be all Byzantine is not waited for any longer, whatever others show.
 const PATIENCE: Span = Span::seconds(30);
 
-/// After so long, voters that could decide with this peer are enough, whatever others decided
-/// before: in a majority committee, or where nobody else votes, the others may be gone for good.
+/// After this long, enough voters to form a quorum with this peer suffice, whatever others decided
+/// before. With a majority quorum or a sole voter, the others may be gone for good.
 const LONG: Span = Span::seconds(20);
-/// For so long, every voter is waited for, though others are enough: what this peer said last may have
-/// come to few, and connections take their time.
+/// Every voter is waited for this long even if enough have answered: this peer's last statement may have
+/// reached only a few, and connecting takes time.
 const COURTESY: Span = Span::seconds(6);
-/// Whoever did not answer, or knew less than this peer knows now, is asked again this often.
+/// The interval at which a peer is asked again if it did not answer or was behind this peer.
 const ASK_AGAIN: Span = Span::seconds(1);
-/// What this key said before it came back was about heights less than so far beyond the longest
-/// chain of those who answer: they may be one block behind those who decided.
+/// This key's earlier statements concern heights less than this far beyond the longest chain of the
+/// peers that answer, which may be one block behind those that decided.
 pub(in crate::session) const BEYOND: Height = 2;
 
 #[derive(Debug)]
 pub(in crate::session) struct Listening {
     since: Time,
-    /// When the chain last went on.
+    /// When the chain last advanced.
     progress: Time,
     ask_again: Time,
     /// Where the chains of those who answered ended.
     heard: BTreeMap<PeerKey, Height>,
-    /// Once the chain reaches this height, nothing that was said before is about what comes.
+    /// Once the chain reaches this height, no earlier statement concerns a future one.
     safe_at: Option<Height>,
     /// The log of the height that was running, to be continued if it still is.
     pub wal: Vec<WalRecord>,
@@ -65,12 +65,12 @@ impl Listening {
         }
     }
 
-    /// The chain went on: what was heard is about a height that is over.
+    /// The chain advanced, so the answers concern a finished height.
     pub fn progressed(&mut self, now: Time) {
         (self.progress, self.ask_again) = (now, now);
     }
 
-    /// Whether blocks came since it listens, and lately.
+    /// Whether blocks have arrived recently, since it began listening.
     pub fn hears_blocks(&self, now: Time) -> bool {
         self.progress > self.since && now.since(self.progress) < SILENT
     }
@@ -80,7 +80,7 @@ impl Listening {
         [since(COURTESY), since(LONG), since(PATIENCE), self.progress + PATIENCE, self.ask_again]
     }
 
-    /// Whether what was heard is enough to speak at the height after `head`.
+    /// Whether the answers suffice to sign at the height after `head`.
     fn is_over(&mut self, now: Time, head: Height, needs: Needs) -> bool {
         let longest = self.heard.values().max().copied();
         if let (None, Some(longest), true) = (self.safe_at, longest, self.heard.len() >= needs.wanted) {
@@ -99,14 +99,14 @@ impl Listening {
 /// How many others have to be heard.
 struct Needs {
     wanted: usize,
-    /// After a long time.
+    /// The number that suffices after a long wait.
     least: usize,
-    /// So many may say anything.
+    /// The number of voters that may be Byzantine.
     liars: usize,
 }
 
 impl Restart {
-    /// From now on nothing is signed before others told what this key said.
+    /// From now on nothing is signed until other peers have reported this key's statements.
     pub fn begin_listening(&mut self, now: Time, wal: Vec<WalRecord>) {
         self.recall.listening = Some(Listening::new(now, wal));
     }
@@ -137,7 +137,7 @@ impl Restart {
         false
     }
 
-    /// A voter met anew is asked, also when others were enough: it may know what they did not.
+    /// A newly connected voter is asked even if enough have answered, since it may know more.
     pub fn ask_for_statements(&mut self, cx: &mut Context, peer: PeerKey) {
         if decides_alone(cx) || cx.voters().contains(&peer) {
             self.recall.asked.insert(peer);
@@ -156,7 +156,7 @@ impl Restart {
         self.recall.asked.remove(peer);
     }
 
-    /// Answers what `peer`'s own key said that may still matter.
+    /// Answers with the statements of `peer`'s own key that may still matter.
     pub fn statements_asked(&self, cx: &mut Context, slots: &Slots, decide: &Decide, peer: PeerKey) {
         let head = self.chain_end(cx);
         let mut said = decide.statements_of(cx, &peer);
@@ -177,7 +177,7 @@ impl Restart {
         cx.send(vec![peer], Message::Statements(Box::new(statements)));
     }
 
-    /// Whether an answer was asked for, and is of somebody whose word counts.
+    /// Whether an answer was requested and comes from a peer that counts.
     pub fn heeds_answer(
         &mut self,
         cx: &Context,
@@ -196,7 +196,7 @@ impl Restart {
         counts && self.readiness().knows_itself()
     }
 
-    /// All that a peer knows of this key was taken in; its chain ends at `head`.
+    /// Records that a peer's answer has been processed; its chain ends at `head`.
     pub fn answered(&mut self, from: PeerKey, head: Height) {
         if let Some(listening) = &mut self.recall.listening {
             listening.hear(from, head);
@@ -219,12 +219,12 @@ fn needs(cx: &Context) -> Needs {
     Needs { wanted: meets_every_quorum.max(quorum - 1), least: quorum - 1, liars: seats - quorum }
 }
 
-/// A steward asks members: nobody else votes.
+/// A sole voter asks the members instead.
 fn decides_alone(cx: &Context) -> bool {
     cx.is_voter() && cx.charter.quorum(cx.voters().len()) == 1
 }
 
-/// What somebody else said, in a log.
+/// Another key's statement in a log record.
 fn statement(record: &WalRecord) -> Option<Message> {
     match record {
         WalRecord::Vote(vote) => Some(Message::Vote(vote.clone())),

@@ -1,4 +1,5 @@
-//! Whether this peer may speak: `restore` replays its disk, `listening` and `recall` find out what it signed, `repair` rebuilds a wrong state.
+//! Crash recovery, which decides when this peer may sign again: `restore` replays its disk, `listening`
+//! and `recall` find out what it signed, and `repair` rebuilds a corrupt state.
 
 pub(super) mod listening;
 mod recall;
@@ -17,13 +18,13 @@ use recall::Recall;
 use repair::Repair;
 use restore::Restoring;
 
-/// How far this peer can trust what it knows of itself.
+/// This peer's recovery state.
 #[derive(Default)]
 pub(super) struct Restart {
     pub restoring: Option<Restoring>,
     pub recall: Recall,
     pub repair: Repair,
-    /// Why this peer's chain may not go on; it only waits for its user.
+    /// Why this peer's chain is halted until the user acts.
     pub halted: Option<String>,
 }
 
@@ -41,20 +42,20 @@ impl Restart {
         self.halted.is_none() && (!replaying || useless)
     }
 
-    /// There is another head.
+    /// Handles a new head.
     pub fn progressed(&mut self, now: Time, cx: &mut Context) {
         self.recall.progressed(now);
         self.compare_with_suspect(cx);
     }
 
-    /// Stops this peer's chain for good: going on could only make it worse.
+    /// Halts this peer's chain permanently, because continuing could only make things worse.
     pub fn halt(&mut self, cx: &mut Context, training: &mut Training, reason: String) {
         cx.warn(reason.clone());
         training.stop(Waiting::Stopped);
         self.halted = Some(reason);
     }
 
-    /// Whether a block shows that others went on from a reset below this peer's head.
+    /// Detects a block that shows that other peers continued from a reset below this peer's head.
     pub fn look_for_branch(&mut self, cx: &mut Context, training: &mut Training, certified: &CertifiedBlock) {
         let block = &certified.block;
         if block.height > cx.height() || block.generation <= cx.state.control.generation {

@@ -1,14 +1,14 @@
-//! Whether this folder remembers everything that its key signed.
+//! Detects a folder that has forgotten something that its key signed, and prevents equivocation.
 //!
-//! What a peer meets of its own key and does not find in its folder tells that the folder was restored
-//! from an older copy. Going on it could contradict itself and be convicted for it, so a voter signs
-//! nothing more but a farewell until its user says that the newer folder is gone; whoever only
-//! contributes passes over the slots that are open then. A voter that was told to go on signs nothing
-//! about what ran at that moment, unless the others cannot go on without it.
+//! If a peer sees a statement by its own key that is not in its folder, the folder was restored from an
+//! older copy. Continuing could make it equivocate and be banned. So a voter signs nothing but a request
+//! to leave until its user confirms that the newer folder is gone, and a non-voting contributor skips
+//! the slots that are open at that time. A voter that is allowed to resume signs nothing for the height
+//! and slots that were open at that moment, unless the others cannot proceed without it.
 //!
-//! Of slots that opened since it speaks, a process knows everything that its key says. Whatever else comes of
-//! them is another process's, with a copy of the folder: this one contributes nothing more, or both would
-//! be convicted.
+//! For slots that opened after it began signing, a process knows all of its key's statements. Any other
+//! must come from a second process with a copy of the folder. This process then stops contributing, or
+//! the key would be banned.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ use crate::session::machines::consensus::WalRecord;
 use crate::session::message::Message;
 use crate::session::readiness::Readiness;
 
-/// A height that is not decided for so long needs a voter that would rather leave it out.
+/// If a height stays undecided for this long, it needs the vote of a voter that would rather skip it.
 const NEEDED: Span = Span::seconds(30);
 /// Votes and proposals of this key that are kept.
 const MAX_MET: usize = 16;
@@ -41,8 +41,8 @@ pub(in crate::session) struct Recall {
     /// Who was asked for statements and did not answer yet.
     pub asked: BTreeSet<PeerKey>,
     bar: Option<Bar>,
-    /// The user lifted the bar: until what ran then is over, what this key said elsewhere is held
-    /// against nobody. On disk it is a bar that is lifted.
+    /// The user lifted the bar. Until the height and slots that were open then have ended, statements
+    /// that this key made elsewhere do not bar it again. On disk this is a lifted bar.
     returning: bool,
     /// When the running height is voted on after all.
     late: Option<Time>,
@@ -50,13 +50,13 @@ pub(in crate::session) struct Recall {
     vote_from: Height,
     /// Contributions are made to later slots than this ordinal's.
     contribute_after: Option<u32>,
-    /// Slots after this one opened since this process speaks.
+    /// Slots after this one opened after this process began signing.
     speaks_after: Option<u32>,
     /// Another process signs with this key now.
     pub twin: bool,
-    /// The latest slot of which this peer met a contribution that is not in this folder.
+    /// The latest slot for which this peer saw an own contribution that is not in this folder.
     met_slot: Option<u32>,
-    /// Something of this key was met that is not in this folder.
+    /// This peer saw a statement by its key that is not in this folder.
     forgetful: bool,
     /// Votes and proposals of this key that it made, or that others showed, while it does not vote.
     met: Vec<Message>,
@@ -67,12 +67,12 @@ impl Recall {
         self.bar.as_ref()
     }
 
-    /// Whether a slot opened since this process speaks.
+    /// Whether a slot opened after this process began signing.
     pub(super) fn knows_all_of(&self, ordinal: u32) -> bool {
         self.speaks_after.is_some_and(|last| ordinal > last)
     }
 
-    /// The chain went on.
+    /// The chain advanced.
     pub fn progressed(&mut self, now: Time) {
         if let Some(listening) = &mut self.listening {
             listening.progressed(now);
@@ -219,7 +219,7 @@ impl Restart {
         }
     }
 
-    /// Ends this peer's statements until its user allows them again.
+    /// Blocks this peer's signing until its user allows it again.
     pub fn bar(&mut self, cx: &mut Context, outgoing: &mut Outgoing, decide: &mut Decide, cause: String) {
         let reason = format!(
             "{cause}. It signs nothing more and only follows. If the newer folder is gone for good, \
@@ -234,14 +234,14 @@ impl Restart {
             self.recall.keep_met(statement);
         }
         decide.turn_to_overhearing(cx, self.readiness());
-        // What was about to be said or signed is not.
+        // Discard everything that was about to be signed.
         decide.start_over(cx);
         outgoing.drop_unsigned();
     }
 
-    /// The user's word that nothing else signs with this key: it listens again, then takes part from
-    /// the next slots and the next height on, since it may have signed something in those that run.
-    /// Returns whether it has to begin to listen now.
+    /// Lifts the bar after the user confirms that nothing else signs with this key. The peer listens
+    /// again, then takes part from the next slots and the next height, since it may have signed
+    /// something in the current ones. Returns whether it must start listening now.
     pub fn lift_bar(&mut self, cx: &mut Context, training: &mut Training) -> bool {
         let Some(bar) = self.recall.bar.take() else { return false };
         let lifted = Record::Bar(Some(Bar { lifted: true, ..bar }));
@@ -251,7 +251,7 @@ impl Restart {
         self.restoring.is_none() && self.recall.listening.is_none()
     }
 
-    /// What this key is known to have said, once a height that it leaves out has waited for it for too long.
+    /// This key's known statements, once a height that it is skipping has waited for it for too long.
     pub fn needed_after_all(&mut self, now: Time, cx: &Context) -> Option<Vec<Message>> {
         self.recall.late.take_if(|late| *late <= now)?;
         let next = cx.height() + 1;
@@ -261,7 +261,8 @@ impl Restart {
         })
     }
 
-    /// The chain went on: what ran when the bar was lifted may be over.
+    /// The chain advanced, so the height and slots that were open when the bar was lifted may have
+    /// ended.
     pub fn end_return(&mut self, now: Time, cx: &mut Context) {
         if !self.recall.returning || self.restoring.is_some() || self.recall.listening.is_some() {
             return;
@@ -291,7 +292,7 @@ fn place(statement: &Message) -> (Height, Attempt) {
     }
 }
 
-/// What a key said, in its own log: adopted statements stand there like those of others.
+/// A key's statement in its own log, where adopted statements are stored like other voters'.
 fn own_statement(key: PeerKey, record: &WalRecord) -> Option<Message> {
     match record {
         WalRecord::OwnVote(vote) | WalRecord::Vote(vote) if vote.by == key => {

@@ -1,12 +1,12 @@
-//! A state that does not lead to what was certified: a bit that changed in memory, or a computation
-//! that went wrong.
+//! Repairs a state that does not lead to the certified digest, because of a flipped bit in memory or a
+//! faulty computation.
 //!
-//! This peer stops, and rebuilds the state from its disk as a restart would: the newest snapshot,
-//! then the blocks after it, their blobs from the disk or from others. Comparing the pages tells
-//! which were wrong. If the disk cannot help, the next snapshot of the others does. A block that
-//! fails on the rebuilt state as well halts this peer.
+//! The peer stops and rebuilds the state from its disk as a restart would: the newest snapshot, then the
+//! later blocks, with blobs from the disk or from other peers. Comparing the pages shows which were
+//! wrong. If the disk cannot help, the peer waits for the others' next snapshot. A block that also fails
+//! on the rebuilt state halts the peer.
 //!
-//! A wrong page is not fetched by its hash: others hold the pages of snapshots only.
+//! A corrupt page cannot be fetched by its hash, because other peers hold only the pages of snapshots.
 
 use std::fmt::Write;
 
@@ -24,10 +24,10 @@ const NAMED: usize = 8;
 /// The repair of a state.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Repair {
-    /// What did not fit, until it is compared with what is right.
+    /// The wrong state, kept until it can be compared with the right one.
     suspect: Option<State>,
     stage: Stage,
-    /// The block that a repair was for: it does not help twice.
+    /// The block that triggered the last repair. A second repair for it would not help.
     tried: Option<Height>,
 }
 
@@ -46,7 +46,7 @@ impl Repair {
     }
 }
 
-/// How far a repair is. Nothing is said before it is over.
+/// The progress of a repair. Nothing is signed until it is over.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     /// Nothing is to be repaired.
@@ -113,7 +113,7 @@ impl Restart {
         catch_up.only_snapshots(true);
     }
 
-    /// Tells what was wrong once the right state of the same height is here.
+    /// Reports what was wrong, once the correct state of the same height is available.
     pub fn compare_with_suspect(&mut self, cx: &mut Context) {
         let height = cx.height();
         if let Some(suspect) = self.repair.suspect.take_if(|suspect| suspect.control.height == height) {

@@ -1,4 +1,4 @@
-//! Starting again from what is on disk.
+//! Restores a session from disk by replaying the blocks after its snapshot.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub(in crate::session) struct Restoring {
     pub signed: Vec<Signed<Announcement>>,
     pub checkpoint: Option<Checkpoint>,
     pub offer: Option<SnapshotOffer>,
-    /// This peer was counted after its checkpoint, or nobody knows.
+    /// This peer was counted after its checkpoint, or may have been.
     pub counted_since: bool,
 }
 

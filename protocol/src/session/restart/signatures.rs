@@ -75,7 +75,7 @@ impl Restart {
         let block = &certified.block;
         for (closing, _) in block.closings().zip(counts_me).filter(|(_, counted)| **counted) {
             let slot = closing.slot;
-            // Slots that are left out tell as well, if they opened since.
+            // Skipped slots are evidence too, if they opened since then.
             let tells =
                 self.readiness().may_contribute_to(slot.ordinal) || self.recall.knows_all_of(slot.ordinal);
             if !contribute.outgoing.signed().any(|signed| signed == slot) && tells {

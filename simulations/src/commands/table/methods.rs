@@ -16,33 +16,33 @@ use crate::table::Progress;
 use crate::table::methods::{ALLOWED, Kind, PEERS, ROWS, Row, TOKENS};
 use crate::table::runs::Outcome;
 
-/// What to run.
+/// Arguments of `table methods`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     /// Seeds, rows, threads.
     #[command(flatten)]
     pub choice: Choice,
-    /// Tokens of every run
+    /// Tokens per run
     #[arg(long, default_value_t = TOKENS, value_parser = quantity::count)]
     pub tokens: u64,
-    /// Every rate of the row's grid, not only the best known
+    /// Try every learning rate in the row's grid, not only the best known
     #[arg(long)]
     pub grid: bool,
-    /// What is trained
+    /// Model to train
     #[arg(long, default_value = "gpt:tiny", value_parser = ["gpt:tiny", "gpt:small", "llama:tiny"])]
     pub model: String,
-    /// A plain text to train on [default: a part of Shakespeare's plays]
+    /// A plain text file to train on [default: a part of Shakespeare's plays]
     #[arg(long, value_name = "FILE")]
     pub data: Option<PathBuf>,
-    /// Add every run to this file, and do not repeat those that it has
+    /// Append every result to this file, and skip the runs that it already has
     #[arg(long, value_name = "FILE")]
     pub results: Option<PathBuf>,
-    /// Draw loss against bytes, as SVG
+    /// Write an SVG plot of loss against bytes sent to this file
     #[arg(long, value_name = "FILE")]
     pub figure: Option<PathBuf>,
 }
 
-/// A row at one of its rates.
+/// A row with one of its learning rates.
 type Cell = (&'static Row, f32);
 
 /// Runs the table and prints it.
@@ -51,7 +51,7 @@ type Cell = (&'static Row, f32);
 /// An unknown row, or a run that failed.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     if arguments.tokens == 0 {
-        return Err(CommandError::Usage("tokens must not be nothing".into()));
+        return Err(CommandError::Usage("--tokens must be at least 1".into()));
     }
     let rows = cells::rows(&ROWS, |row| row.name, &arguments.choice.rows)?;
     let rates = if arguments.grid { usize::MAX } else { 1 };
@@ -96,13 +96,16 @@ fn run_cell(
     let run = Run { row: row.name.into(), model: arguments.model.clone(), seed, outcome, session };
     known
         .add(&run)
-        .map_err(|error| format!("its loss of {} cannot be added to the results: {error}", outcome.loss))?;
+        .map_err(|error| format!("cannot add its loss of {} to the results file: {error}", outcome.loss))?;
     Ok(outcome)
 }
 
 fn tell_cell(arguments: &Arguments, row: &Row, rate: f32, seed: u64, outcome: Outcome) {
     let (loss, tokens) = (outcome.loss, outcome.tokens);
-    eprintln!("{} at {rate}, seed {seed}: {loss:.3} nats per byte after {tokens} tokens", row.name);
+    eprintln!(
+        "{} at learning rate {rate}, seed {seed}: {loss:.3} nats per byte after {tokens} tokens",
+        row.name
+    );
     if arguments.choice.json {
         say!(
             "{}",
@@ -111,14 +114,14 @@ fn tell_cell(arguments: &Arguments, row: &Row, rate: f32, seed: u64, outcome: Ou
     }
 }
 
-/// What a row's runs at its best rate say.
+/// The results of a row at its best learning rate.
 struct Best {
     rate: f32,
     losses: Vec<f64>,
     mean: f64,
     /// Bits per parameter that a contribution takes.
     bits: f64,
-    /// Bytes that a contributor sends, once, per token that it trains on.
+    /// Encoded update bytes per trained token, counting each update once.
     per_token: f64,
     /// How many times as much synchronous data parallelism sends, with f32 gradients.
     factor: f64,
@@ -151,18 +154,19 @@ fn best(model: &str, row: &Row, results: &[(Cell, Vec<Outcome>)]) -> Result<Opti
     Ok(Some(Best { rate, losses, mean, bits, per_token, factor: synchronous / per_token }))
 }
 
-/// What one row has to be beside another.
+/// A requirement on one row's loss relative to another's.
 struct Check {
     name: &'static str,
     row: &'static str,
     beside: &'static str,
-    /// How much lower its loss has to be, ...
+    /// The margin by which its loss must be lower.
     lower: f64,
-    /// ... or the most that it may be of the other's.
+    /// Alternatively, the largest allowed ratio to the other row's loss.
     share: Option<f64>,
 }
 
-/// What MuLoCo's paper leads one to expect, and the aim: two bits at most 3% above synchronous Muon.
+/// The ordering that the MuLoCo paper predicts, and our goal: with two bits, at most 3% above
+/// synchronous Muon.
 const CHECKS: [Check; 4] = [
     Check { name: "M2", row: "synchronous-muon", beside: "synchronous-adamw", lower: 0.1, share: None },
     Check { name: "M3", row: "muloco-h15-f32", beside: "streaming-h15", lower: 0.15, share: None },
@@ -171,7 +175,7 @@ const CHECKS: [Check; 4] = [
 ];
 
 impl Check {
-    /// Where both rows were run.
+    /// Prints the check if both rows were run.
     fn print(&self, as_json: bool, means: &BTreeMap<&str, f64>) {
         let (Some(found), Some(other)) = (means.get(self.row), means.get(self.beside)) else { return };
         let most = self.share.map_or(other - self.lower, |share| share * other);
@@ -182,22 +186,26 @@ impl Check {
             return say!("{line}");
         }
         let verdict = if holds { "holds" } else { "DOES NOT HOLD" };
-        say!("{} {found:.3}, at most {most:.3} beside {} ({other:.3}): {verdict}", self.row, self.beside);
+        say!(
+            "{} {found:.3}, required at most {most:.3} compared with {} ({other:.3}): {verdict}",
+            self.row,
+            self.beside
+        );
     }
 }
 
-/// Rows with a reference, and how many of them are as good as they have to be.
+/// Prints the rows, and how many of those with a reference are within its tolerance.
 fn print(
     arguments: &Arguments,
     rows: &[&Row],
     results: &[(Cell, Vec<Outcome>)],
     figure: Option<OutputFile>,
 ) -> Result<(), CommandError> {
-    let title = format!("{}, {PEERS} peers, {} tokens in all", arguments.model, arguments.tokens);
-    // References and checks are of one task.
+    let title = format!("{}, {PEERS} peers, {} tokens in total", arguments.model, arguments.tokens);
+    // The references and checks apply only to the default task.
     let is_usual = arguments.model == "gpt:tiny" && arguments.data.is_none();
     if !arguments.choice.json {
-        say!("{title}; bits per parameter and exchange");
+        say!("{title}; bits are per parameter and exchange");
         say!(
             "{:<22}{:>7}{:>7}  {:<22}{:>10}{:>9}{:>13}{:>9}",
             "row",

@@ -1,6 +1,8 @@
-//! Whom a slot does not wait for: those who went, began anew, or are always late.
+//! Tracks the members that a slot does not wait for: those that disconnected, restarted, or are
+//! persistent stragglers.
 //!
-//! Without this every restart, and every line that is too thin, would cost everybody a deadline, slot after slot.
+//! Without this, every restart and every slow link would make all peers wait for the deadline, slot
+//! after slot.
 
 use std::collections::BTreeSet;
 
@@ -9,13 +11,14 @@ use super::{MAX_GONE, Slots};
 use crate::agreed::membership::{ControlPage, Member};
 use crate::basics::identity::PeerKey;
 
-/// After so many missed slots in a row a member without a seat is waited for only in one of so many: it may be as fast as
-/// the others by then.
+/// After this many consecutive missed slots, a non-voting member is waited for in only one slot out of
+/// this many, in case it has become fast enough.
 const TRIAL: u16 = 4;
 
 impl Slots {
-    /// Notes whom nobody waits for any longer, and who was counted again; whoever was away is none of them. If one was only
-    /// late, its work is there first in the next slot; where it would be void then, all are waited for.
+    /// Updates the set of persistent stragglers; absent members are not in it. A member that was merely
+    /// late is first in the next slot, with its work ready. If that work would be void by then, all
+    /// members are waited for.
     pub(super) fn note_late(&mut self, ground: Ground<'_>) {
         let (control, method) = (&ground.state.control, &ground.charter.manifest.method);
         if method.estimates().is_some() || method.one_byte().is_some() {
@@ -34,7 +37,7 @@ impl Slots {
         }
     }
 
-    /// Those always late whom nobody waits for in the next slot of `stream`.
+    /// The persistent stragglers that the next slot of `stream` does not wait for.
     pub(super) fn excused_as_late(&self, control: &ControlPage, stream: usize) -> BTreeSet<PeerKey> {
         let on_trial = |member: &Member| (member.missed[stream] + 1).is_multiple_of(TRIAL);
         let late =
@@ -47,18 +50,18 @@ impl Slots {
         self.late.contains(key)
     }
 
-    /// Whether a peer was seen to go, and did not come since.
+    /// Whether a peer disconnected and has not returned.
     pub(crate) fn is_gone(&self, peer: &PeerKey) -> bool {
         self.gone.contains(peer)
     }
 
-    /// A peer is here.
+    /// Records that a peer is connected.
     pub fn came(&mut self, peer: &PeerKey) {
         self.gone.remove(peer);
     }
 
-    /// A peer that was here is away: slots that are open, and those that open before it announces again,
-    /// close without it once all others announced.
+    /// Records that a peer disconnected. The open slots, and those that open before it announces again,
+    /// close without it once all others have announced.
     pub fn went(&mut self, peer: PeerKey) {
         if self.gone.len() < MAX_GONE {
             self.gone.insert(peer);
@@ -66,7 +69,7 @@ impl Slots {
         }
     }
 
-    /// This peer is back, and saw neither these slots open nor these peers go.
+    /// Records that this peer is back, and saw neither the open slots open nor these peers disconnect.
     pub fn came_back(&mut self, away: impl Iterator<Item = PeerKey>) {
         let away: BTreeSet<PeerKey> = away.take(MAX_GONE).collect();
         for open in self.open.values_mut() {
@@ -76,12 +79,12 @@ impl Slots {
         self.gone = away;
     }
 
-    /// A peer lost what it worked on.
+    /// Records that a peer lost its work in progress.
     pub fn began_anew(&mut self, peer: PeerKey) {
         if self.behind.len() < MAX_GONE {
             self.behind.insert(peer);
         }
-        // Nobody waits for others, and strangers come and go.
+        // Only selected members are waited for, and non-members come and go.
         for open in self.open.values_mut().filter(|open| open.drawn.binary_search(&peer).is_ok()) {
             open.excused.insert(peer);
         }

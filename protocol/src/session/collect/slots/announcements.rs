@@ -1,4 +1,4 @@
-//! What a voter makes of an announcement, and what it may hold against one later.
+//! Validates announcements, and records a voter's later objections to them.
 
 use super::Ground;
 use super::{Dispute, Entry, Slots};
@@ -8,7 +8,7 @@ use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
 use crate::basics::mutant::Mutant;
 use crate::basics::time::Time;
 
-/// What became of an announcement.
+/// The result of validating an announcement.
 #[derive(Debug, PartialEq)]
 pub enum Verdict {
     /// New and valid.
@@ -24,7 +24,7 @@ pub enum Verdict {
 }
 
 impl Slots {
-    /// Member indices move when members come and go.
+    /// Member indices change when members join and leave.
     pub(super) fn reindex(&mut self, ground: Ground<'_>) {
         for open in self.open.values_mut() {
             for (key, entry) in &mut open.entries {
@@ -35,7 +35,7 @@ impl Slots {
         }
     }
 
-    /// What was announced before the slot before it closed may not hold any more, such as its lease.
+    /// Revalidates announcements made before the previous slot closed, whose leases may have expired.
     pub(super) fn judge_again(&mut self, ground: Ground<'_>) {
         let control = &ground.state.control;
         for (slot, open) in &mut self.open {
@@ -54,7 +54,7 @@ impl Slots {
         }
     }
 
-    /// Judges an announcement; its signature is checked here.
+    /// Validates an announcement, including its signature.
     pub fn receive(&mut self, now: Time, ground: Ground<'_>, signed: &Signed<Announcement>) -> Verdict {
         let announcement = &signed.content;
         let slot = announcement.slot;
@@ -113,8 +113,9 @@ impl Slots {
         Verdict::Accepted
     }
 
-    /// An announcement came after its slot had closed. A slow few are left to catch up, but a deadline that
-    /// leaves half of all out is a wrong one, and would stay so if only what comes in time were looked at.
+    /// Handles an announcement for a closed slot. A few stragglers are left to catch up, but a deadline
+    /// that excludes half of the members is too short, and would stay so if only timely announcements
+    /// were observed.
     fn came_too_late(&mut self, now: Time, scope: Scope, signed: &Signed<Announcement>) {
         let slot = signed.content.slot;
         let Some(missed) = self.missed.get_mut(&slot.stream).filter(|missed| missed.ordinal == slot.ordinal)
@@ -144,8 +145,8 @@ impl Slots {
         }
     }
 
-    /// The same of one that may not be here yet; if this voter is sure, it will not vote for it either, until it has
-    /// objected for long enough.
+    /// Like `reject`, for a contribution that may not have arrived yet. If this voter is sure, it also
+    /// votes against it, until its objection times out.
     pub fn dispute(&mut self, slot: Slot, member: PeerKey, reason: String, sure: bool) {
         self.reject(slot, &member, reason.clone());
         if let Some(open) = self.open.get_mut(&slot).filter(|open| open.drawn.binary_search(&member).is_ok())
@@ -155,13 +156,14 @@ impl Slots {
         }
     }
 
-    /// What was announced does not hold any more, and is announced again.
+    /// Drops all announcements because they are no longer valid. Their authors announce again.
     pub fn forget_announcements(&mut self) {
         self.open.values_mut().for_each(|open| open.entries.clear());
         self.early.clear();
     }
 
-    /// Members of whom a block counts another contribution than the one they announced here.
+    /// Evidence against members for which a block counts a different contribution from the one they
+    /// announced here.
     pub fn contradictions(&self, ground: Ground<'_>, block: &Block) -> Vec<Evidence> {
         let mut found = Vec::new();
         for closing in block.closings() {

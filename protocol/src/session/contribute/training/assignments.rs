@@ -1,7 +1,7 @@
-//! Methods whose members are given their steps one by one (FedCompass).
+//! The local schedule for FedCompass, where the coordinator assigns each member its steps.
 //!
-//! Steps begin at the outer parameters as they are when this peer learns of them, and theta stays its own until they are
-//! done, whatever the others do meanwhile.
+//! The steps start from the outer parameters at the time when this peer learns of the assignment. Theta
+//! is then independent until they are done, whatever the other members do.
 
 use super::{Next, Training};
 use crate::agreed::block::Slot;
@@ -10,7 +10,7 @@ use crate::method::fedcompass::Client;
 use crate::session::event::Waiting;
 use crate::session::machines::worker::Work;
 
-/// Which steps: how many updates were delivered before, and when they were given.
+/// Identifies an assignment: the number of updates delivered before it, and when it was made.
 pub(super) type Begun = (u32, u64);
 
 fn name(client: &Client) -> Begun {

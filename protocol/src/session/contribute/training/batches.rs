@@ -1,7 +1,8 @@
-//! Methods whose slots are batches of steps that all take together (one byte per sample).
+//! The local schedule for one-byte methods, whose slots are batches of steps that all members take
+//! together.
 //!
-//! Theta is never this peer's own: it is the outer parameters with the lists of the batch behind them. So there
-//! is nothing to merge, to rebase or to save, and a batch begins with theta <- outer.
+//! Theta has no local state: it is the outer parameters with the batch's lists applied. So there is
+//! nothing to merge, rebase or save, and each batch begins with theta <- outer.
 
 use super::{Next, Training};
 use crate::agreed::block::{Closing, Slot, Work as ClaimedWork};
@@ -18,12 +19,12 @@ impl Training {
         self.charter.manifest.method.one_byte().is_some()
     }
 
-    /// The batch that runs, to follow it.
+    /// The current batch.
     pub fn batch_mut(&mut self) -> Option<&mut Batch> {
         self.batch.as_mut()
     }
 
-    /// The batch that runs.
+    /// The current batch.
     pub fn batch(&self) -> Option<&Batch> {
         self.batch.as_ref()
     }
@@ -34,12 +35,12 @@ impl Training {
         self.reset = true;
     }
 
-    /// Books a step that this peer measured.
+    /// Records a step that this peer measured.
     pub fn measured(&mut self) {
         self.step += 1;
     }
 
-    /// Books how long a batch of so many steps took.
+    /// Records the duration of a batch of `steps` steps.
     pub fn batch_took(&mut self, steps: u32, span: Span) {
         self.measure(steps, span);
     }
@@ -92,7 +93,7 @@ impl Training {
         self.batch.as_ref().is_none_or(|batch| batch.log().is_empty())
     }
 
-    /// Another's samples, measured again where theta is for this peer's own.
+    /// The next audit of another member's samples, at the same theta as this peer's own.
     fn next_audit(&mut self, state: &State) -> Option<Work> {
         let batch = self.batch.as_mut().filter(|_| !self.paused)?;
         let opening = batch.opening;
@@ -116,8 +117,8 @@ impl Training {
         Next::Work(Work::Measure { opening: batch.opening, step, member: self.me, lists, samples })
     }
 
-    /// A step's samples stand at its place in this peer's leases, whatever was listed before. Private data has
-    /// an order of its own, one batch for each step that was measured.
+    /// A step's samples have a fixed position in this peer's leases, whatever was listed before. Private
+    /// data has its own order, with one batch for each measured step.
     fn samples_of(&self, step: u32) -> Option<Samples> {
         let batch = u64::from(self.charter.manifest.training.batch);
         if self.charter.manifest.data.is_private() {
@@ -126,8 +127,8 @@ impl Training {
         samples_at(&positions(&self.leases), step, self.charter.manifest.training.batch)
     }
 
-    /// The contribution to the batch that runs, and the work that it stands for. Samples of steps that were not
-    /// listed are used up too: leases are not cut into crumbs.
+    /// The contribution to the current batch, and the work that it represents. The samples of unlisted
+    /// steps are used up too, so that leases do not fragment.
     pub fn batch_contribution(&self) -> Option<(Slot, Vec<u8>, ClaimedWork)> {
         let batch = self.batch.as_ref()?;
         let log = batch.log();

@@ -1,7 +1,7 @@
-//! One peer's local schedule: what its engine does next.
+//! A peer's local training schedule, which decides what its engine does next.
 //!
-//! Decides from the local step, the streams' due steps and the certified state; never looks at a
-//! clock except to measure its own speed. Local state is never replicated and never trusted.
+//! It decides from the local step, the streams' due steps and the certified state, and uses time only to
+//! measure its own speed. Local state is never replicated and never trusted.
 
 mod accounting;
 mod assignments;
@@ -32,9 +32,9 @@ use crate::basics::time::Span;
 use crate::session::event::Waiting;
 use crate::session::machines::batch::Batch;
 
-/// Changes that wait for one fragment: what was counted is merged before the next contribution is taken,
-/// and what is not counted before and after is one rebase each. With two slots open, theta is taken to the
-/// next, and what was sent for the two before may come back.
+/// The limit on pending changes per fragment. A counted contribution is merged before the next is taken,
+/// and uncounted work before and after needs one rebase each. With two open slots, theta moves to the
+/// next slot, and the two previous contributions may be put back.
 const MAX_CHANGES: usize = 3;
 
 /// A contribution that was announced and not yet decided.
@@ -61,22 +61,22 @@ enum Change {
 struct Stream {
     /// Local step of the next contribution.
     due: u64,
-    /// Steps and tokens that are in theta, were not counted and are not under way.
+    /// Steps and tokens that are in theta but neither counted nor in flight.
     steps: u32,
     tokens: u64,
-    /// What is under way, oldest first.
+    /// The contributions in flight, oldest first.
     in_flight: VecDeque<InFlight>,
     changes: VecDeque<Change>,
     /// The outer parameters that theta is, or after `changes` will be, relative to.
     base: Array,
-    /// Where slots start at parameters of their own: all that is in theta was sent.
+    /// With CO2: whether all work in theta has been sent.
     sent: bool,
-    /// And slots that closed without what was sent for them, which is put back.
+    /// With CO2: slots that closed without this peer's contribution, which must be put back into theta.
     uncounted: Vec<u32>,
 }
 
 impl Stream {
-    /// What is under way and was made by this engine since it started.
+    /// The contributions in flight that this engine made since it started.
     fn own_flights(&self) -> impl Iterator<Item = &InFlight> {
         self.in_flight.iter().filter(|flight| !flight.restored)
     }
@@ -94,7 +94,7 @@ pub struct Training {
     me: PeerKey,
     step: u64,
     streams: Vec<Stream>,
-    /// Samples used for what was not counted and is not under way.
+    /// Samples used for work that is neither counted nor in flight.
     used: Positions,
     /// Samples that the engine trains on now.
     in_use: Positions,
@@ -102,20 +102,21 @@ pub struct Training {
     /// The next ordinal of stream 0 to close.
     closed: u32,
     member: bool,
-    /// Open ordinals that this peer is drawn for.
+    /// Open ordinals for which this peer is selected.
     drawn: BTreeSet<u32>,
     contributors: u32,
     counted_tokens: u64,
-    /// Rows that this house declares.
+    /// The number of rows that this site declares.
     rows: u32,
     /// Theta must be replaced by the outer parameters before anything else.
     reset: bool,
-    /// And the residual is not what the last counted contribution left out.
+    /// The residual must be cleared too, because it does not belong to the last counted contribution.
     forget: bool,
-    /// It began anew in a session that runs and contributed nothing since: its steps are not those of
-    /// the others.
+    /// This peer restarted in a running session and has not contributed since, so it is out of phase
+    /// with the others.
     adrift: bool,
-    /// The fewest steps from a contribution to its certificate: what an exchange takes when nobody is late.
+    /// The fewest steps observed from a contribution to its certificate: the length of an exchange
+    /// without stragglers.
     shortest_wait: Option<u64>,
     paused: bool,
     /// The local step of the last contribution before leaving.
@@ -124,18 +125,18 @@ pub struct Training {
     stopped: Option<Waiting>,
     /// Microseconds per step, smoothed; 0 before the first measurement.
     step_time: u64,
-    /// The batch that runs, where slots are batches of steps.
+    /// The current batch, with a one-byte method.
     batch: Option<Batch>,
-    /// How many of its lists theta has behind it.
+    /// The number of its lists that have been applied to theta.
     given: u32,
-    /// The steps that theta is of, where a coordinator gives them.
+    /// With FedCompass: the assignment that theta belongs to.
     begun: Option<assignments::Begun>,
-    /// Whether the engine knows of the last round, where its learning rate follows that.
+    /// With FedHyper: whether the engine has the last round's history.
     follows: bool,
 }
 
 impl Training {
-    /// A peer whose theta is not set yet: its first order is a reset to the outer parameters.
+    /// A peer whose theta is not set yet: its first command is a reset to the outer parameters.
     pub fn new(charter: Arc<Charter>, me: PeerKey, state: &State) -> Training {
         let streams = (0..usize::from(charter.manifest.method.streams())).map(|stream| Stream {
             due: 0,
@@ -179,7 +180,7 @@ impl Training {
         training
     }
 
-    /// Tells how much is held.
+    /// Reports the sizes and bounds of its collections.
     pub fn holdings(&self, to: Tell<'_>) {
         let changes = self.streams.iter().map(|stream| stream.changes.len()).max().unwrap_or(0);
         tell(to, "changes of theta", changes, MAX_CHANGES);
@@ -188,8 +189,7 @@ impl Training {
         tell(to, "slots this peer is selected for", self.drawn.len(), open);
     }
 
-    /// Whether theta is never anything but the outer parameters: what was computed at some is of no use once
-    /// they moved.
+    /// Whether theta always equals the outer parameters, so that work is useless once they have changed.
     fn stays_at_outer(&self) -> bool {
         self.charter.manifest.method.estimates().is_some()
     }
@@ -211,7 +211,7 @@ impl Training {
         }
     }
 
-    /// Whether this peer is drawn for a slot that is open.
+    /// Whether this peer is selected for an open slot.
     pub fn is_drawn(&self) -> bool {
         !self.drawn.is_empty()
     }
@@ -222,15 +222,14 @@ impl Training {
         (self.step_time > 0).then(|| Span(self.step_time).times(steps))
     }
 
-    /// It is back in a session that ran on without it.
+    /// Records that this peer is back in a session that ran without it.
     pub fn come_back(&mut self) {
         self.adrift = true;
     }
 
-    /// Stops or resumes computing on the user's wish.
+    /// Stops or resumes computing at the user's command.
     ///
-    /// Training that stopped itself begins again from the outer parameters: theta is not to be
-    /// trusted.
+    /// Training that stopped itself begins again from the outer parameters: theta is not to be trusted.
     pub fn set_paused(&mut self, paused: bool, state: &State) {
         self.paused = paused;
         if !paused && self.stopped.take().is_some() {
@@ -240,7 +239,7 @@ impl Training {
 
     /// Complete the stream-0 slot being worked on, then start no other.
     pub fn finish(&mut self) {
-        // Who has not begun a slot has none to complete.
+        // A peer that has not begun a slot has none to complete.
         let begun = self.streams[0].steps > 0 && !self.has_batches();
         self.finish_at = Some(if begun { self.streams[0].due } else { self.step });
     }
@@ -267,12 +266,12 @@ impl Training {
         self.streams.iter().any(|stream| !stream.in_flight.is_empty())
     }
 
-    /// Training stopped itself: nothing of it may leave the peer.
+    /// Stops training after a failure, so that none of its results leave the peer.
     pub fn stop(&mut self, why: Waiting) {
         self.stopped = Some(why);
     }
 
-    /// Notes who is drawn for each open slot, stream 0 first.
+    /// Records the members selected for each open slot, stream 0 first.
     pub fn set_draws(&mut self, draws: &[(u32, Vec<PeerKey>)]) {
         self.contributors = draws.first().map_or(1, |(_, drawn)| drawn.len().max(1) as u32);
         let mine = draws.iter().filter(|(_, drawn)| drawn.binary_search(&self.me).is_ok());

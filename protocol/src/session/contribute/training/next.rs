@@ -1,7 +1,8 @@
-//! The engine's next order: a change of theta, an encoding, steps, or why there is none.
+//! Chooses the engine's next command: a change of theta, an encoding, training steps, or a reason to
+//! wait.
 //!
-//! Streams have one order for all peers, and a peer contributes to earlier open slots before it waits for a certificate:
-//! else peers out of step wait for each other in a circle.
+//! The streams' slots have the same order on all peers, and a peer contributes to earlier open slots
+//! before it waits for a certificate. Otherwise peers that are out of phase would deadlock.
 
 use super::{Change, Training};
 use crate::agreed::block::Slot;
@@ -13,13 +14,13 @@ use crate::session::event::Waiting;
 use crate::session::machines::batch::Batch;
 use crate::session::machines::worker::{Samples, Work};
 
-/// One order trains about this long, so that a certificate is merged soon after it comes.
+/// One command trains for about this long, so that a certificate is merged soon after it arrives.
 const CHUNK: Span = Span::millis(100);
 
 /// What the engine should do next.
 #[derive(Debug)]
 pub enum Next {
-    /// This order.
+    /// Run this command.
     Work(Work),
     /// The batch of steps is over: nothing has to be computed for the contribution to its slot.
     Contribute(Slot),
@@ -28,7 +29,7 @@ pub enum Next {
 }
 
 impl Training {
-    /// What theta still needs before it can be saved for good, however early it comes.
+    /// The pending changes that theta needs before a final checkpoint, even if they are not due yet.
     pub fn settle(&mut self, state: &State) -> Option<Work> {
         if self.reset {
             return Some(self.reset_to(state));
@@ -77,7 +78,7 @@ impl Training {
         }
     }
 
-    /// A stream is contributed to at `step`, if it was to be later.
+    /// Moves a stream's next contribution forward to `step`, if it was due later.
     pub(super) fn bring_forward(&mut self, index: usize, step: u64) {
         let due = self.streams[index].due;
         self.streams[index].due = due.min(step);
@@ -146,8 +147,7 @@ impl Training {
         in_flight.map(|flight| flight.at + slack).min().unwrap_or(u64::MAX)
     }
 
-    /// Of the streams that are due the one whose slot comes first; one that can be contributed to, if
-    /// there is any.
+    /// The due stream whose slot comes first, preferring one that can take a contribution.
     fn due_stream(&self, state: &State) -> Option<usize> {
         let is_due = |index: &usize| {
             let stream = &self.streams[*index];
@@ -157,12 +157,12 @@ impl Training {
         (0..self.streams.len()).filter(is_due).min_by_key(first)
     }
 
-    /// What others may be waiting for while this peer waits: a slot before the one that it announced
-    /// and may not train past; any slot if it has no samples left to train on.
+    /// A stream that other peers may be waiting for while this peer waits: one whose slot comes before
+    /// the slot that blocks this peer, or any if it has no samples left.
     ///
-    /// Peers can be out of step, after a restart or a slot that closed without them. Then those who
-    /// wait for the first of two slots to close and those who wait for the second would wait in a
-    /// circle until the deadline, and in the same way at the next slots.
+    /// Peers can be out of phase after a restart or a missed slot. Those waiting for the first of two
+    /// slots and those waiting for the second would then block each other until the deadline, and again
+    /// at the following slots.
     fn owed_stream(&self, state: &State, waiting: Waiting) -> Option<usize> {
         let schedule = self.charter.manifest.method.schedule();
         let streams = self.streams.iter().enumerate();
@@ -183,14 +183,15 @@ impl Training {
         self.charter.manifest.method.schedule().due(index as u16, state.control.closed[index])
     }
 
-    /// Changes of theta that came before are carried out: `due_change` does not let one wait here.
+    /// All earlier changes of theta have been applied; `due_change` ensures that.
     pub(super) fn contribute(&self, slot: Slot, state: &State) -> Next {
         let outer = self.streams[usize::from(slot.stream)].base.clone();
         let estimate = state.estimates.get(&self.me).cloned();
         Next::Work(Work::Encode { slot, outer, estimate, noise: self.noise(slot) })
     }
 
-    /// The same again whenever this peer encodes for this slot, and another for every other peer.
+    /// The seed of the encoding's randomness: fixed for this peer and slot, and different for every
+    /// peer.
     fn noise(&self, slot: Slot) -> u64 {
         let mut place = self.me.0.to_vec();
         place.extend_from_slice(&slot.stream.to_le_bytes());
@@ -235,7 +236,7 @@ impl Training {
             let unused = positions(leases).without(&self.used);
             flights.iter().fold(unused, |unused, flight| unused.without(&flight.work.samples))
         };
-        // Those first that last until the slot closes for which they are used: with others the work would be void.
+        // Prefer samples whose lease lasts until the slot closes. With others the work would be void.
         let next = flights.back().map_or(0, |flight| flight.ordinal + 1).max(self.closed);
         let lasts = |lease: &&Lease| lease.granted.saturating_add(self.charter.manifest.max_lag) > next;
         let lasting: Vec<Lease> = self.leases.iter().filter(lasts).copied().collect();
@@ -246,7 +247,8 @@ impl Training {
         (whole > 0).then(|| self.in_use.iter().collect())
     }
 
-    /// Share of the budget: counted tokens, and own ones since, times the contributors drawn.
+    /// The fraction of the token budget used: the counted tokens, plus this peer's tokens since then
+    /// times the number of selected contributors.
     fn progress(&self, ahead: u32) -> f32 {
         let per_step = self.tokens_per_step();
         let own = self.streams[0].uncounted_tokens() + u64::from(ahead) * per_step;

@@ -1,14 +1,15 @@
-//! Keeping step with the others: when a contribution is due at another time than H steps after the last.
+//! Keeps this peer in phase with the others, by making a contribution due earlier or later than H steps
+//! after the last one.
 
 use super::{InFlight, Training};
 use crate::agreed::block::Slot;
 use crate::method::SyncSchedule;
 
 impl Training {
-    /// Brings contributions forward that would come too late at so many microseconds a step.
+    /// Brings forward the contributions that would be too late at this step time, in microseconds.
     pub(super) fn hurry(&mut self, step_time: u64) {
         let period = u64::from(self.charter.steps_for(self.speed()));
-        // Whoever is back does not know how far the others are: half way, in the mean.
+        // A returning peer does not know the others' phase; on average they are halfway.
         let back = (self.adrift && self.trains_on()).then_some(period / 2);
         let most = back.into_iter().chain(self.steps_within_deadline(step_time)).min();
         let Some(most) = most.filter(|most| *most < period) else { return };
@@ -25,8 +26,9 @@ impl Training {
         (manifest.deadline.maximum.0 / 4 * 3).checked_div(open)
     }
 
-    /// Where peers train on, the next period begins where a contribution would have been just in time for this certificate: else one
-    /// peer that is late once leaves all others a period ahead of what they hear, for good. Returns that step.
+    /// If peers keep training during an exchange, the next period starts at the step where a
+    /// contribution would have been just in time for this certificate. Otherwise one late peer would
+    /// leave all others permanently a period ahead of their certificates. Returns that step.
     pub(super) fn follow_certificate(&mut self, index: usize, flight: &InFlight) -> u64 {
         if !self.trains_on() || self.finish_at.is_some() {
             return flight.at;
@@ -41,8 +43,8 @@ impl Training {
         self.step - exchange
     }
 
-    /// This peer is drawn after a rest. What it trained on at the end of its last turn comes on top of a period: it would be early
-    /// by as much, and have more left each time.
+    /// This peer is selected again after a pause. The work left from its last turn counts towards the
+    /// period; otherwise it would be early by that much, and the surplus would grow each time.
     pub(super) fn begin_turn(&mut self) {
         if self.trains_on() && self.finish_at.is_none() {
             self.adrift = false;
@@ -53,12 +55,12 @@ impl Training {
         }
     }
 
-    /// The others announced `slot` just now: this peer's next contributions come with theirs, however
-    /// little is in them, or they would wait for it, slot after slot.
+    /// The other members have just announced `slot`. This peer aligns its next contributions with
+    /// theirs, however little work they contain; otherwise they would wait for it at every slot.
     pub(super) fn join_in(&mut self, slot: Slot, closed: &[u32]) {
         let schedule = self.own_schedule();
         if self.finish_at.is_none() && self.streams.iter().all(|stream| stream.steps < schedule.stagger) {
-            // Blocks that it missed come late, all at once: the last one tells best.
+            // Missed blocks arrive late and all at once, and the last one is the best guide.
             self.streams.iter_mut().for_each(|stream| stream.due = u64::MAX);
         }
         self.fall_into_step(slot, self.step, closed);
@@ -67,8 +69,8 @@ impl Training {
         }
     }
 
-    /// The other streams' next contributions come as they do at peers that are in step and announced
-    /// `slot` at the same time, if that is sooner.
+    /// Aligns the other streams with peers that announced `slot` at the same time, if that makes them
+    /// due sooner.
     pub(super) fn fall_into_step(&mut self, slot: Slot, at: u64, closed: &[u32]) {
         let schedule = self.own_schedule();
         let here = schedule.due(slot.stream, slot.ordinal);

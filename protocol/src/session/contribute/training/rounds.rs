@@ -1,7 +1,7 @@
-//! Methods whose slots start at outer parameters of their own (CO2).
+//! The local schedule for CO2, where each slot starts from its own outer parameters.
 //!
-//! A peer that sent its contribution begins the next slot at once, if it is open: what it sent is not in
-//! theta any more. Where a slot closed without what was sent for it, that is put back into theta.
+//! A peer that has sent its contribution begins the next slot at once if it is open, so the sent work is
+//! no longer in theta. If a slot closes without that contribution, it is put back into theta.
 
 use super::{Change, Training};
 use crate::agreed::block::Slot;
@@ -15,8 +15,8 @@ impl Training {
 
     /// The slot of a stream that this peer contributes to next, if it is open.
     ///
-    /// Who begins anew where two are open begins with the next to close: with the one after it, it would be
-    /// a round ahead of all others, for good.
+    /// A peer that starts afresh while two slots are open begins with the older one. With the newer one
+    /// it would stay a round ahead of all others.
     pub(super) fn open_slot(&self, index: usize, state: &State) -> Option<Slot> {
         let next = state.control.closed[index];
         let window = if self.adrift { 1 } else { self.charter.manifest.method.window() };
@@ -29,7 +29,7 @@ impl Training {
         self.streams[index].in_flight.iter().any(|flight| flight.ordinal == ordinal)
     }
 
-    /// Whether others are drawn for what is open of a stream, and this peer is not.
+    /// Whether other members are selected for a stream's open slots and this peer is not.
     pub(super) fn is_undrawn(&self, index: usize, state: &State) -> bool {
         let next = state.control.closed[index];
         let mut open = next..next.saturating_add(self.charter.manifest.method.window());
@@ -37,7 +37,7 @@ impl Training {
             && open.any(|ordinal| state.control.has_draw(ordinal) && !self.has_sent(index, ordinal))
     }
 
-    /// Takes theta to where the slot starts that is contributed to next.
+    /// Moves theta to the starting point of the slot that gets the next contribution.
     pub(super) fn begin_rounds(&mut self, state: &State) {
         for index in 0..self.streams.len() {
             let Some(slot) = self.open_slot(index, state).filter(|_| self.has_rounds()) else { continue };

@@ -1,4 +1,4 @@
-//! What a peer does next, order by order.
+//! Tests of the local schedule, command by command.
 
 use super::*;
 use crate::agreed::block::Closing;
@@ -62,7 +62,7 @@ impl Peer {
         Peer { training, state }
     }
 
-    /// Carries out orders until one shows.
+    /// Runs commands until one has a visible effect.
     fn goes_on(&mut self) -> Did {
         loop {
             match self.training.next(&self.state) {
@@ -159,7 +159,7 @@ fn only_slots_that_a_peer_is_drawn_for_are_contributed_to() {
     let [me, other] = keys();
     peer.training.set_draws(&[(0, vec![other]), (0, vec![other])]);
     assert_eq!(peer.goes_on(), Did::Waits(Waiting::Turn));
-    // Drawn for what is left of an ordinal on stream 1, and not for the next.
+    // Selected for the rest of an ordinal on stream 1, but not for the next ordinal.
     peer.state.control.closed = vec![1, 0];
     peer.state.control.draws.push(crate::agreed::membership::Draw { ordinal: 1, members: None });
     peer.training.set_draws(&[(1, vec![other]), (0, vec![me])]);
@@ -193,8 +193,8 @@ fn peers_fall_into_step_with_whoever_announced_at_the_same_time() {
     assert_eq!((peer.training.streams[0].due, peer.training.streams[1].due), (8, 6));
 }
 
-/// A peer came back in the middle of a period and trained its own four steps: the others waited for it
-/// at every slot from then on.
+/// A peer that comes back in the middle of a period must not train four full steps, or the others wait
+/// for it at every later slot.
 #[test]
 fn whoever_comes_back_contributes_when_the_others_do() {
     let mut peer = Peer::new();
@@ -394,8 +394,8 @@ fn what_was_signed_before_a_restart_is_trained_on_by_nobody_else_and_not_put_bac
     assert_eq!(back.claims(2), (48, work.samples.iter().next().unwrap()), "its samples are free again");
 }
 
-/// A session can end, and a peer stop, between a slot that closed without what was sent for it and the next: once
-/// voters never came to the end there.
+/// A session can end, or a peer stop, between a slot that closed without its contribution and the next
+/// slot. Voters must still finish.
 #[test]
 fn what_is_to_be_put_back_and_cannot_be_holds_up_no_checkpoint_and_is_not_in_it() {
     let mut rounds = Rounds::new();

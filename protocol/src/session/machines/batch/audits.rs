@@ -1,7 +1,7 @@
-//! Spot checks: whose samples this peer measures again, and what it found.
+//! Random audits: chooses whose samples this peer recomputes, and keeps the results.
 //!
-//! Right after its own samples of a step theta is where everybody measured them, so a check costs forward passes
-//! and nothing else. Whom it checks nobody else can know.
+//! Right after this peer's own samples of a step, theta is where all members measured theirs, so an
+//! audit costs only forward passes. No other peer can predict whom it audits.
 
 use crate::basics::holdings::{Tell, tell};
 use crate::basics::identity::{Hash, PeerKey};
@@ -10,21 +10,21 @@ use crate::method::one_byte::{Audit, OneByte};
 /// The checks of one peer in one batch.
 #[derive(Debug, Default)]
 pub struct Audits {
-    /// Draws whom to check; without it nobody is.
+    /// The seed that selects whom to audit; `None` disables audits.
     secret: Option<Hash>,
-    /// How often, of 2^32.
+    /// The audit probability, in units of 2^-32.
     share: u64,
-    /// The step that theta is at, ...
+    /// The step that theta is at.
     step: u32,
-    /// ... and who is to be checked in it.
+    /// The members to audit in that step.
     due: Vec<PeerKey>,
     done: Vec<Audit>,
-    /// Nobody is checked any more.
+    /// Audits have ended.
     ended: bool,
 }
 
 impl Audits {
-    /// Checks by a secret that is another one in every batch.
+    /// Audits seeded by a secret that differs in every batch.
     pub fn new(method: &OneByte, secret: Hash) -> Audits {
         let share = f64::from(method.audit) * (1u64 << 32) as f64;
         Audits { secret: Some(secret), share: share as u64, ..Audits::default() }
@@ -42,13 +42,13 @@ impl Audits {
         self.due.pop().map(|key| (self.step, key))
     }
 
-    /// Theta is not where it was.
+    /// Theta has changed.
     pub fn moved(&mut self) {
         self.due.clear();
     }
 
-    /// From now on theta need not be where the others have it: nothing is checked any more, and what was found counts only
-    /// for steps before `known`.
+    /// Ends the audits, because theta may now differ from the others'. Only results for steps before
+    /// `known` still count.
     pub fn end(&mut self, known: u32) {
         self.ended = true;
         self.due.clear();
@@ -67,7 +67,8 @@ impl Audits {
         &self.done
     }
 
-    /// Tells how much is held, in a batch of `steps` steps of `drawn` members.
+    /// Reports the sizes and bounds of its collections, for a batch of `steps` steps and `drawn`
+    /// members.
     pub fn holdings(&self, steps: usize, drawn: usize, to: Tell<'_>) {
         tell(to, "audited samples", self.done.len(), steps * drawn);
         tell(to, "members to be checked", self.due.len(), drawn);

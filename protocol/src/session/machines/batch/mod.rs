@@ -1,8 +1,9 @@
-//! A batch of steps as one peer sees it: the lists so far, and the own samples.
+//! One peer's view of a batch of one-byte steps: the lists received so far, and its own samples.
 //!
-//! One peer orders each step's samples and sends the list to the others (`session/one_byte`). Nothing of this is
-//! certified: what counts is what every contributor signs in the end, its own bytes of the steps in which it
-//! was listed. Lists only let everybody go on meanwhile, so a wrong or missing one costs that batch and nothing else.
+//! One peer, the sequencer, collects each step's samples and sends the list to the others
+//! (`session/one_byte`). None of this is certified: what counts is what each contributor signs at the
+//! end, which is its own bytes for the steps in which it was listed. Lists only let the peers continue
+//! in the meantime, so a wrong or missing list costs that batch and nothing more.
 
 mod audits;
 
@@ -18,7 +19,7 @@ pub use audits::Audits;
 /// The samples of one step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct List {
-    /// Bit i is 1 where the i-th of those drawn is listed.
+    /// Bit i is 1 if the i-th selected member is listed.
     pub listed: u64,
     /// The bytes of their samples, in that order.
     pub bytes: Vec<u8>,
@@ -30,7 +31,7 @@ const EARLY: usize = 64;
 /// One step's samples by member, in the order of their keys.
 pub type Step = Vec<(PeerKey, Vec<u8>)>;
 
-/// A batch that runs.
+/// A batch in progress.
 #[derive(Debug)]
 pub struct Batch {
     /// Its slot.
@@ -38,12 +39,12 @@ pub struct Batch {
     /// What it opened with.
     pub opening: Opening,
     method: OneByte,
-    /// Whose samples are listed, ascending.
+    /// The selected members, ascending.
     drawn: Vec<PeerKey>,
-    /// This peer's place among them.
+    /// This peer's index among them.
     me: Option<usize>,
     lists: Vec<List>,
-    /// Lists that came before the one before them, by step.
+    /// Lists that arrived out of order, by step.
     early: BTreeMap<u32, List>,
     /// Own samples by step.
     own: BTreeMap<u32, Vec<u8>>,
@@ -100,19 +101,19 @@ impl Batch {
         self.ended || self.is_full()
     }
 
-    /// Lets this peer measure nothing more; it still follows, and orders.
+    /// Stops this peer from measuring. It still follows and sequences.
     pub fn end(&mut self) {
         self.ended = true;
     }
 
-    /// The step that this peer may measure now. Lists of steps that it did not measure take it along.
+    /// The step that this peer may measure now. It skips steps that were listed without it.
     pub fn due(&self) -> Option<u32> {
         let step = self.next.max(self.listed());
         let fresh = step <= self.listed().saturating_add(self.method.staleness);
         (self.me.is_some() && !self.is_over() && fresh && step < self.method.batch_steps).then_some(step)
     }
 
-    /// The lists that parameters have behind them where a step is measured, from the `given`-th on.
+    /// The lists that must be applied to the parameters before measuring a step, from the `given`-th on.
     pub fn behind(&self, step: u32, given: u32) -> Vec<Step> {
         let end = step.saturating_sub(self.method.staleness);
         (given..end).filter_map(|step| self.step(step)).collect()
@@ -133,19 +134,19 @@ impl Batch {
         }
     }
 
-    /// Whose samples of a step this peer measures again, before it goes on to the next one.
+    /// The next member whose samples this peer audits before its next step.
     pub fn next_audit(&mut self) -> Option<(u32, PeerKey)> {
         self.audits.take()
     }
 
-    /// Notes what was found where a member's samples were measured again.
+    /// Records the result of an audit.
     pub fn audited(&mut self, step: u32, member: PeerKey, found: Measurement) {
         if found.bytes.len() == usize::from(self.method.samples) {
             self.audits.push(Audit { member, step, listed: None, found });
         }
     }
 
-    /// What was found of the others, beside what the lists say of them.
+    /// The audit results, together with the bytes that the lists attribute to each member.
     pub fn found(&self) -> impl Iterator<Item = Audit> {
         self.audits.done().iter().map(|audit| {
             let place = self.drawn.binary_search(&audit.member).ok();
@@ -160,7 +161,7 @@ impl Batch {
         self.audits.moved();
     }
 
-    /// Another peer goes on ordering: others may have lists that this one has not.
+    /// Another peer has become the sequencer. Other members may have lists that this one lacks.
     pub fn orderer_changed(&mut self) {
         self.audits.end(self.method.staleness + 1);
     }
@@ -170,7 +171,7 @@ impl Batch {
         step <= self.method.staleness
     }
 
-    /// Tells how much is held.
+    /// Reports the sizes and bounds of its collections.
     pub fn holdings(&self, to: Tell<'_>) {
         let steps = self.method.batch_steps as usize;
         tell(to, "steps that are listed", self.lists.len(), steps);
@@ -227,7 +228,7 @@ impl Batch {
         true
     }
 
-    /// A step's list as it is sent to one of the drawn, without that one's own bytes, or whole.
+    /// A step's list, either whole or without the bytes of the member that it is sent to.
     pub fn list(&self, step: u32, without: Option<usize>) -> Option<List> {
         let list = self.lists.get(step as usize)?;
         let mut list = list.clone();
@@ -280,7 +281,7 @@ impl Batch {
     }
 }
 
-/// How many are listed before a place.
+/// The number of listed members before an index.
 fn rank(listed: u64, place: usize) -> usize {
     (listed & ((1 << place) - 1)).count_ones() as usize
 }

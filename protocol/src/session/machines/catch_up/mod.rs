@@ -1,8 +1,7 @@
-//! Joiner, laggard, partition and restart: one path back to the head of the chain.
+//! Catches up with the head of the chain after joining, lagging, a partition or a restart.
 //!
-//! Blocks in bounded replies while they suffice; a newer snapshot's pages when the gap is longer
-//! than the snapshots are apart. Everything is checked against certificates, so any peer may
-//! answer.
+//! It requests blocks in bounded replies, or a newer snapshot's pages if the gap is longer than the
+//! interval between snapshots. Everything is verified against certificates, so any peer may answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,26 +19,27 @@ const MAX_QUEUED: usize = 128;
 const GOSSIP: Span = Span::millis(500);
 /// Peers whose heads are kept.
 const MAX_HEADS: usize = 2 * MAX_MEMBERS;
-/// An unanswered question is asked of somebody else after this long.
+/// An unanswered request is sent to another peer after this long.
 const PATIENCE: Span = Span::seconds(3);
-/// A peer that was asked so often and gave nothing of use is not believed to be ahead: half a minute where it is alone.
+/// A peer that was asked this often without a useful answer is no longer believed to be ahead. If it is
+/// the only one, that takes half a minute.
 const IN_VAIN: u32 = 10;
 /// Failed fetches of pages after which a snapshot is given up: its holders forgot it.
 const MAX_FAILURES: u32 = 16;
 
-/// What to ask, of whom.
+/// A request, and the peer to send it to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ask {
     /// Blocks from a height on.
     Blocks {
-        /// Of whom.
+        /// The peer to ask.
         of: PeerKey,
         /// The first height wanted.
         from: Height,
     },
     /// The newest snapshot.
     Snapshot {
-        /// Of whom.
+        /// The peer to ask.
         of: PeerKey,
     },
 }
@@ -59,24 +59,24 @@ pub struct CatchUp {
     /// Rotates through the peers that know more.
     turn: usize,
     snapshot: Option<Pending>,
-    /// Nobody had a snapshot that helps: use blocks, however many.
+    /// No peer had a useful snapshot, so use blocks however many are needed.
     blocks_only: bool,
     /// The state at hand is of no use: blocks do not help.
     snapshots_only: bool,
     /// Blobs of the next block are gone everywhere: queued blocks are of no use.
     blobs_gone: bool,
-    /// Who votes, on the way to a snapshot that is beyond the head.
+    /// The committee verified so far, on the way to a snapshot beyond the head.
     pub walked: Option<Sitting>,
 }
 
 /// What is known of a peer's head.
 #[derive(Debug, Default, Clone, Copy)]
 struct Known {
-    /// A block of this height came by way of it: worth asking.
+    /// It forwarded a block of this height, so it is worth asking.
     passed_on: Height,
-    /// Its own word.
+    /// The head that it announced.
     told: Height,
-    /// Questions since it last gave something, or since this peer was as far.
+    /// Requests since its last useful answer, or since this peer caught up with it.
     in_vain: u32,
 }
 
@@ -96,7 +96,7 @@ struct Pending {
 }
 
 impl CatchUp {
-    /// A peer told where its chain ends. Returns whether that is further than it told before.
+    /// Records a peer's announced head. Returns whether it has advanced.
     pub fn told_head(&mut self, peer: PeerKey, height: Height) -> bool {
         let Some(known) = self.head_of(peer) else { return false };
         let news = height > known.told;
@@ -105,7 +105,7 @@ impl CatchUp {
         news
     }
 
-    /// Whether a peer told anything about its chain since it came.
+    /// Whether a peer has sent anything about its chain since it connected.
     pub fn has_greeted(&self, peer: &PeerKey) -> bool {
         self.heads.contains_key(peer)
     }
@@ -116,7 +116,7 @@ impl CatchUp {
         room.then(|| self.heads.entry(peer).or_default())
     }
 
-    /// Tells how much is held; a state has so many pages.
+    /// Reports the sizes and bounds of its collections, for a state with `pages` pages.
     pub fn holdings(&self, pages: usize, to: Tell<'_>) {
         tell(to, "heads", self.heads.len(), MAX_HEADS);
         tell(to, "blocks ahead", self.queued.len(), MAX_QUEUED);
@@ -131,7 +131,7 @@ impl CatchUp {
         self.highest = self.highest.max(height);
     }
 
-    /// Who is at `height` or beyond, by their own word.
+    /// The peers that claim to be at `height` or beyond.
     pub fn who_has(&self, height: Height) -> impl Iterator<Item = PeerKey> {
         self.heads.iter().filter(move |(_, head)| head.told >= height).map(|(peer, _)| *peer)
     }
@@ -143,7 +143,7 @@ impl CatchUp {
         self.will_not_answer(peer);
     }
 
-    /// What a peer was asked is lost.
+    /// The request to a peer is lost.
     pub fn will_not_answer(&mut self, peer: &PeerKey) {
         self.asked.take_if(|(ask, _)| ask.of() == *peer);
     }
@@ -164,13 +164,13 @@ impl CatchUp {
         self.snapshot.is_some() || self.queued.last_key_value().is_some_and(|(last, _)| *last > head)
     }
 
-    /// The highest head told of.
+    /// The highest announced head.
     pub fn target(&self) -> Height {
         let queued = self.queued.last_key_value().map(|(height, _)| *height);
         self.highest.max(queued.unwrap_or(0))
     }
 
-    /// The highest head told of by those who did not fail to prove it.
+    /// The highest head announced by a peer that has not failed to prove it.
     pub fn credible(&self) -> Height {
         self.credible_to(|_| true)
     }
@@ -216,8 +216,8 @@ impl CatchUp {
         }
     }
 
-    /// `from` sent blocks that are of use. (Useless ones are no answer: somebody else is asked in a
-    /// while.)
+    /// `from` sent useful blocks. Useless ones do not count as an answer, and another peer is asked
+    /// later.
     pub fn answered_blocks(&mut self, from: PeerKey) {
         let asked = |(ask, _): &mut (Ask, Time)| matches!(ask, Ask::Blocks { of, .. } if *of == from);
         self.asked.take_if(asked);
@@ -230,7 +230,7 @@ impl CatchUp {
         asked && self.snapshot.is_none()
     }
 
-    /// The peer has no snapshot that helps: blocks do, or somebody else is asked in a while.
+    /// The peer has no useful snapshot. Blocks are used instead, or another peer is asked later.
     pub fn no_snapshot(&mut self) {
         self.blocks_only = true;
         if !self.snapshots_only {
@@ -248,8 +248,8 @@ impl CatchUp {
         self.blobs_gone
     }
 
-    /// What to ask now, if the head is behind what peers told and nothing is under way: a snapshot
-    /// where the gap is longer than `longest`, blocks otherwise.
+    /// The next request, if peers announced a higher head and no request is pending: a snapshot if the
+    /// gap is longer than `longest`, otherwise blocks.
     pub fn ask(&mut self, now: Time, head: Height, longest: u64) -> Option<Ask> {
         let useless = self.blobs_gone || self.snapshots_only;
         let next_is_here = self.queued.contains_key(&(head + 1)) && !useless;
@@ -283,8 +283,8 @@ impl CatchUp {
         Some(ask)
     }
 
-    /// A blob of the next block cannot be had. If the others may have forgotten it, as they do
-    /// once two snapshots are newer, only a snapshot helps. (A session's last block has one, too.)
+    /// A blob of the next block cannot be fetched. If the others may have forgotten it, as they do once
+    /// two snapshots are newer, only a snapshot helps. (A session's last block has one, too.)
     pub fn blob_failed(&mut self, head: Height, snapshot_every: u32) {
         let every = u64::from(snapshot_every.max(1));
         let next = (head / every + 1) * every;
@@ -293,7 +293,8 @@ impl CatchUp {
         }
     }
 
-    /// A page of the pending snapshot cannot be had for now. Gives the snapshot up in the end.
+    /// A page of the pending snapshot could not be fetched. After repeated failures the snapshot is
+    /// abandoned.
     pub fn page_failed(&mut self, root: &Hash) {
         let Some(pending) = self.snapshot.as_mut().filter(|pending| pending.missing.contains(root)) else {
             return;
@@ -350,7 +351,7 @@ impl CatchUp {
 }
 
 impl Ask {
-    /// Whom the question goes to.
+    /// The peer to ask.
     pub fn of(&self) -> PeerKey {
         match self {
             Ask::Blocks { of, .. } | Ask::Snapshot { of } => *of,

@@ -27,8 +27,8 @@ pub enum OfferError {
     Malformed(String),
 }
 
-/// Checks an offer against the charter; `head` is the height at hand. `sitting`, who votes as far as
-/// that is known, is led on by the blocks that come with the offer, also if they do not lead to it.
+/// Checks an offer against the charter; `head` is this peer's height. `sitting`, the latest verified
+/// committee, is advanced by the offer's blocks even if they do not reach the snapshot.
 pub fn check_offer(
     charter: &Charter,
     sitting: &mut Sitting,
@@ -60,7 +60,7 @@ pub fn check_offer(
     Ok(())
 }
 
-/// Who signed the certificate of a checked offer's block: `seats` are those that led there.
+/// The voters that signed the block of a checked offer. `seats` is the committee that its blocks led to.
 pub fn certifiers<'a>(offer: &'a SnapshotOffer, seats: &'a [PeerKey]) -> &'a [PeerKey] {
     let height = offer.block.block.height;
     let before =
@@ -69,7 +69,7 @@ pub fn certifiers<'a>(offer: &'a SnapshotOffer, seats: &'a [PeerKey]) -> &'a [Pe
     offer.block.block.reset().map_or(seats, |reset| &reset.content.seats)
 }
 
-/// Puts a snapshot's pages together, where it blocks nobody.
+/// A job that assembles a snapshot's pages, to be run on another thread.
 #[derive(Debug, Clone)]
 pub struct AssembleJob {
     charter: Arc<Charter>,

@@ -20,7 +20,7 @@ fn offer(block: CertifiedBlock, seatings: Vec<CertifiedBlock>) -> SnapshotOffer 
     SnapshotOffer { block, control: Vec::new(), pages: Vec::new(), seatings }
 }
 
-/// Votes in a certificate go by seat: whose they are depends on who sat there before that block.
+/// A certificate's votes are indexed by seat, so their authors are the voters before that block.
 #[test]
 fn who_certified_a_snapshot_sat_before_its_block() {
     let known = seats(&[1, 2, 3, 4]);
@@ -33,7 +33,7 @@ fn who_certified_a_snapshot_sat_before_its_block() {
     assert_eq!(certifiers(&by_itself, &known), seats(&[1, 3, 4]));
 }
 
-/// A peer writes down what leads to a snapshot's seats. What anybody can make up must not get there.
+/// A peer stores the blocks that lead to a snapshot's committee, so forged ones must be filtered out.
 #[test]
 fn seats_that_no_quorum_signed_are_left_out_of_an_offer() {
     let (committee, data) =
@@ -45,7 +45,7 @@ fn seats_that_no_quorum_signed_are_left_out_of_an_offer() {
     assert_eq!(made_up, []);
 }
 
-/// Else whoever tells of a head that is not there could keep a founder from resetting a dead committee.
+/// Otherwise a peer that claims a false head could keep the creator from resetting a dead committee.
 #[test]
 fn a_peer_that_never_proves_its_head_is_not_believed_for_long() {
     let (liar, honest) = (PeerKey([1; 32]), PeerKey([2; 32]));

@@ -1,4 +1,4 @@
-//! What comes from outside: everything is checked here before the driver sees it.
+//! Validates all external input before the Tendermint driver sees it.
 
 use arc_malachitebft_core_driver::Input;
 use arc_malachitebft_core_types::{Round, Validity};
@@ -16,7 +16,7 @@ use crate::basics::time::Time;
 use crate::session::message::Message;
 
 impl Instance {
-    /// Somebody's vote of this height.
+    /// Handles a vote for this height.
     pub fn vote(&mut self, now: Time, vote: Signed<Vote>) {
         let Some(seat) = self.tally.seat_of(&vote.by) else { return };
         let judgement = self.tally.judge(seat, &vote.content, self.attempt(), self.proof_attempt());
@@ -24,7 +24,7 @@ impl Instance {
             Judgement::Known | Judgement::Refused => return self.take_along(now, seat, &vote),
             Judgement::Contradicts(_) if !self.tally.wants_evidence(seat) => return,
             Judgement::Contradicts(_) => {}
-            // Of a decided height only a lie is still of interest.
+            // Once the height is decided, only equivocation is still of interest.
             Judgement::New | Judgement::Beyond if self.decided => return,
             Judgement::New | Judgement::Beyond => {}
         }
@@ -43,8 +43,8 @@ impl Instance {
         self.release(now);
     }
 
-    /// A voter that says again what it said in an earlier attempt missed what ended it. The last of those
-    /// precommits may have been of one that told only us and is gone, and nobody else would tell it.
+    /// A voter that repeats a vote from an earlier attempt missed the precommits that ended it. The last
+    /// of those may have come from a voter that sent it only to us and is gone, so we forward them.
     fn take_along(&mut self, now: Time, seat: usize, vote: &Signed<Vote>) {
         let (current, to) = (self.attempt(), vote.by);
         let stayed = vote.content.attempt < current && self.me.is_some_and(|me| me != to);
@@ -76,7 +76,7 @@ impl Instance {
         }
     }
 
-    /// Somebody's proposal of this height, with the body of its block.
+    /// Handles a proposal for this height, with the body of its block.
     pub fn proposal(&mut self, now: Time, proposal: Signed<Proposal>, block: Block) {
         let content = &proposal.content;
         let attempt = content.attempt;

@@ -1,4 +1,4 @@
-//! The vocabulary the Tendermint driver asks for, in terms of our keys and hashes.
+//! Implements the types that the Tendermint driver needs with our keys and hashes.
 //!
 //! The driver never signs or verifies; what it calls a value is a block's hash, so everything that
 //! matters about a block is under the identity that votes compare.

@@ -1,7 +1,7 @@
-//! Messages of the next height that come before we are there.
+//! Buffers messages for the next height that arrive early.
 //!
-//! They cannot be verified yet, so what is kept per key is little and the newest wins; a message
-//! lost here is sent again by its author.
+//! They cannot be verified yet, so what is kept per key is little and the newest wins; a message lost
+//! here is sent again by its author.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::agreed::limits;
 use crate::basics::holdings::{Tell, tell};
 use crate::basics::identity::{PeerKey, Signed};
 
-/// What one key said too early.
+/// The early messages of one key.
 #[derive(Debug, Default)]
 struct Kept {
     proposal: Option<(Signed<Proposal>, Block)>,

@@ -1,4 +1,5 @@
-//! One height: the Tendermint driver with everything it leaves to its host.
+//! Consensus for one height: the Tendermint driver, with the timers, logging and signing that it leaves
+//! to its host.
 
 use std::collections::VecDeque;
 
@@ -50,7 +51,7 @@ pub(super) struct Instance {
     pub entered: bool,
     pub decided: bool,
     pub replaying: bool,
-    /// What this key said elsewhere is taken for its own.
+    /// Whether statements that this key signed elsewhere are adopted as its own.
     pub adopts: bool,
     /// The attempt for which the driver wants a block from us.
     pub wanted: Option<Attempt>,
@@ -104,7 +105,7 @@ impl Instance {
         self.seats.keys[self.seats.proposer_seat(self.height, attempt)]
     }
 
-    /// What a seat said last.
+    /// A seat's latest statements.
     pub fn statements_of(&self, key: &PeerKey) -> Vec<Message> {
         let Some(seat) = self.tally.seat_of(key) else { return Vec::new() };
         let votes = self.tally.last_votes(seat).map(|vote| Message::Vote(vote.clone()));
@@ -144,7 +145,7 @@ impl Instance {
         }
     }
 
-    /// Lets the propose timer run out early: no promise rests on how long it is.
+    /// Expires the propose timer early. Safety does not depend on its length.
     pub fn pass_over_proposer(&mut self, now: Time) {
         let attempt = self.attempt();
         if !self.decided && self.driver.step_is_propose() && self.proposals.get(attempt).is_none() {
@@ -165,7 +166,7 @@ impl Instance {
         self.feed(now, [Input::TimeoutElapsed(timeout)]);
     }
 
-    /// Appends an outside input to the log. Observers say nothing, so they need none.
+    /// Appends an outside input to the log. Observers sign nothing, so they need none.
     pub fn log(&mut self, record: WalRecord) {
         if self.me.is_some() && !self.replaying {
             self.turn.records.push(record);
@@ -284,7 +285,7 @@ impl Instance {
     /// Ends the handling of one input.
     pub fn close(&mut self, outputs: &mut VecDeque<ConsensusOutput>) {
         if self.seats.keys.len() == 1 {
-            // Nobody to tell, so nothing needs to be durable before the certificate is.
+            // There are no other voters, so nothing needs to be durable before the certificate is.
             self.turn.sends.clear();
             self.turn.stated = false;
         }

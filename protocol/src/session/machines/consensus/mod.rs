@@ -1,36 +1,37 @@
-//! Agreement on the next block: an adapter around the Tendermint driver `arc-malachitebft`.
+//! Byzantine fault-tolerant (BFT) consensus on the next block: an adapter around the Tendermint driver
+//! `arc-malachitebft`.
 //!
-//! The driver is a plain state machine that neither signs, verifies, logs, bounds nor repeats
-//! anything. This adapter does: statements are verified and bounded before the driver sees them
+//! The driver is a plain state machine that neither signs, verifies, logs, bounds nor repeats anything.
+//! This adapter does: statements are verified and bounded before the driver sees them
 //! ([`admission`](self)), its timers carry their height, its own statements are signed once, logged,
 //! sent, fed back and sent again until the height is decided, and a restart replays the log so that
 //! votes *and locks* come back.
 //!
 //! # Call contract
 //!
-//! 1. [`Consensus::start_height`] with the parent of the block to decide, then, after a restart
-//!    only, [`Consensus::replay`] with the log, before anything else.
-//! 2. [`Consensus::enter`] when a slot can close, its deadline or the heartbeat passed. A valid
-//!    proposal or vote enters the height by itself.
+//! 1. [`Consensus::start_height`] with the parent of the block to decide, then, after a restart only,
+//!    [`Consensus::replay`] with the log, before anything else.
+//! 2. [`Consensus::enter`] when a slot can close, its deadline or the heartbeat passed. A valid proposal
+//!    or vote enters the height by itself.
 //! 3. Feed messages as they come, also relayed ones: a vote is judged by its signature, not by who
 //!    delivered it. Answer [`ConsensusOutput::NeedBlock`] with [`Consensus::value_ready`] and
 //!    [`ConsensusOutput::CheckBlock`] with [`Consensus::validity`].
 //! 4. After every call act on [`Consensus::poll_output`] until it returns `None`, in order. After
 //!    [`ConsensusOutput::Persist`] with `sync` nothing may leave before the log is durable. Call
 //!    [`Consensus::handle_timeout`] at [`Consensus::next_timeout`].
-//! 5. On [`ConsensusOutput::Decided`], or on a certified block from elsewhere: make it durable, cut
-//!    the log, apply it, `start_height` for the next. A statement of a decided height deserves the
-//!    certified block as its answer; this adapter is past it.
+//! 5. On [`ConsensusOutput::Decided`], or on a certified block from elsewhere: make it durable, cut the
+//!    log, apply it, `start_height` for the next. A statement of a decided height deserves the certified
+//!    block as its answer; this adapter is past it.
 //!
 //! Time never goes back. Wrong input is dropped: no call panics or fails because of it.
 //!
 //! # Bounds
 //!
-//! Votes of [`PAST_ATTEMPTS`] behind and [`FUTURE_ATTEMPTS`] ahead, proposals and bodies of 8
-//! behind, one message per kind and key of the next height. Per seat 256 signature checks at once
-//! and 100 a second: who floods in a seat's name can crowd that seat out for as long as it lasts,
-//! so the caller limits each sender first. The log of a height grows by at most a few kilobytes
-//! per attempt, and by each valid block once.
+//! Votes of [`PAST_ATTEMPTS`] behind and [`FUTURE_ATTEMPTS`] ahead, proposals and bodies of 8 behind,
+//! one message per kind and key of the next height. Per seat 256 signature checks at once and 100 a
+//! second: an attacker that floods in a seat's name can crowd that seat out for as long as it lasts, so
+//! the caller limits each sender first. The log of a height grows by at most a few kilobytes per
+//! attempt, and by each valid block once.
 
 mod admission;
 mod context;
@@ -76,8 +77,8 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    /// Consensus that waits for its first height. Without a signer, or at heights where it has no
-    /// seat, the peer observes: it decides by the votes of others and says nothing.
+    /// Consensus that waits for its first height. Without a signer, or at heights where it has no seat,
+    /// the peer observes: it decides by the votes of others and signs nothing.
     pub(crate) fn new(
         signer: Option<Signer>,
         session: Hash,
@@ -124,9 +125,9 @@ impl Consensus {
         self.step(|instance| instance.replay(now, records)).unwrap_or(Ok(()))
     }
 
-    /// From now on what this key said at this height and is not known here counts as said, so that it
-    /// is not contradicted; right after `start_height`. (Otherwise it silences this peer.) It is sent again like
-    /// all else that this key said: somebody may have missed it.
+    /// Makes this peer adopt unknown statements by its own key at this height, so that it does not
+    /// contradict them; otherwise they silence it. Call it right after `start_height`. Adopted
+    /// statements are resent like all others, since a voter may have missed them.
     pub fn adopt_own(&mut self, now: Time) {
         if let Some(instance) = &mut self.instance {
             instance.adopts = true;
@@ -139,7 +140,7 @@ impl Consensus {
         self.step(|instance| instance.enter(now));
     }
 
-    /// A proposal or a vote, from anywhere; other messages are none of its business.
+    /// Handles a proposal or a vote from any source. Other messages are ignored.
     pub fn take_in(&mut self, now: Time, statement: Message) {
         match statement {
             Message::Propose { proposal, block } => self.proposal_received(now, proposal, block),
@@ -233,7 +234,7 @@ impl Consensus {
         self.instance.as_ref().is_some_and(|instance| instance.voice.is_some())
     }
 
-    /// What a seat said last at this height: its votes and its proposal of its highest attempt.
+    /// A seat's latest statements at this height: the votes and proposal of its highest attempt.
     pub fn statements_of(&self, key: &PeerKey) -> Vec<Message> {
         self.instance.as_ref().map_or_else(Vec::new, |instance| instance.statements_of(key))
     }
@@ -248,7 +249,7 @@ impl Consensus {
         self.instance.as_ref().map(|instance| instance.proposer(attempt))
     }
 
-    /// Tells how much is held.
+    /// Reports the sizes and bounds of its collections.
     pub fn holdings(&self, to: Tell<'_>) {
         self.early.holdings(to);
         if let Some(instance) = &self.instance {

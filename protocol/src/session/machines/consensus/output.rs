@@ -1,4 +1,4 @@
-//! What the adapter asks its caller to do.
+//! The outputs of the consensus adapter, and their ordering relative to the log.
 
 use std::collections::VecDeque;
 
@@ -23,7 +23,7 @@ pub enum ConsensusOutput {
     Broadcast(Message),
     /// Goes to one other voter.
     Tell {
-        /// Who stayed behind.
+        /// The voter that fell behind.
         to: PeerKey,
         /// A vote that it missed.
         message: Message,
@@ -40,14 +40,14 @@ pub enum ConsensusOutput {
         /// The proposed block; height, generation and parent are right already.
         block: Block,
     },
-    /// The height is decided. Make it durable before applying it or sending it to anybody.
+    /// The height is decided. Make it durable before applying it or sending it.
     Decided(CertifiedBlock),
-    /// A seat contradicted itself; both statements are verified.
+    /// A voter equivocated; both statements are verified.
     Evidence(Evidence),
     /// The height was entered: its timers run.
     Entered,
-    /// A statement of our own key came that this store did not make: the key is in use elsewhere,
-    /// or the folder is older than what it said. No further statement is made at this height.
+    /// A statement by our own key arrived that this store did not make: the key is in use elsewhere, or
+    /// the folder is an older copy. No further statement is made at this height.
     KeyInUseElsewhere {
         /// The height.
         height: Height,

@@ -1,4 +1,5 @@
-//! Our own statements: signed once, logged, sent, fed back, and sent again until decided.
+//! Makes this voter's own proposals and votes. Each is signed once, logged, sent, fed back to the
+//! driver, and resent until the height is decided.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +15,7 @@ use crate::basics::mutant::Mutant;
 use crate::basics::time::Time;
 use crate::session::message::Message;
 
-/// What this key said at this height.
+/// This key's statements at this height.
 #[derive(Debug, Default)]
 pub(super) struct Own {
     /// The latest proposal.
@@ -49,7 +50,7 @@ impl Instance {
         let content = offer.statement();
         let attempt = content.attempt;
         let repeated = self.own.proposal.as_ref().is_some_and(|p| p.content.attempt >= attempt);
-        // A proposal that nobody heard may have been made in the attempts that this key took part in.
+        // This key may have made a proposal that no voter received in any attempt that it took part in.
         let risky = self.adopts && attempt <= self.own.last_attempt();
         let Some(signer) = self.voice.as_ref().filter(|_| !repeated && !risky) else { return };
         if self.proposals.body(content.block).is_none() {
@@ -104,8 +105,8 @@ impl Instance {
         self.tally.record(seat, vote);
     }
 
-    /// Whether a vote might contradict what this key said elsewhere: only its last votes are known, and
-    /// with them the lock that its last precommit was made under.
+    /// Whether a vote might contradict what this key signed elsewhere: only its last votes are known,
+    /// and with them the lock that its last precommit was made under.
     fn may_contradict(&self, vote: &Vote) -> bool {
         let place = |vote: &Vote| (vote.attempt, vote.step);
         let last = self.own.votes.values().map(|own| place(&own.content)).max();
@@ -136,8 +137,8 @@ impl Instance {
         self.turn.sends.extend(self.own.votes.values().cloned().map(Message::Vote));
     }
 
-    /// A proposal with its body and, for a block proposed again, the prevotes that allow it:
-    /// who missed them could neither accept it nor ever unlock the others.
+    /// Sends a proposal with its body and, for a re-proposed block, the prevotes that justify it. A
+    /// voter that missed them could neither accept it nor ever unlock the others.
     fn send_proposal(&mut self, proposal: &Signed<Proposal>) {
         let Some(block) = self.proposals.body(proposal.content.block).cloned() else { return };
         self.turn.sends.push(Message::Propose { proposal: proposal.clone(), block });

@@ -117,7 +117,7 @@ impl Proposals {
         self.bodies.retain(|hash, _| needed.contains(hash) || named(*hash));
     }
 
-    /// Whether there is room for a proposal of this attempt: not for many attempts that nobody reached.
+    /// Whether there is room for a proposal of this attempt. Attempts far ahead get none.
     pub fn has_room(&self, current: Attempt, attempt: Attempt) -> bool {
         attempt <= current || self.entries.range(current.saturating_add(1)..).count() < AHEAD_PER_SEAT
     }
@@ -125,7 +125,7 @@ impl Proposals {
     pub fn holdings(&self, to: Tell<'_>) {
         let entries = PAST_PROPOSALS as usize + 1 + AHEAD_PER_SEAT;
         tell(to, "proposals", self.entries.len(), entries);
-        // The valid and the locked one, and one that this peer made and nobody wanted any more.
+        // The valid block, the locked block, and one that this peer built but did not propose.
         tell(to, "proposed blocks", self.bodies.len(), entries + 3);
     }
 

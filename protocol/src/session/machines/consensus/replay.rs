@@ -1,8 +1,8 @@
-//! After a restart: the log is fed again, so that votes and locks come back.
+//! Replays the write-ahead log after a restart, to restore votes and locks.
 //!
-//! Each statement that the replay leads to must be the logged one, or one that was never made; a
-//! logged statement that it does not lead to means that the log is not whole. Either way the peer
-//! says so and stays silent: it never contradicts itself.
+//! Each statement that the replay produces must equal the logged one, or be new. A logged statement that
+//! the replay does not produce means that the log is incomplete. On any mismatch the peer reports it and
+//! stays silent, so it never equivocates.
 
 use super::instance::Instance;
 use super::proposals::Verdict;

@@ -1,4 +1,4 @@
-//! Who votes at a height, and who proposes in which attempt.
+//! The voters of a height, their quorum, and the proposer of each attempt.
 
 use arc_malachitebft_core_types::{ThresholdParam, ThresholdParams};
 
@@ -14,10 +14,10 @@ pub struct Seats {
     pub keys: Vec<PeerKey>,
     /// How many of them decide.
     pub quorum: QuorumRule,
-    /// Those who left or were convicted of contradicting themselves: not heard any more, and never a
-    /// proposer. They still count towards the quorum.
+    /// Voters that left or were banned. They are ignored and never propose, but still count towards the
+    /// quorum.
     pub unheard: Vec<PeerKey>,
-    /// Those who were not there lately: heard if they come, but not waited for as proposers.
+    /// Voters that were recently absent. Their messages count, but they are not waited for as proposers.
     pub silent: Vec<PeerKey>,
 }
 
@@ -34,9 +34,9 @@ impl Seats {
         self.quorum.needed(self.keys.len())
     }
 
-    /// The seat that proposes in `attempt` of `height`: one after the other, from the first on. (A
-    /// rotation that starts at the parent's hash could be steered by whoever composes the parent.)
-    /// Meaningful for usable seats.
+    /// The seat that proposes in `attempt` of `height`, in round-robin order. A rotation based on the
+    /// parent's hash could be manipulated by the parent's proposer. The result is meaningful only for
+    /// usable seats.
     pub fn proposer_seat(&self, height: Height, attempt: Attempt) -> usize {
         let turn = height.saturating_sub(1).wrapping_add(u64::from(attempt));
         let there = |seat: &usize| !self.silent.contains(&self.keys[*seat]);
@@ -48,12 +48,12 @@ impl Seats {
         }
     }
 
-    /// Whether what `key` says counts.
+    /// Whether statements by `key` count.
     pub fn hears(&self, key: &PeerKey) -> bool {
         self.keys.contains(key) && !self.unheard.contains(key)
     }
 
-    /// The smallest group that surely includes a seat that does not lie.
+    /// The smallest number of seats that must include an honest one.
     pub(super) fn honest(&self) -> usize {
         match self.quorum {
             QuorumRule::TwoThirds => self.keys.len() / 3 + 1,

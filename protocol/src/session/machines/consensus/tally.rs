@@ -1,9 +1,9 @@
-//! Votes per seat: what is new, what is known, what contradicts, what is too far away.
+//! Tallies votes per seat, and classifies each as new, duplicate, conflicting or out of range.
 //!
 //! The driver keeps every vote it is fed, so this is where votes are bounded: a window of attempts
-//! around the current one and, beyond it, each seat's highest vote only. Once more than a third of
-//! the seats are beyond the window it moves there, so a peer that was away for many attempts
-//! catches up, and no smaller group can make it.
+//! around the current one and, beyond it, each seat's highest vote only. Once more than a third of the
+//! seats are beyond the window it moves there, so a peer that was away for many attempts catches up, and
+//! no smaller group can make it.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub const EVIDENCE_PER_SEAT: u8 = 3;
 
 /// Attempts ahead of the current one that a single seat may occupy while the window moves.
 pub(super) const AHEAD_PER_SEAT: usize = 32;
-/// Signature checks that a seat's name may cost at once, and microseconds until one more.
+/// The token bucket for signature checks per seat: its size, and the microseconds per refilled check.
 const CHECKS: u64 = 256;
 const CHECK_INTERVAL: u64 = 10_000;
 /// A seat that stayed behind is helped at most this often.

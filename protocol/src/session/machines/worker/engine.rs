@@ -1,4 +1,5 @@
-//! What a session needs of a training engine, and what engines need not do in a way of their own.
+//! The [`Engine`] trait that a training backend implements, and default implementations of its optional
+//! operations.
 
 use std::ops::Range;
 
@@ -18,9 +19,10 @@ pub trait Engine {
     fn learning_rate(&self, _progress: f32) -> Option<f32> {
         None
     }
-    /// The mean loss of so many samples at the present parameters, by forward passes alone.
+    /// The mean loss of the samples at the current parameters, using forward passes only.
     fn loss(&mut self, samples: &Samples) -> Result<f32, EngineFailure>;
-    /// The mean loss of so many samples where `by` leads from the present parameters, which stay.
+    /// The mean loss of the samples at the parameters perturbed by `by`. The parameters are left
+    /// unchanged.
     fn loss_along(&mut self, samples: &Samples, by: &Perturbation<'_>) -> Result<f32, EngineFailure> {
         perturbed_loss(self, samples, by)
     }
@@ -31,7 +33,7 @@ pub trait Engine {
     fn read(&mut self, range: Range<usize>, into: &mut [f32]) -> Result<(), EngineFailure>;
     /// Replaces a range of the parameters.
     fn write(&mut self, range: Range<usize>, values: &[f32]) -> Result<(), EngineFailure>;
-    /// What of `outer` the parameters at `ranges` differ by, encoded as [`Codec::encode`] does.
+    /// `outer` minus the parameters at `ranges`, encoded as [`Codec::encode`] does.
     fn encode(
         &mut self,
         ranges: &[Range<usize>],
@@ -45,7 +47,7 @@ pub trait Engine {
     fn merge(&mut self, ranges: &[Range<usize>], outer: &[f32], alpha: f32) -> Result<(), EngineFailure> {
         merged(self, ranges, outer, alpha)
     }
-    /// How the present parameters do, over at most `windows` validation windows, or rows.
+    /// Evaluates the current parameters on at most `windows` validation windows or rows.
     fn evaluate(&mut self, windows: Option<u64>) -> Result<Evaluation, EngineFailure>;
     /// Parameters and optimizer as bytes.
     fn save(&mut self) -> Result<Vec<u8>, EngineFailure>;
@@ -65,7 +67,7 @@ pub struct Perturbation<'a> {
     pub size: f32,
 }
 
-/// [`Engine::loss_along`] for engines that have no way of their own: the parameters are moved here, and put back.
+/// The default implementation of [`Engine::loss_along`]: perturbs the parameters and restores them.
 pub fn perturbed_loss(
     engine: &mut (impl Engine + ?Sized),
     samples: &Samples,
@@ -83,7 +85,7 @@ pub fn perturbed_loss(
     loss
 }
 
-/// [`Engine::encode`] for engines that have no way of their own: the parameters are read, and encoded here.
+/// The default implementation of [`Engine::encode`]: reads the parameters and encodes them on the CPU.
 pub fn encoded_difference(
     engine: &mut (impl Engine + ?Sized),
     ranges: &[Range<usize>],
@@ -108,7 +110,7 @@ pub fn difference(
     Ok(delta)
 }
 
-/// [`Engine::merge`] for engines that have no way of their own.
+/// The default implementation of [`Engine::merge`].
 pub fn merged(
     engine: &mut (impl Engine + ?Sized),
     ranges: &[Range<usize>],
@@ -120,17 +122,17 @@ pub fn merged(
     write(engine, ranges, &theta)
 }
 
-/// Why an engine could not do it.
+/// Why an engine command failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EngineFailure {
     /// The loss, a gradient or a parameter is NaN or infinite.
     #[error("{0} is not finite")]
     NotFinite(String),
-    /// The device stopped, and with it went parameters and optimizer: the engine has another one and waits for
-    /// parameters.
+    /// The device was lost, with the parameters and optimizer state. The engine has switched to another
+    /// device and needs new parameters.
     #[error("{0}")]
     Lost(String),
-    /// What this peer may tell of its data is used up.
+    /// This peer's differential privacy budget is used up.
     #[error("{0}")]
     Spent(String),
     /// Anything else: data, device, memory.
@@ -144,12 +146,12 @@ impl From<CodecError> for EngineFailure {
     }
 }
 
-/// How parameters do on what they were not trained on.
+/// Metrics on the validation set.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Evaluation {
     /// Mean loss in nats per predicted token, or per row.
     pub loss: f64,
-    /// Share of the rows whose class is told, where there are classes.
+    /// The accuracy, for classification.
     pub accuracy: Option<f64>,
 }
 
@@ -162,7 +164,7 @@ pub enum Samples {
     Own,
 }
 
-/// The parameters at these ranges, one behind the other.
+/// The parameters at these ranges, concatenated.
 pub(super) fn read(
     engine: &mut (impl Engine + ?Sized),
     ranges: &[Range<usize>],
@@ -176,7 +178,7 @@ pub(super) fn read(
     Ok(values)
 }
 
-/// Writes the parameters at these ranges, whose values come one behind the other.
+/// Writes concatenated values to the parameters at these ranges.
 pub(super) fn write(
     engine: &mut (impl Engine + ?Sized),
     ranges: &[Range<usize>],

@@ -1,7 +1,8 @@
-//! Contributions that are gradients at the outer parameters (EF21): a mean over batches, and momentum.
+//! The worker's side of EF21, whose contributions are gradients at the outer parameters, averaged over
+//! batches and with momentum.
 //!
-//! The momentum moves when the certificate comes, as a residual does. What of the gradient was not sent is not kept
-//! here: it is the difference to what the others know, which is replicated.
+//! Like a residual, the momentum is updated when the certificate arrives. The unsent part of the
+//! gradient is not stored here: it is the difference from the replicated estimate.
 
 use std::ops::Range;
 
@@ -65,7 +66,7 @@ impl Gradients {
         Ok(losses)
     }
 
-    /// The encoding of the momentum with the gradient in it, against what the others know.
+    /// Adds the gradient to the momentum, and encodes its difference from the replicated estimate.
     pub fn encode(
         &mut self,
         ranges: &[Range<usize>],
@@ -81,7 +82,7 @@ impl Gradients {
         let estimate = estimate.map(|estimate| estimate.to_vec());
         let v = match self.counted.as_ref().or(estimate.as_ref()).filter(|_| self.method.eta < 1.0) {
             None => gradient,
-            // Where v is not known any more, what the others know of it is nearest.
+            // If v is lost, the replicated estimate is the best substitute.
             Some(before) => {
                 let mut v = before.clone();
                 ef21::momentum(self.method.eta, &mut v, &gradient);
@@ -94,14 +95,14 @@ impl Gradients {
         Ok(bytes)
     }
 
-    /// The contribution that was sent last is counted, and the outer parameters are others now.
+    /// The last contribution was counted, and the outer parameters have changed.
     pub fn counted(&mut self) {
         self.counted = self.sent.take().or(self.counted.take());
         self.drop_work(false);
     }
 
-    /// The outer parameters are others: what was computed at those before is of no use. `forget` says that v is
-    /// not that of the last counted contribution either.
+    /// Drops the work computed at the old outer parameters. `forget` means that v no longer belongs to
+    /// the last counted contribution either.
     pub fn drop_work(&mut self, forget: bool) {
         self.sum.fill(0.0);
         (self.batches, self.sent) = (0, None);

@@ -1,9 +1,8 @@
-//! The local side of a method: what a session orders, and how any engine carries it out.
+//! The worker, which runs a session's compute commands on any engine.
 //!
-//! Compute is I/O to the core: a session orders [`Work`] with an output and hears of
-//! [`WorkDone`] with an input. [`Worker`] carries the orders out on whatever implements
-//! [`Engine`], on a thread of its own in the node and inline in the simulator, so that both run
-//! the same method code.
+//! The protocol treats computation as I/O: a session requests [`Work`] with an output and receives
+//! [`WorkDone`] as an input. [`Worker`] runs the commands on any [`Engine`], on its own thread in the
+//! node and inline in the simulator, so that both run the same method code.
 
 mod engine;
 mod gradients;
@@ -30,7 +29,7 @@ pub use engine::{
     perturbed_loss,
 };
 
-/// Carries out orders on an engine.
+/// Runs commands on an engine.
 pub struct Worker<E> {
     engine: E,
     method: Method,
@@ -43,11 +42,11 @@ pub struct Worker<E> {
     anchors: BTreeMap<usize, Vec<f32>>,
     /// What was sent last, where it may be put back.
     sent: VecDeque<(Slot, Vec<u8>)>,
-    /// Where slots are batches of steps.
+    /// The state for one-byte methods.
     speculation: Speculation,
-    /// Where contributions are gradients at the outer parameters.
+    /// The state for EF21.
     gradients: Option<Gradients>,
-    /// Where steps are not the engine's alone.
+    /// The state for FedProx and FedHyper.
     steps: Option<Steps>,
 }
 
@@ -79,7 +78,7 @@ impl<E: Engine> Worker<E> {
         &mut self.engine
     }
 
-    /// Carries out one order.
+    /// Runs one command.
     pub fn execute(&mut self, work: Work) -> WorkDone {
         self.try_execute(work).unwrap_or_else(WorkDone::Failed)
     }
@@ -176,11 +175,11 @@ impl<E: Engine> Worker<E> {
         }
     }
 
-    /// What the engine saves, and the residuals behind it. Of a contribution that is not decided nothing is
-    /// saved: nobody who starts again knows what it left.
+    /// The engine's state followed by the residuals. The pending residual of an undecided contribution
+    /// is not saved, so a restarted peer does not know it.
     fn save(&mut self) -> Result<Vec<u8>, EngineFailure> {
         if self.method.one_byte().is_some() {
-            // Nothing here is this peer's own.
+            // There is no local state to save.
             return Ok(Vec::new());
         }
         let mut bytes = self.engine.save()?;

@@ -1,4 +1,4 @@
-//! Measuring samples of a batch of steps, at parameters that follow its lists.
+//! Measures one-byte samples at parameters that speculatively follow the batch's uncertified lists.
 
 use super::{Engine, EngineFailure, Perturbation, Samples, WorkDone, Worker};
 use crate::agreed::state::Array;
@@ -6,12 +6,12 @@ use crate::basics::identity::PeerKey;
 use crate::method::one_byte::Opening;
 use crate::session::machines::batch::Step;
 
-/// Theta of a method whose steps all peers take: the outer parameters, with the batch's lists behind them. The engine has the
-/// same.
+/// Theta for a one-byte method: the outer parameters with the batch's lists applied. The engine has the
+/// same values.
 #[derive(Default)]
 pub(super) struct Speculation {
     theta: Vec<f32>,
-    /// Steps behind it.
+    /// The number of steps applied.
     steps: u32,
     /// Members' samples in them.
     done: u64,
@@ -53,7 +53,7 @@ impl<E: Engine> Worker<E> {
             let by =
                 Perturbation { ranges: &self.ranges[0], theta: &self.speculation.theta, direction, size };
             match self.engine.loss_along(samples, &by) {
-                // A step that leads nowhere is one sample less, not the end of training.
+                // A perturbation with a non-finite loss costs one sample and does not end training.
                 Err(EngineFailure::NotFinite(_)) => Ok(f32::NAN),
                 loss => loss,
             }

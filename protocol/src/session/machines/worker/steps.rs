@@ -1,11 +1,12 @@
-//! Steps that are not the engine's alone: each is looked at before the next one is taken.
+//! Methods that adjust each inner step after the engine has taken it.
 //!
-//! **FedProx** (Li et al. 2020, arXiv 1812.06127) draws them back towards the parameters that they began with, so that houses whose
-//! data differ do not go too far apart. Its term is `mu / 2 |w - w_t|^2` beside the loss; like AdamW's decay it does not pass through
-//! the optimizer here: after each step `w <- w - rate mu (w - w_t)`.
+//! **FedProx** (Li et al. 2020, arXiv 1812.06127) pulls the parameters back towards those at the start
+//! of the round, so that sites with different data do not drift too far apart. Its term
+//! `mu / 2 |w - w_t|^2` is added to the loss. Like AdamW's weight decay, it is decoupled from the
+//! optimizer here: after each step `w <- w - rate mu (w - w_t)`.
 //!
-//! **FedHyper** (Wang et al. 2024, arXiv 2310.03156) lets learning rates follow how much rounds agree (SL), and each member's steps
-//! (CL): a step is made so many times as long.
+//! **FedHyper** (Wang et al. 2024, arXiv 2310.03156) adapts learning rates to the agreement between
+//! rounds (SL) and between a member's steps (CL), by scaling each step.
 
 use std::ops::Range;
 
@@ -18,9 +19,9 @@ use crate::method::fedhyper::{Follows, OwnRate, Signal, rate};
 #[derive(Debug)]
 pub(super) struct Steps {
     batch: usize,
-    /// FedProx's.
+    /// FedProx's proximal coefficient.
     mu: f32,
-    /// By fragment, what steps are drawn back to, once a round began.
+    /// By fragment, the parameters at the start of the round, once one has begun.
     outer: Vec<Vec<f32>>,
     rates: Option<Rates>,
 }
@@ -45,7 +46,7 @@ impl Steps {
         }
     }
 
-    /// What is known of the rounds before it, by fragment.
+    /// Sets the history of the previous rounds, by fragment.
     pub fn follow(&mut self, rounds: &[Array]) {
         if let Some(rates) = &mut self.rates {
             *rates = Rates::new(rates.follows, rounds.iter().map(Array::to_vec).collect());
@@ -100,7 +101,7 @@ impl Steps {
         let rate =
             rate.ok_or_else(|| EngineFailure::Other("this engine does not report a learning rate".into()))?;
         let all = ranges.iter().zip(&self.outer).zip(factors);
-        // After a restart in the middle of a round nobody knows where it began.
+        // After a restart in the middle of a round, its starting point is unknown.
         for ((ranges, outer), factor) in all.filter(|((_, outer), _)| !outer.is_empty()) {
             engine.merge(ranges, outer, (1.0 - factor * rate * self.mu).max(0.0))?;
         }
@@ -112,11 +113,11 @@ fn read_all(engine: &mut impl Engine, ranges: &[Vec<Range<usize>>]) -> Result<Ve
     ranges.iter().map(|ranges| read(engine, ranges)).collect()
 }
 
-/// By what steps are made longer or shorter in this round.
+/// The factors by which this round's steps are scaled.
 #[derive(Debug)]
 struct Rates {
     follows: Follows,
-    /// By fragment, the members' rate, relative to the schedule's.
+    /// By fragment, the members' learning rate, relative to the schedule's.
     common: Vec<f64>,
     /// This member's, relative to that.
     own: OwnRate,

@@ -1,4 +1,4 @@
-//! The residual moves with the certificate, survives what it has to, and nothing else.
+//! Tests of the worker: residuals, momentum, checkpoints and per-step adjustments.
 
 use super::*;
 use crate::agreed::committee::Committee;
@@ -202,7 +202,7 @@ fn it_is_saved_and_restored_and_nothing_of_what_is_not_decided() {
     let mut again = Peer::new();
     again.done(Work::Restore(saved.clone()));
     assert_eq!(again.sends(), [0.0, 4.0]);
-    // What is no checkpoint of this session changes nothing.
+    // Bytes that are not a checkpoint of this session change nothing.
     let not_finite = [&saved[..saved.len() - 4], &f32::NAN.to_le_bytes()].concat();
     for bytes in [&saved[..7], &saved[..saved.len() - 4], &not_finite, &[]] {
         let done = again.worker.execute(Work::Restore(bytes.to_vec()));
@@ -379,7 +379,7 @@ fn tern_loco_keeps_a_share_of_what_was_left_out_and_all_steps_since() {
     let mut peer = Peer::of(Method::TernLoCo(method));
     peer.work(8.0, 4.0);
     assert_eq!(peer.sends(), [8.0, 0.0]);
-    // It trains on by (1, 16) until the certificate moves all outer parameters to -3.
+    // It keeps training by (1, 16) until the certificate moves all outer parameters to -3.
     peer.work(9.0, 20.0);
     peer.outer = Array::new(&vec![-3.0; peer.outer.len()]);
     peer.done(Work::Merge { fragment: 0, outer: peer.outer.clone(), alpha: 0.0 });

@@ -1,4 +1,4 @@
-//! What a session orders, and what it hears back.
+//! The commands that a session sends to its engine, and their results.
 
 use super::engine::{EngineFailure, Evaluation, Samples};
 use crate::agreed::block::Slot;
@@ -7,7 +7,7 @@ use crate::basics::identity::PeerKey;
 use crate::method::one_byte::{Measurement, Opening};
 use crate::session::machines::batch::Step;
 
-/// An order to the engine.
+/// A command to the engine.
 #[derive(Debug, Clone)]
 pub enum Work {
     /// Inner steps, one per entry of `progress`; where theta stays at the outer parameters, the gradients of as
@@ -18,20 +18,20 @@ pub enum Work {
         /// Share of the token budget at each step.
         progress: Vec<f32>,
     },
-    /// Take the pseudo-gradient of a fragment against `outer` and encode it; or the gradient, against what
-    /// the others know of it.
+    /// Encode a fragment's pseudo-gradient relative to `outer` or, with EF21, the gradient relative to
+    /// its estimate.
     Encode {
         /// For which slot.
         slot: Slot,
         /// The fragment's outer parameters.
         outer: Array,
-        /// What is known of this peer's gradient, where the method keeps that and a contribution was counted.
+        /// With EF21, the estimate of this peer's gradient, once a contribution was counted.
         estimate: Option<Array>,
-        /// What is random in the encoding follows from it.
+        /// The seed of the encoding's randomness.
         noise: u64,
     },
-    /// The fragment's last contribution is counted: theta <- alpha theta + (1 - alpha) outer, and the
-    /// residual is what that contribution left out.
+    /// The fragment's last contribution was counted: theta <- alpha theta + (1 - alpha) outer, and its
+    /// pending residual is committed.
     Merge {
         /// The fragment.
         fragment: usize,
@@ -56,9 +56,9 @@ pub enum Work {
         /// Its outer parameters.
         outer: Array,
     },
-    /// Learning rates follow the last round, before the next one's steps.
+    /// Adapt FedHyper's learning rates to the last round, before the next round's steps.
     Follow {
-        /// What is replicated of the rounds, by fragment.
+        /// The replicated history of the rounds, by fragment.
         rounds: Vec<Array>,
     },
     /// theta -= what was sent for a slot of the method's window that closed without it.
@@ -70,7 +70,7 @@ pub enum Work {
     Reset {
         /// Outer parameters by fragment.
         outer: Vec<Array>,
-        /// Nor is anything left of the residual: a contribution was counted of which it knows nothing.
+        /// Clear the residual too, because a contribution was counted that it does not reflect.
         forget: bool,
     },
     /// Apply these lists to theta, then measure this step's samples at it.
@@ -81,7 +81,7 @@ pub enum Work {
         step: u32,
         /// Whose samples.
         member: PeerKey,
-        /// Lists of the steps that theta has not behind it yet.
+        /// The lists that have not been applied to theta yet.
         lists: Vec<Step>,
         /// What to measure on.
         samples: Samples,
@@ -97,7 +97,7 @@ pub enum Work {
     Restore(Vec<u8>),
 }
 
-/// What came of an order.
+/// The result of a command.
 #[derive(Debug, Clone)]
 pub enum WorkDone {
     /// `Train`: the loss of each step.

@@ -1,4 +1,4 @@
-//! Nothing wrong, foreign or contradictory reaches the driver.
+//! Tests that no invalid, foreign or conflicting input reaches the driver.
 
 use super::super::*;
 use super::solo::{Solo, checks, decision, evidence, session};

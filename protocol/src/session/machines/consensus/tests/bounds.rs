@@ -1,4 +1,4 @@
-//! Whatever is fed, what is kept stays small.
+//! Tests that memory stays bounded whatever the input.
 
 use super::super::*;
 use super::solo::{Solo, checks};
@@ -80,7 +80,7 @@ fn a_hostile_flood_changes_nothing_and_is_forgotten() {
     let mut outputs = 0;
     for n in 0..20_000u32 {
         let digest = Some(Hash::of(&n.to_le_bytes()));
-        // A lying seat with good signatures, and forgeries in everybody's name.
+        // A Byzantine voter with valid signatures, and forgeries in every voter's name.
         match n % 4 {
             0 => solo.vote(0, n % 50, Step::Prevote, digest),
             1 => {
@@ -108,7 +108,7 @@ fn a_hostile_flood_changes_nothing_and_is_forgotten() {
     assert!(proposals <= 9 && bodies <= 9);
     assert!(solo.consensus.early.len() <= 3 * 3);
     assert!(outputs < 60, "{outputs} outputs");
-    // The session goes on as if nothing had been.
+    // The session continues unaffected.
     solo.now += Span::seconds(5);
     let good = solo.block(b"good");
     solo.propose(1, None, &good);

@@ -20,7 +20,7 @@ pub struct Faults {
     pub delay: (u64, u64),
     /// Messages lost in a thousand.
     pub loss: u64,
-    /// A peer that says nothing.
+    /// A peer that sends nothing.
     pub silent: Option<usize>,
     /// The height at which the first proposer's proposal is not sent.
     pub mute_proposer_at: Option<Height>,
@@ -364,7 +364,8 @@ impl Network {
         liar.then(|| Message::Vote(self.signers[peer].seal(Domain::Vote, scope, nil)))
     }
 
-    /// Notes who said what, and counts contradictions. What others said is passed on, lies too.
+    /// Records each key's statements and counts contradictions. Forwarded statements may be
+    /// equivocations too.
     fn check(&mut self, peer: usize, message: &Message) {
         let (by, height, attempt, kind, block) = match message {
             Message::Vote(vote) => {

@@ -1,4 +1,4 @@
-//! The log's format, and the order of what is logged and what leaves.
+//! Tests of the log's format, and of the order of logging and sending.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Restarts: votes and locks come back from the log, and nothing is ever contradicted.
+//! Tests that a restart restores votes and locks from the log, and never equivocates.
 
 use super::super::*;
 use super::rounds::{locked, next_attempt};

@@ -1,4 +1,4 @@
-//! Attempts: timers, locks, repeated proposals, sending again, and the quorum rules.
+//! Tests of attempts: timers, locks, repeated proposals, retransmission, and the quorum rules.
 
 use super::super::*;
 use super::solo::{Solo, decision, parent, seats, session, signers, votes};
@@ -212,7 +212,7 @@ fn our_own_forgotten_prevote_in_the_proof_of_a_lock_does_not_silence_us() {
     assert!(solo.consensus.is_voting() && again.consensus.is_voting());
 }
 
-/// The last voter that ends an attempt may tell one other and be gone.
+/// The last voter of an attempt may send its vote to only one other and disappear.
 #[test]
 fn who_went_on_takes_along_who_missed_what_ended_the_attempt() {
     let (mut ahead, mut behind) = (Solo::new(4, 3), Solo::new(4, 2));
