@@ -1,5 +1,7 @@
 //! `driftless completions` and `driftless man`: from the same definitions as `--help`.
 
+mod markdown;
+
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory};
@@ -22,7 +24,7 @@ pub struct CompletionsArguments {
     pub shell: Shell,
 }
 
-/// Write a man page for every command.
+/// Write a man page for every command, or the command reference as Markdown.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless man --out ~/.local/share/man/man1")]
 pub struct ManArguments {
@@ -40,6 +42,12 @@ pub(crate) fn completions(options: &CompletionsArguments, output: Output) -> Res
 }
 
 pub(crate) fn man(ManArguments { out }: &ManArguments, output: Output) -> Result<(), CommandError> {
+    if out.extension() == Some("md".as_ref()) && !out.is_dir() {
+        files::write(out, markdown::reference(Arguments::command()), &Inputs::default())?;
+        let file = out.display().to_string();
+        output.result(&json!({ "event": "man", "file": file }), || format!("wrote the command reference to {file}"));
+        return Ok(());
+    }
     let written = OutputFolder::new(out).and_then(|folder| {
         clap_mangen::generate_to(Arguments::command(), folder.staging())?;
         folder.commit(&Inputs::default(), |_| false)

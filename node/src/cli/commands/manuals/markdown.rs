@@ -1,0 +1,106 @@
+//! Renders the clap definitions as one Markdown page: the command reference, `docs/commands.md`.
+
+use clap::{Arg, Command};
+
+const INTRODUCTION: &str = "\
+# Command reference
+
+This page is generated from the definitions behind `--help`. Do not edit it: change the help text and run
+`driftless man --out docs/commands.md`. `driftless COMMAND --help` also shows examples.
+[Output, units and exit codes](events.md) are described separately.
+";
+
+/// The reference of `program` and of all its visible subcommands.
+pub(super) fn reference(mut program: Command) -> String {
+    // Building fills in what the usage lines need, such as the full name of each subcommand.
+    program.build();
+    let mut page = format!("{INTRODUCTION}\n| Command | Purpose |\n|---|---|\n");
+    for command in subcommands(&program) {
+        let name = command.get_name();
+        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        page += &format!("| [`{name}`](#driftless-{name}) | {} |\n", cell(&about));
+    }
+    page += "\n## Options of every command\n";
+    page += &arguments(program.get_arguments().filter(|argument| argument.is_global_set()));
+    page.extend(subcommands(&program).map(section));
+    page
+}
+
+fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
+    command.get_subcommands().filter(|command| !command.is_hide_set() && command.get_name() != "help")
+}
+
+/// A command's section, followed by those of its subcommands.
+fn section(command: &Command) -> String {
+    let name = command.get_bin_name().unwrap_or(command.get_name());
+    let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
+    let mut text = format!("\n## {name}\n\n{}\n\n", escaped(about.trim()));
+    let usage = command.clone().render_usage().to_string();
+    for form in usage.trim_start_matches("Usage:").lines() {
+        text += &format!("- Usage: `{}`\n", form.trim());
+    }
+    text += &arguments(command.get_arguments().filter(|argument| !argument.is_global_set()));
+    text.extend(subcommands(command).map(section));
+    text
+}
+
+/// A table of the visible arguments, or nothing if there are none.
+fn arguments<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
+    let visible = arguments.filter(|argument| !argument.is_hide_set() && argument.get_id() != "help");
+    let row = |argument: &Arg| {
+        format!("| `{}` | {} |\n", argument.to_string().replace('|', "\\|"), cell(&description(argument)))
+    };
+    let rows: String = visible.map(row).collect();
+    if rows.is_empty() { rows } else { format!("\n| Argument | Description |\n|---|---|\n{rows}") }
+}
+
+/// An argument's help, with its aliases, possible values and default.
+fn description(argument: &Arg) -> String {
+    let mut text = argument.get_long_help().or(argument.get_help()).map(ToString::to_string).unwrap_or_default();
+    let mut add = |label: &str, items: Vec<String>| {
+        if !items.is_empty() {
+            text += &format!(" [{label}: {}]", items.join(", "));
+        }
+    };
+    let aliases = argument.get_all_aliases().unwrap_or_default().into_iter().map(|alias| format!("`--{alias}`"));
+    add("also", argument.get_short().map(|short| format!("`-{short}`")).into_iter().chain(aliases).collect());
+    if argument.get_action().takes_values() {
+        let values = argument.get_possible_values().into_iter().filter(|value| !value.is_hide_set());
+        add("values", values.map(|value| format!("`{}`", value.get_name())).collect());
+        add("default", argument.get_default_values().iter().map(|value| value.display().to_string()).collect());
+    }
+    text
+}
+
+/// Text as the content of a table cell.
+fn cell(text: &str) -> String {
+    escaped(&text.split_whitespace().collect::<Vec<_>>().join(" ")).replace('|', "\\|")
+}
+
+/// Escapes what Markdown would read as HTML or emphasis, outside code spans.
+fn escaped(text: &str) -> String {
+    let escape = |(index, part): (usize, &str)| match index % 2 {
+        0 => part.replace('<', "\\<").replace('*', "\\*").replace('~', "\\~"),
+        _ => part.to_owned(),
+    };
+    text.split('`').enumerate().map(escape).collect::<Vec<_>>().join("`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn visible_arguments_become_rows_and_hidden_ones_do_not() {
+        let mode = Arg::new("mode").long("mode").alias("way").value_name("A|B").help("Use <a> | `<b>`");
+        let train = Command::new("train")
+            .about("Train it")
+            .arg(mode.value_parser(["a", "b"]).default_value("a"))
+            .arg(Arg::new("secret").long("secret").hide(true));
+        let program = Command::new("driftless").subcommands([train, Command::new("__child").hide(true)]);
+        let page = reference(program);
+        let row = r"| `--mode <A\|B>` | Use \<a> \| `<b>` [also: `--way`] [values: `a`, `b`] [default: a] |";
+        assert!(page.contains("\n## driftless train\n") && page.contains(row), "{page}");
+        assert!(!page.contains("secret") && !page.contains("__child"), "{page}");
+    }
+}
