@@ -1,4 +1,6 @@
-//! The documents as a reader takes them: commands are typed as they stand there, links and paths are followed.
+//! Tests the documentation as a reader uses it: runs its commands as written, and follows its links and paths.
+
+mod references;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -26,9 +28,9 @@ fn commands(text: &str) -> Vec<Vec<String>> {
     lines.filter(|line| line.starts_with("driftless")).map(|line| shlex::split(line).unwrap()).collect()
 }
 
-/// A founder and a guest, each with a data folder, and the files that the documents speak of.
+/// A session's creator and a guest, each with a data folder, and the files that the documents mention.
 struct Reader {
-    founder: Option<Running>,
+    creator: Option<Running>,
     guest: Option<Running>,
     invitation: String,
     folder: TempDir,
@@ -60,31 +62,40 @@ impl Reader {
             std::fs::create_dir(at(model)).unwrap();
             write_model(&at(model));
         }
-        Reader { founder: None, guest: None, invitation: String::new(), folder }
+        Reader { creator: None, guest: None, invitation: String::new(), folder }
     }
 
     fn program(&self, who: &str) -> Command {
         let (mut command, folder) = (Command::new(path()), self.folder.path());
-        command.arg("--json").current_dir(folder).env("XDG_DATA_HOME", folder.join(who)).stdin(Stdio::null());
+        command.current_dir(folder).env("XDG_DATA_HOME", folder.join(who)).stdin(Stdio::null());
         command
     }
 
-    /// What stands in the documents for an invitation and for the guest's key.
+    /// Replaces the documents' placeholders for an invitation and for the guest's key.
     fn filled(&self, word: &str) -> String {
         match word {
             "driftless1-..." => self.invitation.clone(),
-            "5b0e..." | "5b0e21aa" => {
-                Outcome::of(self.program("guest").arg("identity")).object()["key"].as_str().unwrap().into()
-            }
+            "5b0e..." | "5b0e21aa" => Outcome::of(self.program("guest").args(["--json", "identity"]))
+                .object()["key"]
+                .as_str()
+                .unwrap()
+                .into(),
             _ => word.into(),
         }
     }
 
-    /// What trains runs until the next such command, a demo until its first block; the rest has to succeed.
-    fn types(&mut self, words: &[String]) {
+    /// Runs one command. A node runs until the next `new` or `run`, and a demo until its first block; every other
+    /// command must succeed. If `is_last` is false, a new session first gets a block for later commands to read.
+    fn types(&mut self, words: &[String], is_last: bool) {
         println!("driftless {}", words.join(" "));
-        let mut command = self.program(if words[0] == "join" { "guest" } else { "founder" });
-        command.args(words.iter().take_while(|word| *word != ">").map(|word| self.filled(word)));
+        let mut command = self.program(if words[0] == "join" { "guest" } else { "creator" });
+        if let [arguments @ .., redirect, file] = words
+            && redirect == ">"
+        {
+            let output = Outcome::of(command.args(arguments)).done();
+            return std::fs::write(self.folder.path().join(file), output).unwrap();
+        }
+        command.arg("--json").args(words.iter().map(|word| self.filled(word)));
         match words[0].as_str() {
             "demo" => {
                 let mut demo = Running::of(&mut command);
@@ -93,12 +104,14 @@ impl Reader {
             }
             "join" => drop(self.guest.insert(Running::of(&mut command)).event("joined")),
             "new" | "run" => {
-                [self.guest.take(), self.founder.take()].into_iter().for_each(stop);
-                let founder = self.founder.insert(Running::of(&mut command));
+                [self.guest.take(), self.creator.take()].into_iter().for_each(stop);
+                let creator = self.creator.insert(Running::of(&mut command));
                 if words[0] == "new" {
-                    self.invitation = founder.event("founded")["invitation"].as_str().unwrap().into();
+                    self.invitation = creator.event("founded")["invitation"].as_str().unwrap().into();
                 }
-                founder.event("block");
+                if !is_last {
+                    creator.event("block");
+                }
             }
             _ => drop(Outcome::of(&mut command).done()),
         }
@@ -113,18 +126,19 @@ fn stop(running: Option<Running>) {
 }
 
 #[test]
-fn every_command_of_driftless_runs_as_it_stands_there() {
+fn every_command_of_driftless_runs_as_written() {
     for (page, text) in documents() {
         println!("{}", page.display());
         let mut reader = Reader::new();
-        commands(&text)
-            .iter()
-            .filter(|words| words[0] == "driftless")
-            .for_each(|words| reader.types(&words[1..]));
+        let mut commands = commands(&text);
+        commands.retain(|words| words[0] == "driftless");
+        for (index, words) in commands.iter().enumerate() {
+            reader.types(&words[1..], index + 1 == commands.len());
+        }
     }
 }
 
-/// They take minutes to hours, or serve for good. `--help` at the end is reached only if all before it is understood.
+/// These take minutes to hours, or never end. A trailing `--help` succeeds only if everything before it parses.
 #[test]
 fn the_other_programs_understand_their_commands() {
     for words in
@@ -134,14 +148,27 @@ fn the_other_programs_understand_their_commands() {
     }
 }
 
+/// Whether a heading of `page` has this anchor, by GitHub's rule: lower case, hyphens for spaces, no punctuation.
+fn has_anchor(page: &Path, anchor: &str) -> bool {
+    let text = std::fs::read_to_string(page).unwrap();
+    text.lines().filter(|line| line.starts_with('#')).any(|line| {
+        let title = line.trim_start_matches(['#', ' ']).to_lowercase().replace(' ', "-");
+        title.replace(|letter: char| !letter.is_alphanumeric() && !"-_".contains(letter), "") == anchor
+    })
+}
+
 #[test]
 fn every_document_is_linked_and_every_link_and_path_is_there() {
     let readme = std::fs::read_to_string(root().join("README.md")).unwrap();
     for (page, text) in documents() {
         let name = page.strip_prefix(root()).unwrap().to_str().unwrap();
         assert!(name == "README.md" || readme.contains(&format!("]({name})")), "{name} is not linked");
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next()) {
-            assert!(link.contains("://") || page.with_file_name(link).exists(), "{name}: {link}");
+        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        for link in links.filter(|link| !link.contains("://")) {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
+            assert!(target.exists(), "{name}: {link}");
+            assert!(anchor.is_empty() || has_anchor(&target, anchor), "{name}: {link}");
         }
         for quoted in text.split('`').skip(1).step_by(2).filter(|quoted| !quoted.contains([' ', '*'])) {
             let is_ours =

@@ -28,8 +28,8 @@ pub struct CompletionsArguments {
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless man --out ~/.local/share/man/man1")]
 pub struct ManArguments {
-    /// The output folder.
-    #[arg(long, value_name = "DIR")]
+    /// The folder for the man pages, or a file ending in .md for the Markdown reference.
+    #[arg(long, value_name = "DIR|FILE.md")]
     pub out: PathBuf,
 }
 
@@ -45,7 +45,9 @@ pub(crate) fn man(ManArguments { out }: &ManArguments, output: Output) -> Result
     if out.extension() == Some("md".as_ref()) && !out.is_dir() {
         files::write(out, markdown::reference(Arguments::command()), &Inputs::default())?;
         let file = out.display().to_string();
-        output.result(&json!({ "event": "man", "file": file }), || format!("wrote the command reference to {file}"));
+        output.result(&json!({ "event": "man", "file": file }), || {
+            format!("wrote the command reference to {file}")
+        });
         return Ok(());
     }
     let written = OutputFolder::new(out).and_then(|folder| {

@@ -56,18 +56,23 @@ fn arguments<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
 
 /// An argument's help, with its aliases, possible values and default.
 fn description(argument: &Arg) -> String {
-    let mut text = argument.get_long_help().or(argument.get_help()).map(ToString::to_string).unwrap_or_default();
+    let mut text =
+        argument.get_long_help().or(argument.get_help()).map(ToString::to_string).unwrap_or_default();
     let mut add = |label: &str, items: Vec<String>| {
         if !items.is_empty() {
             text += &format!(" [{label}: {}]", items.join(", "));
         }
     };
-    let aliases = argument.get_all_aliases().unwrap_or_default().into_iter().map(|alias| format!("`--{alias}`"));
+    let aliases =
+        argument.get_all_aliases().unwrap_or_default().into_iter().map(|alias| format!("`--{alias}`"));
     add("also", argument.get_short().map(|short| format!("`-{short}`")).into_iter().chain(aliases).collect());
     if argument.get_action().takes_values() {
         let values = argument.get_possible_values().into_iter().filter(|value| !value.is_hide_set());
         add("values", values.map(|value| format!("`{}`", value.get_name())).collect());
-        add("default", argument.get_default_values().iter().map(|value| value.display().to_string()).collect());
+        add(
+            "default",
+            argument.get_default_values().iter().map(|value| value.display().to_string()).collect(),
+        );
     }
     text
 }

@@ -21,7 +21,7 @@ pub enum Timer {
     Precommit,
 }
 
-/// One record of the log. `docs/wire-format.md` has its layout; a golden test pins it.
+/// One record of the log. A golden test pins its layout.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum WalRecord {
     /// The first record of a height: consensus has begun.
