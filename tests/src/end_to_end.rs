@@ -19,6 +19,7 @@
 //! | `fine_tuning` | four processes fine-tune an imported model with one byte per sample |
 //! | `outputs` | no command overwrites its input or leaves a partial output |
 //! | `plan` | `plan` compares methods; `new` founds nothing that does not fit |
+//! | `privacy` | `--private`, privacy budgets, `audit`, and the terms that a joiner requires |
 //! | `private_data` | two silos train on texts that stay where they are |
 //! | `real_and_simulated` | the simulator makes the bits of four processes again, from their chain alone |
 //! | `silos` | FedCompass: silos of any speed, a coordinator that is killed |
@@ -49,6 +50,7 @@ mod joining;
 mod models;
 mod outputs;
 mod plan;
+mod privacy;
 mod private_data;
 mod real_and_simulated;
 mod released_paths;

@@ -22,8 +22,20 @@ use crate::founding::{step_size, tables, tuning};
 use crate::session::node::FoundingFiles;
 use crate::store::Folder;
 
-/// The manifest and the files by what was typed; texts that have to be made plain go to `scratch`.
+/// The manifest and the files that the options ask for. Text that has to be converted is written to `scratch`.
 pub(super) fn founding(
+    options: &NewArguments,
+    folder: &Folder,
+    signer: &Signer,
+    scratch: &Path,
+    output: Output,
+) -> Result<Founding, CommandError> {
+    let founding = build(options, folder, signer, scratch, output)?;
+    super::disclosure::check(options, founding.manifest.manifest(), output)?;
+    Ok(founding)
+}
+
+fn build(
     options: &NewArguments,
     folder: &Folder,
     signer: &Signer,
@@ -103,8 +115,6 @@ pub(super) fn founding(
         Held::ByEach { .. } => 0,
     };
     if options.table.private {
-        output
-            .note("The dataset stays on this machine. Each peer that joins brings its own with --data FILE.");
         data = Data::Private { max_tokens_per_slot: terms::MOST_TOKENS };
     }
     // Of others' texts it is not known how long they are.

@@ -59,13 +59,16 @@ pub(super) fn found(
         let private = !without_data || options.table.private;
         manifest = match table::complete(manifest.clone(), options, private, output) {
             // It has more columns than a manifest describes: it is read without a description, as ever.
-            Err(CommandError::Table(TableError::TooWide { .. })) if without_data => {
+            Err(CommandError::Table(TableError::TooWide { .. })) if !private => {
                 let data = terms::list_data(&options.data, None, &manifest.model, manifest.seed)?;
                 Manifest { data, ..manifest }
             }
             Err(CommandError::Table(TableError::TooWide { .. })) => manifest,
             done => done?,
         };
+    }
+    if without_data && manifest.data.is_private() {
+        manifest.rules = manifest.rules.max(terms::rules_for(&manifest));
     }
     check_data(&manifest, options)?;
     let (data, tokenizer) = (options.data.clone(), options.tokenizer.clone());
@@ -112,9 +115,10 @@ fn complete(table: &mut Table, options: &NewArguments, signer: &Signer) -> Resul
         // One that is none is explained where the manifest is read.
         let model = table.get("model").and_then(|model| model.clone().try_into::<Model>().ok());
         let model = model.map_or_else(|| Model::named(Model::NAMES[0]).map_err(TermsError::from), Ok)?;
-        let data = match model.row().is_some() && tables::are_described(&options.data, Some("mlp")) {
-            // It takes the place of a table's description.
-            true => Data::Private { max_tokens_per_slot: 1 },
+        let is_table = model.row().is_some() && tables::are_described(&options.data, Some("mlp"));
+        // A table's schema replaces this later.
+        let data = match is_table || options.table.private {
+            true => Data::Private { max_tokens_per_slot: terms::MOST_TOKENS },
             false => terms::list_data(&options.data, options.tokenizer.as_deref(), &model, seed)?,
         };
         let data = Value::try_from(&data).map_err(|error| CommandError::Failed(error.to_string()))?;

@@ -1,5 +1,6 @@
 //! `driftless new`: founds a session and trains in it.
 
+mod disclosure;
 pub(super) mod founding;
 mod from;
 mod manifest_file;

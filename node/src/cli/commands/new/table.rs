@@ -108,7 +108,7 @@ pub(super) fn found(
             "note: EF21 uses step size gamma = {gamma:e}, derived from the smoothness constant of the data"
         ));
     }
-    let rows = rows(options, options.table.private, data.samples(), output)?;
+    let rows = rows(options, options.table.private, data.samples())?;
     let terms = terms_of(options, preset, signer)?;
     Ok(terms::found_on(&terms, Data::Table { schema, rows }, seed, signer)?)
 }
@@ -124,7 +124,7 @@ pub(super) fn complete(
     let schema = schema(options, &wanted, output)?;
     wanted.for_table(&schema).map_err(CommandError::Usage)?;
     let samples = tables::open(&options.data, &schema, manifest.seed)?.samples();
-    let rows = rows(options, private, samples, output)?;
+    let rows = rows(options, private, samples)?;
     Ok(Manifest { data: Data::Table { schema, rows }, rules: manifest.rules.max(TABLE_RULES), ..manifest })
 }
 
@@ -138,21 +138,12 @@ fn schema(options: &NewArguments, wanted: &Wanted, output: Output) -> Result<Sch
     Ok(described.schema)
 }
 
-/// Where the rows are, and who gets to see them.
-fn rows(options: &NewArguments, private: bool, samples: u64, output: Output) -> Result<Rows, CommandError> {
-    if private {
-        output.note(
-            "The rows stay on this machine. Each peer that joins brings its own table with --data FILE.",
-        );
-        return Ok(Rows::Houses(houses(&options.table, samples)));
+/// Whether each site has its own rows, or all share these files.
+fn rows(options: &NewArguments, private: bool, samples: u64) -> Result<Rows, CommandError> {
+    match private {
+        true => Ok(Rows::Houses(houses(&options.table, samples))),
+        false => Ok(Rows::Shared { files: terms::list_files(&options.data)?, samples_per_epoch: samples }),
     }
-    let files = terms::list_files(&options.data)?;
-    let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
-    output.note(&format!(
-        "note: every peer that joins receives a copy of {}; use --private to keep the rows on this machine",
-        names.join(" and ")
-    ));
-    Ok(Rows::Shared { files, samples_per_epoch: samples })
 }
 
 /// What is wished of the table's description.

@@ -1,0 +1,52 @@
+//! Who gets the training data of a new session, decided from its finished manifest whichever options produced it.
+
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::{Held, Manifest};
+
+use super::NewArguments;
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+use crate::founding::terms::TermsError;
+
+/// File names that a note lists at most.
+const NAMED: usize = 4;
+
+/// Refuses a manifest that shares the data in spite of `--private`, and tells the user who gets what.
+pub(super) fn check(options: &NewArguments, manifest: &Manifest, output: Output) -> Result<(), CommandError> {
+    let is_closed = Charter::new(manifest.clone()).map_err(TermsError::from)?.is_closed();
+    let Held::ByAll { files, .. } = manifest.data.held() else {
+        output.note("The data stays on this machine. Each peer that joins brings its own with --data FILE.");
+        if !is_closed {
+            output.note(
+                "warning: this session is open: any peer that can connect gets the manifest, the model and every site's \
+                 updates, without an invitation. Updates can reveal the data that they were computed from. A session created \
+                 with --private and without --open shows them to invited peers only",
+            );
+        }
+        return Ok(());
+    };
+    let mut names: Vec<String> = files.iter().take(NAMED).map(|file| file.name.clone()).collect();
+    names.extend((files.len() > NAMED).then(|| format!("{} more files", files.len() - NAMED)));
+    let names = names.join(" and ");
+    if options.table.private {
+        let remedy = match (&options.manifest, &options.from) {
+            (Some(file), _) => format!(
+                "Remove the `data` section from {}, or print the manifest again with --private",
+                file.display()
+            ),
+            (None, Some(_)) => "A session continued with --from keeps its shared dataset. To train on private data, \
+                                export its model and pass that folder to --from"
+                .into(),
+            (None, None) => "Leave --private out to share the data".into(),
+        };
+        return Err(CommandError::Usage(format!(
+            "--private was given, but this session's manifest shares {names} with every peer that joins. {remedy}"
+        )));
+    }
+    let who = if is_closed { "every invited peer" } else { "any peer that can connect" };
+    output.note(&format!("note: {who} receives a copy of {names}; use --private to keep the data on this machine"));
+    if options.privacy.terms().is_some() {
+        output.note("warning: --privacy-budget adds noise to updates only, and does not protect data that is shared");
+    }
+    Ok(())
+}

@@ -1,0 +1,33 @@
+//! `new --private` keeps the data on this machine, or is refused.
+
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::Manifest;
+use driftless_tests::peers::program::{SMALL, run, text};
+
+#[test]
+fn private_is_honored_or_refused_on_every_route_to_a_manifest() {
+    let folder = tempfile::tempdir().unwrap();
+    let [table, plays, file, dir] = ["ward.csv", "plays.txt", "terms.toml", "data"].map(|name| folder.path().join(name));
+    std::fs::write(&table, crate::houses::patients(["age", "dose", "risk"], 0..100, 40)).unwrap();
+    std::fs::write(&plays, &driftless_compute::TINY_SHAKESPEARE[..40_000]).unwrap();
+    let print = |more: &[&str]| run(["new", "next", "--print-manifest", "--dir", text(&dir)].iter().chain(more));
+    for (data, model) in [(text(&table), "linear"), (text(&plays), SMALL)] {
+        let shared = print(&["--data", data, "--model", model]).done();
+        std::fs::write(&file, &shared).unwrap();
+        let from_file = ["--manifest", text(&file), "--data", data, "--private"];
+        print(&from_file).refused(2, &["--private", "terms.toml"]);
+        assert!(print(&from_file[..4]).stderr.contains("receives a copy of"));
+
+        let (before, rest) = shared.split_once("\n[data.").unwrap();
+        let (_, after) = rest.split_once("\n[deadline]").unwrap();
+        std::fs::write(&file, [before, "\n[deadline]", after].concat()).unwrap();
+        let manifest = Manifest::from_toml(&print(&from_file).done()).unwrap();
+        assert!(manifest.data.is_private() && Charter::new(manifest).unwrap().is_closed(), "{data}");
+    }
+    let open = print(&["--data", text(&table), "--private", "--open"]);
+    assert!(open.stderr.contains("this session is open"), "{open:?}");
+
+    let new = ["new", "ward", "--data", text(&table), "--stop-at", "1", "--dir", text(&dir)];
+    run(new.iter().chain(&["--listen", "127.0.0.1:0", "--threads", "1"])).done();
+    print(&["--from", "ward", "--stop-at", "1000000", "--private"]).refused(2, &["--private", "ward.csv"]);
+}

@@ -1,0 +1,3 @@
+//! Private data, privacy budgets, the audit, and what a joiner requires.
+
+mod creating;
