@@ -1,7 +1,7 @@
 //! `new --private` keeps the data on this machine, or is refused.
 
 use driftless_protocol::agreed::charter::Charter;
-use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::agreed::manifest::{Manifest, Schema};
 use driftless_tests::peers::program::{SMALL, run, text};
 
 #[test]
@@ -30,4 +30,14 @@ fn private_is_honored_or_refused_on_every_route_to_a_manifest() {
     let new = ["new", "ward", "--data", text(&table), "--stop-at", "1", "--dir", text(&dir)];
     run(new.iter().chain(&["--listen", "127.0.0.1:0", "--threads", "1"])).done();
     print(&["--from", "ward", "--stop-at", "1000000", "--private"]).refused(2, &["--private", "ward.csv"]);
+}
+
+#[test]
+fn a_table_with_too_many_columns_is_not_trained_as_text() {
+    let folder = tempfile::tempdir().unwrap();
+    let table = folder.path().join("wide.csv");
+    let row = |label: u32| format!("{}{label}\n", "1,".repeat(Schema::MAX_COLUMNS + 1));
+    std::fs::write(&table, [0, 1, 0, 1].map(row).concat()).unwrap();
+    let new = ["new", "wide", "--data", text(&table), "--print-manifest", "--dir", text(folder.path())];
+    run(new).refused(2, &["wide.csv", "--model"]);
 }

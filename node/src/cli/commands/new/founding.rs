@@ -67,7 +67,13 @@ fn build(
     if imported.is_none() && tables::are_described(&options.data, options.model.as_deref()) {
         refuse_epochs(options)?;
         match super::table::found(options, signer, output) {
-            // It has more columns than a manifest describes: it is read without a description, as ever.
+            Err(CommandError::Table(error @ TableError::TooWide { .. })) if options.model.is_none() => {
+                return Err(CommandError::Usage(format!(
+                    "{error}. To train on it without a schema, give a model with all its sizes, such as \
+                     --model mlp:INPUTS-HIDDEN-CLASSES"
+                )));
+            }
+            // A model with all its sizes reads the table without a schema.
             Err(CommandError::Table(TableError::TooWide { .. })) => {}
             done => return done,
         }
