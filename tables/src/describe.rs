@@ -71,6 +71,29 @@ pub struct LeftOut {
 /// # Errors
 /// Files that cannot be read, or whose columns say nothing clear: which one, and where.
 pub fn describe(paths: &[PathBuf], wishes: &Wishes) -> Result<Described, TableError> {
+    describe_with(paths, wishes, false)
+}
+
+impl Described {
+    /// Like [`describe`], but leaves out categorical columns that look like names or other identifiers, because a schema lists
+    /// every value of such a column.
+    #[doc(hidden)]
+    pub fn without_rare_values(paths: &[PathBuf], wishes: &Wishes) -> Result<Described, TableError> {
+        describe_with(paths, wishes, true)
+    }
+}
+
+/// A value in fewer rows than this is rare.
+const RARE: u64 = 10;
+
+/// Whether most of a column's values, and at least three, are rare.
+fn has_rare_values(column: &survey::Column) -> bool {
+    let Some(words) = &column.words else { return false };
+    let rare = words.values().filter(|rows| **rows < RARE).count();
+    rare >= 3 && 2 * rare > words.len()
+}
+
+fn describe_with(paths: &[PathBuf], wishes: &Wishes, hide_rare: bool) -> Result<Described, TableError> {
     let sheets: Vec<Sheet> = paths.iter().map(|path| Sheet::open(path)).collect::<Result<_, _>>()?;
     let (rows, columns) = survey(&sheets)?;
     let first = &sheets[0];
@@ -80,6 +103,12 @@ pub fn describe(paths: &[PathBuf], wishes: &Wishes) -> Result<Described, TableEr
     let (mut described, mut left_out) = (Vec::new(), Vec::new());
     for (place, name) in first.names().iter().enumerate().filter(|(place, _)| *place != at) {
         match table.kind(place, wishes.scaling)? {
+            Ok(Kind::Category(_)) if hide_rare && has_rare_values(&columns[place]) => {
+                let reason = format!(
+                    "most of its values occur in fewer than {RARE} rows and could identify people (name it in --schema to use it)"
+                );
+                left_out.push(LeftOut { name: name.clone(), reason });
+            }
             Ok(holds) => {
                 table.check_gaps(place, wishes)?;
                 described.push(Column { name: name.clone(), holds });

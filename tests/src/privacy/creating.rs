@@ -7,10 +7,12 @@ use driftless_tests::peers::program::{SMALL, run, text};
 #[test]
 fn private_is_honored_or_refused_on_every_route_to_a_manifest() {
     let folder = tempfile::tempdir().unwrap();
-    let [table, plays, file, dir] = ["ward.csv", "plays.txt", "terms.toml", "data"].map(|name| folder.path().join(name));
+    let [table, plays, file, dir] =
+        ["ward.csv", "plays.txt", "terms.toml", "data"].map(|name| folder.path().join(name));
     std::fs::write(&table, crate::houses::patients(["age", "dose", "risk"], 0..100, 40)).unwrap();
     std::fs::write(&plays, &driftless_compute::TINY_SHAKESPEARE[..40_000]).unwrap();
-    let print = |more: &[&str]| run(["new", "next", "--print-manifest", "--dir", text(&dir)].iter().chain(more));
+    let print =
+        |more: &[&str]| run(["new", "next", "--print-manifest", "--dir", text(&dir)].iter().chain(more));
     for (data, model) in [(text(&table), "linear"), (text(&plays), SMALL)] {
         let shared = print(&["--data", data, "--model", model]).done();
         std::fs::write(&file, &shared).unwrap();
@@ -40,4 +42,21 @@ fn a_table_with_too_many_columns_is_not_trained_as_text() {
     std::fs::write(&table, [0, 1, 0, 1].map(row).concat()).unwrap();
     let new = ["new", "wide", "--data", text(&table), "--print-manifest", "--dir", text(folder.path())];
     run(new).refused(2, &["wide.csv", "--model"]);
+}
+
+#[test]
+fn names_of_people_stay_out_of_a_private_manifest() {
+    let folder = tempfile::tempdir().unwrap();
+    let table = folder.path().join("visits.csv");
+    let row = |at: usize| {
+        let patient = char::from(b'a' + (at % 20) as u8);
+        format!("Patient {patient},{},{}\n", ["north", "south", "west"][at % 3], ["ill", "well"][at % 7 % 2])
+    };
+    std::fs::write(&table, format!("patient,unit,label\n{}", (0..100).map(row).collect::<String>())).unwrap();
+    let new = ["new", "ward", "--data", text(&table), "--print-manifest", "--dir", text(folder.path())];
+    assert!(run(new).done().contains("Patient a"));
+    let private = run(new.iter().chain(&["--private"]));
+    assert!(private.stderr.contains("could identify people"), "{private:?}");
+    let manifest = private.done();
+    assert!(!manifest.contains("Patient") && manifest.contains("north"), "{manifest}");
 }

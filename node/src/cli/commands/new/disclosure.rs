@@ -34,9 +34,11 @@ pub(super) fn check(options: &NewArguments, manifest: &Manifest, output: Output)
                 "Remove the `data` section from {}, or print the manifest again with --private",
                 file.display()
             ),
-            (None, Some(_)) => "A session continued with --from keeps its shared dataset. To train on private data, \
+            (None, Some(_)) => {
+                "A session continued with --from keeps its shared dataset. To train on private data, \
                                 export its model and pass that folder to --from"
-                .into(),
+                    .into()
+            }
             (None, None) => "Leave --private out to share the data".into(),
         };
         return Err(CommandError::Usage(format!(
@@ -44,9 +46,13 @@ pub(super) fn check(options: &NewArguments, manifest: &Manifest, output: Output)
         )));
     }
     let who = if is_closed { "every invited peer" } else { "any peer that can connect" };
-    output.note(&format!("note: {who} receives a copy of {names}; use --private to keep the data on this machine"));
+    output.note(&format!(
+        "note: {who} receives a copy of {names}; use --private to keep the data on this machine"
+    ));
     if options.privacy.terms().is_some() {
-        output.note("warning: --privacy-budget adds noise to updates only, and does not protect data that is shared");
+        output.note(
+            "warning: --privacy-budget adds noise to updates only, and does not protect data that is shared",
+        );
     }
     Ok(())
 }

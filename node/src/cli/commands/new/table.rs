@@ -96,7 +96,7 @@ pub(super) fn found(
     let usage = |error: &dyn std::fmt::Display| CommandError::Usage(error.to_string());
     let wanted = Wanted::named(options.model.as_deref().unwrap_or("mlp"));
     let wanted = wanted.transpose().map_err(|error| usage(&error))?.unwrap_or(Wanted::Linear);
-    let schema = schema(options, &wanted, output)?;
+    let schema = schema(options, &wanted, options.table.private, output)?;
     let model = wanted.for_table(&schema).map_err(|reason| usage(&reason))?;
     let seed = terms::draw_seed()?;
     let data = tables::open(&options.data, &schema, seed)?;
@@ -121,7 +121,7 @@ pub(super) fn complete(
     output: Output,
 ) -> Result<Manifest, CommandError> {
     let wanted = Wanted::Whole(manifest.model);
-    let schema = schema(options, &wanted, output)?;
+    let schema = schema(options, &wanted, private, output)?;
     wanted.for_table(&schema).map_err(CommandError::Usage)?;
     let samples = tables::open(&options.data, &schema, manifest.seed)?.samples();
     let rows = rows(options, private, samples)?;
@@ -129,10 +129,16 @@ pub(super) fn complete(
 }
 
 /// What the columns mean: as a file says, or drawn from the rows.
-fn schema(options: &NewArguments, wanted: &Wanted, output: Output) -> Result<Schema, CommandError> {
+fn schema(
+    options: &NewArguments,
+    wanted: &Wanted,
+    private: bool,
+    output: Output,
+) -> Result<Schema, CommandError> {
     if let Some(path) = &options.table.schema {
         return read_schema(path);
     }
+    let describe = if private { Described::without_rare_values } else { describe };
     let described = describe(&options.data, &wishes(options, wanted))?;
     tell(&described, output);
     Ok(described.schema)
