@@ -1,13 +1,13 @@
-//! A peer's own clock. A session is told no other time than what its process reads there.
+//! A peer's local clock, which may drift. A session only ever sees this clock's time.
 
 use driftless_protocol::basics::time::{Span, Time};
 
-/// Millionths of the world's time that pass on a clock that is right.
+/// The speed of an exact clock, in parts per million.
 const RIGHT: u32 = 1_000_000;
-/// No clock is wrong by more millionths than these.
+/// The largest drift, in parts per million.
 const MOST: i32 = 500_000;
 
-/// The clock of one life of a peer: as in `node`, it starts at zero with the process.
+/// The clock of one run of a peer's process. As in `node`, it starts at zero.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
     origin: Time,
@@ -15,23 +15,23 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// A clock that starts now, and is fast by so many millionths, or slow.
+    /// A clock that starts now, with a drift in parts per million.
     pub fn new(now: Time, drift: i32) -> Clock {
         Clock { origin: now, rate: RIGHT.saturating_add_signed(drift.clamp(-MOST, MOST)) }
     }
 
-    /// The moment of the world at which it started.
+    /// The simulation time at which it started.
     pub fn origin(&self) -> Time {
         self.origin
     }
 
-    /// What it shows at a moment of the world.
+    /// Its reading at a simulation time.
     pub fn local(&self, now: Time) -> Time {
         let passed = u128::from(now.since(self.origin).0) * u128::from(self.rate) / u128::from(RIGHT);
         Time(passed.try_into().unwrap_or(u64::MAX))
     }
 
-    /// The first moment of the world at which it shows so much: a timer is never early.
+    /// The first simulation time at which it reads `local`, so that a timer is never early.
     pub fn moment(&self, local: Time) -> Time {
         let passed = (u128::from(local.0) * u128::from(RIGHT)).div_ceil(u128::from(self.rate));
         self.origin + Span(passed.try_into().unwrap_or(u64::MAX))

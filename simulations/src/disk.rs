@@ -1,7 +1,7 @@
-//! One peer's disk: what survives a crash and what does not.
+//! A simulated disk, which models what survives a crash.
 //!
-//! A record is durable only after a sync barrier. A crash keeps some prefix of the records since
-//! the last one, as a real disk does, and loses the rest.
+//! A record is durable only after a sync barrier. A crash keeps some prefix of the records since the
+//! last one, as a real disk does, and loses the rest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,11 +47,11 @@ pub struct Disk {
     tail: Vec<Written>,
 }
 
-/// What a disk is given.
+/// A write to a disk.
 #[derive(Debug)]
 enum Written {
     Record(Box<Record>),
-    /// Shared with the disks of others: in a crowd nobody could keep a chain otherwise.
+    /// Shared with other peers' disks, or a large simulation could not hold every chain in memory.
     Block(Arc<CertifiedBlock>),
 }
 
@@ -79,14 +79,14 @@ impl Disk {
         Disk { durable: self.durable.clone(), tail: Vec::new() }
     }
 
-    /// The power goes: a prefix of what was not synced may have reached the disk.
+    /// Simulates a power cut: a prefix of the unsynced writes may have reached the disk.
     pub fn crash(&mut self, random: &mut Random) {
         let kept = random.below(self.tail.len() as u64 + 1) as usize;
         let tail = std::mem::take(&mut self.tail);
         tail.into_iter().take(kept).for_each(|written| self.durable.receive(written));
     }
 
-    /// The power goes while the disk is full: what was not synced is lost.
+    /// Simulates a power cut on a full disk: all unsynced writes are lost.
     pub fn crash_full(&mut self) {
         self.tail.clear();
     }

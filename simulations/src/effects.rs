@@ -1,4 +1,5 @@
-//! What a session's outputs do to its world: the simulated half of the driver's contract.
+//! Applies a session's outputs to the simulation. This is the simulated counterpart of the node's
+//! driver.
 
 use std::sync::Arc;
 
@@ -114,7 +115,7 @@ impl World {
                 let done = self.now + duration;
                 self.schedule(done, Happening::Work { peer, life, work });
             }
-            // What is on a path without lines arrives all the same, and does no harm.
+            // A transfer on a path without access links still arrives, and does no harm.
             Output::Cancel(roots) => {
                 self.checkers.caps.gave_up(peer, &roots);
                 self.give_up(peer, &roots);
@@ -188,8 +189,8 @@ impl World {
         Ok(())
     }
 
-    /// A snapshot or a checkpoint is written: was it time? What was taken from others comes when it comes, and
-    /// the last snapshot is written in any case.
+    /// Checks that a snapshot or checkpoint is within the write budget. Downloaded snapshots and the
+    /// final one are exempt.
     fn written(&mut self, peer: usize, record: &Record) -> Result<(), Violation> {
         let Peer { session: Some(session), setup, disk, .. } = &self.peers[peer] else { return Ok(()) };
         let control = &session.state().control;
@@ -236,7 +237,7 @@ impl World {
     fn send(&mut self, from: usize, to: &[PeerKey], message: Message) -> Result<(), Violation> {
         let message = self.twist(from, message);
         let lie = self.second_story(from, &message);
-        // Whoever makes up contributions is bound by none.
+        // These Byzantine peers forge contributions, so the check does not apply to them.
         if !matches!(self.peers[from].setup.lie, Some(Lie::Equivocates | Lie::StaleBase)) {
             let sent = self.checkers.sent(self.peers[from].key, &message);
             sent.map_err(|broken| self.violation(from, broken))?;
@@ -255,7 +256,7 @@ impl World {
         Ok(())
     }
 
-    /// What a liar makes of a message to everybody.
+    /// How a Byzantine peer alters a message to all its recipients.
     pub(crate) fn twist(&self, from: usize, message: Message) -> Message {
         match (self.peers[from].setup.lie, message) {
             (Some(Lie::Boasts), Message::Head { .. }) => Message::Head { height: u64::MAX },
@@ -277,7 +278,7 @@ impl World {
         }
     }
 
-    /// What an equivocator tells the others.
+    /// The conflicting message that an equivocator sends to the other half.
     fn second_story(&self, from: usize, message: &Message) -> Option<Message> {
         let Message::Announce { announcement, mirrors, relay } = message else { return None };
         let peer = &self.peers[from];
@@ -296,8 +297,8 @@ impl World {
         self.peers[by].signer.seal(Domain::Announcement, scope, content)
     }
 
-    /// Computes a candidate state: once for all whose memory and processors are in order and who have what
-    /// it takes.
+    /// Computes a candidate state. The result is shared by all peers that have the inputs and no
+    /// hardware fault.
     pub(crate) fn compute(&mut self, peer: usize, job: CandidateJob) -> Result<State, CandidateError> {
         let Peer { disk, odd, miscomputes, .. } = &self.peers[peer];
         let name = job.name();

@@ -1,4 +1,4 @@
-//! What goes wrong, when, and how: all of it from the seed.
+//! Fault injection: the kinds of faults, their seeded schedules, and their effects.
 
 use driftless_protocol::basics::time::{Span, Time};
 
@@ -6,7 +6,7 @@ use crate::happening::Happening;
 use crate::random::Random;
 use crate::world::{Violation, World};
 
-/// One thing that goes wrong, or right again.
+/// A fault, or the end of one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
     /// A peer loses power after acting on so many more outputs, and comes back later.
@@ -37,8 +37,8 @@ pub enum Fault {
         /// Chooses the bit.
         seed: u64,
     },
-    /// From now on every state that a peer computes is wrong in the same way: another binary, or a
-    /// broken processor.
+    /// From now on every state that a peer computes is wrong in the same way, as with a different binary
+    /// or a faulty CPU.
     Miscompute {
         /// Which peer.
         peer: usize,
@@ -55,20 +55,20 @@ pub enum Fault {
         /// How long.
         lasting: Span,
     },
-    /// Every step of a peer takes so many times as long for a while.
+    /// A peer's steps are slowed by a factor for a while.
     Slow {
         /// Which peer.
         peer: usize,
-        /// How many times.
+        /// The slowdown factor.
         factor: u32,
         /// How long.
         lasting: Span,
     },
-    /// The network falls into parts, one number per peer.
+    /// The network is partitioned, with one group number per peer.
     Partition(Vec<u32>),
-    /// It is whole again.
+    /// The partition ends.
     Heal,
-    /// Of 1000 messages so many are lost from now on.
+    /// Sets the message loss, in messages per 1000.
     Loss(u32),
 }
 
@@ -107,7 +107,7 @@ impl World {
         match fault {
             Fault::Crash { peer, outputs, down } => {
                 if self.peers[peer].is_up() {
-                    // Whoever waits acts on nothing more.
+                    // A peer that is blocked on its disk handles no more outputs.
                     let outputs = if self.peers[peer].held.is_some() { 0 } else { outputs };
                     self.peers[peer].doom = Some((outputs, down));
                     self.drain(peer)?;
@@ -171,7 +171,7 @@ impl World {
         Ok(())
     }
 
-    /// The power of a peer that is up goes. (Whoever is off comes back when it was to come back.)
+    /// Cuts the power of a running peer. One that is already off keeps its restart time.
     fn cut_power(&mut self, peer: usize, down: Option<Span>) {
         if self.peers[peer].is_up() {
             self.crash(peer, down);

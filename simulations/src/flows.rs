@@ -1,14 +1,14 @@
-//! Transfers that share access lines. The rate of one is the smaller of its shares at its source and at
-//! its sink, and at most what the path between the two carries; it changes whenever another begins or
-//! ends there. A source gives to the earliest slot first, and a sink takes from it first, as in `node`. All of it in integers: microseconds,
-//! bytes a second, millionths of a byte.
+//! A fluid model of transfers that share access links. A transfer's bandwidth is the smaller of its
+//! shares at the sender and the receiver, capped by the path between them, and changes whenever another
+//! transfer begins or ends there. As in `node`, senders and receivers give priority to the earliest
+//! slot. All arithmetic is in integers: microseconds, bytes per second, and millionths of a byte.
 
 use std::collections::BTreeMap;
 
 use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::session::LONGEST_WAIT;
 
-/// What a peer's line carries in each direction, in bytes per second; `None` for no limit.
+/// The bandwidth of a peer's access link in each direction, in bytes per second; `None` for no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Access {
     /// From the peer.
@@ -22,11 +22,12 @@ pub struct Access {
 pub(crate) struct Route {
     pub from: usize,
     pub to: usize,
-    /// What the path between the two carries.
+    /// The bandwidth of the path between the two.
     pub path: Option<u64>,
-    /// It stands still while its source has one with an earlier turn.
+    /// Its priority: it pauses while its sender has a transfer with a lower number.
     pub turn: u64,
-    /// When it was offered, if it is a push: it waits for a while for what its sink fetches with an earlier turn.
+    /// When it was offered, if it is a push. It waits for a while for its receiver's higher-priority
+    /// fetches.
     pub offered: Option<Time>,
 }
 
@@ -99,7 +100,7 @@ impl<T> Flows<T> {
         self.take(now, |flow| flow.end().is_some_and(|end| end <= now))
     }
 
-    /// Those that are cut off: `joins` tells whether two peers still reach each other.
+    /// Those that are cut off: `joins` says whether two peers still reach each other.
     pub fn take_cut(&mut self, now: Time, joins: impl Fn(usize, usize) -> bool) -> Vec<(usize, usize, T)> {
         self.take(now, |flow| !joins(flow.route.from, flow.route.to))
     }
@@ -117,7 +118,8 @@ impl<T> Flows<T> {
         ended
     }
 
-    /// Gives each its rate: what moves shares its lines evenly, and what one cannot use is the others'.
+    /// Recomputes all bandwidths. Active transfers share their links evenly, and capacity that one
+    /// cannot use goes to the others.
     fn share(&mut self, now: Time) {
         let mut fetched = vec![u64::MAX; self.access.len()];
         for Flow { route, .. } in self.flows.values().filter(|flow| flow.route.offered.is_none()) {
@@ -125,7 +127,7 @@ impl<T> Flows<T> {
         }
         let mut turns = vec![u64::MAX; self.access.len()];
         for Flow { route, waits_until, .. } in self.flows.values_mut() {
-            // Once it moves it goes on.
+            // Once it has started, it no longer waits.
             *waits_until = waits_until.filter(|until| now < *until && fetched[route.to] < route.turn);
             if waits_until.is_none() {
                 turns[route.from] = turns[route.from].min(route.turn);
@@ -143,9 +145,10 @@ impl<T> Flows<T> {
     }
 }
 
-/// The rates of transfers that share lines max-min fairly: none can have more unless one with no more gets less.
+/// The max-min fair bandwidths of transfers that share links: none can get more unless one with no more
+/// gets less.
 fn fair_rates(access: &[Access], routes: &[Route]) -> Vec<u64> {
-    // What each line still has for how many that have no rate yet: those from the peers, then those to them.
+    // Each link's remaining capacity and number of unassigned transfers: uplinks first, then downlinks.
     let up = access.iter().map(|line| (line.up.unwrap_or(u64::MAX), 0));
     let mut lines: Vec<(u64, u64)> =
         up.chain(access.iter().map(|line| (line.down.unwrap_or(u64::MAX), 0))).collect();
@@ -228,7 +231,7 @@ mod tests {
         flows.begin(Time(0), Route { turn: 1, ..route(0, 2) }, 100, 'a');
         flows.begin(Time(0), push, 100, 'b');
         assert_eq!(run(&mut flows), [(1_000_000, 'a'), (2_000_000, 'b')]);
-        // From the tenth second on they share the line.
+        // From the tenth second on they share the link.
         flows.begin(Time(0), Route { turn: 1, ..route(0, 2) }, 2_000, 'a');
         flows.begin(Time(0), push, 100, 'b');
         assert_eq!(run(&mut flows), [(12_000_000, 'b'), (21_000_000, 'a')]);

@@ -1,8 +1,8 @@
-//! Gossip in a crowd, as gossipsub carries it: whoever hears a message first passes it on to its mesh,
-//! if its session vouches for it. Copies of what was heard already are traffic and nothing else.
+//! Models gossipsub in large simulations. A peer forwards a new message to its mesh if its session
+//! validates it; duplicates only add traffic.
 //!
-//! As in `node`, whoever hears a message tells its mesh so, and nobody sends it to a peer whose word
-//! came in time.
+//! As in `node`, a peer that receives a message notifies its mesh, and the message is not sent to a peer
+//! whose notification arrived in time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl Gossip {
 }
 
 impl World {
-    /// A peer of a crowd publishes a message.
+    /// A peer of a large simulation publishes a message.
     pub(crate) fn publish(&mut self, peer: usize, message: Message) {
         let name = self.gossip.name(message);
         if self.hears(peer, name) {

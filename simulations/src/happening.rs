@@ -1,4 +1,4 @@
-//! What can happen next in a world.
+//! The events of the discrete-event simulation.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -12,21 +12,20 @@ use driftless_protocol::{Hash, PeerKey};
 
 use crate::faults::Fault;
 
-/// Something that is to happen at a moment of virtual time. What belongs to one life of a peer
-/// does not happen in the next.
+/// An event scheduled at a virtual time. Events for a peer's process are dropped after it restarts.
 #[derive(Debug)]
 pub(crate) enum Happening {
     /// A peer is switched on.
     Start(usize),
-    /// A session is told something.
+    /// A session gets an input.
     Input { peer: usize, life: u32, input: Box<Input> },
     /// A message arrives.
     Deliver { from: usize, to: usize, bytes: Arc<[u8]>, reply: bool },
-    /// A message comes along the mesh of a crowd.
+    /// A gossip message arrives from the mesh.
     Gossip { from: usize, to: usize, name: u32 },
     /// A timer that a session asked for.
     Timer { peer: usize, life: u32, at: Time },
-    /// An order to the engine is done.
+    /// An engine command finishes.
     Work { peer: usize, life: u32, work: Work },
     /// A candidate state is computed.
     Compute { peer: usize, life: u32, job: Box<CandidateJob> },
@@ -40,15 +39,15 @@ pub(crate) enum Happening {
     Push(u64),
     /// A part of a push ends, or has taken too long.
     Pushed { push: u64, to: usize, late: bool },
-    /// A transfer over access lines may be over, if nothing began or ended there since.
+    /// A transfer over access links may have finished, unless another has begun or ended there since.
     Flows { version: u64 },
-    /// A peer's user wishes something.
+    /// A peer's user gives a command.
     Wish { peer: usize, command: Command },
     /// Two peers look whether they reach each other.
     Link { a: usize, b: usize },
     /// There may be space on a peer's disk again.
     Space(usize),
-    /// Something goes wrong.
+    /// A fault is injected.
     Fault(Fault),
 }
 

@@ -1,4 +1,4 @@
-//! Peers notice whom they reach, and whom no more.
+//! Simulates connection setup and failure detection between peers.
 
 use driftless_protocol::session::event::Input;
 
@@ -6,8 +6,8 @@ use crate::happening::Happening;
 use crate::world::{Violation, World};
 
 impl World {
-    /// Peers that `peer` reaches will soon know, and so will those that it said goodbye to; the others notice
-    /// that nothing comes from it.
+    /// Schedules the connection changes around `peer`. Peers that it reaches or closed a connection to
+    /// notice soon; the others notice after the detection time.
     pub(crate) fn look_around(&mut self, peer: usize) {
         for other in self.topology.neighbours(peer) {
             let told = self.reach(peer, other) || self.peers[peer].ending().is_some();
@@ -24,7 +24,7 @@ impl World {
         self.peers[a].is_up() && self.peers[b].is_up() && self.network.joins(a, b)
     }
 
-    /// Tells `who` about `whom`, if anything changed.
+    /// Notifies `who` if its connection to `whom` has changed.
     pub(crate) fn meet(&mut self, who: usize, whom: usize) -> Result<(), Violation> {
         if !self.peers[who].is_up() {
             return Ok(());

@@ -1,8 +1,8 @@
-//! Links between peers: latency, jitter, loss, copies, bandwidth, partitions, and who can open a connection.
+//! The simulated network: latency, jitter, loss, duplication, bandwidth, partitions and NAT.
 //!
-//! Messages may be lost, arrive twice and overtake each other; blob transfers are what the data plane makes of
-//! a link: they take latency plus length over bandwidth (and share access lines: `flows`), and fail only
-//! when the peers part.
+//! Messages may be lost, duplicated and reordered. Blob transfers are reliable, as on the data plane:
+//! they take the latency plus their length divided by the bandwidth, share access links (see `flows`),
+//! and fail only when the peers are cut off from each other.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::random::Random;
 pub struct Link {
     /// Time that everything takes.
     pub latency: Span,
-    /// Up to this much more, drawn for each message.
+    /// The largest extra delay, sampled for each message.
     pub jitter: Span,
     /// Of 1000 messages, how many are lost.
     pub loss: u32,
@@ -32,15 +32,15 @@ impl Default for Link {
     }
 }
 
-/// Who can open a connection to a peer. Whoever cannot be dialled dials out.
+/// Which peers can open a connection to a peer. A peer that cannot be dialled dials out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Reach {
-    /// Everybody.
+    /// Any peer.
     #[default]
     Dialable,
-    /// Another peer behind a NAT, too: both punch a hole.
+    /// Behind a NAT that allows hole punching with another such peer.
     BehindNat,
-    /// Nobody who cannot be dialled: a relay stands between the two.
+    /// Behind a NAT without hole punching: other undialable peers reach it only through a relay.
     RelayOnly,
 }
 
@@ -90,7 +90,7 @@ impl Network {
         self.every.loss > 0 || self.special.values().any(|link| link.loss > 0)
     }
 
-    /// Parts the peers into groups that do not reach each other, one number per peer.
+    /// Partitions the peers into groups that cannot reach each other, with one group number per peer.
     pub fn part(&mut self, groups: Vec<u32>) {
         self.groups = groups;
     }
@@ -127,7 +127,7 @@ impl Network {
         first.into_iter().chain(second)
     }
 
-    /// How long a blob of `length` bytes travels where access lines do not count.
+    /// The transfer time of `length` bytes, ignoring access links.
     pub fn transfer(&mut self, from: usize, to: usize, length: u64) -> Span {
         let body = self.path(from, to).map(|rate| Span(length.saturating_mul(1_000_000) / rate.max(1)));
         self.delay(from, to) + body.unwrap_or(Span::ZERO)
@@ -139,7 +139,7 @@ impl Network {
         link.latency + self.random.span(Span::ZERO, link.jitter)
     }
 
-    /// What the path between two peers carries, in bytes per second.
+    /// The bandwidth of the path between two peers, in bytes per second.
     #[must_use]
     pub fn path(&self, from: usize, to: usize) -> Option<u64> {
         self.link(from, to).bandwidth

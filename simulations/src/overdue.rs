@@ -1,4 +1,5 @@
-//! A height that is overdue: what bounds the wait for it, and whether the voters could have decided it.
+//! Connects the liveness checker to the simulation: computes its bound, and decides whether the voters
+//! could have decided an overdue height.
 
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::basics::identity::PeerKey;
@@ -12,7 +13,7 @@ use crate::setup::{Lie, Setup};
 use crate::world::{Violation, World};
 
 impl World {
-    /// A height is due: could the voters have decided it? If not, they have as long again from now on.
+    /// Checks an overdue height. If the voters could not have decided it, the wait starts again.
     pub(crate) fn look_at_progress(&mut self) -> Result<(), Violation> {
         let control = &self.certified().control;
         let complete = self.charter.manifest.stop_at.is_some_and(|stop_at| control.counted_tokens >= stop_at);
@@ -46,7 +47,7 @@ impl World {
             && status.waiting != Waiting::Repair
     }
 
-    /// Seats that the quorum does without.
+    /// The number of seats that the quorum can spare.
     pub(crate) fn spare_seats(&self) -> usize {
         let seats = self.certified().control.seats.len();
         seats.saturating_sub(self.charter.quorum(seats))
@@ -61,7 +62,8 @@ pub(crate) fn progress_terms(setup: &Setup, charter: &Charter, nominal: Option<&
     let lengths = charter.lengths.iter().map(|values| method.blob_bytes(*values));
     let one: u64 = lengths.map(|length| nominal.map_or(length, |nominal| nominal.length(length))).sum();
     let peers = setup.peers.len() as u64;
-    // Over a path go the contributions of one peer, over a line those of all, or of one to all.
+    // A path carries one peer's contributions. An access link carries those of all peers, or one peer's
+    // to all.
     let path = links.filter_map(|link| link.bandwidth).min().map(|rate| (one, rate));
     let rates = setup.peers.iter().flat_map(|peer| [peer.access.up, peer.access.down]);
     let line = rates.flatten().min().map(|rate| (one.saturating_mul(peers), rate));

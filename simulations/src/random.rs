@@ -1,5 +1,5 @@
-//! Chance, all of it from the world's seed: one stream per purpose, so that adding a purpose
-//! does not move the others.
+//! Seeded random numbers, with one stream per purpose so that adding a purpose does not change the
+//! others.
 
 use driftless_protocol::Hash;
 use driftless_protocol::basics::time::Span;
@@ -11,7 +11,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 pub struct Random(ChaCha8Rng);
 
 impl Random {
-    /// The stream of `purpose` in the world of `seed`.
+    /// The stream of `purpose` in the simulation with `seed`.
     #[must_use]
     pub fn new(seed: u64, purpose: &str) -> Random {
         Random(ChaCha8Rng::from_seed(Random::key(seed, purpose)))
@@ -23,7 +23,7 @@ impl Random {
         Hash::of(format!("driftless-sim/{seed}/{purpose}").as_bytes()).0
     }
 
-    /// The numbers themselves, for distributions of others' making.
+    /// The underlying generator, for distributions from other crates.
     pub fn rng(&mut self) -> &mut ChaCha8Rng {
         &mut self.0
     }

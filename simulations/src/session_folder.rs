@@ -1,4 +1,4 @@
-//! A real session's folder, read without a store: its manifest, its chain and its texts.
+//! Reads a real session's folder directly, without the node's store: its manifest, chain and dataset.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use driftless_protocol::basics::identity::Hash;
 /// The largest chain file that is read; the store begins a new one long before.
 const MAX_SEGMENT: u64 = 1 << 30;
 
-/// A session as its folder tells it.
+/// A session as recorded in its folder.
 #[derive(Debug, Clone)]
 pub struct SessionFolder {
     /// Where it lies.
     pub path: PathBuf,
-    /// Its constitution.
+    /// Its charter.
     pub charter: Arc<Charter>,
-    /// Its certified blocks from height 1 on. Certificates and links are checked by whoever follows them.
+    /// Its certified blocks from height 1 on. Certificates and parent hashes are not checked yet.
     pub chain: Vec<CertifiedBlock>,
 }
 
@@ -40,7 +40,7 @@ pub enum FolderError {
         /// What is there.
         sessions: Vec<PathBuf>,
     },
-    /// The system's word.
+    /// A file cannot be read.
     #[error("{}: {source}", path.display())]
     File {
         /// Which file.
@@ -95,7 +95,7 @@ impl SessionFolder {
         Ok(SessionFolder { path, charter: charter.into(), chain })
     }
 
-    /// The public texts, in the order of the samples, where the node keeps them.
+    /// The paths of the public dataset's files, in the order of the samples.
     #[must_use]
     pub fn texts(&self) -> Vec<PathBuf> {
         self.charter.texts().iter().map(|file| self.blob(&file.root)).collect()
@@ -180,7 +180,7 @@ fn chain_files(folder: &Path) -> Result<Vec<(u64, PathBuf)>, FolderError> {
     Ok(files)
 }
 
-/// A stranger may have put a pipe or a device there, which has no end.
+/// The folder is untrusted, and may contain a pipe or a device that never ends.
 fn read_at_most(path: &Path, limit: u64) -> Result<Vec<u8>, FolderError> {
     let failed = |source| FolderError::File { path: path.to_owned(), source };
     let about = std::fs::metadata(path).map_err(failed)?;

@@ -1,4 +1,4 @@
-//! What a world starts from: the session's terms, its peers, its links and its faults.
+//! The setup of a simulation: the session's configuration, its peers, its links and its faults.
 
 use std::path::Path;
 
@@ -24,13 +24,13 @@ use crate::random::Random;
 /// A whole world before it starts.
 #[derive(Debug, Clone)]
 pub struct Setup {
-    /// Decides everything that chance decides.
+    /// The random seed.
     pub seed: u64,
-    /// The session's terms; its committee is filled in from the peers with seats.
+    /// The session's configuration. Its committee is filled in from the peers with seats.
     pub manifest: Manifest,
-    /// How many seats decide.
+    /// The quorum rule.
     pub quorum: QuorumRule,
-    /// The first peer with a seat founds the session alone, and the committee grows.
+    /// Whether the first peer with a seat starts as the only voter and the committee grows by election.
     pub elected: bool,
     /// The peers.
     pub peers: Vec<PeerSetup>,
@@ -49,7 +49,7 @@ pub struct Setup {
 pub struct PeerSetup {
     /// Whether the manifest gives it a seat.
     pub seat: bool,
-    /// What it wants.
+    /// Its session options.
     pub options: Options,
     /// When it starts.
     pub start: Time,
@@ -57,30 +57,30 @@ pub struct PeerSetup {
     pub step: Span,
     /// Each step takes longer or shorter by up to so many thousandths.
     pub jitter: u32,
-    /// Its clock is fast by so many millionths, or slow.
+    /// Its clock drift, in parts per million.
     pub drift: i32,
-    /// Its line.
+    /// Its access link.
     pub access: Access,
     /// Who can open a connection to it.
     pub reach: Reach,
     /// What trains.
     pub engine: EngineKind,
-    /// Where it departs from the protocol.
+    /// Its Byzantine behaviour, if any.
     pub lie: Option<Lie>,
 }
 
-/// What a peer's network stack makes of what its session says.
+/// A Byzantine behaviour, implemented by altering what the peer's session sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lie {
     /// Two contributions for each slot, one to each half of the voters.
     Equivocates,
-    /// A chain that nobody can follow: every head is far ahead.
+    /// It claims a head far beyond the real chain.
     Boasts,
     /// Contributions that were taken against parameters of its own.
     StaleBase,
     /// Blocks that one seat signed.
     Certifies,
-    /// Samples of which it measured nothing (one byte per sample).
+    /// Fabricated one-byte samples.
     Invents,
 }
 
@@ -231,7 +231,7 @@ impl Setup {
         if real { EngineKind::Cpu } else { EngineKind::BOWL }
     }
 
-    /// The numbers of Streaming DiLoCo.
+    /// The hyperparameters of Streaming DiLoCo.
     ///
     /// # Panics
     /// If the session has another method.
@@ -249,7 +249,7 @@ impl Setup {
         (0..self.peers.len()).map(signer).collect()
     }
 
-    /// The terms with the committee that the seats make: one seat is a steward.
+    /// The manifest with the committee filled in. A single seat makes a sole voter.
     #[must_use]
     pub fn sealed_manifest(&self) -> Manifest {
         let signers = self.signers();

@@ -1,4 +1,4 @@
-//! Where the peers' time went: each moment of each peer is in exactly one column.
+//! A breakdown of the peers' time, in which each moment of each peer is in exactly one column.
 
 use driftless_protocol::basics::time::Time;
 use driftless_protocol::session::event::{Event, Waiting};
@@ -18,7 +18,7 @@ pub struct Timesheet {
     pub uncounted: f64,
     /// Waiting for the certificate of a contribution.
     pub certificate: f64,
-    /// Not drawn, or out of samples.
+    /// Not selected, or out of samples.
     pub turn: f64,
     /// Too few voters were heard.
     pub quorum: f64,

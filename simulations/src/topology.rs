@@ -1,14 +1,14 @@
-//! Who is connected to whom, and along which connections gossip travels.
+//! The connection topology and the gossip mesh.
 //!
-//! Few peers all know each other. In a crowd a peer is connected to the voters, as the protocol needs
-//! it, and to six others, gossipsub's mesh in `node`: its neighbours on three random rings through all
-//! peers, so that the mesh is connected however few its links are.
+//! In a small simulation all peers are connected to each other. In a large one, a peer is connected to
+//! the voters, as the protocol requires, and to six others, like gossipsub's mesh in `node`. These are
+//! its neighbours on three random rings through all peers, so the sparse mesh is always connected.
 
 use std::collections::BTreeSet;
 
 use crate::random::Random;
 
-/// More peers than this are a crowd.
+/// Simulations with more peers than this use the sparse topology.
 pub const CROWD: usize = 64;
 /// Each gives a peer two neighbours.
 const RINGS: usize = 3;
@@ -61,7 +61,8 @@ impl Topology {
         }
     }
 
-    /// To whom a peer passes gossip on; `None` where everybody hears it from its author.
+    /// The peers to which a peer forwards gossip; `None` if all peers receive it directly from its
+    /// author.
     pub fn mesh(&self, peer: usize) -> Option<&BTreeSet<usize>> {
         self.crowd.as_ref().map(|crowd| &crowd.mesh[peer])
     }

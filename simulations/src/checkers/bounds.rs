@@ -1,19 +1,19 @@
-//! Every map and queue of a session keeps to its bound, and its engine has one order at a time.
+//! Checks that every map and queue of a session stays within its bound, and that its engine has one
+//! command at a time.
 //!
-//! The parts of a session tell how much they hold and how much they may (`Session::holdings`): bounds of
-//! the manifest and of constants where they are enforced. Looked at after every block, and at every
-//! [`EVERY`]th thing that a peer is told, before its outputs are taken away.
+//! The parts of a session report their sizes and bounds (`Session::holdings`). They are checked after
+//! every block, and after every [`EVERY`]th input to a peer, before its outputs are drained.
 
 use driftless_protocol::basics::holdings::Holding;
 use driftless_protocol::session::Session;
 
-/// Of so many things that a peer is told, one is followed by a look.
+/// The bounds are checked after one in this many inputs.
 pub const EVERY: u32 = 16;
 
-/// Looks at everything that a session holds.
+/// Checks all of a session's collections.
 ///
 /// # Errors
-/// What is more than it may be.
+/// A collection exceeds its bound.
 pub fn observe(session: &Session) -> Result<(), String> {
     let mut first = Ok(());
     session.holdings(&mut |holding| {
@@ -28,10 +28,10 @@ fn within(Holding { name, length, bound }: Holding) -> Result<(), String> {
     if length <= bound { Ok(()) } else { Err(format!("{name}: {length} entries, but the bound is {bound}")) }
 }
 
-/// The engine gets an order while so many are under way.
+/// Checks a new engine command while `under_way` are in progress.
 ///
 /// # Errors
-/// If it has not done the one before.
+/// The previous command has not finished.
 pub fn ordered(under_way: u32) -> Result<(), String> {
     if under_way == 0 {
         Ok(())

@@ -1,20 +1,21 @@
-//! Nobody sends, receives or writes more than its user allows.
+//! Checks that no peer sends, receives or writes more than its user allows.
 //!
-//! - **Lines.** A peer's access line carries at most its rate, in each direction: of the transfers that
-//!   began and ended within a window, none is left out, so there is no burst to allow for. Every window is
-//!   looked at that begins with one of the last [`WINDOWS`] transfers that ended there.
-//! - **Pushes.** A contribution is offered to others until two hold it, and each is named once.
-//! - **Once.** No blob reaches a peer that has it already, unless that peer gave up an earlier fetch of it,
-//!   which may arrive all the same (so may one that a partition or a power cut of the last 30 s came between),
-//!   or it was made twice: by two peers, or by one for two slots. Where nothing is left to learn, the next
-//!   contribution is the same to the bit, and is on its way while the last one is asked for.
-//! - **Writes.** Snapshots and checkpoints keep to `writes-per-day`: at most one and two fifths of it by
-//!   rate, a quarter of a day of that ahead, and one write on top. What is not by choice is left out:
-//!   contributions, what is written at the end or when a user stops a peer, and a snapshot taken from
-//!   others. A life begins with a quarter of a day ahead, as the schedule does.
+//! - **Links.** A peer's access link carries at most its bandwidth in each direction. Only transfers
+//!   that begin and end within a window are added up, so no burst allowance is needed. Every window that
+//!   begins with one of the link's last [`WINDOWS`] finished transfers is checked.
+//! - **Pushes.** A contribution is offered to other peers until two hold it, and to each only once.
+//! - **No duplicates.** No blob reaches a peer that already has it, with two exceptions. A fetch that
+//!   was cancelled, or interrupted by a partition or power cut in the last 30 s, may still arrive. And
+//!   identical blobs may be produced twice, by two peers or for two slots, as when the model has
+//!   converged.
+//! - **Writes.** Snapshots and checkpoints stay within `writes-per-day`: at most one fifth and two
+//!   fifths of it on average, plus a quarter of a day in advance and one more write. Mandatory writes
+//!   are not counted: contributions, writes at the end or when the user stops a peer, and snapshots
+//!   downloaded from others. Each start of a peer begins with a quarter of a day in advance, as in the
+//!   product.
 //!
-//! Left out, because only `node` has them: the bucket that holds back a user's `up` and `down` on real
-//! sockets, and that uploads serve some peers before others.
+//! Two things are not checked because only `node` has them: the token bucket that enforces `up` and
+//! `down` on real sockets, and the preference of uploads for some peers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -22,17 +23,17 @@ use driftless_protocol::Hash;
 use driftless_protocol::basics::identity::PeerKey;
 use driftless_protocol::basics::time::{Span, Time};
 
-/// Transfers of a line that are remembered.
+/// The number of transfers remembered per link.
 const WINDOWS: usize = 32;
 /// Others that hold a contribution before it is announced.
 const COPIES: usize = 2;
-/// So long after a failure blobs may come twice.
+/// Blobs may arrive twice for this long after a failure.
 const AGAIN: Span = Span::seconds(30);
 /// A day, and how much of one may be written ahead.
 const DAY: u64 = Span::seconds(24 * 3600).0;
 const AHEAD: u64 = DAY / 4;
 
-/// A direction of a peer's line.
+/// A direction of a peer's link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Way {
     /// From the peer.
@@ -41,7 +42,7 @@ pub enum Way {
     Down,
 }
 
-/// What is written at an occasion that a schedule chose.
+/// A kind of scheduled write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Write {
     /// The state.
@@ -53,14 +54,15 @@ pub enum Write {
 /// What every peer sent, received and wrote lately.
 #[derive(Debug, Default)]
 pub struct Caps {
-    /// By line: transfers that ended, with their beginnings and bytes.
+    /// By link: finished transfers, with their start times and sizes.
     lines: BTreeMap<(usize, Way), VecDeque<(Time, u64)>>,
     /// By receiver: blobs whose fetch it gave up.
     given_up: BTreeMap<usize, BTreeSet<Hash>>,
     /// Blobs that were made, and those that were made again.
     made: BTreeSet<Hash>,
     made_again: BTreeSet<Hash>,
-    /// When something failed last: what was on its way then may be asked for again and come twice.
+    /// The time of the last failure. Blobs in flight at that time may be requested again and arrive
+    /// twice.
     failed: Option<Time>,
     /// Peers whose users stop them: a checkpoint is written then, whatever the schedule says.
     stopping: BTreeSet<usize>,
@@ -69,10 +71,10 @@ pub struct Caps {
 }
 
 impl Caps {
-    /// A transfer over a line of this rate, in bytes per second, ends.
+    /// Records a finished transfer over a link with this bandwidth, in bytes per second.
     ///
     /// # Errors
-    /// If the line carried more than it can.
+    /// The link exceeded its bandwidth.
     pub fn carried(
         &mut self,
         line: (usize, Way),
@@ -146,7 +148,7 @@ impl Caps {
         self.given_up.entry(peer).or_default().extend(roots);
     }
 
-    /// A peer begins another life.
+    /// A peer starts or restarts.
     pub fn begins(&mut self, peer: usize, now: Time) {
         self.given_up.remove(&peer);
         self.stopping.remove(&peer);
@@ -160,10 +162,10 @@ impl Caps {
         self.stopping.insert(peer);
     }
 
-    /// A peer writes what its schedule chose, of so many bytes that may be written in a day.
+    /// Records a scheduled write, given the daily budget in bytes.
     ///
     /// # Errors
-    /// If it should have waited.
+    /// The write came too early.
     pub fn wrote(
         &mut self,
         peer: usize,
@@ -235,7 +237,7 @@ mod tests {
         caps.failed(at(1));
         assert_eq!(caps.arrived_again(at(30), 3, 4, root), Ok(()));
         assert!(caps.arrived_again(at(31), 3, 4, root).is_err());
-        // What another life asked for does not arrive in this one.
+        // A blob requested before a restart does not arrive after it.
         caps.begins(0, at(31));
         assert!(caps.arrived_again(at(31), 1, 0, root).is_err());
     }

@@ -1,14 +1,12 @@
-//! Nothing goes back: neither the time that a session is told, nor the chain, nor where a peer's chain
-//! ends.
+//! Checks that a session's time, the chain's counters and each peer's head never go backwards.
 //!
-//! - The time of what a session is told does not decrease while it lives. (That a timer which is due does
-//!   not stay due is the driver's promise.)
-//! - From block to block the closed slots, counted tokens, the generation, the height of the last change of
-//!   seats and the positions of samples ever given out do not decrease, and a stream closes one slot at a
-//!   time.
-//! - Where a peer's chain ends, by its own word, does not decrease while it lives, also while it rebuilds a
-//!   state; and when it comes back, it is not below the last block that it wrote durably, unless its folder
-//!   was replaced by an older copy.
+//! - The time passed to a session does not decrease while its process runs. (That a due timer does not
+//!   stay due is a separate invariant of the driver.)
+//! - From block to block, the closed slots, counted tokens, generation, height of the last change of
+//!   seats and number of leased samples do not decrease, and a stream closes one slot at a time.
+//! - A peer's reported head does not decrease while it runs, even while it rebuilds a state. After a
+//!   restart it is not below the last block that the peer wrote durably, unless its folder was replaced
+//!   by an older copy.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +15,7 @@ use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::basics::identity::PeerKey;
 use driftless_protocol::basics::time::Time;
 
-/// What every peer was told, and where it stands.
+/// The latest time and head of every peer.
 #[derive(Debug, Default)]
 pub struct Clock {
     peers: BTreeMap<PeerKey, Stand>,
@@ -25,19 +23,19 @@ pub struct Clock {
 
 #[derive(Debug, Default)]
 struct Stand {
-    /// When it was told something last, in this life.
+    /// The time of its last input since it started.
     told: Time,
-    /// Where its chain ended, in this life.
+    /// Its highest head since it started.
     end: Height,
     /// The highest block that is durable.
     durable: Height,
 }
 
 impl Clock {
-    /// A peer is told that it is `now`.
+    /// A peer gets an input at `now`.
     ///
     /// # Errors
-    /// If it was told of a later moment.
+    /// It already got one at a later time.
     pub fn told(&mut self, key: PeerKey, now: Time) -> Result<(), String> {
         let stand = self.peers.entry(key).or_default();
         if now < stand.told {
@@ -71,10 +69,10 @@ impl Clock {
         self.peers.entry(key).or_default().durable = height;
     }
 
-    /// A peer begins another life, with a chain that ends here.
+    /// A peer starts with this head.
     ///
     /// # Errors
-    /// If it wrote a later block.
+    /// It had durably written a later block.
     pub fn begins(&mut self, key: PeerKey, end: Height) -> Result<(), String> {
         let durable = self.peers.get(&key).map_or(0, |stand| stand.durable);
         self.peers.insert(key, Stand { told: Time(0), end, durable });
@@ -139,7 +137,7 @@ mod tests {
         clock.restored(KEY, 4);
         assert_eq!(clock.begins(KEY, 4), Ok(()));
         assert!(clock.stands(KEY, 3).is_err());
-        // Another life has another clock.
+        // A restarted peer has a new clock.
         assert_eq!(clock.told(KEY, Time(9)).and(clock.begins(KEY, 4)).and(clock.told(KEY, Time(1))), Ok(()));
     }
 

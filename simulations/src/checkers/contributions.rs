@@ -1,5 +1,5 @@
-//! Whatever is counted was signed by whom it is counted for, for this slot and the parameters that the
-//! slot starts from.
+//! Checks that every counted contribution was signed by its member, for this slot and the slot's base
+//! parameters.
 
 use driftless_protocol::agreed::block::Block;
 use driftless_protocol::agreed::charter::Charter;

@@ -1,5 +1,5 @@
-//! Nothing is counted twice: no (peer, slot), no position of the sample order, and no update of a federated session, of which
-//! none is lost either.
+//! Checks that nothing is counted twice: no (peer, slot), no sample position, and no FedCompass update.
+//! It also checks that no FedCompass update is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! The state is the fold of the chain: every certified block is applied once more, from genesis,
-//! by the protocol's own transition, and its digest and place are checked.
+//! Checks that the state equals a replay of the chain: every certified block is applied again from
+//! genesis by the protocol's own transition, and its digest and position are verified.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ impl Fold {
         &self.state
     }
 
-    /// Who moved the parameters in the last block, and with which weight.
+    /// The contributions that the last block aggregated, with their weights.
     #[must_use]
     pub fn aggregations(&self) -> &[Aggregation] {
         &self.aggregations

@@ -1,11 +1,11 @@
-//! Whoever keeps to the protocol is not convicted, and bars itself only if its folder is an older copy.
+//! Checks that an honest peer is never banned, and stops signing only if its folder is an older copy.
 
 use std::collections::BTreeSet;
 
 use driftless_protocol::basics::identity::PeerKey;
 use driftless_protocol::session::event::Record;
 
-/// Who may be convicted or barred.
+/// The peers that may legitimately be banned or barred.
 #[derive(Debug, Default)]
 pub struct Innocent {
     liars: BTreeSet<PeerKey>,
@@ -13,7 +13,7 @@ pub struct Innocent {
 }
 
 impl Innocent {
-    /// A world in which these lie.
+    /// A checker for a simulation in which these peers are Byzantine.
     #[must_use]
     pub fn new(liars: BTreeSet<PeerKey>) -> Innocent {
         Innocent { liars, restored: BTreeSet::new() }
@@ -35,10 +35,10 @@ impl Innocent {
         }
     }
 
-    /// A peer writes something down.
+    /// A peer stores a record.
     ///
     /// # Errors
-    /// If it bars itself for nothing.
+    /// It bars itself without a reason.
     pub fn persisted(&self, key: PeerKey, record: &Record) -> Result<(), String> {
         match record {
             Record::Bar(Some(bar)) if !bar.lifted && !self.restored.contains(&key) => {

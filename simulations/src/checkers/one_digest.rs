@@ -1,4 +1,4 @@
-//! At one height there is one certified block, and all peers have the digest that it names.
+//! Checks agreement: each height has one certified block, and all peers have its digest.
 
 use driftless_protocol::agreed::block::{Block, Height};
 use driftless_protocol::basics::identity::Hash;

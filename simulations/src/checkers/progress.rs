@@ -1,65 +1,66 @@
-//! After the faults end, the chain goes on: whenever a quorum of voters is up, connected and honest, the
-//! next height comes within a bound.
+//! Checks liveness: whenever a quorum of voters is up, connected and honest, the next height is decided
+//! within a bound.
 //!
 //! # The bound
-//! Nothing is waited for longer than this, from the moment a height was decided:
-//! 1. *Heartbeat.* A voter enters a height once a slot can close, and at the latest when the heartbeat has
-//!    passed since its own head, whatever became of the slots (their deadlines may be longer: a block of
-//!    nothing closes none). From then on every proposer has something to propose.
-//! 2. *Attempts.* One in whose time not all had entered, one of each seat that the quorum does without, and
-//!    the one that decides. Attempt `a` takes at most 3 + a seconds for the proposal and 1 + a for either
-//!    vote.
-//! 3. *Blobs.* Every voter gets what the block counts, all contributions to the open slots, over the
-//!    slowest line or path; the propose timer has twice that on top, once measured. Twice more: the
-//!    proposer gets them before it proposes, the others after.
-//! 4. *Statements* that were lost are said again after 10 s, and so are beacons; a reset gives ten seconds
-//!    more.
+//! From the moment a height is decided, the wait is at most the sum of these:
 //!
-//! After a disturbance (a fault, a peer that starts, stops or ends, a wish) there is more to wait for:
-//! 5. *Listening.* Whoever comes back listens for 20 s where others cannot be asked, and for 30 s where
-//!    somebody claims a longer chain and does not show it. Its heartbeat runs meanwhile.
-//! 6. *Noticing* that whoever could be asked is gone.
-//! 7. *Catching up.* A question that is not answered is asked of the next peer after 3 s, of each in turn;
-//!    a blob that cannot be had is asked for again every second.
-//! 8. *Return.* Whoever was told to sign again with an older folder listens and leaves the running height
-//!    out for 30 s.
-//! 9. *Late attempts.* Attempts that came to nothing meanwhile make the next ones longer: by then as many
-//!    passed as fit into what is waited for.
+//! 1. *Heartbeat.* A voter enters a height once a slot can close, and at the latest one heartbeat after
+//!    its own head, whatever the slots' deadlines are (an empty block closes none). From then on every
+//!    proposer has something to propose.
+//! 2. *Attempts.* One during which not all voters had entered, one for each seat that the quorum can
+//!    spare, and the one that decides. Attempt `a` takes at most 3 + a seconds for the proposal and 1 +
+//!    a for each vote.
+//! 3. *Blobs.* Every voter downloads all contributions to the open slots over the slowest link or path.
+//!    Once that time is measured, the propose timer adds it twice. It is needed twice more: by the
+//!    proposer before it proposes, and by the others afterwards.
+//! 4. *Retransmission.* Lost statements and beacons are resent after 10 s. A reset adds another 10 s.
 //!
-//! Of the first thousand worlds of the search the slowest height takes 59% of its bound.
+//! After a disturbance (a fault, a peer that starts, stops or ends, or a user command), these are added:
 //!
-//! It does not hold while messages are lost (nobody bounds how often), nor while too few voters can decide.
-//! A voter cannot that is off, lies, computes wrongly, cannot read its disk, is barred or halted, rebuilds
-//! its state with the help of others, or is out of reach of another that can.
+//! 5. *Listening.* A restarted peer listens for 20 s if others cannot be asked, and for 30 s if a peer
+//!    claims a longer chain without showing it. Its heartbeat runs meanwhile.
+//! 6. *Failure detection* of the peers that could be asked.
+//! 7. *Catching up.* An unanswered request goes to the next peer after 3 s, to each in turn. A failed
+//!    fetch is retried every second.
+//! 8. *Return.* A peer that was allowed to sign again with an older folder listens, and skips the
+//!    running height for 30 s.
+//! 9. *Late attempts.* Failed attempts make the next ones longer, and as many may have failed as fit
+//!    into the wait.
+//!
+//! In the first thousand simulations of the search, the slowest height takes 59% of its bound.
+//!
+//! The bound does not apply while messages are being lost, or while too few voters can decide. A voter
+//! cannot decide if it is off, is Byzantine, computes wrongly, cannot read its disk, is barred or
+//! halted, needs other peers to rebuild its state, or cannot reach another voter that can decide.
 
 use driftless_protocol::basics::time::{Span, Time};
 
-/// The terms of a world that the bound is made of.
+/// The parameters of a simulation that determine the bound.
 #[derive(Debug, Clone, Copy)]
 pub struct Terms {
     /// The manifest's.
     pub heartbeat: Span,
     /// How long a message travels at most.
     pub latency: Span,
-    /// Until peers notice that another is gone.
+    /// The time until peers detect that another is gone.
     pub detection: Span,
     /// Until every voter has what a block counts.
     pub blobs: Span,
     /// Peers that may be asked in turn.
     pub peers: u64,
-    /// Whether somebody claims a chain that is longer than it is.
+    /// Whether a peer claims a longer chain than it has.
     pub boasts: bool,
     /// Whether a founder may reset the committee.
     pub elected: bool,
 }
 
-/// Until the next height comes.
+/// The deadline for the next height.
 #[derive(Debug)]
 pub struct Progress {
     terms: Terms,
     decided: Time,
     disturbed: Time,
-    /// Seats that the quorum does without.
+    /// The number of seats that the quorum can spare.
     spare: usize,
     /// When the next height comes at the latest.
     due: Time,
@@ -69,7 +70,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// A world of these terms, in which the quorum does without so many seats.
+    /// A checker for these parameters, with `spare` seats more than the quorum needs.
     pub fn new(terms: Terms, spare: usize) -> Progress {
         let start = Time(0);
         let mut progress = Progress {
@@ -85,7 +86,7 @@ impl Progress {
         progress
     }
 
-    /// A height was decided; from now on the quorum does without so many seats.
+    /// A height was decided. From now on the quorum can spare `spare` seats.
     pub fn decided(&mut self, now: Time, spare: usize) {
         let since = self.decided.max(self.disturbed);
         let gap = now.since(since).0.saturating_mul(1000) / self.due.since(since).0.max(1);
@@ -94,7 +95,7 @@ impl Progress {
         self.set_due();
     }
 
-    /// Something went wrong, or right again.
+    /// A fault began or ended.
     pub fn disturbed(&mut self, now: Time) {
         self.disturbed = now;
         self.set_due();
@@ -116,7 +117,7 @@ impl Progress {
         self.fullest
     }
 
-    /// What is wrong if a height is due now, and so many of the seats can decide.
+    /// Describes an overdue height, given that `able` of the `seats` can decide.
     pub fn late(&self, now: Time, able: usize, seats: usize) -> String {
         let seconds = now.since(self.decided).0 as f64 / 1e6;
         let disturbed = now.since(self.disturbed).0 as f64 / 1e6;
@@ -147,7 +148,7 @@ impl Progress {
         let listening = Span::seconds(if boasts { 30 } else { 20 });
         let asking = Span::seconds(3).times(peers);
         let returning = if self.returns { listening + Span::seconds(30) } else { Span::ZERO };
-        // The heartbeat of whoever listens runs already.
+        // A listening peer's heartbeat is already running.
         let waited = Span(listening.0.saturating_sub(heartbeat.0)) + detection + asking + returning;
         let mut passed = 0;
         while attempts(0, passed) < waited {
@@ -157,7 +158,7 @@ impl Progress {
     }
 }
 
-/// What so many spare seats and two more attempts take, the first of which has this number.
+/// The duration of `spare` + 2 attempts, starting with attempt `first`.
 fn attempts(first: u64, spare: usize) -> Span {
     let one = |attempt: u64| Span::seconds(3 + attempt) + Span::seconds(1 + attempt).times(2);
     (first..first + spare as u64 + 2).map(one).fold(Span::ZERO, |sum, span| sum + span)

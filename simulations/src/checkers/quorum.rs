@@ -1,5 +1,5 @@
-//! Nothing is certified without a quorum: every certificate that a peer writes down is checked, by
-//! arithmetic of its own.
+//! Checks that nothing is certified without a quorum. Every certificate that a peer stores is verified
+//! with independent arithmetic.
 
 use std::collections::BTreeSet;
 

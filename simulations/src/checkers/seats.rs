@@ -1,5 +1,5 @@
-//! Nobody takes a seat without having earned it, or loses one without a reason: the rolls are kept
-//! here by keys, from the blocks alone, and compared with what the blocks make of the seats.
+//! Checks that no member takes a seat without qualifying, or loses one without a reason. Attendance is
+//! tracked independently by key, from the blocks alone, and compared with the blocks' changes of seats.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,12 +14,12 @@ use super::members::accused;
 const EARNED: u32 = 64;
 const RECENT: u32 = 58;
 
-/// Who sits, and who was missed.
+/// The voters and their attendance.
 #[derive(Debug)]
 pub struct Seats {
     session: Hash,
     committee: Committee,
-    /// By seat holder: whoever did not hear it, in each of the last blocks, up to the last that did.
+    /// By voter: the proposers of the latest consecutive blocks that did not hear from it.
     missed: BTreeMap<PeerKey, Vec<PeerKey>>,
 }
 
@@ -116,7 +116,7 @@ impl Seats {
 fn may_come(before: &ControlPage, block: &Block, key: &PeerKey) -> Result<(), String> {
     let member =
         before.member(key).ok_or_else(|| format!("{} has a seat but is not a member", key.short()))?;
-    // The block itself may count it once more, and say that it stands.
+    // The block itself may count it once more and declare its candidacy.
     let says = |item: &Item| matches!(item, Item::Stand(word) if word.by == *key && word.content.stands);
     let stands = member.stands || block.items.iter().any(says);
     let recent = member.recent.count_ones();

@@ -1,4 +1,4 @@
-//! No honest key signs two contents for one slot, or for one vote or proposal, crashes or not.
+//! Checks that no honest key equivocates on a slot, vote or proposal, even across crashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,8 +19,8 @@ enum Subject {
 #[derive(Debug, Default)]
 pub struct SignedOnce {
     said: BTreeMap<(PeerKey, u32, Subject), Hash>,
-    /// Of those who may come back with an older folder, what reached somebody: nobody can tell them of the
-    /// rest, and nobody can hold it against them.
+    /// For peers that may come back with an older folder, the statements that reached another peer. The
+    /// rest can neither be reported back to them nor used against them.
     heard: BTreeMap<PeerKey, BTreeSet<(u32, Subject)>>,
 }
 
@@ -38,12 +38,12 @@ impl SignedOnce {
         self.heard.insert(key, heard);
     }
 
-    /// Whether it matters if somebody hears this peer.
+    /// Whether this peer's delivered statements must be tracked.
     pub fn listens_to(&self, key: &PeerKey) -> bool {
         self.heard.contains_key(key)
     }
 
-    /// A statement of `by` reached somebody.
+    /// A statement of `by` reached another peer.
     pub fn heard(&mut self, by: PeerKey, generation: u32, message: &Message) {
         if let Some((author, subject, _)) = statement(message)
             && author == by
@@ -71,7 +71,7 @@ impl SignedOnce {
     }
 }
 
-/// Whose statement about what a message is, and what it says.
+/// A message's author, subject and content, if it is a statement.
 fn statement(message: &Message) -> Option<(PeerKey, Subject, Vec<u8>)> {
     Some(match message {
         Message::Announce { announcement, .. } => {

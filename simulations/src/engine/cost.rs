@@ -1,7 +1,7 @@
-//! A model that does not fit in memory, as what it costs.
+//! A cost model that simulates a model too large for memory.
 //!
-//! A small stand-in trains in its place, so that blobs, pages and digests are real; what travels has
-//! the lengths that the nominal model's have, and losses are read off a curve.
+//! A small stand-in is trained in its place, so blobs, pages and digests are real. Transfers take as
+//! long as the nominal model's would, and losses are read from a curve.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,12 +17,12 @@ use super::stand_in::{Landscape, StandIn};
 pub struct CostModel {
     /// Its parameters.
     pub parameters: u64,
-    /// What it learns.
+    /// Its loss curve.
     pub losses: LossCurve,
 }
 
-/// Losses by counted tokens: straight lines between points, level outside. Integers, so that all
-/// machines read the same.
+/// Loss as a function of counted tokens: linear between points and constant outside them. It uses
+/// integers, so that all machines get the same values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LossCurve(Arc<[(u64, u64)]>);
 
@@ -98,7 +98,7 @@ impl Nominal {
     }
 }
 
-/// The engine: a bowl whose losses are the curve's.
+/// The cost model's engine: a quadratic bowl that reports the curve's losses.
 #[derive(Debug)]
 pub struct CostEngine {
     stand_in: StandIn,
@@ -142,7 +142,7 @@ impl Engine for CostEngine {
         self.stand_in.write(range, values)
     }
 
-    /// The world reads it off the curve: the engine does not know what was counted.
+    /// The simulation reads the loss from the curve, since the engine does not know the counted tokens.
     fn evaluate(&mut self, windows: Option<u64>) -> Result<Evaluation, EngineFailure> {
         self.stand_in.evaluate(windows)
     }

@@ -34,10 +34,10 @@ impl CpuEngine {
         CpuEngine::on(charter, Data::embedded(example.bytes, &shape, charter.manifest.seed), 1)
     }
 
-    /// The same on the files of a real session, whose bytes are the tokens where they are texts, and so many threads.
+    /// The same with `threads` threads on the files of a real session. Text is read as byte tokens.
     ///
     /// # Errors
-    /// A model that the engine cannot have, or files that cannot be read.
+    /// The engine does not support the model, or the files cannot be read.
     pub fn on_files(
         charter: &Charter,
         files: &[PathBuf],

@@ -1,5 +1,5 @@
-//! What trains in a simulated peer: the product's CPU engine, a small stand-in where a test is about
-//! the protocol and not about learning, or what a large model costs.
+//! The engines of simulated peers: the product's CPU engine, a small stand-in for tests of the protocol,
+//! and a cost model for large models.
 
 mod cost;
 mod cpu;
@@ -28,9 +28,9 @@ pub enum EngineKind {
         /// The step at which it fails, and how, if ever.
         breaks_at: Option<(u64, EngineFailure)>,
     },
-    /// What a model costs that is too large for a simulation; all peers of a world have the same.
+    /// A cost model for a model too large to simulate. All peers must have the same.
     Cost(CostModel),
-    /// The product's CPU engine on a text of one's own.
+    /// The product's CPU engine on a text file.
     CpuOn(PathBuf),
 }
 

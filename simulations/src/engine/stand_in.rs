@@ -1,9 +1,9 @@
-//! A stand-in for a model, where a test is about the protocol: microseconds a step, plain f32.
+//! A mock model for tests of the protocol, whose steps take microseconds in plain f32.
 //!
-//! In a *bowl* every parameter has a target of its own: loss = mean of (theta - target)^2 / 2,
-//! gradient = theta - target + noise of the samples. It learns, and depends on every sample. On a
-//! *slope* every step subtracts exactly 1 from every parameter: a contribution's values then say
-//! how many steps are in it.
+//! In a *bowl* every parameter has a target of its own: loss = mean of (theta - target)^2 / 2, gradient
+//! = theta - target + noise of the samples. It learns, and depends on every sample. On a *slope* every
+//! step subtracts exactly 1 from every parameter: a contribution's values then say how many steps are in
+//! it.
 
 use std::ops::Range;
 
@@ -56,9 +56,9 @@ impl StandIn {
         &self.theta
     }
 
-    /// The first sample of a step of an order, unless the engine breaks there.
+    /// The first sample of one of a command's steps, unless the engine fails at that step.
     fn next_sample(&mut self, samples: &Samples, step: usize) -> Result<u64, EngineFailure> {
-        // Once: after that it goes on.
+        // It fails only once.
         if let Some((_, failure)) = self.breaks_at.take_if(|(step, _)| *step == self.steps) {
             if let EngineFailure::Lost(_) = failure {
                 self.theta.fill(f32::NAN);

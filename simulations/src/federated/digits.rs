@@ -1,4 +1,4 @@
-//! Clients that share the handwritten digits unevenly, and what they train.
+//! A federated task for comparing schedulers: clients with non-IID shares of the handwritten digits.
 
 use driftless_compute::{
     Batch, CpuEngine, DIGITS, EngineOptions, MlpShape, Optimizer, Sgd, Table, TableOptions,
@@ -16,7 +16,7 @@ pub const CLIENTS: usize = 5;
 const BATCH: usize = 16;
 const CLASSES: usize = 10;
 
-/// Who has which rows.
+/// How the rows are partitioned among the clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Parts {
     /// Three to five classes each.
@@ -25,7 +25,7 @@ pub enum Parts {
     Dirichlet,
 }
 
-/// The model, its data and an engine that trains it for everybody.
+/// The model, its data, and one engine that trains for all clients.
 pub struct Digits {
     table: Table,
     engine: CpuEngine,
@@ -35,12 +35,12 @@ pub struct Digits {
     gradient: Vec<f32>,
 }
 
-/// What a client's steps go by.
+/// A client's learning rate.
 #[derive(Debug)]
 pub enum Steps<'a> {
-    /// One rate for all.
+    /// A constant learning rate.
     Constant(f64),
-    /// A rate of its own at each, after a round that changed the parameters so.
+    /// A learning rate that adapts at each step, given the last round's parameter change.
     Own(OwnRate, Option<&'a [f32]>),
 }
 
@@ -48,7 +48,7 @@ impl Digits {
     /// The task of a seed, with the parameters that all begin with.
     ///
     /// # Errors
-    /// What went wrong, in words.
+    /// The task cannot be set up.
     pub fn new(parts: Parts, seed: u64) -> Result<(Digits, Vec<f32>), String> {
         let words = |error: &dyn std::fmt::Display| error.to_string();
         let table =
@@ -126,10 +126,10 @@ impl Digits {
         (features, labels)
     }
 
-    /// The share of the test rows whose digit is told.
+    /// The accuracy on the test set.
     ///
     /// # Errors
-    /// An engine that fails.
+    /// The engine fails.
     pub fn accuracy(&mut self, w: &[f32]) -> Result<f64, String> {
         let training = self.table.training_rows() as usize;
         let all = training + self.table.validation_rows() as usize;
@@ -152,7 +152,7 @@ fn labels(table: &Table) -> Vec<usize> {
     }
 }
 
-/// Who has which rows, given the class of each.
+/// The rows of each client, given the class of each row.
 #[must_use]
 pub fn share_of(classes: &[usize], parts: Parts, seed: u64) -> Vec<Vec<usize>> {
     share(classes, parts, &mut Random::new(seed, "who has which digits"))
@@ -187,7 +187,7 @@ fn share(labels: &[usize], parts: Parts, random: &mut Random) -> Vec<Vec<usize>>
     clients
 }
 
-/// By class, each client's share: three to five classes each, every class with somebody.
+/// By class, each client's share. Each client has three to five classes, and every class has a client.
 fn by_classes(random: &mut Random) -> Vec<Vec<f64>> {
     let size = Normal::new(10.0, 3.0).expect("a deviation above 0");
     loop {
@@ -224,7 +224,8 @@ fn by_dirichlet(random: &mut Random) -> Vec<Vec<f64>> {
             classes.into_iter().map(|share| size * share / sum).collect()
         })
         .collect();
-    // Rows and columns in turn until sizes and classes are both as drawn and as there are.
+    // Normalize rows and columns in turn, until they match the sampled sizes and the actual class
+    // counts.
     let sizes: Vec<f64> = clients.iter().map(|classes| classes.iter().sum()).collect();
     let mut shares = by_class(&clients);
     for _ in 0..100 {

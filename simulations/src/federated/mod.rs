@@ -1,10 +1,10 @@
-//! Federated schedules in virtual time, without a network.
+//! Federated schedulers in virtual time, without a network.
 //!
-//! | file | idea |
+//! | file | contents |
 //! |---|---|
-//! | `trace/` | what FedCompass's reference did, computed again event by event |
+//! | `trace/` | replays traces of FedCompass's reference implementation |
 //! | `digits.rs` | clients that share the handwritten digits unevenly |
-//! | `race.rs` | how soon each schedule reaches an accuracy with them |
+//! | `race.rs` | each scheduler's time to an accuracy on those clients |
 
 pub mod digits;
 pub mod race;

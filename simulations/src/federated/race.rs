@@ -1,4 +1,4 @@
-//! Federated schedules on the same clients: how soon each reaches an accuracy.
+//! Compares federated schedulers on the same clients by their time to a target accuracy.
 
 use std::collections::BTreeMap;
 
@@ -33,12 +33,12 @@ pub enum Speeds {
     Exponential,
 }
 
-/// Who decides when what counts.
+/// The scheduling algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Schedulers {
     /// Li et al. 2024.
     FedCompass,
-    /// Rounds of all, who take as many steps each (McMahan et al. 2017).
+    /// Synchronous rounds with equal steps (McMahan et al. 2017).
     FedAvg,
     /// Each update at once (Xie et al. 2019).
     FedAsync,
@@ -49,9 +49,9 @@ pub enum Schedulers {
 /// A run.
 #[derive(Debug, Clone, Copy)]
 pub struct Race {
-    /// Who decides.
+    /// The scheduling algorithm.
     pub scheduler: Schedulers,
-    /// Who has what.
+    /// How the rows are partitioned.
     pub parts: Parts,
     /// How fast they are.
     pub speeds: Speeds,
@@ -59,16 +59,16 @@ pub struct Race {
     pub least_steps: LeastSteps,
     /// The clients' learning rate.
     pub rate: f64,
-    /// Whether the server's rate follows FedHyper's hypergradient.
+    /// Whether the server's learning rate follows FedHyper's hypergradient.
     pub hyper: bool,
 }
 
-/// How accurate the parameters were, and when.
+/// The accuracy over time.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Course {
     /// Seconds and accuracy after each aggregation.
     pub points: Vec<(f64, f64)>,
-    /// The server's rate in the end.
+    /// The server's final learning rate.
     pub alpha: f64,
 }
 
@@ -193,7 +193,7 @@ impl Run<'_> {
         (at, client, update)
     }
 
-    /// The parameters move by these updates, and are looked at.
+    /// Applies these updates and evaluates the parameters.
     fn merge<'u>(
         &mut self,
         now: f64,
@@ -219,7 +219,7 @@ impl Run<'_> {
             self.dispatch(client, 0.0, STEPS)?;
         }
         loop {
-            // Whoever is dispatched when a group runs out of time may be back before the others.
+            // A client that is dispatched when a group times out may return before the others.
             while let Some((group, latest)) = schedule.due(self.next_arrival()) {
                 let outcome = schedule.time_out(&rules, latest, group);
                 self.compass_merge(latest, &outcome.aggregated, &mut updates)?;
@@ -276,7 +276,7 @@ impl Run<'_> {
         }
     }
 
-    /// Updates count by so many together, and everybody goes on at once.
+    /// Aggregates updates in buffers of `size`. Every client continues at once.
     fn buffer(&mut self, size: usize, seconds: f64) -> Result<(), String> {
         let rules = self.race.rules();
         let (mut version, mut based) = (0_u64, [0_u64; CLIENTS]);

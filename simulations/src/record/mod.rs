@@ -1,7 +1,8 @@
-//! A real session's chain as a scenario: who was there, how fast, from when until when.
+//! Converts a real session's chain into a scenario: its peers, their speeds, and when they joined and
+//! left.
 //!
-//! Blocks carry no wall clock, so times are estimates: a slot of stream 0 lasts as long as the slowest peer
-//! that it counts needs for its steps at the speed that it certified. What else passed, nobody wrote down.
+//! Blocks have no timestamps, so times are estimates. A slot of stream 0 lasts as long as its slowest
+//! counted peer needs for its steps at its certified speed. Other delays are not recorded.
 
 mod text;
 
@@ -16,7 +17,7 @@ use driftless_protocol::basics::time::Span;
 use crate::scenario::{Scenario, ScenarioError};
 use crate::session_folder::SessionFolder;
 
-/// A session in the words of a scenario.
+/// A session converted into a scenario.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recorded {
     /// The scenario, which `driftless-sim run` takes.
@@ -31,7 +32,7 @@ pub struct Recorded {
     pub span: Span,
 }
 
-/// Why a session is no scenario.
+/// Why a session cannot be converted into a scenario.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
     /// No quorum signed a block.
@@ -45,12 +46,12 @@ pub enum RecordError {
         /// Why.
         reason: Invalid,
     },
-    /// The session's terms are none that the simulator has.
+    /// The simulator does not support the session's configuration.
     #[error("this session cannot be simulated: {0}")]
     Scenario(#[from] ScenarioError),
 }
 
-/// A member from its coming to its going.
+/// One membership, from joining to leaving.
 #[derive(Debug, Clone)]
 struct Stay {
     key: PeerKey,
@@ -73,7 +74,7 @@ enum End {
     Convicted,
 }
 
-/// What a chain tells of its members.
+/// The members' history according to a chain.
 #[derive(Debug)]
 struct History {
     stays: Vec<Stay>,
@@ -81,10 +82,10 @@ struct History {
     now: Span,
 }
 
-/// Writes a session down as a scenario.
+/// Converts a session into a scenario.
 ///
 /// # Errors
-/// A chain that is none, or terms that the simulator does not have.
+/// The chain is invalid, or the simulator does not support the configuration.
 pub fn record(folder: &SessionFolder) -> Result<Recorded, RecordError> {
     let charter = &folder.charter;
     let mut history = History::new(charter);
@@ -100,7 +101,7 @@ pub fn record(folder: &SessionFolder) -> Result<Recorded, RecordError> {
         head = block.hash();
     }
     let text = text::write(charter, &history);
-    // What the simulator does not have is said here, and not when somebody runs it.
+    // Report an unsupported configuration now, rather than when the scenario is run.
     Scenario::parse(&text)?.plan()?;
     let (heights, peers) = (history.control.height, history.stays.len());
     let begun = charter.manifest.origin.progress().tokens;
@@ -154,7 +155,7 @@ impl History {
         }
     }
 
-    /// A member joins: who was only silent is there again.
+    /// A member joins, or returns after a silence.
     fn come(&mut self, key: PeerKey, height: Height) {
         let now = self.now;
         match self.stays.iter_mut().rfind(|stay| stay.key == key) {

@@ -1,4 +1,4 @@
-//! A history as the text of a scenario.
+//! Writes a session's history as the TOML text of a scenario.
 
 use std::fmt::Write;
 
@@ -13,7 +13,7 @@ use super::{End, History, Stay, median, time_of};
 /// Fields of a manifest that a scenario says in its own way, or that belong to the real session alone: its
 /// files, its keys, and digests of what follows from these.
 const NOT_TERMS: [&str; 7] = ["name", "genesis", "origin", "tokenizer", "committee", "admission", "stop_at"];
-/// A step of a session in which nobody measured one.
+/// The step time assumed if no peer measured one.
 const UNKNOWN_STEP: Span = Span::millis(100);
 
 /// The whole text.
@@ -22,7 +22,7 @@ pub(super) fn write(charter: &Charter, history: &History) -> String {
     // Writing to a string does not fail.
     let _ = head(&mut text, charter, history);
     text.push('\n');
-    // Everybody may take part in a simulation.
+    // A simulation is open to all peers.
     let open = Manifest { rules: charter.manifest.needed_rules(), ..charter.manifest.clone() };
     text.push_str(&terms(&open));
     let usual = median(history.stays.iter().filter_map(Stay::speed).collect());
@@ -37,7 +37,7 @@ pub(super) fn write(charter: &Charter, history: &History) -> String {
 
 fn head(text: &mut String, charter: &Charter, history: &History) -> std::fmt::Result {
     let manifest = &charter.manifest;
-    // What another session counted before is not of this run.
+    // Tokens inherited from a parent session are not part of this run.
     let begun = manifest.origin.progress().tokens;
     let (height, counted) = (history.control.height, history.control.counted_tokens.saturating_sub(begun));
     let quoted = |text: &str| toml::Value::String(text.to_owned()).to_string();
@@ -92,7 +92,7 @@ fn named(model: &Model) -> Option<&'static str> {
     Model::NAMES.into_iter().find(|name| Model::named(name).as_ref() == Ok(model))
 }
 
-/// The manifest's terms as the `[session]` of a scenario.
+/// The manifest's configuration as the `[session]` table of a scenario.
 fn terms(manifest: &Manifest) -> String {
     // A manifest that was signed is one that can be written.
     let text = manifest.to_toml().unwrap_or_default();
@@ -143,7 +143,7 @@ fn peer(text: &mut String, index: usize, stay: &Stay, usual: Option<u32>) -> std
             )?;
             writeln!(text, "leave = \"{}\"", moment(at))
         }
-        // Of a voter that never comes back, the simulator would wait for the end.
+        // The simulator would wait forever for a voter that never comes back.
         Some((height, _, End::Silent)) if stay.votes => {
             writeln!(text, "# It fell silent and was a member until height {height}; here it leaves.")?;
             writeln!(text, "leave = \"{}\"", moment(stay.counted))

@@ -1,4 +1,4 @@
-//! The engines of a recorded session, if it is one that can be computed again at all.
+//! Creates the engines for replaying a recorded session, and rejects sessions that cannot be replayed.
 
 use driftless_protocol::agreed::manifest::{Origin, Pacing};
 
@@ -6,7 +6,7 @@ use super::ReplayError;
 use crate::engine::CpuEngine;
 use crate::session_folder::SessionFolder;
 
-/// Makes engines on the session's own texts.
+/// Creates engines on the session's own dataset.
 pub(super) struct Engines<'a> {
     folder: &'a SessionFolder,
 }

@@ -1,18 +1,17 @@
-//! A real session against the simulator: every contribution and every state of a recorded chain computed
-//! again.
+//! Replays a real session: recomputes every contribution and every state of a recorded chain.
 //!
-//! The chain says who was counted when; everything else is made anew: each peer runs the product's
-//! `protocol::training` and `protocol::worker` on the CPU engine, its blobs are compared with the recorded
-//! roots, the outer steps are taken with them, and the digests are compared.
+//! The chain says which members were counted when. Everything else is recomputed: each peer runs the
+//! product's training schedule and worker on the CPU engine, its blobs are compared with the recorded
+//! hashes and used for the outer steps, and the digests are compared.
 //!
-//! Where `max_overrun` is strict, all peers take the same number of steps, and each slot counts everybody who
-//! was drawn, nothing that a peer computes depends on when its messages arrive: it merges a fragment at
-//! exactly tau steps after its contribution, whether the certificate came before or is waited for. Between the
-//! two the learning rate is planned with the tokens that were counted; those of all contributors are what the
-//! peer assumes before it knows. [`Certificates`] are the two extremes; both must lead to the recorded bits.
+//! If `max_overrun` is strict, all peers take the same number of steps, and each slot counts all
+//! selected members, then nothing that a peer computes depends on message timing. It merges a fragment
+//! exactly tau steps after its contribution, whether the certificate came earlier or had to be waited
+//! for. In between, it plans the learning rate assuming that all contributors are counted.
+//! [`Certificates`] are the two extremes of timing, and both must give the recorded bits.
 //!
-//! A slot that closes without somebody is where that ends: at which of its steps the one left out, and for
-//! the learning rate everybody else, heard of it is not in the chain.
+//! The replay ends at a slot that closes without one of its members, because the chain does not record
+//! at which step the peers learned of that.
 
 mod engines;
 mod peer;
@@ -44,7 +43,7 @@ pub enum Certificates {
     Late,
 }
 
-/// How a session is computed again.
+/// Options of a replay.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
     /// Compute threads of an engine.
@@ -65,10 +64,10 @@ struct Replay {
     report: Report,
 }
 
-/// Computes a session again up to the first difference; `told` hears of every height.
+/// Replays a session up to the first difference, calling the callback after every height.
 ///
 /// # Errors
-/// A session that no replay can follow, or a chain that is none.
+/// The session cannot be replayed, or its chain is invalid.
 pub fn replay(
     folder: &SessionFolder,
     options: Options,
@@ -147,7 +146,7 @@ impl Replay {
         Ok(Verdict::Equal)
     }
 
-    /// Why what follows a closing depends on more than the chain tells, if it does.
+    /// Why the chain does not determine what follows a closing, if it does not.
     fn unknowable(&self, closing: &Closing) -> Option<String> {
         let Slot { stream, ordinal } = closing.slot;
         let ground = Ground { charter: &self.charter, state: &self.state, head: self.head };

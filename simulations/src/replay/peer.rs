@@ -16,8 +16,8 @@ use driftless_protocol::session::event::Waiting;
 use super::Certificates;
 use crate::engine::CpuEngine;
 
-/// What a step is said to take: an order is then as many steps as the schedule allows, and the numbers are
-/// the same however they are cut into orders.
+/// The reported step time. It makes each command as long as the schedule allows; the results do not
+/// depend on how steps are grouped into commands.
 const STEP: Span = Span::millis(1);
 
 /// What a peer announces.
@@ -44,7 +44,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// A founding member at genesis.
+    /// An initial member at genesis.
     ///
     /// # Errors
     /// An engine that does not fit the session's layout.

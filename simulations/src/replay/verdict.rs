@@ -1,10 +1,10 @@
-//! What comes of computing a session again.
+//! The results and errors of a replay.
 
 use driftless_protocol::agreed::block::{Height, Work};
 use driftless_protocol::agreed::transition::{CandidateError, Invalid};
 use driftless_protocol::basics::identity::Hash;
 
-/// Why a session cannot be computed again.
+/// Why a session cannot be replayed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     /// More than the chain decides what its peers computed.
@@ -87,7 +87,7 @@ pub enum Verdict {
 pub struct Difference {
     /// At which height.
     pub height: Height,
-    /// Whose contribution; the state's digest if nobody's.
+    /// The member whose contribution differs; `None` if the state's digest does.
     pub whose: Option<String>,
     /// To which slot of which stream.
     pub slot: Option<(u16, u32)>,
@@ -111,8 +111,8 @@ impl std::fmt::Display for Difference {
     }
 }
 
-/// A contribution in words that are the same exactly if it is; the speed that its author measured is left
-/// out.
+/// Describes a contribution such that two descriptions are equal exactly if the contributions are. The
+/// measured speed is omitted.
 pub(super) fn told(root: Option<Hash>, work: &Work) -> String {
     let Work { steps, tokens, samples, speed: _ } = work;
     let first = samples.iter().next().unwrap_or_default();

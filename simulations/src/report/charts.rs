@@ -1,4 +1,4 @@
-//! Plots as SVG.
+//! Renders plots as SVG.
 
 use plotters::coord::Shift;
 use plotters::prelude::*;

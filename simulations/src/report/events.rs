@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::world::World;
 
-/// What every peer told, in order of time.
+/// All peers' events, in order of time.
 pub(super) fn lines(world: &World) -> String {
     let mut events: Vec<_> = world
         .peers()

@@ -1,13 +1,13 @@
-//! What is left of a run: a folder with its scenario, its events, tables and one page with plots.
+//! Writes the output folder of a run: its scenario, its events, tables and one page with plots.
 //!
-//! | file | holds |
+//! | file | contents |
 //! |---|---|
 //! | `scenario.toml` | the scenario as it was read |
 //! | `summary.json` | seed, end, trace: what `run --json` prints last |
-//! | `events.jsonl` | what every peer told, in order of time |
+//! | `events.jsonl` | all peers' events, in order of time |
 //! | `heights.csv` | every height: when it was decided, what it closed, who was counted |
 //! | `peers.csv` | every peer: work, bytes, how it ended |
-//! | `report.html` | all of it on one page that needs nothing else |
+//! | `report.html` | all of it on one page without external files |
 
 mod charts;
 mod events;
@@ -34,9 +34,9 @@ pub struct Run<'a> {
     pub about: &'a str,
     /// The scenario's text; empty if there is none.
     pub scenario: &'a str,
-    /// Where each peer is; empty if nobody said.
+    /// Each peer's region; empty if none were specified.
     pub regions: &'a [String],
-    /// What came of it.
+    /// The result.
     pub summary: &'a Value,
     /// The world at its end.
     pub world: &'a World,

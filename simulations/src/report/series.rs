@@ -1,4 +1,4 @@
-//! What is plotted and tabulated of a world.
+//! Extracts the data for a simulation's plots and tables.
 
 use driftless_protocol::session::event::Event;
 
@@ -95,7 +95,7 @@ struct Loss {
     training: Option<f64>,
 }
 
-/// At every height the mean of what the peers' last steps told.
+/// At every height, the mean of the peers' latest training losses.
 fn losses(world: &World) -> Vec<Loss> {
     let mut told: Vec<_> = world
         .peers()

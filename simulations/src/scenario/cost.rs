@@ -1,4 +1,4 @@
-//! What a model costs that is too large for a simulation.
+//! The `cost-model` table of a scenario, which describes a model too large to simulate.
 
 use serde::Deserialize;
 

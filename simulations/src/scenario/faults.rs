@@ -1,4 +1,4 @@
-//! What goes wrong, and what users wish, at moments that the scenario names.
+//! The `faults` of a scenario: faults and user commands at given times.
 
 use std::ops::RangeInclusive;
 
@@ -12,7 +12,7 @@ use crate::faults::{self, Fault};
 use crate::random::Random;
 use crate::search::Wish;
 
-/// How many times as long a step takes in a slow spell.
+/// The allowed slowdown factors.
 pub(super) const FACTORS: RangeInclusive<u32> = 1..=1000;
 
 /// The most crashes that one line asks for.
@@ -40,7 +40,7 @@ pub(super) enum FaultForm {
         #[serde(with = "text::span")]
         down: Span,
     },
-    /// A region reaches nobody else.
+    /// A region is cut off from all others.
     Partition {
         #[serde(with = "text::span")]
         at: Span,
@@ -54,7 +54,7 @@ pub(super) enum FaultForm {
         at: Span,
         share: f64,
     },
-    /// A spell in which a peer's steps take so many times as long.
+    /// A peer's steps are slowed by a factor for a while.
     Slow {
         #[serde(with = "text::span")]
         at: Span,
@@ -77,7 +77,7 @@ pub(super) enum FaultForm {
         at: Span,
         peer: usize,
     },
-    /// A user's wish.
+    /// A user command.
     Wish {
         #[serde(with = "text::span")]
         at: Span,

@@ -1,4 +1,4 @@
-//! Scenarios: worlds written down as TOML. `docs/scenarios.md` is their reference.
+//! Scenarios: simulations described in TOML. `docs/scenarios.md` is their reference.
 
 mod cost;
 mod faults;
@@ -22,16 +22,16 @@ const MAX_PEERS: usize = 10_000;
 /// The longest virtual time, and the longest span of anything in it.
 const MAX_LIMIT: Span = Span::seconds(8760 * 3600);
 
-/// A world as a person writes it.
+/// A scenario as it is written.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Scenario {
-    /// For people, in a few words.
+    /// A short title.
     pub name: String,
-    /// For people: what it is about.
+    /// A description.
     #[serde(default)]
     pub about: String,
-    /// Decides everything that chance decides.
+    /// The random seed.
     #[serde(default = "one")]
     pub seed: u64,
     /// What the product's engine trains on the embedded text; a stand-in model if not given.
@@ -43,13 +43,13 @@ pub struct Scenario {
     /// Tokens at which the session ends.
     #[serde(deserialize_with = "field::count")]
     pub tokens: u64,
-    /// How many seats decide.
+    /// The quorum rule.
     #[serde(default)]
     quorum: QuorumForm,
     /// How voters are chosen.
     #[serde(default)]
     committee: CommitteeForm,
-    /// Virtual time after which the world is given up.
+    /// The time limit, in virtual time.
     #[serde(with = "text::span", default = "four_hours")]
     pub limit: Span,
     /// Fields of the manifest that differ from the model's defaults.
@@ -76,7 +76,7 @@ enum CommitteeForm {
     /// The peers that the scenario calls voters.
     #[default]
     Named,
-    /// The only voter founds the session, and candidates are elected.
+    /// The only voter creates the session, and candidates are elected.
     Elected,
 }
 
@@ -145,7 +145,7 @@ fn one_millisecond() -> Span {
     Span::millis(1)
 }
 
-/// Why a scenario is no world.
+/// Why a scenario is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ScenarioError {
     /// The file cannot be read.
@@ -156,7 +156,7 @@ pub enum ScenarioError {
         /// What the system says.
         reason: String,
     },
-    /// It is no TOML, or has an unknown or wrong field.
+    /// It is not valid TOML, or has an unknown or mistyped field.
     #[error("{0}")]
     Toml(String),
     /// A field has a value that makes no sense.
@@ -189,7 +189,7 @@ impl Scenario {
     /// A text with another value for the field at a path such as `peers.0.step`.
     ///
     /// # Errors
-    /// No TOML, or a path that leads nowhere.
+    /// The text is not TOML, or the path does not exist.
     pub fn vary(text: &str, path: &str, value: &str) -> Result<String, ScenarioError> {
         let table: toml::Table =
             toml::from_str(text).map_err(|error| ScenarioError::Toml(text::explain(text, &error)))?;

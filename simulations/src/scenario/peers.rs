@@ -1,4 +1,4 @@
-//! Groups of peers that are alike.
+//! The `peers` of a scenario: groups of peers with the same role, speed, link and failure rate.
 
 use driftless_protocol::agreed::manifest::text;
 use driftless_protocol::basics::rate::Rate;
@@ -35,16 +35,16 @@ pub(super) struct PeersForm {
     /// Each step takes longer or shorter by up to this share.
     #[serde(default)]
     jitter: f64,
-    /// Mean time between two spells in which one is slow.
+    /// The mean time between two slow periods of a peer.
     #[serde(default)]
     slow_every: Option<Duration>,
-    /// Mean time that a spell lasts.
+    /// The mean duration of a slow period.
     #[serde(with = "text::span", default = "one_minute")]
     slow_for: Span,
-    /// How many times as long a step takes then.
+    /// The slowdown factor during a slow period.
     #[serde(default = "four")]
     slow_factor: u32,
-    /// A clock is fast or slow by up to so many millionths.
+    /// The largest clock drift, in parts per million.
     #[serde(default)]
     drift_ppm: u32,
     #[serde(default)]
@@ -59,7 +59,7 @@ pub(super) struct PeersForm {
     /// The others follow one after the other.
     #[serde(with = "text::span", default)]
     every: Span,
-    /// When they say farewell.
+    /// When they leave.
     #[serde(default)]
     leave: Option<Duration>,
     /// Mean time between two failures of one.
@@ -119,7 +119,7 @@ fn one_minute() -> Span {
     Span::seconds(60)
 }
 
-/// The slowest line, in bytes per second: one kilobit.
+/// The lowest bandwidth, in bytes per second: one kilobit.
 const SLOWEST_LINE: u64 = 125;
 /// Clocks of computers are better than this, in millionths.
 const MAX_DRIFT: u32 = 500;
@@ -210,7 +210,7 @@ impl PeersForm {
         }
     }
 
-    /// Spells in which these peers are slow, until `limit`.
+    /// Slow periods of these peers, until `limit`.
     pub fn spells(
         &self,
         random: &mut Random,
@@ -229,7 +229,7 @@ impl PeersForm {
         }
     }
 
-    /// Failures and farewells of these peers until `limit`.
+    /// Failures and departures of these peers, until `limit`.
     pub fn churn(
         &self,
         random: &mut Random,

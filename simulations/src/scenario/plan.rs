@@ -1,4 +1,4 @@
-//! From what is written to the setup of a world.
+//! Validates a scenario and converts it into the setup of a simulation.
 
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::manifest::{Manifest, text};
@@ -13,22 +13,22 @@ use crate::setup::Setup;
 use crate::topology::CROWD;
 use crate::world::World;
 
-/// A world that can start, and what its users will wish.
+/// A simulation's setup and its scheduled user commands.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Peers, terms, links and faults.
+    /// The peers, configuration, links and faults.
     pub setup: Setup,
-    /// What users wish.
+    /// The scheduled user commands.
     pub wishes: Vec<Wish>,
     /// Where each peer is.
     pub regions: Vec<String>,
 }
 
 impl Plan {
-    /// The world at its start, with what its users will wish.
+    /// The simulation at its start, with the user commands scheduled.
     ///
     /// # Errors
-    /// Terms that no session can have.
+    /// The session's configuration is invalid.
     pub fn world(&self) -> Result<World, SetupError> {
         let mut world = World::new(self.setup.clone())?;
         for wish in &self.wishes {
@@ -39,10 +39,10 @@ impl Plan {
 }
 
 impl Scenario {
-    /// Makes the world.
+    /// Builds the plan.
     ///
     /// # Errors
-    /// Values that make no sense, or terms that no session can have.
+    /// A value is out of range, or the session's configuration is invalid.
     pub fn plan(&self) -> Result<Plan, ScenarioError> {
         let count = self.peers.iter().fold(0, |sum: usize, group| sum.saturating_add(group.count));
         if !(1..=MAX_PEERS).contains(&count) {
@@ -144,7 +144,7 @@ impl Scenario {
         let text = manifest.to_toml().map_err(|error| session(error.to_string()))?;
         let mut table: toml::Table = toml::from_str(&text).map_err(|error| session(error.to_string()))?;
         merge(&mut table, &self.session);
-        // Lines of the merged text would mean nothing to whoever wrote the scenario.
+        // Line numbers in the merged text would mean nothing to the scenario's author.
         let merged = toml::Value::Table(table).try_into::<Manifest>();
         setup.manifest = merged.map_err(|error| session(text::explain("", &error)))?;
         setup.manifest.to_toml().map_err(|error| session(error.to_string()))?;

@@ -1,4 +1,4 @@
-//! What stays of a world: how a smaller one is named.
+//! Describes a reduced version of a generated simulation, for shrinking and replaying failures.
 
 use super::draw::Draw;
 use crate::faults::Fault;
@@ -10,7 +10,7 @@ pub struct Cut {
     pub peers: Option<usize>,
     /// Faults by their number.
     pub faults: Option<Vec<usize>>,
-    /// Wishes by their number.
+    /// User commands by their index.
     pub wishes: Option<Vec<usize>>,
     /// Tokens at which the session ends.
     pub tokens: Option<u64>,

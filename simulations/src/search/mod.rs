@@ -1,4 +1,4 @@
-//! Looks for a world in which a promise breaks, and makes it small.
+//! Searches random simulations for one that violates an invariant, and shrinks it.
 
 mod cut;
 mod draw;
@@ -14,8 +14,8 @@ pub use trial::{Finding, quietly, trace, try_out};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Tries the worlds of these seeds, each on one thread of so many; `told` hears how many are done.
-/// Returns the finding of the lowest seed among those tried before the search stopped, if there is any.
+/// Runs the simulations of these seeds in parallel, reporting the number done to the callback. Returns
+/// the failure with the lowest seed among those tried, if there is one.
 pub fn search(
     seeds: std::ops::Range<u64>,
     threads: usize,

@@ -1,11 +1,11 @@
-//! A finding in the smallest world that still has it.
+//! Shrinks a failing simulation to the smallest one that still fails in the same way.
 
 use super::cut::Cut;
 use super::draw::Draw;
 use super::trial::{Finding, try_out};
 
-/// Leaves out what is not needed for a finding of the same kind: peers, faults, wishes, length. `told`
-/// hears of every smaller world. Returns what stays and what goes wrong there.
+/// Removes the peers, faults, commands and tokens that are not needed for a failure of the same kind,
+/// calling the callback for every smaller simulation. Returns the reduced simulation and its failure.
 pub fn shrink(draw: &Draw, finding: Finding, told: &mut dyn FnMut(&Cut)) -> (Cut, Finding) {
     let mut cut = Cut {
         peers: Some(draw.setup.peers.len()),

@@ -1,4 +1,4 @@
-//! One world from its start to its end.
+//! Runs one generated simulation to its end and classifies its failure, if any.
 
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
@@ -13,18 +13,18 @@ use crate::faults::Fault;
 use crate::peer::SetupError;
 use crate::world::{Violation, World};
 
-/// So long after the last fault, whoever is barred is told that its newer folder is gone.
+/// This long after the last fault, barred peers are allowed to sign again.
 const TOLD: Span = Span::seconds(12);
-/// The end must have come by then, a bound on liveness: the longest sessions have 500 heights, over lines that
-/// carry less than a kilobyte a second.
+/// The liveness bound on the whole simulation. The longest sessions have 500 heights, over links of less
+/// than a kilobyte per second.
 const END: Time = Time(Span::seconds(1_200).0);
 
 /// What went wrong.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
-    /// A promise was broken.
+    /// An invariant was violated.
     Violation(Promise, String),
-    /// Not all voters came to the end in time: where they stand.
+    /// Not all voters finished in time; the text describes their status.
     Stuck(String),
     /// Code of the product or of the simulator panicked.
     Panic(String),
@@ -100,14 +100,15 @@ fn live(draw: &Draw) -> Result<Hash, Finding> {
         voters.all(|voter| world.peers()[voter].ending().is_some()) && (!draw.everybody || world.is_over())
     };
     world.run_until(END, over).map_err(violated)?;
-    // Voters come to the end, and whoever was there when the last block came. Where messages are lost, so may be the last words.
+    // The voters must finish, and so must every peer that was up when the last block came. With message
+    // loss, the last messages may be lost too.
     let last = world.decided().last().map_or(Time(0), |last| last.at);
     let left_behind = |peer: usize| {
         let peer = &world.peers()[peer];
         draw.everybody && peer.is_up() && peer.started() < last
     };
-    // One that came back with an old copy after it had seen the end finds nobody to ask, and one that
-    // needs a snapshot of others may find that no more are made. One that computes wrongly halts.
+    // A peer that came back with an old copy after the end finds no peer to ask, and one that needs a
+    // snapshot may find that no more are made. One that computes wrongly halts.
     let late = |peer: usize| {
         draw.setup.faults.iter().any(|(_, fault)| match fault {
             Fault::Restore { peer: of, .. }
@@ -121,7 +122,7 @@ fn live(draw: &Draw) -> Result<Hash, Finding> {
         !late(peer) && status.is_some_and(|status| status.halted.is_some())
     };
     let ended = |peer: usize| match world.peers()[peer].ending() {
-        // At four seats nobody may take the place of whoever left.
+        // With four seats, there may be no replacement for a voter that left.
         Some(Ending::Left) => draw.setup.elected,
         Some(ending) => ending == Ending::Complete,
         None => late(peer),
@@ -131,7 +132,7 @@ fn live(draw: &Draw) -> Result<Hash, Finding> {
     if come_to_the_end { Ok(world.trace()) } else { Err(Finding::Stuck(standing(&world))) }
 }
 
-/// Where every peer stands.
+/// The status of every peer.
 fn standing(world: &World) -> String {
     let line = |(index, peer): (usize, &crate::peer::Peer)| {
         let status = peer.session().map(|session| session.status());

@@ -1,5 +1,5 @@
-//! Volunteers at home: a step takes them a while, an exchange about as long as the steps between two, and machines are off
-//! for a night, also when the last block comes.
+//! Generates simulations of volunteers at home: steps are slow, an exchange takes about as long as the
+//! steps between two, and machines are off overnight, including when the last block comes.
 
 use driftless_protocol::agreed::manifest::DeadlineBounds;
 use driftless_protocol::basics::time::{Span, Time};
@@ -14,9 +14,9 @@ use crate::network::Link;
 use crate::random::Random;
 use crate::setup::{Lie, PeerSetup, Setup};
 
-/// Of 1000 seeds so many have such a world.
+/// The number of seeds per 1000 that generate such a simulation.
 const SHARE: u32 = 100;
-/// Slots until the end, if everybody is counted in each.
+/// The number of slots until the end, if every peer is counted in each.
 const SLOTS: u64 = 12;
 
 /// The world of a seed, if it is one of these.
@@ -49,7 +49,7 @@ pub(super) fn volunteers(seed: u64) -> Option<Draw> {
     Some(Draw { setup, wishes: Vec::new(), everybody: true })
 }
 
-/// Draws the method; returns the steps between two contributions.
+/// Chooses the method; returns the steps between two contributions.
 fn method(random: &mut Random, setup: &mut Setup) -> u32 {
     match random.below(3) {
         0 => {
@@ -76,8 +76,8 @@ fn method(random: &mut Random, setup: &mut Setup) -> u32 {
     }
 }
 
-/// ADSL: lines that carry an exchange in half to twice a slot's time, unless that is next to nothing, and 16 times as much down.
-/// One may have far less than the session admits.
+/// ADSL links, which upload an exchange in half to twice a slot's time (unless that is tiny) and
+/// download 16 times as fast. One may be far below the session's minimum bandwidth.
 fn lines(random: &mut Random, setup: &mut Setup, slot: Span) {
     let lengths = setup.manifest.layout().fragments;
     let blobs: u64 = lengths.iter().map(|one| setup.manifest.method.usual_bytes(one.len as usize)).sum();

@@ -1,12 +1,12 @@
-//! What is left of a training whose machines keep failing: goodput against an undisturbed session, and
-//! against synchronous data parallelism with the same failures.
+//! Measures goodput when machines keep failing, compared with a session without failures and with
+//! synchronous data parallelism under the same failures.
 //!
-//! Each peer fails after exponentially distributed times and is back after exponentially distributed
-//! repairs; the seed decides all of them. Ours is the product's protocol with a cost model for compute:
-//! its goodput is the tokens counted, over those that the same session counts in the same time when
-//! nothing fails. Synchronous training is what its rule says, without any cost of its own: a step counts
-//! if every peer is up for all of it, and a failure takes back everything since the last checkpoint,
-//! which costs nothing and is written as often as ours. It starts again the moment that all are up.
+//! Each peer's times to failure and to repair are exponentially distributed and seeded. Driftless runs
+//! as the product's protocol with a cost model for compute. Its goodput is its counted tokens divided by
+//! those that the same session counts in the same time without failures. Synchronous training is
+//! idealized and has no overhead: a step counts if every peer is up for all of it, and a failure loses
+//! everything since the last checkpoint, which is free and written as often as ours. It restarts as soon
+//! as all peers are up.
 
 use driftless_protocol::agreed::manifest::Pacing;
 use driftless_protocol::basics::time::{Span, Time};
@@ -34,17 +34,17 @@ pub const REPAIR: Span = Span::seconds(60);
 pub const PEERS: [usize; 3] = [8, 64, 256];
 /// Mean times between two failures of one peer.
 pub const FAILURES: [Span; 3] = [Span::seconds(3600), Span::seconds(900), Span::seconds(300)];
-/// The goodput that is required, and between which failures.
+/// The required goodput, and the mean time between failures for which it is required.
 pub const REQUIRED: (f64, Span) = (0.91, Span::seconds(900));
 
 /// What all cells share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Terms {
-    /// Decides when who fails.
+    /// The random seed for the failures.
     pub seed: u64,
     /// Virtual time of a run.
     pub lasting: Span,
-    /// Slots do not wait for the slow.
+    /// Whether to use decoupled pacing, which does not wait for stragglers.
     pub decoupled: bool,
 }
 
@@ -66,7 +66,7 @@ pub struct Outcome {
     pub heights: u64,
     /// Failures that happened.
     pub crashes: u32,
-    /// What names the run.
+    /// The run's trace hash.
     pub trace: driftless_protocol::Hash,
 }
 
@@ -81,18 +81,18 @@ impl Cell {
         peers.iter().flat_map(|peers| rates().map(|failures| Cell { peers: *peers, failures })).collect()
     }
 
-    /// Runs the session, by Streaming DiLoCo.
+    /// Runs the session with Streaming DiLoCo.
     ///
     /// # Errors
-    /// A promise that was broken, in words.
+    /// An invariant is violated.
     pub fn run(&self, terms: Terms) -> Result<Outcome, String> {
         self.measure(terms, MethodName::StreamingDiLoCo).map(|(outcome, _)| outcome)
     }
 
-    /// The same by any method, with where the time went.
+    /// The same with any method, with a breakdown of the time.
     ///
     /// # Errors
-    /// A promise that was broken, in words.
+    /// An invariant is violated.
     pub fn measure(&self, terms: Terms, method: MethodName) -> Result<(Outcome, Timesheet), String> {
         let mut world = World::new(self.setup_of(terms, method)).map_err(|error| error.to_string())?;
         world.run_until(Time(terms.lasting.0), |_| false).map_err(|violation| violation.to_string())?;

@@ -1,10 +1,12 @@
-//! Methods on handwritten digits: a perceptron of 64-64-10, 8 peers, gradient descent from 0.2 with a cosine, batch 16,
-//! 960 inner steps of each peer. Test accuracies against an independent reference.
+//! Compares methods on handwritten digits: a perceptron of 64-64-10, 8 peers, gradient descent from 0.2
+//! with a cosine, batch 16, 960 inner steps of each peer. Test accuracies against an independent
+//! reference.
 //!
-//! CO2 beside averaging and SlowMo (Sun et al. 2024, Wang et al. 2020), and error feedback. All but SlowMo are
-//! sessions of the product; SlowMo, which the product does not have, is a plain loop over the product's engine.
-//! Which rows are tested on makes more of a difference than what is compared, so the table's fixed shuffle is one
-//! whose test rows are as hard as the reference's for plain averaging (`compute/src/data/table`).
+//! It compares CO2 with averaging and SlowMo (Sun et al. 2024, Wang et al. 2020), and error feedback.
+//! All but SlowMo are sessions of the product; SlowMo, which the product does not have, is a plain loop
+//! over the product's engine. The choice of test rows matters more than the methods do, so the table's
+//! fixed shuffle is one whose test rows are as hard as the reference's for plain averaging
+//! (`compute/src/data/table`).
 
 use Expected::{Below, Near};
 use driftless_protocol::agreed::charter::Charter;
@@ -82,8 +84,9 @@ const CO2_ON: [(u32, Expected); 4] = near([0.969, 0.968, 0.967, 0.968]);
 const CO2_BAD: [(u32, Expected); 4] =
     [(6, Below(0.75)), (12, Below(0.75)), (24, Below(0.75)), (48, Below(0.75))];
 
-/// The rows. EF21's numbers are the best of gamma .3 to 2 and eta 1, .8, .6 and .4: a gradient for 12 batches is 80
-/// steps of descent, and with so few values sent plain EF21 (eta 1) is at most .944, at gamma .7.
+/// The rows. EF21's hyperparameters are the best of gamma .3 to 2 and eta 1, .8, .6 and .4: a gradient
+/// for 12 batches is 80 steps of descent, and with so few values sent plain EF21 (eta 1) is at most
+/// .944, at gamma .7.
 pub const ROWS: [Row; 11] = [
     Row { name: "average", check: "C2", kind: Kind::Average, reference: &AVERAGE },
     Row { name: "slowmo", check: "C2", kind: Kind::SlowMo { beta: 0.5 }, reference: &SLOWMO },

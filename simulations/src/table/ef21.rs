@@ -1,8 +1,9 @@
-//! Richtarik et al. 2024: EF21 with the step of EF21-W against EF21 with its own, on `australian` (690 raw rows, cut into as many
-//! runs as there are peers), logistic regression with a regularizer that is not convex, Top-1.
+//! Reproduces Richtarik et al. 2024: EF21 with the step size of EF21-W against EF21 with its own, on
+//! `australian` (690 raw rows, cut into as many runs as there are peers), logistic regression with a
+//! regularizer that is not convex, Top-1.
 //!
-//! Encoding, what becomes of the g_j, their mean and the step are the product's, and so are gradients and smoothness
-//! constants. No session runs: a round is one gradient of all of a peer's rows.
+//! Encoding, the update of the g_j, their mean and the step are the product's, and so are gradients and
+//! smoothness constants. No session runs: a round is one gradient of all of a peer's rows.
 
 use driftless_compute::{
     AUSTRALIAN, Batch, CpuEngine, EngineOptions, LogisticShape, Optimizer, Scaling, Sgd, Split, Table,

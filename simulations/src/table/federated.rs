@@ -1,7 +1,7 @@
-//! FedCompass beside FedAvg, FedAsync and FedBuff on handwritten digits of five clients.
+//! Compares FedCompass with FedAvg, FedAsync and FedBuff on handwritten digits with five clients.
 //!
-//! How many times as long as FedCompass each takes to an accuracy, as the geometric mean of paired seeds, beside an
-//! independent implementation's five seeds.
+//! The metric is each scheduler's time to a target accuracy relative to FedCompass's, as the geometric
+//! mean over paired seeds. The reference is five seeds of an independent implementation.
 
 use driftless_protocol::method::fedcompass::LeastSteps;
 
@@ -22,7 +22,7 @@ const RATIO: f64 = 0.35;
 pub struct Row {
     /// Its name, as `--rows` takes it.
     pub name: &'static str,
-    /// Who has what.
+    /// How the rows are partitioned.
     pub parts: Parts,
     /// How fast they are.
     pub speeds: Speeds,
@@ -76,7 +76,7 @@ impl Row {
         let (parts, speeds) = (self.parts, self.speeds);
         let race = Race { scheduler, parts, speeds, least_steps: LEAST, rate: RATE, hyper: false };
         let course = race.run(seed, COMPARED_AT)?;
-        // Most are there long before; whoever is not runs on.
+        // Most runs reach it much earlier; the others run longer.
         match course.reaches(self.goal()) > COMPARED_AT {
             true => race.run(seed, f64::INFINITY),
             false => Ok(course),

@@ -1,7 +1,7 @@
-//! FedHyper's learning rates on handwritten digits of five clients.
+//! Compares FedHyper's adaptive learning rates on handwritten digits with five clients.
 //!
-//! Rounds of 20 local steps each and a plain mean, beside an independent implementation; and FedCompass with a server's rate
-//! that follows the hypergradient.
+//! It runs rounds of 20 local steps with a plain mean, against an independent implementation, and
+//! FedCompass with a server learning rate that follows the hypergradient.
 
 use driftless_protocol::method::fedcompass::LeastSteps;
 use driftless_protocol::method::fedhyper::{OwnRate, Rate, Signal};
@@ -15,7 +15,7 @@ const STEPS: u32 = 20;
 /// Virtual seconds of FedCompass.
 const SECONDS: f64 = 300.0;
 
-/// Which rates follow what.
+/// Which learning rates adapt, and to which signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// None, the server's (G), the clients' by the server (SL), the clients' own (CL), in rounds.
@@ -29,7 +29,7 @@ pub enum Kind {
     },
     /// FedCompass, with G or without.
     Compass {
-        /// Whether the server's rate follows.
+        /// Whether the server's learning rate adapts.
         hyper: bool,
     },
 }
@@ -39,7 +39,7 @@ pub enum Kind {
 pub struct Row {
     /// Its name, as `--rows` takes it.
     pub name: &'static str,
-    /// Which rates follow what.
+    /// Which learning rates adapt, and to which signal.
     kind: Kind,
     /// Learning rates at first, each with the reference's accuracy.
     pub reference: &'static [(f64, f64)],

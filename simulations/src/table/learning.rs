@@ -36,7 +36,7 @@ pub enum Kind {
     OneEngine {
         /// Peers whose batches it takes.
         peers: u32,
-        /// Peak inner rate.
+        /// The peak inner learning rate.
         rate: f32,
     },
     /// A session of so many peers.
@@ -54,7 +54,7 @@ const fn streaming(peers: usize, period: u32, codec: Codec) -> Kind {
     Kind::Streaming { peers, period, codec }
 }
 
-/// The rows; f32 rows without numbers of their own are held against E3M0's.
+/// The rows. Those with f32 and no reference of their own are compared with E3M0's.
 pub const ROWS: [Row; 11] = [
     Row { name: "one-peer", kind: Kind::OneEngine { peers: 1, rate: 4e-3 }, reference: &[1.750, 1.756] },
     Row { name: "synchronous-2", kind: Kind::OneEngine { peers: 2, rate: 8e-3 }, reference: &[1.774, 1.782] },
@@ -86,7 +86,7 @@ pub const ROWS: [Row; 11] = [
 pub struct Terms {
     /// Tokens of every run.
     pub tokens: u64,
-    /// Share of them over which the inner rate warms up.
+    /// The fraction of them over which the inner learning rate warms up.
     pub warm_up: f32,
 }
 

@@ -1,5 +1,5 @@
-//! All methods on one task: `gpt:tiny` on the embedded text, equal tokens, four peers, against an
-//! independent PyTorch reference (one seed a row, untuned).
+//! Compares all methods on one task: `gpt:tiny` on the embedded text, equal tokens, four peers, against
+//! an independent PyTorch reference (one seed a row, untuned).
 
 use driftless_protocol::agreed::manifest::Optimizer;
 use driftless_protocol::method::codec::Codec;
@@ -23,7 +23,8 @@ pub struct Row {
     pub name: &'static str,
     /// What is run.
     pub kind: Kind,
-    /// Peaks of the rate that is tuned, the best known first: Muon's where there is Muon, EF21's gamma, else AdamW's.
+    /// Peak values of the tuned learning rate, the best known first: Muon's if it is used, EF21's gamma,
+    /// or else AdamW's.
     pub rates: &'static [f32],
     /// The reference's loss.
     pub reference: Option<f64>,
@@ -45,12 +46,12 @@ pub enum Kind {
         period: u32,
         /// The encoding, if it is not the method's own.
         codec: Option<Codec>,
-        /// Whether what is left out is sent later, where the method leaves that open.
+        /// Whether to use error feedback, if the method makes it optional.
         feedback: bool,
         /// The outer step, where it is not the preset's.
         outer: Option<Outer>,
     },
-    /// MuLoCo at H 15 with TernLoCo's inner rates: what these alone bring.
+    /// MuLoCo at H 15 with TernLoCo's inner learning rates, to isolate their effect.
     MuLoCoInner,
 }
 
@@ -183,7 +184,7 @@ pub const ROWS: [Row; 20] = [
 ];
 
 impl Row {
-    /// Runs it with one peak rate.
+    /// Runs it with one peak learning rate.
     ///
     /// # Errors
     /// What went wrong, in words.
@@ -248,7 +249,8 @@ impl Row {
         match &mut training.optimizer {
             Optimizer::Muon { learning_rate } => *learning_rate = rate,
             Optimizer::AdamW | Optimizer::Sgd | Optimizer::FedProx { .. } => {
-                // The rates are gpt:tiny's: another model's lie around its own preset.
+                // The learning rates are tuned for gpt:tiny. For another model they are scaled to its
+                // own preset.
                 training.learning_rate = rate * (training.learning_rate / ADAMW[0]);
             }
         }

@@ -1,5 +1,5 @@
-//! Paper tables: the product's protocol and engine, or a cost model, against published or independent
-//! numbers.
+//! Reproductions of papers' tables: the product's protocol and engine, or a cost model, compared with
+//! published or independent results.
 
 pub mod chaos;
 pub mod digits;

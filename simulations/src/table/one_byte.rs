@@ -1,8 +1,8 @@
-//! Gradients of one byte on handwritten digits: a perceptron of 64-32-10, batches of 64, eps 1e-3, a rate
-//! that falls in a line, 20,000 forward passes.
+//! Evaluates one-byte gradients on handwritten digits: a perceptron of 64-32-10, batches of 64, eps
+//! 1e-3, a linearly decaying learning rate, and 20,000 forward passes.
 //!
-//! What is sent as bytes are sessions of the product with one peer. What it is compared with, slopes in full precision
-//! and their signs alone, is a plain loop over the product's engine and directions.
+//! The one-byte rows are sessions of the product with one peer. The baselines, derivatives in full
+//! precision and their signs alone, are a plain loop over the product's engine and directions.
 
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::state::Array;
@@ -28,7 +28,7 @@ pub struct Row {
     /// Its name, as `--rows` takes it.
     pub name: &'static str,
     kind: Kind,
-    /// Rates, the best known first.
+    /// Learning rates, the best known first.
     pub rates: &'static [f32],
     /// The least accuracy, where the check asks for one.
     pub least: Option<f64>,
@@ -36,7 +36,7 @@ pub struct Row {
     pub reference: &'static str,
 }
 
-/// What a slope becomes on its way.
+/// How a derivative is quantized.
 #[derive(Debug, Clone, Copy)]
 enum Sent {
     Exact,
@@ -110,7 +110,7 @@ impl Row {
         }
     }
 
-    /// Runs it at a rate.
+    /// Runs it at a learning rate.
     ///
     /// # Errors
     /// What went wrong, in words.

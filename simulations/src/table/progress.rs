@@ -1,4 +1,4 @@
-//! How far a table is: rate and time left, one line at a time.
+//! Reports the progress of a table: its speed and the time left.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -25,7 +25,7 @@ impl Progress {
         Progress { total, unit, done: AtomicU64::new(0), since: Instant::now() }
     }
 
-    /// Books what is done.
+    /// Records finished work.
     pub fn add(&self, done: u64) {
         self.done.fetch_add(done, Ordering::Relaxed);
     }

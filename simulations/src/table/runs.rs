@@ -1,4 +1,4 @@
-//! Whole trainings on real text, for tables about learning.
+//! Runs a whole training, in a session or on one engine, for the tables that compare losses.
 
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::basics::time::Time;
@@ -14,7 +14,7 @@ use crate::world::World;
 pub struct Outcome {
     /// Validation loss of the outer parameters, nats per byte or row.
     pub loss: f64,
-    /// Share of the validation rows whose class is told, where there are classes.
+    /// The validation accuracy, for classification.
     pub accuracy: Option<f64>,
     /// Counted tokens.
     pub tokens: u64,
@@ -55,7 +55,7 @@ pub fn one_engine(setup: &Setup, tokens: u64, progress: &Progress) -> Result<Out
 /// A session in virtual time, to its end.
 ///
 /// # Errors
-/// A broken promise, or no end.
+/// An invariant is violated, or the session does not finish.
 pub fn session(setup: Setup, progress: &Progress) -> Result<Outcome, String> {
     let mut world = World::new(setup).map_err(|error| error.to_string())?;
     let mut booked = 0;

@@ -1,5 +1,5 @@
-//! What a peer sends in a whole training: Streaming DiLoCo's traffic against data parallelism (arXiv
-//! 2501.18512), and what our codec makes of it.
+//! Computes what a peer sends in a whole training run: Streaming DiLoCo's traffic against data
+//! parallelism (arXiv 2501.18512), and the actual bytes with our codec.
 
 use driftless_protocol::method::codec::Codec;
 
@@ -19,7 +19,7 @@ const TERA: f64 = (1_u64 << 40) as f64;
 pub struct Row {
     /// Tokens.
     pub tokens: f64,
-    /// The paper's figures in 2^40 units: data parallel, Streaming DiLoCo.
+    /// The paper's values in 2^40 units: data parallel, Streaming DiLoCo.
     pub paper: (f64, f64),
 }
 

@@ -1,10 +1,10 @@
-//! The bandwidth that a method needs to keep its machines computing: Streaming DiLoCo's Table 4
+//! Computes the bandwidth that a method needs to keep its machines computing: Streaming DiLoCo's Table 4
 //! (arXiv 2501.18512), by a cost model of steps and exchanges.
 //!
 //! A step of S seconds and L layers is a forward of S/(3L) per layer, then from the last layer to the
-//! first an activation backward (none for the first layer) and a weight backward of the same length.
-//! What a layer has to say is queued on one link when its weight backward ends, and the forward of
-//! that layer `tau + 1` steps later waits until it is through.
+//! first an activation backward (none for the first layer) and a weight backward of the same length. A
+//! layer's update is queued on one link when its weight backward ends, and the forward of that layer
+//! `tau + 1` steps later waits until it is through.
 
 use std::collections::VecDeque;
 
@@ -133,7 +133,7 @@ fn bandwidth(point: usize) -> f64 {
     10f64.powf(-1.0 + 4.0 * point as f64 / (POINTS - 1) as f64)
 }
 
-/// The point of the axis that a printed figure is of.
+/// The grid point nearest to a published bandwidth.
 fn nearest(gigabits: f64) -> usize {
     let distance = |point: &usize| (bandwidth(*point) / gigabits).ln().abs();
     (0..POINTS).min_by(|a, b| distance(a).total_cmp(&distance(b))).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! From whom a peer gets a blob that it asks for.
+//! Simulates a fetch: chooses the source of a blob, and switches away from a slow one.
 
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::session::event::{Input, least_rate};
@@ -42,8 +42,8 @@ impl World {
         }
     }
 
-    /// A fetch from a thin line begins again at a better one, if there is one. `network` does more: it keeps what has come, and
-    /// also leaves a source that is slow only because many ask it.
+    /// Restarts a fetch from a slow link at a faster source, if there is one. `network` does more: it
+    /// keeps the data received so far, and also leaves a source that is only slow because it is busy.
     pub(crate) fn leave_slow_source(
         &mut self,
         peer: usize,

@@ -1,5 +1,4 @@
-//! Blobs on their way: over shared access lines where there are any, and when a push to several peers
-//! is over.
+//! Simulates blob transfers over shared access links, and pushes to several peers.
 
 mod fetch;
 
@@ -21,14 +20,14 @@ use crate::world::{Violation, World};
 pub(crate) struct Transfer {
     pub from: usize,
     pub to: usize,
-    /// The life of the receiver that asked for it.
+    /// The receiver's restart count when it requested the blob.
     pub life: u32,
     pub root: Hash,
     /// The push that it is a part of; the receiver fetches what is in none.
     pub push: Option<u64>,
 }
 
-/// One blob on access lines.
+/// One blob on access links.
 #[derive(Debug)]
 struct Carried {
     transfer: Transfer,
@@ -54,7 +53,7 @@ struct Push {
     /// Candidates, best first.
     left: VecDeque<usize>,
     copies: usize,
-    /// Whoever takes longer hangs.
+    /// The timeout for one candidate.
     within: Span,
     held: Vec<usize>,
     running: BTreeSet<usize>,
@@ -178,7 +177,7 @@ impl World {
         if busy || !self.peers[peer].met.contains_key(&to) || !self.network.carries(peer, to) {
             return;
         }
-        // Whoever has it already takes the offer for a push.
+        // If the peer already has the blob, the offer counts as a finished push.
         if self.peers[to].disk.blob(&root).is_some() {
             return held.push(to);
         }
@@ -201,7 +200,7 @@ impl World {
         self.push_goes_on(number)
     }
 
-    /// Transfers over access lines may be over.
+    /// Transfers over access links may have finished.
     pub(crate) fn flows_end(&mut self, version: u64) -> Result<(), Violation> {
         if version != self.transfers.version {
             return Ok(());
@@ -215,7 +214,7 @@ impl World {
         Ok(())
     }
 
-    /// Both lines carried it.
+    /// Checks the transfer against both links' bandwidths.
     fn carried(&mut self, carried: &Carried) -> Result<(), Violation> {
         let Carried { transfer: Transfer { from, to, .. }, began, length } = *carried;
         let (up, down) = (self.peers[from].setup.access.up, self.peers[to].setup.access.down);
@@ -238,7 +237,7 @@ impl World {
         self.await_next_end();
     }
 
-    /// A peer neither waits for these any more nor pushes them: what is on a line goes no further.
+    /// Cancels a peer's fetches and pushes of these blobs, including those on a link.
     pub(crate) fn give_up(&mut self, peer: usize, roots: &[Hash]) {
         let life = self.peers[peer].life;
         for root in roots {
@@ -253,7 +252,7 @@ impl World {
         }
     }
 
-    /// Transfers over access lines end here and now.
+    /// Aborts transfers over access links.
     fn stop(&mut self, which: impl Fn(&Transfer) -> bool) -> Vec<Transfer> {
         let cut = self.transfers.flows.take_given_up(self.now, |carried| which(&carried.transfer));
         let cut: Vec<Transfer> = cut.into_iter().map(|(_, _, carried)| carried.transfer).collect();

@@ -1,4 +1,4 @@
-//! What each happening does to a world.
+//! Dispatches each simulation event to its handler.
 
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::state::Array;
@@ -59,12 +59,12 @@ impl World {
             }
             Happening::Push(push) => self.push_goes_on(push),
             Happening::Pushed { push, to, late } => self.pushed(push, to, late),
-            // Of a life that is over.
+            // The event belongs to a process that has since restarted.
             _ => Ok(()),
         }
     }
 
-    /// Carries out an order. Replicas that are equal are evaluated once for all.
+    /// Runs an engine command. Identical replicas are evaluated only once.
     fn work(&mut self, peer: usize, work: Work) -> WorkDone {
         let Peer { worker: Some(worker), session, setup, key, .. } = &mut self.peers[peer] else {
             return WorkDone::Failed(EngineFailure::Other("switched off".into()));
@@ -170,7 +170,7 @@ impl World {
         self.drain(peer)
     }
 
-    /// A session is about to be told something.
+    /// Runs the checks that precede an input to a session.
     fn tell(&mut self, peer: usize) -> Result<(), Violation> {
         let now = self.peers[peer].clock.local(self.now);
         let told = self.checkers.told(self.peers[peer].key, now);
@@ -205,7 +205,7 @@ pub(crate) fn read(disk: &crate::disk::Disk, root: &Hash) -> Result<Vec<u8>, Str
     disk.blob(root).map(|bytes| bytes.to_vec()).ok_or_else(|| "not on this disk".into())
 }
 
-/// As large as what was measured, and uphill.
+/// Fabricated samples: as large as the measured ones, but pointing uphill.
 fn invented(found: Measurement) -> Measurement {
     let bytes = found.bytes.iter().map(|byte| byte ^ 0x80).collect();
     Measurement { bytes, ..found }

@@ -1,8 +1,9 @@
-//! A world: N sessions on one thread in virtual time, with everything around them.
+//! The discrete-event simulation: N sessions on one thread in virtual time, with their network, disks
+//! and engines.
 //!
-//! The queue of happenings is ordered by time, then by insertion; nothing else decides what comes
-//! next. [`World::run_until`] drives it; a broken promise ends it with a [`Violation`].
-//! This is the loop, `effects.rs` what sessions' outputs do, `faults.rs` what goes wrong.
+//! The event queue is ordered by time, then by insertion, and nothing else decides what comes next.
+//! [`World::run_until`] drives it, and a violated invariant ends it with a [`Violation`]. This file has
+//! the loop, `effects.rs` applies the sessions' outputs, and `faults.rs` injects faults.
 
 mod dispatch;
 
@@ -39,19 +40,19 @@ use crate::transfers::Transfers;
 /// Messages that wait for a driver, as in `node`: more are lost.
 const NET: usize = 1024;
 
-/// A promise that did not hold.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("seed {seed}, {:.6} s, peer {peer}, height {height}: {what} ({promise})", .time.0 as f64 / 1e6)]
 pub struct Violation {
-    /// The world's seed: the same setup with it does the same again.
+    /// The simulation's seed, which reproduces the violation with the same setup.
     pub seed: u64,
     /// When.
     pub time: Time,
-    /// Whose doing (an index).
+    /// The index of the peer.
     pub peer: usize,
     /// That peer's height.
     pub height: u64,
-    /// Which promise.
+    /// The invariant.
     pub promise: Promise,
     /// What is wrong.
     pub what: String,
@@ -103,10 +104,10 @@ pub struct World {
 }
 
 impl World {
-    /// A world in which nothing happened yet.
+    /// A simulation at its start.
     ///
     /// # Errors
-    /// Terms that no session can have.
+    /// The session's configuration is invalid.
     pub fn new(setup: Setup) -> Result<World, SetupError> {
         verified::cache_on_this_thread();
         let refused = |error: &dyn std::fmt::Display| SetupError(error.to_string());
@@ -141,7 +142,7 @@ impl World {
         let mut world = World {
             seed: setup.seed,
             now: Time(0),
-            // With a charter that remembers nothing: checkers work everything out again.
+            // The checkers get a charter with an empty cache, so that they recompute everything.
             checkers: Checkers::new(Arc::new((*charter).clone()), genesis.clone(), liars, terms),
             charter,
             genesis,
@@ -173,11 +174,10 @@ impl World {
         Ok(world)
     }
 
-    /// Lets things happen until `done`, or nothing more can, or `end` has come. Returns whether
-    /// `done` came true.
+    /// Runs until `done`, until no events are left, or until `end`. Returns whether `done` came true.
     ///
     /// # Errors
-    /// The first broken promise.
+    /// The first violated invariant.
     pub fn run_until(&mut self, end: Time, mut done: impl FnMut(&World) -> bool) -> Result<bool, Violation> {
         while !done(self) {
             match self.queue.first_key_value() {
@@ -191,7 +191,7 @@ impl World {
         Ok(true)
     }
 
-    /// Lets one thing happen, if there is one.
+    /// Handles the next event, if there is one.
     fn step(&mut self) -> Result<(), Violation> {
         let Some(((at, _), happening)) = self.queue.pop_first() else { return Ok(()) };
         self.now = at;
@@ -240,7 +240,7 @@ impl World {
         Violation { seed: self.seed, time: self.now, peer, height, promise, what }
     }
 
-    /// Tells a peer its user's wish at a moment, or once it is on.
+    /// Schedules a user command for a peer. If the peer is off then, it gets the command when it starts.
     pub fn command(&mut self, at: Time, peer: usize, command: Command) {
         self.schedule(at, Happening::Wish { peer, command });
     }
@@ -257,13 +257,13 @@ impl World {
         self.schedule(at, Happening::Start(peer));
     }
 
-    /// Lets a message arrive at a moment, whoever made it.
+    /// Schedules the delivery of an arbitrary message.
     pub fn say(&mut self, at: Time, from: usize, to: usize, message: &Message) {
         let bytes = message.to_bytes().into();
         self.schedule(at, Happening::Deliver { from, to, bytes, reply: false });
     }
 
-    /// Lets something go wrong at a moment.
+    /// Schedules a fault.
     pub fn inject(&mut self, at: Time, fault: Fault) {
         self.schedule(at, Happening::Fault(fault));
     }
@@ -280,7 +280,7 @@ impl World {
         &self.decided
     }
 
-    /// The terms.
+    /// The session's charter.
     #[must_use]
     pub fn charter(&self) -> &Charter {
         &self.charter
@@ -292,7 +292,7 @@ impl World {
         &self.peers
     }
 
-    /// Whether nobody runs any more who has the last block: who lacks it finds nobody who could give it.
+    /// Whether no running peer has the last block, so that a peer that lacks it cannot get it.
     #[must_use]
     pub fn is_over(&self) -> bool {
         let last = self.certified().control.height;
@@ -312,7 +312,7 @@ impl World {
         self.checkers.certified()
     }
 
-    /// What names this run: equal for equal runs, and for no others.
+    /// A hash of all events, which is equal exactly for equal runs.
     #[must_use]
     pub fn trace(&self) -> Hash {
         self.trace.finalize().into()
@@ -324,7 +324,7 @@ impl World {
         self.checkers.progress.fullest()
     }
 
-    /// Number of things that happened.
+    /// The number of events so far.
     #[must_use]
     pub fn happened(&self) -> u64 {
         self.happened

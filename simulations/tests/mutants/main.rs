@@ -1,4 +1,5 @@
-//! Seeded protocol bugs are caught, each in a world that `driftless-sim mutants` found.
+//! Mutation tests: each seeded protocol bug is detected in a simulation that `driftless-sim mutants`
+//! found.
 
 use driftless_protocol::basics::mutant::Mutant;
 use driftless_sim::search::{Draw, quietly, shrink, try_out};
@@ -29,7 +30,7 @@ const CAUGHT: [(Mutant, u64, &str); 22] = [
     (Mutant::WritesAlways, 5, "caps"),
 ];
 
-/// One test: a process has one living mutant at a time.
+/// A single test, because a process has only one enabled mutant at a time.
 #[test]
 fn every_mutant_is_caught_and_a_finding_is_made_small() {
     assert_eq!(CAUGHT.map(|(mutant, ..)| mutant), Mutant::ALL);
@@ -45,7 +46,7 @@ fn every_mutant_is_caught_and_a_finding_is_made_small() {
             wrong.push(format!("{mutant:?}, seed {seed}: {found:?}, without it {whole:?}"));
         }
     }
-    // Panics of this test are not a world's.
+    // This test's own panics must be printed.
     drop(std::panic::take_hook());
     assert!(wrong.is_empty(), "{wrong:#?}");
     // In a session whose voters are named: it takes 64 slots until any are elected.

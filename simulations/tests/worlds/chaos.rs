@@ -1,4 +1,4 @@
-//! Peers that keep failing: the short form of the table, and what one failure costs.
+//! Tests of peers that keep failing: a short form of the chaos table, and the cost of one failure.
 
 use driftless_protocol::agreed::block::Slot;
 use driftless_protocol::basics::time::Span;
@@ -34,8 +34,8 @@ fn a_seed_replays_its_chaos() {
     assert_ne!(outcome.trace, cell(5).run(Terms { seed: 2, ..terms }).unwrap().trace);
 }
 
-/// Voters used to wait for a peer that they had seen go, to the deadline; and when it was back, its period
-/// began at another moment than that of the others, who waited for it at every slot.
+/// Voters must not wait until the deadline for a peer that they saw disconnect. When it is back, it must
+/// fall into phase with the others, or they would wait for it at every slot.
 #[test]
 fn one_failure_holds_nobody_up() {
     let mut setup = Cell { peers: 8, failures: None }.setup(TERMS);
@@ -71,7 +71,8 @@ fn peers_train_through_a_minute_without_a_quorum_and_it_is_counted() {
     let all: f64 = sheet.columns().iter().map(|(_, seconds)| seconds).sum();
     assert!((all - 8.0 * world.now().0 as f64 / 1e6).abs() < 1e-3, "{sheet:?}");
     assert_eq!(sheet.off, 180.0);
-    // Each of the three loses its ten seconds since the last contribution; everybody has a few under way.
+    // Each of the three loses its ten seconds since the last contribution, and every peer has a few in
+    // flight.
     assert!(sheet.counted > all - 180.0 - 3.0 * 10.0 - 8.0 * 3.0, "{sheet:?}");
 }
 

@@ -1,4 +1,4 @@
-//! Clocks that are fast or slow: sessions know no other time, and need no common one.
+//! Tests of clock drift: sessions see only their own clocks and need no common time.
 
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::session::event::Event;
@@ -26,7 +26,7 @@ fn peers_whose_clocks_part_by_a_thousandth_stay_together() {
     assert!(closings.len() >= 100 && short <= 4, "{short} of {}", closings.len());
 }
 
-/// What they measure tells that they see their own clock.
+/// Their measured speeds show that they see their own clocks.
 #[test]
 fn a_fast_clock_measures_a_low_speed() {
     let world = ended(100_000);

@@ -1,4 +1,4 @@
-//! `driftless-sim` as a person types it.
+//! Tests of the `driftless-sim` command line.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -66,7 +66,7 @@ fn wrong_use_is_exit_code_2_with_what_to_do() {
         let (code, _, err) = said(&sim(folder.path(), arguments));
         assert!(code == Some(2) && err.contains(words), "{arguments:?}: {code:?} {err}");
     }
-    // What cannot be written is no wrong use.
+    // A failed write is not a usage error.
     std::fs::write(folder.path().join("taken"), "").unwrap();
     let (code, _, err) = said(&sim(folder.path(), &["run", &partition, "--tokens", "100", "--out", "taken"]));
     assert!(code == Some(1) && err.contains("taken"), "{code:?} {err}");

@@ -1,4 +1,4 @@
-//! What users ask for: pause, resume, finish, leave, stop.
+//! Tests of user commands: pause, resume, finish, leave and stop.
 
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::session::event::{Command, Ending, Event, Waiting};

@@ -1,4 +1,4 @@
-//! Power cuts: between any two outputs, of anybody, of all.
+//! Tests of power cuts between any two outputs, of one peer or of all.
 
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::session::Obstacle;
@@ -20,7 +20,7 @@ fn peers_that_lose_power_at_random_instants_come_back_and_agree() {
     }
 }
 
-/// The steps around a height, one output further each time: whoever proposes is among them.
+/// Cuts the power one output later each time, around a height, so that the proposer is hit too.
 #[test]
 fn a_power_cut_between_any_two_outputs_is_survived() {
     for outputs in 0..60 {
@@ -57,7 +57,7 @@ fn a_single_voter_comes_back_too() {
     }
 }
 
-/// A checkpoint is taken up: the peer goes on where it was, and what it had not counted counts.
+/// The peer resumes from its checkpoint, and its uncounted work is counted.
 #[test]
 fn a_restarted_peer_goes_on_from_its_checkpoint() {
     let mut setup = Setup::small(8, 4);

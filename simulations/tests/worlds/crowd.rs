@@ -1,4 +1,4 @@
-//! More peers than can all know each other, with a cost model.
+//! Tests of simulations too large for a full mesh, with a cost model.
 
 use driftless_sim::World;
 use driftless_sim::scenario::Scenario;

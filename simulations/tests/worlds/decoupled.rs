@@ -1,4 +1,4 @@
-//! Decoupled pacing: nobody waits for the slowest, and nothing of theirs is lost.
+//! Tests of decoupled pacing: stragglers are not waited for, and their work is not lost.
 //!
 //! Source: Douillard et al. 2026, arXiv 2604.21428.
 
@@ -60,7 +60,7 @@ fn the_counted_tokens_are_the_sum_of_speeds() {
     assert!(barrier * 5 < decoupled, "{barrier} and {decoupled}");
 }
 
-/// The others go on as if nothing had happened, and what the frozen peer had done before is counted after.
+/// The others continue unaffected, and the frozen peer's earlier work is counted afterwards.
 #[test]
 fn a_peer_that_freezes_for_an_hour_holds_up_nobody_and_its_work_is_counted() {
     // A slot takes ten minutes: in an hour it misses six, and may miss eight. One step takes it the hour.

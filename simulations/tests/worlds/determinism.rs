@@ -1,4 +1,4 @@
-//! One seed, one trace.
+//! Tests that a seed always gives the same trace.
 
 use driftless_protocol::basics::time::Span;
 use driftless_sim::{Setup, faults};

@@ -1,4 +1,5 @@
-//! EF21: what is known of every member's gradient is state like any other, and goes with its member.
+//! Tests of EF21: each member's gradient estimate is replicated state, and is dropped when the member
+//! leaves.
 
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::codec::{Codec, TopK};
@@ -15,7 +16,7 @@ fn ef21(eta: f32) -> Method {
     Method::Ef21(Ef21 { batches: 6, gamma: 0.2, eta, members: 8, codec })
 }
 
-/// `peers` voters, and so many slots if everybody is counted in all of them.
+/// `peers` voters, and `slots` slots if all are counted in each.
 fn setup(seed: u64, peers: usize, slots: u64) -> Setup {
     let mut setup = Setup::small(seed, peers);
     setup.manifest.method = ef21(if seed.is_multiple_of(2) { 1.0 } else { 0.5 });
@@ -23,7 +24,7 @@ fn setup(seed: u64, peers: usize, slots: u64) -> Setup {
     setup
 }
 
-/// Whoever was counted since it joined has an estimate, and nobody else.
+/// Exactly the members that were counted since they joined have an estimate.
 fn estimates_are_the_members(world: &World) {
     let state = world.certified();
     let counted = state.control.members.iter().filter(|member| member.counted > 0);
@@ -64,8 +65,8 @@ fn a_joiner_takes_a_snapshot_with_all_estimates_and_is_counted() {
     }
 }
 
-/// A first contribution is seven times as long as later ones. Slots closed before anybody had it, so that whoever joined was removed
-/// for its absence and joined again, for ever; and all others waited for it.
+/// A first contribution is seven times as long as later ones. If slots closed before it arrived, a
+/// joiner would be removed and rejoin forever, while all others waited for it.
 #[test]
 fn a_joiner_on_a_slow_line_is_counted_though_its_first_contribution_is_long() {
     for seed in 0..4 {
@@ -107,7 +108,7 @@ fn complete_of(world: &mut World, limit: u64) {
     assert!(done, "{}", report(world));
 }
 
-/// Eight drawn slots without a contribution.
+/// Eight selected slots without a contribution.
 #[test]
 fn whoever_falls_silent_is_forgotten_and_comes_back_with_a_whole_gradient() {
     for seed in 0..3 {
@@ -128,7 +129,8 @@ fn whoever_falls_silent_is_forgotten_and_comes_back_with_a_whole_gradient() {
     }
 }
 
-/// Whose gradients are void before they are whole, slot after slot, sends what it has before it is shown out.
+/// A member whose gradients are always void before they are complete sends its partial work before it
+/// would be removed.
 #[test]
 fn whoever_is_too_slow_for_whole_gradients_sends_a_part_now_and_then() {
     let mut setup = setup(2, 4, 40);

@@ -1,4 +1,4 @@
-//! Elected committees: how they grow, how they heal, and how a founder starts one anew.
+//! Tests of elected committees: how they grow, how they heal, and how the session's creator resets one.
 
 use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::session::event::{Command, Event, Input};
@@ -65,7 +65,7 @@ fn a_founder_alone_becomes_four_and_then_sixteen() {
         sitting(world) == 16
     });
     assert_eq!(sizes, [1].into_iter().chain(4..=16).collect::<Vec<_>>());
-    // Nobody is displaced by the candidate that is left.
+    // The remaining candidate displaces no voter.
     let seats = world.certified().control.seats.clone();
     within(&mut world, 30, |_| false);
     assert_eq!(world.certified().control.seats, seats);
@@ -192,7 +192,7 @@ fn a_peer_that_holds_a_higher_certificate_stops_a_reset() {
     let at = |world: &World, peer: usize| world.peers()[peer].session().map_or(0, |s| s.status().height);
     let alone = |world: &World| others.iter().all(|other| at(world, *other) < at(world, holder));
     assert!(within(&mut world, 60, alone), "the holder decides first, once");
-    // At this moment five vanish, and for two seconds nobody hears anybody.
+    // At this moment five vanish, and for two seconds all peers are cut off from each other.
     world.inject(world.now(), Fault::Partition((0..16).collect()));
     vanish(&mut world, gone);
     let parted = (0..16).map(|peer| u32::from(peer == holder)).collect();
@@ -219,7 +219,7 @@ fn a_late_joiner_is_led_to_the_seats_of_a_snapshot() {
     setup.peers.extend([late, later]);
     let mut world = world(setup);
     assert!(until(&mut world, 89_000, |world| sitting(world) == 7));
-    // Nobody but the late one is there to lead the later one.
+    // Only the late peer is available to lead the later one.
     let joined =
         |world: &World, peer: usize| told(world, peer, |event| matches!(event, Event::Joined { .. }));
     assert!(until(&mut world, 110_000, |world| joined(world, 7)));

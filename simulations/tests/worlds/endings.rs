@@ -1,4 +1,4 @@
-//! The end: the first block that reaches `stop_at` is final, everywhere.
+//! Tests of the end of a session: the first block that reaches `stop_at` is final on all peers.
 
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::session::event::Event;
@@ -12,7 +12,7 @@ use crate::support::{at, closings, complete, told, world};
 fn four_peers_in_a_quiet_world_reach_the_end_with_one_digest() {
     let mut world = world(Setup::small(1, 4));
     complete(&mut world, 60);
-    // Ten slots of 4 x 6 steps, everybody counted in each.
+    // Ten slots of 4 x 6 steps, with every peer counted in each.
     let closings = closings(&world);
     assert_eq!(closings.len(), 10);
     assert!(closings.iter().all(|closing| closing.counted.len() == 4));
@@ -38,7 +38,7 @@ fn nobody_waits_for_those_who_ended_before() {
     }
 }
 
-/// Its line takes a minute for what it missed.
+/// Its link needs a minute for what it missed.
 #[test]
 fn nobody_goes_while_one_in_reach_gets_nearer_to_the_last_block() {
     let mut setup = Setup::small(1, 4);

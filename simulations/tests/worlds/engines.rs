@@ -1,4 +1,4 @@
-//! Engines: one whose loss is not finite, and the product's own.
+//! Tests with failing engines, and with the product's own engine.
 
 use driftless_protocol::model::{GptShape, LlamaShape, Model};
 use driftless_protocol::session::contribute::worker::EngineFailure;
@@ -36,8 +36,8 @@ fn training_that_stopped_itself_begins_again_from_the_outer_parameters() {
     assert!(counted(&world, 2).len() > 6, "{}", counted(&world, 2).len());
 }
 
-/// Nobody has to do anything: what was not counted is lost, and training goes on from the outer parameters. The parameters of the
-/// card that is gone would be NaN, and show.
+/// No user action is needed: uncounted work is lost, and training resumes from the outer parameters. The
+/// lost GPU's parameters are NaN, so any use of them would show.
 #[test]
 fn a_graphics_card_that_stops_costs_the_work_that_was_not_counted() {
     let mut setup = Setup::small(3, 4);

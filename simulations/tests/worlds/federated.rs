@@ -1,4 +1,5 @@
-//! FedCompass: silos of any speed deliver when they are done, and the coordinator's chain says what became of it.
+//! Tests of FedCompass: sites of any speed deliver when they are done, and the coordinator's chain
+//! records the result.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use driftless_sim::{PeerSetup, Setup, World};
 
 use crate::support::{at, complete, report, told, until, world};
 
-/// A coordinator that trains as well, and silos that take 1 to 8 times as long for a step.
+/// A coordinator that trains as well, and sites that take 1 to 8 times as long for a step.
 fn setup(seed: u64, silos: u64, rounds: u64) -> Setup {
     let mut setup = Setup::small(seed, 1);
     setup.manifest.method = Method::FedCompass(FedCompass::of(20, Codec::F32));
@@ -30,7 +31,7 @@ fn setup(seed: u64, silos: u64, rounds: u64) -> Setup {
     setup
 }
 
-/// Every update that arrived was merged once, but for those that are still waited with.
+/// Every update that arrived was merged once, except those that are still pending.
 fn merged_once(world: &World) -> usize {
     let blocks = || world.peers()[0].disk().blocks().values().map(|certified| &certified.block);
     let arrived: BTreeSet<_> = blocks()
@@ -54,7 +55,7 @@ fn silos_of_different_speed_are_counted_together_and_nothing_is_lost() {
         complete(&mut world, 600);
         let merged = merged_once(&world);
         let schedule = &world.certified().control.coordination().unwrap().schedule;
-        // After the last block nobody waits for anything.
+        // After the last block nothing is pending.
         assert_eq!((schedule.pending().count(), schedule.counted), (0, merged as u64));
         // The slow ones were given fewer steps, and delivered nearly as often as the fast.
         let given: Vec<u32> = schedule.clients.iter().map(|client| client.steps).collect();
@@ -66,7 +67,7 @@ fn silos_of_different_speed_are_counted_together_and_nothing_is_lost() {
     }
 }
 
-/// Killed at any moment: what arrived stays, and whatever did not is delivered again.
+/// It is killed at any moment. Updates that arrived are kept, and the others are delivered again.
 #[test]
 fn a_coordinator_that_is_killed_goes_on_where_it_was() {
     for seed in 0..8 {
@@ -109,7 +110,7 @@ fn silos_come_go_and_are_cut_off_in_the_middle() {
     }
 }
 
-/// FedHyper's rates are replicated, and whoever comes later has them as well.
+/// FedHyper's learning rates are replicated, also to peers that join later.
 #[test]
 fn rates_follow_rounds_alike_everywhere() {
     for (seed, follows) in

@@ -1,4 +1,4 @@
-//! Disks that are full for a while: nothing is said that is not written, and nothing is lost.
+//! Tests of temporarily full disks: nothing is sent before it is written, and nothing is lost.
 
 use driftless_protocol::basics::time::Span;
 use driftless_sim::faults::Fault;
@@ -23,7 +23,7 @@ fn a_full_disk_silences_its_peer_and_holds_up_nobody_else() {
     let mut setup = Setup::small(1, 4);
     full(&mut setup, 3);
     let mut world = world(setup);
-    // By then it has something to write. Whoever is silent is waited for, slot by slot and as a proposer.
+    // By then it has something to write. A silent peer is waited for, in each slot and as a proposer.
     until(&mut world, 5_000, |_| false);
     let (silent, other) = (traces(&world, 3), traces(&world, 0));
     until(&mut world, 17_999, |_| false);
@@ -35,7 +35,7 @@ fn a_full_disk_silences_its_peer_and_holds_up_nobody_else() {
     assert!(world.certified().control.convicted.is_empty());
 }
 
-/// It decides nothing that it cannot write, and goes on by itself.
+/// It decides nothing that it cannot write, and resumes by itself.
 #[test]
 fn a_steward_whose_disk_is_full_pauses_its_session() {
     let mut setup = Setup::small(2, 1);
@@ -50,7 +50,7 @@ fn a_steward_whose_disk_is_full_pauses_its_session() {
     complete(&mut world, 180);
 }
 
-/// Whatever waits for space is neither written nor said.
+/// Outputs that wait for disk space are neither written nor sent.
 #[test]
 fn a_power_cut_on_a_full_disk_is_one_like_any_other() {
     for seed in 0..6 {

@@ -1,9 +1,9 @@
-//! What is claimed is what was done: no contribution carries a step twice, whatever happened to
+//! Tests that claims match the work done: no contribution carries a step twice, whatever happened to
 //! checkpoints, merges and rebases in between.
 //!
-//! On a slope each step subtracts 1 from every parameter, so a contribution's values are the steps
-//! in it: at most those that it claims. (Fewer, since at alpha 0 a merge throws away what was
-//! trained while the result was on its way.)
+//! On a slope each step subtracts 1 from every parameter, so a contribution's values are the steps in
+//! it: at most those that it claims. (Fewer, since at alpha 0 a merge throws away what was trained while
+//! the result was on its way.)
 
 use driftless_protocol::agreed::block::Payload;
 use driftless_protocol::basics::time::Span;

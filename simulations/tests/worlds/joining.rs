@@ -1,4 +1,4 @@
-//! Whoever comes late, only watches, or was away: one path to the head of the chain.
+//! Tests of catching up, for late joiners, followers and peers that were away.
 
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::session::event::{Ending, Event};
@@ -18,7 +18,7 @@ fn with_a_late_joiner(seed: u64, start: u64, snapshot_every: u32) -> Setup {
     setup.manifest.stop_at = Some(8 * 6 * 4 * 20);
     setup.manifest.snapshot_every = snapshot_every;
     let mut joiner = PeerSetup { start: at(start), ..PeerSetup::contributor() };
-    // Whoever keeps a history takes blocks where it can.
+    // A peer that keeps its history would fetch blocks instead of a snapshot.
     joiner.options.keep_history = false;
     setup.peers.push(joiner);
     setup

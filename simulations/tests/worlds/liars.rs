@@ -1,4 +1,5 @@
-//! Who says two things is convicted by what it said; who boasts holds up nobody.
+//! Tests of Byzantine peers: an equivocator is banned on its own evidence, and a false head stalls no
+//! peer.
 
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::session::Obstacle;
@@ -27,7 +28,7 @@ fn an_equivocating_announcer_is_convicted_and_the_session_goes_on() {
     }
 }
 
-/// A follower tells everybody, again and again, that its chain is 2^64 blocks long.
+/// A follower repeatedly claims that its chain is 2^64 blocks long.
 #[test]
 fn a_boaster_keeps_nobody_from_joining() {
     for seed in 0..4 {

@@ -1,5 +1,5 @@
-//! A wrong bit in a peer's memory: it notices at the next certificate, says nothing, rebuilds its
-//! state, names the page and goes on.
+//! Tests of bit flips in a peer's memory: it notices at the next certificate, signs nothing, rebuilds
+//! its state, reports the page and resumes.
 
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::session::event::Event;

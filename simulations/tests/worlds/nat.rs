@@ -1,4 +1,4 @@
-//! Peers that nobody can dial: they dial out, punch holes, or talk through a relay, which carries no blob.
+//! Tests of peers behind NAT: they dial out, punch holes, or use a relay, which carries no blobs.
 
 use driftless_sim::network::Reach;
 use driftless_sim::{PeerSetup, Setup, World};

@@ -1,4 +1,4 @@
-//! Links that delay, reorder, lose and part.
+//! Tests of links that delay, reorder and lose messages, and of partitions.
 
 use driftless_protocol::basics::time::Span;
 use driftless_sim::faults::{self, Fault};
@@ -26,7 +26,7 @@ fn a_fifth_of_all_messages_may_be_lost() {
     }
 }
 
-/// Whoever counted a message twice would count its tokens twice.
+/// Handling a duplicate message twice would count its tokens twice.
 #[test]
 fn messages_that_arrive_twice_count_nothing_twice() {
     for seed in 0..6 {
@@ -41,12 +41,12 @@ fn messages_that_arrive_twice_count_nothing_twice() {
         let closings = closings(&world);
         let tokens: u64 = closings.iter().flat_map(|slot| &slot.counted).map(|one| one.work.tokens).sum();
         assert_eq!(tokens, world.certified().control.counted_tokens);
-        // Ten slots by the terms, and one more if the last ones counted somebody less.
+        // Ten slots as configured, and more if the last ones counted fewer peers.
         assert!((10..=12).contains(&closings.len()), "{}", closings.len());
     }
 }
 
-/// Two peers that dial each other at once close one of the connections: nobody was away.
+/// Two peers that dial each other at once close one of the connections, although neither was away.
 #[test]
 fn a_connection_that_ends_before_a_word_was_said_leaves_nobody_out() {
     // Peers know each other after 10 ms, and hear each other after 210.
@@ -74,7 +74,7 @@ fn slow_links_carry_a_session() {
     complete(&mut world(setup), 240);
 }
 
-/// Two mirrors and two other voters draw on the same upload at once, and faults cut them off.
+/// Two mirrors and two other voters share the same uplink, and faults cut them off.
 #[test]
 fn home_lines_carry_a_session() {
     for seed in 0..6 {

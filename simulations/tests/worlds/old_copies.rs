@@ -1,5 +1,5 @@
-//! A folder restored from an older copy: what it signed since is forgotten, and must not be
-//! contradicted. The checkers see every statement that ever left a peer.
+//! Tests of a folder restored from an older copy, which has forgotten statements that it must not
+//! contradict. The checkers see every statement that a peer ever sent.
 
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::block::{Step, Vote};
@@ -126,7 +126,7 @@ fn whoever_only_contributes_leaves_out_the_open_slots_and_goes_on_by_itself() {
     }
 }
 
-/// A steward needs nobody to decide: it listens before it does.
+/// A sole voter needs no other peer to decide, but must still listen first.
 #[test]
 fn a_steward_from_an_older_copy_does_not_fork_its_session() {
     for seed in 0..12 {
@@ -149,8 +149,8 @@ fn a_steward_from_an_older_copy_does_not_fork_its_session() {
     }
 }
 
-/// Its folder is gone and its key is not: it joins as if for the first time, below the heights at which it
-/// contributed, and is told of that there. (The checkers see what is signed twice.)
+/// Its folder is gone and its key is not: it joins as if for the first time, below the heights at which
+/// it contributed, and learns of them there. (The checkers see what is signed twice.)
 #[test]
 fn a_contributor_with_an_empty_folder_does_not_sign_again_what_it_announced() {
     for seed in 0..40 {
@@ -168,14 +168,14 @@ fn a_contributor_with_an_empty_folder_does_not_sign_again_what_it_announced() {
     }
 }
 
-/// Nobody is there who did not just start as well: they tell each other from their logs, also what was
-/// said of the running height a moment ago. (The checkers see what is said twice.)
+/// All voters have just restarted. They inform each other from their logs, including recent statements
+/// of the running height. The checkers would detect any equivocation.
 #[test]
 fn all_voters_that_come_back_at_once_tell_each_other_what_they_said() {
     for seed in 0..60 {
         let restored = 4_000 + 17 * seed;
         let mut setup = old_copy(seed, 2, restored - 150 - 10 * (seed % 12), restored);
-        // Announcements are in memory only: of one that all who heard it forgot, nobody knows.
+        // Announcements are kept only in memory, so one is lost if all its receivers restart.
         setup.peers[2].step = Span::seconds(1_000);
         setup.link = Link { latency: Span::millis(100), jitter: Span::millis(30), ..Link::default() };
         setup.faults[1].1 = Fault::Restore { peer: 2, down: Span::millis(200) };
@@ -232,7 +232,7 @@ fn a_majority_that_did_not_see_what_another_decided_decides_nothing_else() {
     }
 }
 
-/// One of four is gone for good, and one was restored: its word is needed for the running height.
+/// One of four is gone for good and one was restored, so its vote is needed for the running height.
 #[test]
 fn a_barred_voter_without_which_nothing_is_decided_is_heard_again_once_it_is_told() {
     for seed in 0..12 {
@@ -241,7 +241,7 @@ fn a_barred_voter_without_which_nothing_is_decided_is_heard_again_once_it_is_tol
         assert!(until(&mut world, 30_000, |world| barred(world, 2)), "seed {seed}\n{}", report(&world));
         let height = world.certified().control.height;
         world.command(world.now() + Span::millis(seed * 400), 2, Command::VoteAgain);
-        // Its user's word outlives a restart.
+        // The lifted bar survives a restart.
         let crash = Fault::Crash { peer: 2, outputs: 0, down: Some(Span::millis(200)) };
         world.inject(world.now() + Span::millis(seed * 400 + 900 * (seed % 3)), crash);
         let goes_on = |world: &World| world.certified().control.height > height + 5;
@@ -250,7 +250,7 @@ fn a_barred_voter_without_which_nothing_is_decided_is_heard_again_once_it_is_tol
     }
 }
 
-/// While the disk is replayed this peer does not know all that it signed: nobody can make it believe
+/// While it replays its disk, a peer does not yet know all that it signed. No message may convince it
 /// that its folder is old.
 #[test]
 fn what_it_said_long_ago_bars_nobody_who_just_replays_its_disk() {
@@ -278,7 +278,7 @@ fn what_it_said_long_ago_bars_nobody_who_just_replays_its_disk() {
     }
 }
 
-/// Whoever has no part cannot even show what this key really said: voters are asked, others are not.
+/// Only voters are asked, so a non-member's answer is ignored even if it has genuine statements.
 #[test]
 fn statements_that_nobody_asked_for_are_not_looked_at() {
     let mut setup = Setup::small(1, 4);

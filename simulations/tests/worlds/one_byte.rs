@@ -1,4 +1,4 @@
-//! One byte per sample: batches of steps that one peer orders and all follow.
+//! Tests of the one-byte methods: batches of steps that one peer sequences and all follow.
 
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::one_byte::{Directions, Estimator};
@@ -56,7 +56,7 @@ fn every_sample_of_a_quiet_world_is_listed_and_nobody_fetches_a_blob() {
     }
 }
 
-/// Whoever comes late replays the log, by blocks or from a snapshot on, to the same digest.
+/// A late joiner replays the log, from blocks or from a snapshot, and reaches the same digest.
 #[test]
 fn a_late_joiner_replays_the_log_to_the_same_digest() {
     for (seed, snapshot_every) in [(0, 1_000), (1, 1_000), (2, 4), (3, 4)] {
@@ -109,13 +109,13 @@ fn slow_and_lossy_links_cost_samples_and_nothing_else() {
     }
 }
 
-/// The orderer of a batch is gone in the middle of it: the next voter goes on.
+/// The sequencer of a batch disappears in the middle of it, and the next voter takes over.
 #[test]
 fn a_batch_goes_on_when_its_orderer_is_gone() {
     for seed in 0..4 {
         let mut setup = setup(seed, 4, 6);
         for peer in 0..4 {
-            // In every batch somebody else.
+            // A different peer in every batch.
             let from = 400 + 2_000 * peer as u64;
             setup.faults.push((at(from), Fault::Crash { peer, outputs: 3, down: Some(Span::millis(1_500)) }));
         }
@@ -132,8 +132,8 @@ fn counted(world: &World) -> Vec<u32> {
     world.peers().iter().map(|peer| control.member(&peer.key).map_or(0, |member| member.counted)).collect()
 }
 
-/// Voters measure a share of the others' samples again. Steps are long, so that whoever measures where the batch began finds
-/// other slopes.
+/// Voters audit a fraction of the others' samples. Steps are large, so that a peer that measured at the
+/// batch's start would get different derivatives.
 fn auditing(mut setup: Setup, audit: f32) -> Setup {
     if let Method::OneByte(method) = &mut setup.manifest.method {
         (method.audit, method.rate) = (audit, RATE);
@@ -179,7 +179,8 @@ fn samples_that_were_made_up_are_left_out_and_no_others() {
     }
 }
 
-/// Whoever was away, or follows lists that are late, measures where all others do, and so do those who check it.
+/// A peer that was away, or whose lists are late, measures at the same parameters as all others, and so
+/// do its auditors.
 #[test]
 fn the_honest_are_not_doubted_whatever_happens() {
     for seed in 0..12 {
@@ -197,7 +198,7 @@ fn the_honest_are_not_doubted_whatever_happens() {
     }
 }
 
-/// One voter's doubt does not stop the others: a rare check that finds something is one voice of four.
+/// One voter's failed audit does not stop the others, since it is only one vote of four.
 #[test]
 fn a_voter_that_disputes_alone_gives_in() {
     for seed in 0..12 {

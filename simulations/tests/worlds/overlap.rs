@@ -1,5 +1,5 @@
-//! CO2 overlaps whole rounds: where an exchange takes no longer than a round's steps it costs nothing, and
-//! where it takes longer a round takes as long as the exchange.
+//! Tests that CO2 overlaps whole rounds: where an exchange takes no longer than a round's steps it costs
+//! nothing, and where it takes longer a round takes as long as the exchange.
 //!
 //! The overlap of Sun et al., ICLR 2024, arXiv 2401.16265 (their tau is our `period`).
 
@@ -22,8 +22,8 @@ const ALLOWED: f64 = 0.01;
 const BEFORE: usize = 10;
 const COUNTED: usize = 30;
 
-/// A model of gpt:gpt2's size in rounds of 12 steps, over lines that take `share` of these for a round's bytes.
-/// Returns the seconds of the steps, of the bytes and of a round.
+/// A model of gpt:gpt2's size in rounds of 12 steps, over links that take `share` of these for a round's
+/// bytes. Returns the seconds of the steps, of the bytes and of a round.
 fn round(peers: usize, share: f64) -> [f64; 3] {
     let mut setup = Setup::small(11, peers);
     let manifest = &mut setup.manifest;
@@ -36,7 +36,7 @@ fn round(peers: usize, share: f64) -> [f64; 3] {
     let steps = f64::from(PERIOD) * step;
 
     let large = Model::named("gpt:gpt2").unwrap();
-    // Everybody gives all others its update, of 4.125 bits a parameter, and takes theirs.
+    // Each peer sends its update of 4.125 bits per parameter to all others, and receives theirs.
     let bytes = (peers - 1) as f64 * large.parameters() as f64 * 4.125 / 8.0;
     let rate = (bytes / (share * steps)) as u64;
     setup.manifest.slowest_link = rate;

@@ -1,4 +1,4 @@
-//! Peers of different speeds, and how far training runs ahead of certificates.
+//! Tests of peers of different speeds, and of how far training runs ahead of certificates.
 
 use driftless_protocol::agreed::manifest::Pacing;
 use driftless_protocol::basics::time::Span;
@@ -39,7 +39,7 @@ fn at_uniform_pacing_a_slow_peer_is_counted_with_later_slots() {
     complete(&mut world, 240);
     let slow = counted(&world, 3);
     assert!(slow.len() >= 4, "{}", slow.len());
-    // Nobody waited for it each time.
+    // The others did not wait for it each time.
     assert!(counted(&world, 0).len() > slow.len() + 2);
 }
 
@@ -58,7 +58,7 @@ fn strict_waits_for_each_certificate_and_the_default_trains_on() {
     let waits = |world: &World| told(world, 0, |event| *event == Event::Waiting(Waiting::Certificate));
     let (strict, default) = (with_far_peers(Overrun::Strict), with_far_peers(Overrun::Slot));
     assert!(waits(&strict));
-    // The same slots, but training goes on while they are decided.
+    // The same slots, but training continues while they are decided.
     let (default, strict) = (default.now().0, strict.now().0);
     assert!(default + default / 10 < strict, "{default} {strict}");
 }
@@ -72,7 +72,7 @@ fn without_latency_strict_never_waits() {
     assert!((0..4).all(|peer| !told(&world, peer, |event| *event == Event::Waiting(Waiting::Certificate))));
 }
 
-/// The terms of the learning table with the stand-in engine: nobody misses a slot.
+/// The configuration of the learning table with the stand-in engine: no peer misses a slot.
 #[test]
 fn at_the_learning_tables_terms_everybody_is_counted_in_every_slot() {
     let mut setup = Setup::real(1, 4, "gpt:tiny", 1_536_000).unwrap();
@@ -129,8 +129,8 @@ fn counts_after_a_power_cut(overrun: Overrun, seed: u64, crash: u64) -> (Vec<usi
     (closings.map(|closing| closing.counted.len()).collect(), Span(world.now().0))
 }
 
-/// Peers that are out of step must not wait for each other in a circle, slot after slot: whoever
-/// announced on one stream for those who announced on the other.
+/// Peers that are out of phase must not block each other slot after slot, with those that announced on
+/// one stream waiting for those that announced on the other.
 #[test]
 fn after_a_power_cut_everybody_is_counted_again() {
     for overrun in [Overrun::Strict, Overrun::Slot] {
@@ -150,7 +150,7 @@ fn after_a_power_cut_everybody_is_counted_again() {
     }
 }
 
-/// A large model on processors: H steps take ten times as long as a slot may last.
+/// A large model on CPUs: H steps take ten times as long as a slot may last.
 #[test]
 fn work_is_counted_where_a_period_outlasts_the_longest_deadline() {
     let mut setup = Setup::small(1, 2);

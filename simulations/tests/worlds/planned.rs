@@ -1,4 +1,5 @@
-//! The planner's bytes against those of sessions that run: blobs and messages, sent and received, by role.
+//! Tests the planner's estimates against simulated sessions: bytes of blobs and messages by role, and
+//! utilization.
 
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::rate::Rate;
@@ -20,7 +21,7 @@ use crate::support::{closings, report, until, world};
 /// Heights in which peers join and find each other, and heights that are counted here after them.
 const BEFORE: usize = 12;
 const COUNTED: usize = 28;
-/// How far from the plan a figure may be.
+/// The allowed relative deviation from the plan.
 const ALLOWED: f64 = 0.05;
 
 /// Who takes part: voters first, then other contributors, then followers.
@@ -36,7 +37,7 @@ fn setup(name: MethodName, peers: Peers) -> Setup {
     manifest.model = Model::Gpt(if name.is_fine_tuning() { small } else { shape });
     setup.set_method(name);
     let manifest = &mut setup.manifest;
-    // Whoever joins runs ahead of the founders for good, as far as it may: it would announce twice.
+    // A joiner would otherwise run permanently ahead of the initial members and announce twice.
     manifest.method.set_strict();
     // So that no two streams are due at one moment, and each slot has a height.
     manifest.method.set_period(12);
@@ -60,7 +61,7 @@ fn planned(setup: &Setup, peers: Peers) -> Plan {
     plan(&setup.sealed_manifest(), &around(peers))
 }
 
-/// Peers train on without a certificate, where the method has that.
+/// Peers keep training without a certificate, if the method allows it.
 fn with_overrun(mut method: Method) -> Method {
     match &mut method {
         Method::StreamingDiLoCo(method) => method.max_overrun = Overrun::Slot,
@@ -168,7 +169,7 @@ fn and_where_one_decides_alone() {
     MethodName::general().for_each(|name| check(name, peers));
 }
 
-/// They tell each other that they are there, and blocks say whom their proposers heard.
+/// Voters exchange presence messages, and blocks carry roll calls.
 #[test]
 fn and_where_voters_are_elected() {
     let peers = Peers::all_voting(4);
@@ -178,8 +179,8 @@ fn and_where_voters_are_elected() {
     check_setup(MethodName::DEFAULT, setup, peers);
 }
 
-/// A world of voters whose blobs are as long as `gpt:gpt2`'s, over lines that carry a period's in so many seconds; and the
-/// share of the time in which they are planned to train.
+/// A world of voters whose blobs are as long as `gpt:gpt2`'s, over links that carry a period's in so
+/// many seconds; and the share of the time in which they are planned to train.
 fn on_lines(mut setup: Setup, seconds: f64) -> (World, f64) {
     let peers = Peers::all_voting(setup.peers.len() as u32);
     let large = Model::named("gpt:gpt2").unwrap();
@@ -207,8 +208,8 @@ fn on_lines(mut setup: Setup, seconds: f64) -> (World, f64) {
     (world(setup), planned)
 }
 
-/// The share of the time that four voters train over lines that carry a period's blobs in `share` of its steps' time: planned,
-/// and measured.
+/// The share of the time that four voters train over links that carry a period's blobs in `share` of its
+/// steps' time: planned, and measured.
 fn trained(setup: Setup, share: f64) -> (f64, f64) {
     // 12 steps of 0.1 s.
     let (mut world, planned) = on_lines(setup, share * 1.2);
@@ -281,8 +282,8 @@ fn whoever_announced_is_counted_however_long_the_blobs_take() {
     }
 }
 
-/// A peer is cut off for 8 s while exchanges of 40 s fill all lines. What it lacks then comes before the pushes of the next
-/// slot; else it would be late with its own, and slots took up to 70 s for minutes.
+/// A peer is cut off for 8 s while exchanges of 40 s saturate all links. What it missed must have
+/// priority over the next slot's pushes, or it would be late with its own and slow down many more slots.
 #[test]
 fn who_was_late_once_is_not_late_again() {
     let mut late = Vec::new();

@@ -1,4 +1,4 @@
-//! Worlds that tell whether checkers see what they are there for.
+//! Tests of the invariant checkers themselves.
 
 use driftless_protocol::basics::time::Span;
 use driftless_sim::Setup;
@@ -29,7 +29,7 @@ fn writes_keep_to_what_a_user_allows() {
     assert!(all > 40 && few < all / 2 && few > 1, "{few} snapshots of {all}");
 }
 
-/// One of four voters is off for good: the others go on within the bound, which is not far from it.
+/// One of four voters is off for good. The others continue within the bound, and not far below it.
 #[test]
 fn whoever_is_left_goes_on_within_the_bound() {
     let mut setup = Setup::small(5, 4);
@@ -42,7 +42,7 @@ fn whoever_is_left_goes_on_within_the_bound() {
     assert!((50..1_000).contains(&world.slowest_height()), "{} of 1000", world.slowest_height());
 }
 
-/// Where too few are left to decide, nothing is promised: the world waits and no promise is broken.
+/// Without a quorum there is no liveness guarantee: the simulation waits and no invariant is violated.
 #[test]
 fn without_a_quorum_there_is_no_bound() {
     let mut setup = Setup::small(5, 4);

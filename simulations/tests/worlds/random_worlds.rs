@@ -1,4 +1,4 @@
-//! Worlds that a seed makes up (`search`).
+//! Tests with the random simulations of `search`.
 
 use driftless_protocol::basics::time::Span;
 use driftless_sim::faults::Fault;
@@ -13,9 +13,9 @@ fn three_hundred_random_worlds_keep_every_promise_and_come_to_their_end() {
     assert!(found.is_none(), "{found:?}");
 }
 
-/// Uploads that were slower than training (52132, 55144); a voter with an older folder that did not repeat
-/// what it had to be told it said (65438); newcomers that were never drawn where three are or fewer (15295); a
-/// deadline that left half of all out, slot after slot (66917).
+/// Regression seeds: uploads slower than training (52132, 55144); a voter with an older folder that must
+/// repeat the statements reported back to it (65438); newcomers among three or fewer selected members
+/// (15295); a deadline that excludes half of the members at every slot (66917).
 #[test]
 fn worlds_that_once_came_to_a_stop_come_to_their_end() {
     for seed in [52_132, 55_144, 65_438, 15_295, 66_917] {
@@ -23,8 +23,8 @@ fn worlds_that_once_came_to_a_stop_come_to_their_end() {
     }
 }
 
-/// Whoever asked a member with a twentieth of the admitted uplink for a blob stayed with it: slots took minutes (1117), and a
-/// voter still lacked the last block when the others went (2184).
+/// A peer must switch away from a source with a twentieth of the minimum bandwidth. Otherwise slots take
+/// minutes (1117), and a voter still lacks the last block when the others exit (2184).
 #[test]
 fn nobody_waits_for_a_thin_line_where_others_have_the_blob() {
     for seed in [1_117, 2_184] {
@@ -32,7 +32,7 @@ fn nobody_waits_for_a_thin_line_where_others_have_the_blob() {
     }
 }
 
-/// What happens in some worlds happens in a tenth to a quarter of them.
+/// Each optional feature occurs in a tenth to a quarter of the simulations.
 #[test]
 fn whatever_can_go_wrong_goes_wrong_in_some_worlds() {
     let draws: Vec<Draw> = (0..1000).map(Draw::streaming).collect();
@@ -48,7 +48,7 @@ fn whatever_can_go_wrong_goes_wrong_in_some_worlds() {
         share(&|draw| faulty(draw, &|fault| matches!(fault, Fault::Full { .. }))),
     ];
     assert!(worlds.iter().all(|worlds| (100..=250).contains(worlds)), "{worlds:?}");
-    // Whatever begins is over when the last fault is, also where it takes voters to be elected first.
+    // Every fault has ended by the time of the last one, also if voters must be elected first.
     for draw in draws.into_iter().chain((0..1000).map(Draw::new)) {
         let over = |(at, fault): &(driftless_protocol::basics::time::Time, Fault)| match fault {
             Fault::Full { lasting, .. } | Fault::Slow { lasting, .. } => *at + *lasting <= draw.faults_end(),

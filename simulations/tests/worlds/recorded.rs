@@ -1,5 +1,5 @@
-//! A session's folder is computed again, and becomes a scenario. (Folders that real processes left are in
-//! the end-to-end tests.)
+//! Tests of replaying a session's folder and converting it into a scenario. The end-to-end tests cover
+//! folders of real processes.
 
 use driftless_compute::TINY_SHAKESPEARE;
 use driftless_protocol::basics::identity::Hash;

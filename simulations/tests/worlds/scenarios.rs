@@ -1,4 +1,4 @@
-//! Every scenario in the repository is a world that keeps its promises, with the stand-in model.
+//! Tests that every scenario in the repository satisfies all invariants, with the stand-in model.
 
 use std::path::Path;
 
@@ -49,7 +49,7 @@ fn every_scenario_comes_to_its_end() {
     }
 }
 
-/// The moments of a scenario's faults and wishes.
+/// The times of a scenario's faults and commands.
 fn moments(text: &str) -> Vec<Time> {
     let table: toml::Table = toml::from_str(text).unwrap();
     let faults = table.get("faults").and_then(|faults| faults.as_array()).into_iter().flatten();

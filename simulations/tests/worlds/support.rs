@@ -1,4 +1,4 @@
-//! What the tests share.
+//! Helpers shared by the simulation tests.
 
 use driftless_protocol::agreed::block::{Closing, Counted};
 use driftless_protocol::basics::time::{Span, Time};
@@ -15,7 +15,7 @@ pub fn all_ended(world: &World) -> bool {
     world.peers().iter().all(|peer| peer.ending().is_some())
 }
 
-/// A world that nothing happened in.
+/// A simulation at its start.
 pub fn world(setup: Setup) -> World {
     World::new(setup).expect("valid terms")
 }
@@ -72,7 +72,7 @@ pub fn counted(world: &World, peer: usize) -> Vec<Counted> {
     all.filter(|counted| Some(usize::from(counted.member)) == index).collect()
 }
 
-/// Whether a peer ever told such an event.
+/// Whether a peer ever emitted such an event.
 pub fn told(world: &World, peer: usize, wanted: impl Fn(&Event) -> bool) -> bool {
     world.peers()[peer].events().iter().any(|(_, event)| wanted(event))
 }

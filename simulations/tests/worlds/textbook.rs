@@ -1,5 +1,5 @@
-//! The session computes what the paper's algorithm says: a plain loop over the same samples, with
-//! no session, network or chain, ends with the same outer parameters, bit for bit.
+//! Tests that the session computes what the paper's algorithm says: a plain loop over the same samples,
+//! with no session, network or chain, ends with the same outer parameters, bit for bit.
 
 use driftless_protocol::agreed::block::Slot;
 use driftless_protocol::agreed::charter::Charter;
@@ -15,8 +15,8 @@ use crate::support::{complete, world};
 
 const PEERS: usize = 3;
 
-/// The order in which member `index` uses samples when everybody is counted in every slot: its
-/// first lease of so many slots, then one slot's work each time.
+/// The order in which member `index` uses samples when all are counted in every slot: its first lease of
+/// so many slots, then one slot's work each time.
 fn positions(index: u64, per_slot: u64, slots: u64) -> impl Iterator<Item = u64> {
     let peers = PEERS as u64;
     let first = index * slots * per_slot..(index + 1) * slots * per_slot;
@@ -46,7 +46,7 @@ impl Loop<'_> {
         }
     }
 
-    /// Everybody's difference, the mean, the outer step. The result is used tau steps later.
+    /// All members' differences, their mean, and the outer step. The result is used tau steps later.
     fn exchange(&mut self, fragment: usize) {
         let outer = Array::new(&self.arrays[0][fragment]);
         self.move_outer(fragment, outer);
@@ -133,7 +133,7 @@ fn textbook_of_rounds(charter: &Charter, slots: u32) -> Vec<Vec<f32>> {
     run.arrays.swap_remove(0)
 }
 
-/// EF21: gradients at x, of which everybody keeps what was sent; x moves along their mean.
+/// EF21: gradients at x update each member's estimate, and x moves along the estimates' mean.
 fn textbook_of_gradients(charter: &Charter, slots: u32) -> Vec<Vec<f32>> {
     let Method::Ef21(method) = &charter.manifest.method else { panic!("another method") };
     let batch = charter.manifest.training.batch;

@@ -1,18 +1,19 @@
-//! Nobody's influence on the parameters is more than the manifest allows, computed again from the
-//! manifest, the control page before a block and the block alone.
+//! Checks that no member has more influence on the parameters than the manifest allows. The limits are
+//! recomputed independently from the manifest, the block and the control page before it.
 //!
-//! - A slot counts a member once, none that was not drawn, and none that was convicted.
-//! - A claim is of at most `max_lag + 2` slots' largest work (H, or the manifest's most steps), holds no
-//!   more tokens than its steps, and on stream 0 uses samples of the member's leases, each once.
-//! - A contribution weighs what it claims, at most what was leased, at most twice the slot's median; so
-//!   much, and no more, is counted towards the session's tokens.
-//! - Of more members than are drawn, those without 8 counted slots share at most a quarter, or what the
-//!   others leave.
-//! - A block admits at most 16 members, a session 4096; each leases at most one slot's largest work more than there
-//!   are slots open, or periods that it may train on.
+//! - A slot counts each member at most once, and only selected members that are not banned.
+//! - A claim covers at most the largest work of `max_lag + 2` slots (H, or the manifest's largest number
+//!   of steps), has no more tokens than its steps can contain, and on stream 0 uses each sample of the
+//!   member's leases at most once.
+//! - A contribution's weight is its claim, capped by its leases and by twice the slot's median. Exactly
+//!   that much is added to the session's tokens.
+//! - If not all members are selected, those with fewer than 8 counted slots get at most a quarter of the
+//!   positions, or those that the others leave.
+//! - A block admits at most 16 members, and a session 4096. Each member leases at most one slot's
+//!   largest work beyond the open slots, or beyond the periods that it may train ahead.
 //!
-//! Which of the members are drawn is decided by a shuffle that the fold repeats; here it counts how many
-//! they are, and of which kind.
+//! The shuffle that selects members is repeated by the fold checker. This one checks only how many are
+//! selected, and of which kind.
 
 #[cfg(test)]
 mod tests;
@@ -32,12 +33,12 @@ use driftless_protocol::method::Method;
 const ADMITTED: usize = 16;
 /// Members of a session.
 const MEMBERS: usize = 4096;
-/// Whoever was counted in fewer slots is a newcomer.
+/// A member that was counted in fewer slots is a newcomer.
 const NEWCOMER: u32 = 8;
-/// Newcomers share this part of a draw.
+/// Newcomers get one in this many of the selected positions.
 const SHARE: usize = 4;
 
-/// The terms that bound it.
+/// The checker, with the configuration that sets the limits.
 #[derive(Debug)]
 pub struct Influence {
     charter: Arc<Charter>,
@@ -52,12 +53,12 @@ pub struct Step<'a> {
     pub block: &'a Block,
     /// The control page after it.
     pub after: &'a ControlPage,
-    /// Who moved the parameters with which weight.
+    /// The aggregated contributions, with their weights.
     pub aggregations: &'a [Aggregation],
 }
 
 impl Influence {
-    /// A session of these terms.
+    /// A checker for a session with this charter.
     pub fn new(charter: Arc<Charter>) -> Influence {
         Influence { charter }
     }
@@ -69,7 +70,8 @@ impl Influence {
     pub fn observe(&self, step: Step<'_>) -> Result<(), String> {
         let Step { before, block, after, aggregations } = step;
         self.draws(before, block, |draw| draw.members.is_none())?;
-        // Where turns last, the block that opens a slot draws for it, before it changes anything else about members.
+        // If turns are extended, the block that opens a slot selects for it before it changes the
+        // members in any other way.
         if block.items.iter().all(|item| matches!(item, Item::Close(_) | Item::Roll(_))) {
             self.draws(after, block, |draw| draw.members.is_some() && !before.has_draw(draw.ordinal))?;
         }
@@ -126,7 +128,7 @@ impl Influence {
         }
     }
 
-    /// Draws that this block settles.
+    /// Checks the selections that this block records.
     fn draws(
         &self,
         before: &ControlPage,
@@ -203,7 +205,7 @@ impl Influence {
         let weighed = claims.into_iter().map(|(key, claimed, steps)| {
             let tokens = claimed.min(cap);
             let weight = match self.charter.is_masked() {
-                // What is multiplied under a mask nobody else could check.
+                // No other peer could verify a weight that is applied under a mask.
                 true => 1,
                 false if decoupled => tokens * claimed / steps,
                 false => tokens,

@@ -1,4 +1,4 @@
-//! Blocks that give a member more than its share are found.
+//! Tests that blocks which give a member more than its share are detected.
 
 use std::sync::Arc;
 

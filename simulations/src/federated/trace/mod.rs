@@ -1,7 +1,8 @@
-//! Traces of FedCompass's reference implementation (`fedcompass-trace/1`), computed again by the product's schedule.
+//! Replays traces of FedCompass's reference implementation (`fedcompass-trace/1`) with the product's
+//! scheduler.
 //!
-//! A trace says how fast its clients are and what they train towards; all else follows. Whatever the trace says of an event
-//! is compared with what comes of it here.
+//! A trace gives its clients' speeds and training targets, which determine everything else. Every
+//! recorded field of an event is compared with the replayed value.
 
 mod replay;
 
@@ -57,7 +58,7 @@ struct Client {
     target: Vec<f64>,
 }
 
-/// Why a trace cannot be computed.
+/// Why a trace cannot be replayed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TraceError {
     /// No trace.
@@ -196,7 +197,7 @@ impl Difference {
                 let apart =
                     (expected.as_f64().unwrap_or(f64::NAN) - found.as_f64().unwrap_or(f64::NAN)).abs();
                 let largest = if is_time { &mut self.time } else { &mut self.model };
-                // Not a number is farther than any.
+                // NaN counts as an infinite deviation.
                 *largest = if apart.is_nan() { f64::INFINITY } else { largest.max(apart) };
             }
             _ if expected == found => {}

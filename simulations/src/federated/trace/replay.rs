@@ -154,7 +154,7 @@ impl Replay<'_> {
                 "T": group.expected, "T_latest": group.latest});
             (group.number.to_string(), state)
         }).collect();
-        // Whoever never arrived is not known to the reference.
+        // The reference does not know a client before its first update.
         let known = self.schedule.clients.iter().filter(|client| client.pace > 0.0);
         let clients: Value = known
             .map(|client| {

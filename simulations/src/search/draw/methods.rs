@@ -1,4 +1,4 @@
-//! The method of a random world.
+//! Chooses a random method and its hyperparameters for a generated simulation.
 
 use driftless_protocol::agreed::manifest::Pacing;
 use driftless_protocol::method::codec::{Codec, Ternary, TopK};
@@ -10,8 +10,7 @@ use driftless_protocol::method::{
 use crate::random::Random;
 use crate::setup::{Lie, PeerSetup, Setup};
 
-/// Contributions may leave something out, which is sent later, be decided a round late, and be combined in another
-/// way; slots may not wait for the slow.
+/// Randomly enables error feedback, delayed rounds, other aggregation rules and decoupled pacing.
 pub(super) fn method(setup: &mut Setup) {
     let mut random = Random::new(setup.seed, "method");
     let top = Codec::TopK(TopK { keep: 8, of: 64, whole: false, statistical: random.chance(500) });
@@ -22,7 +21,7 @@ pub(super) fn method(setup: &mut Setup) {
         let (period, codec) = (setup.method().period, setup.method().codec);
         let (eta, beta, phi, penalty) = (0.8, 0.2, 1.0, random.chance(500));
         setup.manifest.method = Method::Co2(Co2 { period, eta, beta, phi, penalty, codec });
-        // Where two slots are open at a time, less is refused.
+        // With two open slots, a smaller value is rejected.
         setup.manifest.max_lag = setup.manifest.max_lag.max(3);
     } else if random.chance(150) {
         setup.method().codec = [Codec::Sign, Codec::Statistical, top][random.below(3) as usize];
@@ -38,7 +37,7 @@ pub(super) fn method(setup: &mut Setup) {
     }
 }
 
-/// Peers may train on for several periods, and keep it all.
+/// Peers may keep training for several periods during an exchange (TernLoCo).
 pub(super) fn training_on(setup: &mut Setup) {
     let mut random = Random::new(setup.seed, "training on");
     let manifest = &mut setup.manifest;
@@ -87,7 +86,7 @@ pub(super) fn batches_of_steps(setup: &mut Setup) {
     let honest = |peer: &&mut PeerSetup| !peer.seat && peer.lie.is_none();
     if let Some(peer) = setup.peers.iter_mut().find(honest).filter(|_| random.chance(300)) {
         peer.lie = Some(Lie::Invents);
-        // It is shown out and comes back, time and again: two heights each.
+        // The Byzantine peer is removed and rejoins repeatedly, which takes two heights each time.
         setup.manifest.stop_at = setup.manifest.stop_at.map(|tokens| tokens / 2);
     }
 }

@@ -1,5 +1,5 @@
-//! Worlds that a seed makes up: committee, peers, links, faults and what users wish. After the last
-//! fault they must come to their end within a bound.
+//! Generates a random simulation from a seed: committee, peers, links, faults and user commands. After
+//! the last fault it must finish within a bound.
 
 mod methods;
 
@@ -23,28 +23,28 @@ const FAULTS: Time = Time(Span::seconds(25).0);
 const PARTITION: Span = Span::seconds(8);
 /// Until a peer that is up has acted on as many outputs as a crash waits for.
 const OUTPUTS: Span = Span::seconds(4);
-/// In elected sessions they begin so much later: it takes 64 slots until anybody is elected.
+/// In elected sessions faults begin this much later, because the first election takes 64 slots.
 const GROWTH: Span = Span::seconds(45);
 
-/// A world before it starts, with what its users will wish.
+/// A generated simulation before it starts, with its user commands.
 #[derive(Debug, Clone)]
 pub struct Draw {
-    /// Peers, terms, links and faults.
+    /// The peers, configuration, links and faults.
     pub setup: Setup,
-    /// What users wish.
+    /// The scheduled user commands.
     pub wishes: Vec<Wish>,
-    /// Whether everybody who is there at the end has to come to it, or the voters only.
+    /// Whether all peers that are up at the end must finish, or only the voters.
     pub everybody: bool,
 }
 
-/// What a peer's user wishes at a moment.
+/// A command that a peer's user gives at a certain time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wish {
     /// When.
     pub at: Time,
-    /// Whose user.
+    /// The peer.
     pub peer: usize,
-    /// What.
+    /// The command.
     pub command: Command,
 }
 
@@ -149,7 +149,7 @@ fn detection(setup: &mut Setup) {
     }
 }
 
-/// Disks may have to be spared.
+/// The daily write budget may be small.
 fn spared_disks(setup: &mut Setup) {
     let mut random = Random::new(setup.seed, "writes");
     if random.chance(200) {
@@ -183,22 +183,22 @@ fn random_faults(random: &mut Random, setup: &mut Setup) {
         }
     }
     let peer = random.below(count as u64) as usize;
-    // Where every voter is needed, one that comes back with less than it said has to be told by the
-    // others what that was, and they may have missed it. In a majority whoever knows may be away.
+    // If every voter is needed, one that comes back with an older folder must learn its statements from
+    // the others, which may have missed them. With a majority quorum, those that know may be absent.
     if spare(setup, peer) && random.chance(300) {
         let copied = moment(random, FAULTS.0 / 2);
         let restored = copied + Span(moment(random, FAULTS.0 / 2).0);
         let down = random.span(Span::millis(1), Span::seconds(4));
-        // Announcements are in memory only: of one that all who heard it forgot, nobody knows. (A crash may
-        // come some outputs later than its moment; whose memory flips begins anew.)
+        // Announcements are kept only in memory, so one is lost if all its receivers restart. A crash
+        // may come some outputs after its scheduled time, and a bit flip restarts its peer.
         let forgets = |(at, fault): &(Time, Fault)| match fault {
             Fault::Crash { peer: other, .. } => *at + OUTPUTS >= copied && *other != peer,
             Fault::Flip { peer: other, .. } => *at >= copied && *other != peer,
             _ => false,
         };
         setup.faults.retain(|fault| !forgets(fault));
-        // Nor does anybody know what was said to nobody, or only to voters that are out of reach when it comes
-        // back: there are no partitions from the copy on until it asked.
+        // A statement is also lost if it reached no voter, or only voters that are unreachable when its
+        // author comes back. So there are no partitions from the copy until the peer has asked.
         let asked = restored + down + Span::seconds(8);
         let parts = |(at, fault): &(Time, Fault)| {
             matches!(fault, Fault::Partition(_)) && *at + PARTITION >= copied && *at < asked
@@ -214,7 +214,7 @@ fn random_faults(random: &mut Random, setup: &mut Setup) {
     }
 }
 
-/// Peers may sit behind home lines: an update of 1.6 kB takes up to two seconds to leave.
+/// Peers may have slow home links, on which an update of 1.6 kB takes up to two seconds to upload.
 fn lines(setup: &mut Setup) {
     let mut random = Random::new(setup.seed, "lines");
     if random.chance(200) {
@@ -225,7 +225,7 @@ fn lines(setup: &mut Setup) {
     }
 }
 
-/// Who has no seat may be out of reach for others.
+/// Peers without a seat may be behind a NAT.
 fn reach(setup: &mut Setup) {
     let mut random = Random::new(setup.seed, "reach");
     let kinds = [Reach::Dialable, Reach::BehindNat, Reach::RelayOnly, Reach::RelayOnly];
@@ -261,7 +261,8 @@ fn clocks(setup: &mut Setup) {
     }
 }
 
-/// Disks may be full for a while. Where a peer comes back with an old copy, nobody else may be out of reach.
+/// Disks may be full for a while. If a peer comes back with an old copy, no other peer may be
+/// unavailable.
 fn full_disks(setup: &mut Setup) {
     let mut random = Random::new(setup.seed, "full disks");
     let copied = setup.faults.iter().any(|(_, fault)| matches!(fault, Fault::Restore { .. }));
@@ -282,7 +283,7 @@ fn growing(setup: &Setup, at: Time) -> Time {
     if setup.elected { at + GROWTH } else { at }
 }
 
-/// One that has no seat may lie.
+/// A peer without a seat may be Byzantine.
 fn a_liar(setup: &mut Setup) {
     let mut random = Random::new(setup.seed, "liars");
     let kinds = [Lie::Equivocates, Lie::StaleBase, Lie::Certifies];
@@ -305,7 +306,7 @@ fn a_broken_processor(setup: &mut Setup) {
     }
 }
 
-/// A session may be elected: a founder, candidates, and what goes wrong once there are voters.
+/// The committee may be elected, with a creator, candidates, and faults once there are voters.
 fn elections(setup: &mut Setup, wishes: &mut Vec<Wish>) {
     let mut random = Random::new(setup.seed, "elections");
     if !random.chance(80) {

@@ -31,7 +31,7 @@ pub enum WalRecord {
         /// The committee's generation.
         generation: u32,
     },
-    /// Somebody's proposal, once its validity was known.
+    /// Another voter's proposal, once its validity was known.
     Proposal {
         /// The proposal.
         proposal: Signed<Proposal>,
@@ -40,7 +40,7 @@ pub enum WalRecord {
         /// The body, unless an earlier record has it or the verdict is "invalid".
         block: Option<Block>,
     },
-    /// Somebody's vote.
+    /// Another voter's vote.
     Vote(Signed<Vote>),
     /// A timer ran out.
     Timeout {
@@ -140,7 +140,7 @@ pub enum ReplayError {
         /// Position in the log.
         index: usize,
     },
-    /// The replay would say something else than what was signed before.
+    /// The replay would produce a different statement from the one signed before.
     #[error("the vote log contains a different {kind:?} by this key for attempt {attempt}")]
     Mismatch {
         /// The attempt.
@@ -148,7 +148,7 @@ pub enum ReplayError {
         /// The kind of statement.
         kind: StatementKind,
     },
-    /// The replay does not say something that was signed before.
+    /// The replay does not produce a statement that was signed before.
     #[error(
         "the vote log contains a {kind:?} for attempt {attempt} that does not follow from the logged inputs"
     )]
