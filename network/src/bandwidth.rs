@@ -1,12 +1,12 @@
-//! Token buckets: how a user's bandwidth caps are kept.
+//! Token buckets that enforce a user's bandwidth limits.
 //!
-//! [`Bucket`] is pure arithmetic over a clock that the caller supplies, so its promises are tested
-//! in virtual time. [`Limiter`] is the same bucket behind a lock and the process's clock, shared by
-//! whoever sends or receives: the data plane's socket.
+//! [`Bucket`] is pure arithmetic over a clock that the caller supplies, so its guarantees are tested in
+//! virtual time. [`Limiter`] is the same bucket behind a lock and the process's clock, shared by the
+//! senders and receivers of the data plane's socket.
 //!
-//! The promise: in any interval of `t` seconds at most `rate * t + burst` bytes pass, with
-//! `burst` three hundredths of a second's worth, or two datagrams if that is more. So above 100 kB/s
-//! no second carries more than 1.03 times the cap.
+//! The guarantee: in any interval of `t` seconds at most `rate * t + burst` bytes pass, with `burst`
+//! three hundredths of a second's worth, or two datagrams if that is more. So above 100 kB/s no second
+//! carries more than 1.03 times the cap.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -15,12 +15,12 @@ pub use driftless_protocol::basics::rate::{Rate, RateError};
 
 const NANOS: u128 = 1_000_000_000;
 
-/// A user's caps.
+/// A user's bandwidth limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Caps {
-    /// What may leave this machine.
+    /// The upload limit.
     pub up: Rate,
-    /// What may arrive.
+    /// The download limit.
     pub down: Rate,
 }
 
@@ -107,7 +107,7 @@ impl Bucket {
         Ok(())
     }
 
-    /// Books `bytes` that passed anyway; the bucket may go into debt.
+    /// Charges `bytes` that have already passed; the bucket may go into debt.
     pub fn charge(&mut self, now: Duration, bytes: u64) {
         if self.rate.limit().is_none() {
             return;
@@ -158,7 +158,7 @@ impl Limiter {
         self.lock().ready_in(self.epoch.elapsed(), bytes)
     }
 
-    /// Books `bytes` that passed anyway.
+    /// Charges `bytes` that have already passed.
     pub fn charge(&self, bytes: u64) {
         if self.rate().limit().is_some() {
             self.lock().charge(self.epoch.elapsed(), bytes);

@@ -1,4 +1,4 @@
-//! The directory of open sessions that an entry point of the network keeps.
+//! The wire format of the directory of open sessions that a bootstrap node keeps.
 
 use std::sync::LazyLock;
 
@@ -7,16 +7,16 @@ use driftless_protocol::Hash;
 use driftless_protocol::agreed::limits;
 use driftless_protocol::basics::wire::{self, WireError};
 
-/// The port that entry points listen on unless told otherwise.
+/// The default port of a bootstrap node.
 pub const PORT: u16 = 4001;
 
-/// Questions for the directory name this in the place of a session; nothing follows it.
+/// The session id that directory requests use. They have no payload.
 pub static DIRECTORY: LazyLock<Hash> = LazyLock::new(|| Hash::of(b"driftless/directory/1"));
 
-/// A session that anybody may join.
+/// An open session.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Listed {
-    /// Its signed manifest, to be checked by whoever asked.
+    /// Its signed manifest, which the requester must verify.
     pub manifest: Vec<u8>,
     /// Peers of it that are connected with the directory.
     pub peers: u32,

@@ -1,7 +1,7 @@
-//! Places that many want, so that nobody can fill them alone.
+//! Concurrency limits, shared fairly among source addresses.
 //!
-//! Members have theirs, strangers have a quarter as many beside. A new key costs nothing, so strangers are told
-//! apart by where they come from.
+//! Members have their own capacity, and non-members an additional quarter as much. Keys are free to
+//! create, so non-members are distinguished by their address.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// Strangers have one place where members have so many.
+/// Non-members get one permit for this many that members have.
 const STRANGERS: usize = 4;
 
-/// Where somebody comes from: an IPv4 address or, since any home has as many addresses as it likes, a network of
-/// IPv6. Whoever comes through others has no address: all of them are one.
+/// A peer's source: an IPv4 address, or an IPv6 prefix, since any home has unlimited IPv6 addresses. All
+/// relayed peers count as one source.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Origin(Option<IpAddr>);
 
@@ -27,14 +27,14 @@ impl Origin {
     }
 }
 
-/// Who wants a place.
+/// A peer that wants a permit: a member, or a non-member with its source.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Guest {
     Member,
     Stranger(Origin),
 }
 
-/// Whether there is a place for one more where members have so many.
+/// Whether one more peer can be admitted, if members have `members` permits.
 pub(crate) fn has_place(members: usize, taken: impl IntoIterator<Item = Guest>, newcomer: Guest) -> bool {
     let taken = taken.into_iter();
     match newcomer {
@@ -49,8 +49,8 @@ pub(crate) fn has_place(members: usize, taken: impl IntoIterator<Item = Guest>, 
     }
 }
 
-/// Whether a newcomer finds one of so many places, which `taken` have in part: nobody holds more than are left
-/// to others, so that whoever has none yet finds one as long as there is any.
+/// Whether a new peer can get one of `places` permits, some of which are `taken`. No source may hold
+/// more than remain free, so a source without a permit gets one as long as any is left.
 pub(crate) fn is_free(places: usize, taken: impl IntoIterator<Item = Origin>, newcomer: Origin) -> bool {
     let (mut all, mut own) = (0, 0);
     for origin in taken {
@@ -60,12 +60,12 @@ pub(crate) fn is_free(places: usize, taken: impl IntoIterator<Item = Origin>, ne
     own + all < places
 }
 
-/// Places that are counted by themselves.
+/// A pool of permits.
 #[derive(Debug)]
 pub(crate) struct Places {
     most: usize,
     state: Mutex<State>,
-    /// Somebody left, or waits.
+    /// A permit was released, or a peer began to wait.
     changed: Notify,
 }
 
@@ -75,7 +75,7 @@ struct State {
     waiting: usize,
 }
 
-/// One of them, until it is dropped.
+/// A permit, released when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Place(Arc<Places>, Origin);
 
@@ -88,7 +88,7 @@ impl Places {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A place, if there is one for whoever comes from there.
+    /// A permit, if one is available to this source.
     pub(crate) fn take(self: &Arc<Places>, origin: Origin) -> Option<Place> {
         let mut state = self.lock();
         is_free(self.most, state.taken.iter().copied(), origin).then(|| {
@@ -97,7 +97,7 @@ impl Places {
         })
     }
 
-    /// A place as soon as there is one, unless that takes too long.
+    /// Waits for a permit for at most `longest`.
     pub(crate) async fn wait(self: &Arc<Places>, origin: Origin, longest: Duration) -> Option<Place> {
         if let Some(place) = self.take(origin) {
             return Some(place);
@@ -122,7 +122,7 @@ impl Places {
 }
 
 impl Place {
-    /// Returns when somebody waits for a place.
+    /// Returns when a peer is waiting for a permit.
     pub(crate) async fn is_wanted(&self) {
         loop {
             let changed = self.0.changed.notified();
@@ -145,7 +145,7 @@ impl Drop for Place {
     }
 }
 
-/// Somebody who waits, until it is dropped.
+/// Counts a waiting peer until it is dropped.
 struct Waiting<'a>(&'a Places);
 
 impl Waiting<'_> {

@@ -1,10 +1,10 @@
-//! `bench blobs`: this data plane beside bare quinn, between two processes on loopback.
+//! `bench blobs`: benchmarks the data plane against plain quinn, between two processes on loopback.
 //!
-//! The server is a second process ([`serve`]), started from the current executable with arguments
-//! that the caller chooses. [`run`] fetches one file from it again and again: as a verified blob,
-//! and as a plain quinn stream (same socket, TLS and transport settings, one warm connection,
-//! double-buffered writes) that is written to the same disk unchecked. Both end with fsync. The
-//! order changes from pair to pair, and what is reported is the median.
+//! The server is a second process ([`serve`]), started from the current executable with arguments that
+//! the caller chooses. [`run`] fetches one file from it again and again: as a verified blob, and as a
+//! plain quinn stream (same socket, TLS and transport settings, one warm connection, double-buffered
+//! writes) that is written to the same disk unchecked. Both end with fsync. The order changes from pair
+//! to pair, and what is reported is the median.
 
 mod measure;
 mod raw;
@@ -44,7 +44,7 @@ pub struct Options {
 #[derive(Debug, Clone, Serialize)]
 #[serde(tag = "measured", rename_all = "snake_case")]
 pub enum Report {
-    /// Ours beside bare quinn.
+    /// The data plane's throughput compared with plain quinn's.
     Throughput {
         /// Bytes of the file.
         size: u64,

@@ -1,7 +1,7 @@
-//! One download per blob at a time: whoever holds the claim writes its unfinished files.
+//! Allows one download per blob at a time: the holder of the claim writes the blob's partial files.
 //!
-//! A fetch that finds another download of its blob waits for it. If that is a peer's push, which
-//! might trickle, it is given some grace and then stopped: what it verified stays and counts.
+//! A fetch that finds another download of its blob waits for it. If that is a push, which may be very
+//! slow, it gets a grace period and is then stopped. The data that it verified is kept.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,14 +13,15 @@ use tokio::sync::{Notify, OwnedMutexGuard};
 struct Turn {
     begun: Instant,
     lock: Arc<tokio::sync::Mutex<()>>,
-    /// Tells a push to give way.
+    /// Asks a push to yield.
     give_way: Notify,
 }
 
 /// The downloads in progress. Bounded by the plane's limits on fetches and pushes.
 pub(crate) struct Claims {
-    /// How long a fetch lets a push of the same blob go on, at least. One that has lasted longer may go on for half as
-    /// long again: on a slow line it is nearly through, and starting over elsewhere costs more.
+    /// The minimum time for which a fetch lets a push of the same blob continue. A push that has already
+    /// run longer gets half of its duration again: on a slow link it is nearly done, and restarting
+    /// elsewhere costs more.
     grace: Duration,
     turns: Mutex<HashMap<Hash, Arc<Turn>>>,
 }
@@ -48,14 +49,14 @@ impl Claims {
         Claim { claims: self.clone(), root, turn, guard: None }
     }
 
-    /// Claims `root` unless somebody else is downloading it.
+    /// Claims `root` unless it is already being downloaded.
     pub(crate) fn try_claim(self: &Arc<Self>, root: Hash) -> Option<Claim> {
         let mut claim = self.turn(root);
         claim.guard = Some(claim.turn.lock.clone().try_lock_owned().ok()?);
         Some(claim)
     }
 
-    /// Claims `root`, waiting for other downloads of it; a push has to give way after a while.
+    /// Claims `root`, waiting for other downloads of it. A push must yield after its grace period.
     pub(crate) async fn claim(self: &Arc<Self>, root: Hash) -> Claim {
         let mut claim = self.turn(root);
         let waiting = claim.turn.lock.clone().lock_owned();
@@ -73,7 +74,7 @@ impl Claims {
 }
 
 impl Claim {
-    /// Returns when a fetch wants this blob badly enough.
+    /// Returns when a fetch asks this download to yield.
     pub(crate) async fn asked_to_give_way(&self) {
         self.turn.give_way.notified().await;
     }
@@ -83,7 +84,7 @@ impl Drop for Claim {
     fn drop(&mut self) {
         self.guard = None;
         let mut turns = self.claims.lock();
-        // The map's reference and ours: nobody else waits.
+        // Only the map's reference and ours remain, so nothing else is waiting.
         if Arc::strong_count(&self.turn) == 2 {
             turns.remove(&self.root);
         }

@@ -1,7 +1,8 @@
-//! Whose bytes come first: what others push to us waits for what we still fetch of earlier slots.
+//! Download priorities: incoming pushes wait while blobs of earlier slots are still being fetched.
 //!
-//! Whoever is the last to have a slot's contributions would otherwise share its line between them and the pushes of the next
-//! slot, be late with its own push, and hold everybody up again: on full lines that went on for minutes.
+//! Otherwise the last peer to get a slot's contributions would share its link between them and the next
+//! slot's pushes, be late with its own push, and delay all peers again. On saturated links that can
+//! repeat for minutes.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use super::partial::Partial;
 use super::tree::GROUP;
 use super::uplink::MOVES;
 
-/// The fetches of a plane, with their turns.
+/// The fetches in progress, with their priorities.
 #[derive(Default)]
 pub(crate) struct Downlink {
     coming: Mutex<Vec<(u64, Arc<Partial>)>>,
@@ -46,7 +47,7 @@ impl Downlink {
         Some((partial.held() * GROUP).min(partial.len()))
     }
 
-    /// Groups that are here of what has an earlier turn, if there is such.
+    /// The number of groups received by higher-priority fetches, if there are any.
     fn earlier(&self, priority: u64) -> Option<u64> {
         let coming = self.lock();
         coming
@@ -56,7 +57,7 @@ impl Downlink {
             .reduce(|a, b| a + b)
     }
 
-    /// Waits until nothing moves that has an earlier turn, but not for ever.
+    /// Waits, for a limited time, until no higher-priority fetch is making progress.
     pub(crate) async fn turn(&self, priority: u64) {
         let waiting = async {
             loop {

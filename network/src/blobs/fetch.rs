@@ -1,4 +1,4 @@
-//! Getting a blob from whoever has it.
+//! Fetches a blob from several sources in parallel, and replaces sources that are slow or fail.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,33 +24,34 @@ use super::wire::{Get, MAX_BLOB, Reply};
 const MAX_WORKING: usize = 8;
 /// Pieces that one source works on at a time: the next is asked for before the first is done.
 const DEPTH: usize = 2;
-/// A source that does not even answer for so long makes room for others that have nothing to do: for
-/// half a minute a connection does not show that the process at its end was killed. One that answered may have to give to
-/// others first.
+/// A source that does not answer for this long is replaced if another is idle, because a connection does
+/// not show at once that its process was killed. A source that has answered may just be serving others
+/// first.
 const SILENT: Duration = Duration::from_secs(2);
-/// Every so often a source is judged: if it is slow and others have nothing to do, they take over.
+/// The interval at which a source's speed is checked. If it is slow, an idle source takes over.
 const JUDGED: Duration = Duration::from_secs(10);
 /// Bytes per second below which a source is slow in any case.
 const SLOW: u64 = 16 << 10;
-/// Bytes per second below which a source that is judged [`PATIENCE`] times in a row has failed,
-/// whoever else there is: one byte now and then must not occupy a fetch for days.
+/// A source that stays below this many bytes per second for [`PATIENCE`] consecutive checks has failed,
+/// even if there is no other. A trickle of bytes must not occupy a fetch for days.
 const CRAWL: u64 = 512;
 const PATIENCE: u32 = 3;
 
-/// How a fetch went, beside that the blob is complete and durable now.
+/// Statistics of a successful fetch.
 #[derive(Debug, Default)]
 pub struct Fetched {
     /// Bytes of slices that each source delivered, in the order the sources were given; empty if the
     /// blob was here already.
     pub bytes: Vec<(PeerKey, u64)>,
-    /// Sources that failed, and why. [`SourceError::WrongByte`] is proof of a lie or a broken disk.
+    /// Sources that failed, and why. [`SourceError::WrongByte`] is proof of a malicious peer or a broken
+    /// disk.
     pub failures: Vec<(PeerKey, SourceError)>,
 }
 
 /// Why a blob could not be fetched. What was verified is kept for the next attempt.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// Nobody would send a blob that long.
+    /// The length exceeds the limit on blobs.
     #[error("a blob of {length} bytes exceeds the limit of {MAX_BLOB}")]
     TooLong {
         /// The expected length.
@@ -97,7 +98,8 @@ impl DataPlane {
         self.fetch_expecting(root, length, sources, SLOW).await
     }
 
-    /// [`fetch`](DataPlane::fetch) among better lines: a source below `least_rate` bytes a second makes room for the next.
+    /// Like [`fetch`](DataPlane::fetch), with a minimum bandwidth: a source below `least_rate` bytes per
+    /// second is replaced by the next.
     pub async fn fetch_expecting(
         &self,
         root: Hash,
@@ -160,7 +162,7 @@ impl Inner {
         }
     }
 
-    /// Nobody has to send an empty blob.
+    /// An empty blob needs no download.
     async fn fetch_empty(&self, root: Hash) -> Result<Fetched, FetchError> {
         if root != Hash::of(&[]) {
             return Err(FetchError::NoSource { root, failures: Vec::new() });
@@ -191,7 +193,7 @@ enum Ended {
     Slow,
     /// It failed.
     Failed(SourceError),
-    /// Our disk failed: nobody else can help.
+    /// Our own disk failed, so no other source can help.
     Store(StoreError),
 }
 
@@ -209,7 +211,7 @@ impl Job {
         self.sources.iter().map(|source| source.peer).zip(bytes).collect()
     }
 
-    /// Works until everything is here or nobody is left to ask. Returns the sources that failed.
+    /// Runs until the blob is complete or no source is left. Returns the sources that failed.
     async fn run(&self) -> Result<Vec<(PeerKey, SourceError)>, StoreError> {
         let mut failures = Vec::new();
         let mut working = FuturesUnordered::new();
@@ -273,7 +275,7 @@ impl Job {
                 Ok(Err(ReceiveError::Source(error))) => return Ended::Failed(error),
                 Ok(Err(ReceiveError::Store(error))) => return Ended::Store(error),
                 Err(_) if judged_after == SILENT => {
-                    // Where our own cap leaves each source little, silence says nothing.
+                    // If our own bandwidth limit leaves each source little, silence means nothing.
                     let silent = !answered.load(Ordering::Relaxed) && self.floor(SLOW) == SLOW;
                     if silent && self.schedule().has_spare() {
                         return Ended::Slow;
@@ -311,8 +313,8 @@ impl Job {
         Ok(())
     }
 
-    /// Whether a source that had delivered `before` bytes [`JUDGED`] ago is slow: beside the best one,
-    /// or in any case. Our own cap must not look like a slow source.
+    /// Whether a source that had delivered `before` bytes [`JUDGED`] ago is slow: relative to the best
+    /// one, or in absolute terms. Our own cap must not look like a slow source.
     fn is_slow(&self, source: usize, before: u64) -> bool {
         let seconds = self.begun.elapsed().as_secs().max(1);
         let best = self.received.iter().map(|bytes| bytes.load(Ordering::Relaxed) / seconds).max();
@@ -324,7 +326,7 @@ impl Job {
         (self.received[source].load(Ordering::Relaxed) - before) / JUDGED.as_secs()
     }
 
-    /// A least rate, lower where our own cap leaves each source less.
+    /// A minimum bandwidth, lowered if our own limit leaves each source less.
     fn floor(&self, rate: u64) -> u64 {
         self.inner.caps.down.limit().map_or(rate, |cap| rate.min(cap / (2 * MAX_WORKING as u64)))
     }

@@ -1,5 +1,5 @@
-//! How slowly a stranger may take what it asked for: whoever reads a little now and then must not keep a place
-//! that others wait for.
+//! Enforces a minimum download speed on non-members, so that a slow reader cannot hold an upload permit
+//! that others are waiting for.
 
 use std::time::{Duration, Instant};
 
@@ -13,18 +13,18 @@ use crate::places::Place;
 /// A batch may wait this long for a slow or capped receiver.
 const SEND_STALL: Duration = Duration::from_secs(120);
 
-/// How an upload goes, and what it has to keep up with.
+/// An upload's progress, and the minimum speed that it must keep.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
-    /// The place of a stranger, and the bytes per second below which it leaves that to others.
+    /// A non-member's permit, and the bytes per second below which it must give that up.
     place: Option<(Place, u64)>,
     sent: u64,
-    /// How long the receiver kept us waiting; our own turns do not count.
+    /// How long the receiver kept us waiting. Waits for our own priorities do not count.
     pub(super) waited: Duration,
 }
 
 impl Pace {
-    /// For somebody who has a place among strangers.
+    /// The pace of an upload to a non-member that holds a permit.
     pub(crate) fn of_stranger(place: Place, least: u64) -> Pace {
         Pace { place: Some((place, least)), ..Pace::default() }
     }
@@ -44,7 +44,7 @@ impl Pace {
         Ok(())
     }
 
-    /// Returns when the receiver is too slow, as soon as somebody waits for its place.
+    /// Returns when the receiver is too slow and another peer is waiting for its permit.
     async fn has_to_go(&self) {
         let Some((place, least)) = &self.place else { return std::future::pending().await };
         tokio::time::sleep(self.patience(*least)).await;

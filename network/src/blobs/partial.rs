@@ -1,7 +1,7 @@
-//! An unfinished download: the bytes so far and the proof of which are right.
+//! A resumable partial download: the bytes received so far, and the hash tree that verifies them.
 //!
-//! The record is the outboard itself. On resuming, every group is hashed against it, so a record
-//! cannot claim more than the disk holds: not after a kill, a power cut or a flipped bit.
+//! The record is the outboard itself. On resuming, every group is hashed against it, so a record cannot
+//! claim more than the disk holds: not after a kill, a power cut or a flipped bit.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -45,7 +45,7 @@ impl GroupSet {
         self.bits.get((group / 64) as usize).is_some_and(|word| word & (1 << (group % 64)) != 0)
     }
 
-    /// The gaps inside `within`, in order.
+    /// The missing ranges inside `within`, in order.
     pub(crate) fn missing(&self, within: Range<u64>) -> Vec<Range<u64>> {
         let mut gaps: Vec<Range<u64>> = Vec::new();
         for group in within.start..within.end.min(self.total) {
@@ -104,7 +104,7 @@ impl Partial {
                 })
                 .map_err(|error| StoreError::io(&partial.data_path, error))?;
             }
-            // Begun with another length: one of the two was a lie, and nothing of it can be kept.
+            // It was begun with another length. One of the two is false, so nothing can be kept.
             Ok(_) => partial.discard()?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(StoreError::io(&partial.data_path, error)),

@@ -1,4 +1,4 @@
-//! Offering a blob: the other side takes it, has it, or declines.
+//! Pushes a blob to a peer, which accepts it, already has it, or declines.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub enum PushError {
     /// The other side does not want it.
     #[error("it declined the blob")]
     Declined,
-    /// An empty blob is known by everybody.
+    /// An empty blob never needs to be sent.
     #[error("an empty blob cannot be pushed")]
     Empty,
     /// The other side or the way to it failed.

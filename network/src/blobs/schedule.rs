@@ -1,12 +1,13 @@
-//! Who is asked for which part of a blob. Pure: no sockets, no clock.
+//! Assigns the pieces of a blob to its sources. It uses no sockets and no clock.
 //!
-//! The missing groups are cut into pieces that wait in a queue. A source works on a few pieces at a
-//! time and takes the next when one is done. Sources start only while pieces wait, so a blob of one piece
-//! has one source, and the others stand by in case it fails or is slow.
+//! The missing groups are cut into pieces that wait in a queue. A source works on a few pieces at a time
+//! and takes the next when one is done. Sources start only while pieces are waiting, so a blob of one
+//! piece has one source, and the others stand by in case it fails or is slow.
 //!
-//! In an exchange everybody wants as many blobs as there are peers, and each asks another source first
-//! (`session/collect/mirrors.rs`): so all lines are busy until the end. With smaller pieces some sources had nothing to do while
-//! others were still at theirs: an exchange on lines of 2 Mbit/s took 82 to 99 s instead of 71.
+//! In an exchange every peer wants as many blobs as there are peers, and each asks a different source
+//! first (`session/collect/mirrors.rs`), so all links stay busy until the end. Smaller pieces leave some
+//! sources idle while others are still working: on links of 2 Mbit/s, an exchange then took 82 to 99 s
+//! instead of 71.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -28,7 +29,7 @@ pub(super) enum Standing {
 pub(super) struct Schedule {
     waiting: VecDeque<Range<u64>>,
     ready: VecDeque<usize>,
-    /// Tried and too slow: asked again when nobody else is left.
+    /// Sources that were too slow. They are asked again when no other is left.
     slow: VecDeque<usize>,
 }
 
@@ -87,7 +88,7 @@ impl Schedule {
         }
     }
 
-    /// Whether somebody else could take over from a slow source.
+    /// Whether another source could take over from a slow one.
     pub(super) fn has_spare(&self) -> bool {
         !self.ready.is_empty()
     }

@@ -1,7 +1,7 @@
-//! Slices between a stream and the disk.
+//! Streams slices of blobs between the network and the disk.
 //!
-//! Both directions overlap: while one batch is read from the disk (or hashed and written), the next
-//! one is on the network. Memory is two batches per transfer, whatever the blob's size.
+//! Both directions overlap: while one batch is read from the disk (or hashed and written), the next one
+//! is on the network. Memory is two batches per transfer, whatever the blob's size.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! The hash tree: BLAKE3 over 16 KiB chunk groups, and the order in which a slice travels.
 //!
-//! A slice of groups travels in pre-order: at each inner node 64 bytes (the hashes of its two
-//! children), at each leaf the group's bytes. Whoever knows root and length can check every item as
-//! it arrives and stops at the first wrong one. Encoder and decoder walk the same iterator, so they
-//! cannot disagree about the layout.
+//! A slice of groups travels in pre-order: at each inner node 64 bytes (the hashes of its two children),
+//! at each leaf the group's bytes. A receiver that knows root and length can check every item as it
+//! arrives and stops at the first wrong one. Encoder and decoder walk the same iterator, so they cannot
+//! disagree about the layout.
 
 use std::io;
 use std::ops::Range;

@@ -1,9 +1,9 @@
-//! Whose bytes leave first: an upload of an earlier slot goes before one of a later slot.
+//! Upload priorities: an upload for an earlier slot goes before one for a later slot.
 //!
-//! All connections share one line, and everybody waits for the slot that closes first: what the line gives to
-//! a later one is lost to all. So uploads take turns by the batch. An upload of a later slot waits while one of an
-//! earlier slot moves; whatever does not move (its receiver is slow, or gone) holds nobody back, so that the line
-//! is not idle for it.
+//! All connections share one link, and all peers wait for the slot that closes first, so bandwidth given
+//! to a later slot delays everyone. Uploads therefore take turns batch by batch. A later slot's upload
+//! waits while an earlier slot's makes progress. An upload that is stalled, because its receiver is slow
+//! or gone, blocks no other, so the link does not sit idle.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,29 +17,29 @@ use tokio::sync::Notify;
 use super::transport::SEND_WINDOW;
 use crate::bandwidth::Caps;
 
-/// An upload that moved no batch for so long holds nobody back.
+/// An upload that has sent no batch for this long blocks no other.
 pub(super) const MOVES: Duration = Duration::from_secs(2);
-/// Least bytes that a connection may buffer. Twice what is on the way keeps the line full, and more would leave
-/// before what comes after it, whatever its slot.
+/// The smallest send buffer of a connection. Twice the bytes in flight keep the link full; more would be
+/// sent ahead of later data of any priority.
 const LEAST_WINDOW: u64 = 64 << 10;
 /// Bytes that an upload hands over at a turn.
 const BATCH: std::ops::RangeInclusive<u64> = 32 << 10..=256 << 10;
 
-/// When an upload's turn comes.
+/// An upload's priority.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Priority {
     /// A contribution ([`Priorities::of`]).
     Slot(u64),
-    /// Pages, and what those want who are not in the session.
+    /// Pages, and anything requested by non-members.
     Last,
 }
 
 /// What is uploaded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// A contribution, to a mirror or to whoever asked for it.
+    /// A contribution, for a mirror or a peer that requested it.
     Contribution,
-    /// A page, or anything for somebody who is not in the session.
+    /// A page, or anything for a non-member.
     Page,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct Uplink {
     /// the way grows and grows.
     most: u64,
     state: Mutex<State>,
-    /// Something moved or ended, or the slots are others.
+    /// An upload progressed or ended, or the priorities changed.
     changed: Notify,
 }
 
@@ -76,7 +76,8 @@ impl State {
         }
     }
 
-    /// Until when an upload has to wait, unless an earlier one moves again or ends; None if it may go on.
+    /// Until when an upload has to wait, unless an earlier one moves again or ends; None if it may
+    /// continue.
     fn waits(&self, number: u64, now: Instant) -> Option<Instant> {
         let turn = self.turn(self.running.get(&number)?);
         let earlier = self.running.values().filter(|other| self.turn(other) < turn);
@@ -106,7 +107,7 @@ impl Uplink {
         }
     }
 
-    /// The turn of a contribution.
+    /// The priority of a contribution.
     pub(crate) fn priority_of(&self, root: &Hash) -> u64 {
         self.lock().priorities.of(root)
     }

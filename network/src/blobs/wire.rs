@@ -1,4 +1,4 @@
-//! What travels on a stream besides slices. Every header has a fixed size: nothing to bound.
+//! The data plane's request and reply headers. Every header has a fixed size.
 //!
 //! | stream | opener | acceptor |
 //! |---|---|---|
@@ -98,7 +98,7 @@ impl Get {
 pub(crate) struct Push {
     pub(crate) root: Hash,
     pub(crate) len: u64,
-    /// When its turn comes among what the other side fetches.
+    /// Its priority relative to the receiver's fetches.
     pub(crate) priority: u64,
 }
 

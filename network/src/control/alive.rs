@@ -31,9 +31,9 @@ const LOOK: Duration = Duration::from_secs(1);
 pub(crate) struct Behaviour {
     quic: ping::Behaviour,
     tcp: ping::Behaviour,
-    /// Until when the other end of each connection has to answer, and how long it has from then on.
+    /// The interval at which the deadlines are checked.
     awaited: HashMap<ConnectionId, (PeerId, Instant, Duration)>,
-    /// How long it has on QUIC.
+    /// The timeout on QUIC.
     patience: Duration,
     look: Interval,
 }

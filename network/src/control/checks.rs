@@ -1,4 +1,5 @@
-//! Tells others whether they can be dialled, by dialling them from another port.
+//! The AutoNAT server, which lets other peers check whether they are dialable by dialling them from
+//! another port.
 
 use std::collections::HashSet;
 use std::task::{Context, Poll};
@@ -15,7 +16,8 @@ use libp2p::{Multiaddr, PeerId};
 use super::reach::{Reach, ip_of};
 use super::wrap::leave_connections_to;
 
-/// AutoNAT's server, which dials whatever it is told; this one leaves the networks alone that it stands in.
+/// AutoNAT's server. libp2p's dials any address that it is given; this wrapper refuses addresses in
+/// local networks.
 #[derive(Default)]
 pub(crate) struct Server(server::Behaviour, HashSet<ConnectionId>);
 

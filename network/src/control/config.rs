@@ -1,4 +1,4 @@
-//! What the control plane is told at its start.
+//! The control plane's configuration and resource limits.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ impl ControlConfig {
 /// Bounds on everything that could grow. The defaults suit a session of up to a few hundred peers.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Connections that members opened. Strangers have a quarter as many beside.
+    /// Connections that members opened. Non-members have an additional quarter as many.
     pub established_incoming: u32,
     /// Connections that this peer opened.
     pub established_outgoing: u32,
@@ -63,7 +63,8 @@ pub struct Limits {
     pub events: usize,
     /// Commands waiting for the task.
     pub commands: usize,
-    /// Requests of members in progress. Strangers have a quarter as many beside; others wait.
+    /// Members' requests in progress. Non-members have an additional quarter as many, and further
+    /// requests wait.
     pub serving: usize,
     /// Requests of one other peer in progress or waiting.
     pub serving_per_peer: usize,
@@ -79,7 +80,7 @@ pub struct Limits {
     pub reached: usize,
     /// What one peer may send.
     pub rates: PeerRates,
-    /// How long a peer that flooded is shut out.
+    /// How long a peer that flooded is banned.
     pub ban: Duration,
     /// How long the loser of two connections with one peer lives on, so that what it carries arrives.
     pub duplicate_grace: Duration,

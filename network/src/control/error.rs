@@ -1,4 +1,4 @@
-//! What can go wrong, each with its own name.
+//! The control plane's error types.
 
 use driftless_protocol::PeerKey;
 use libp2p::Multiaddr;

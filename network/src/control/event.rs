@@ -1,4 +1,4 @@
-//! What the control plane tells its driver.
+//! The events that the control plane reports to its driver.
 
 use std::time::Instant;
 
@@ -114,9 +114,9 @@ pub struct GossipId {
 pub enum Verdict {
     /// It is valid: pass it on.
     Accept,
-    /// Neither pass it on nor blame anybody.
+    /// Ignore it, without penalizing the sender.
     Ignore,
-    /// It is invalid, and who passed it on should have known.
+    /// It is invalid, and the peer that forwarded it is penalized.
     Reject,
 }
 
@@ -128,7 +128,8 @@ pub struct ReplyHandle {
 }
 
 impl ReplyHandle {
-    /// Sends the reply. False if it is longer than `Limits::reply` or nobody waits any more.
+    /// Sends the reply. False if it is longer than `Limits::reply` or the requester is no longer
+    /// waiting.
     pub fn send(self, bytes: Vec<u8>) -> bool {
         bytes.len() <= self.limit && self.sender.send(bytes).is_ok()
     }

@@ -1,12 +1,13 @@
-//! Which process of a peer is at the other end of a connection.
+//! Detects which process of a peer is at the other end of a connection.
 //!
-//! A process that was killed says no goodbye: its connections look alive until they time out, while
-//! the one that was started in its place is connected already, and what is sent may go to the dead
-//! one. So every process adds a word of its own to how it introduces itself; where a peer's
-//! connections differ in it, only those of the last introduction lead anywhere.
+//! A killed process does not close its connections. They look alive until they time out, while its
+//! replacement is already connected, so messages may go to the dead one. Every process therefore adds a
+//! random instance id to its identify message. If a peer's connections have different ids, only those of
+//! the newest process are used.
 //!
-//! A process that comes back after another took its place was not killed: two run with one key, from copies of a folder. If
-//! each ended the other's connections, neither would keep one for long enough to hear of the other. So they take turns.
+//! A process that comes back after it was replaced was not killed: two processes run with one key, from
+//! copies of a folder. If each closed the other's connections, neither would stay connected long enough
+//! to learn of the other, so they take turns.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ use libp2p::swarm::ConnectionId;
 use rand::TryRng;
 use rand::rngs::SysRng;
 
-/// `agent` with a word that no other process has.
+/// `agent` with a random instance id appended.
 pub(crate) fn with_instance(agent: &str) -> String {
     let mut word = [0; 8];
     match SysRng.try_fill_bytes(&mut word) {
@@ -29,7 +30,7 @@ pub(crate) fn with_instance(agent: &str) -> String {
 
 /// How long one of two processes with the same key stays before the other may take its place.
 const TURN: Duration = Duration::from_secs(15);
-/// Whoever did not come back for so long is gone.
+/// A process that has not come back for this long is gone.
 const GONE: Duration = Duration::from_secs(60);
 /// Processes of one peer that may come back, at most.
 const REPLACED: usize = 4;
@@ -39,13 +40,13 @@ const REPLACED: usize = 4;
 pub(crate) enum Introduced {
     /// They all lead to one process.
     Alone,
-    /// Some lead to a process in whose place there is another one now.
+    /// Some lead to a process that has been replaced.
     InItsPlace,
     /// This one leads to a process that has to wait for its turn.
     TooEarly,
 }
 
-/// Whose turn it is, where a peer's processes took each other's place.
+/// Which process's turn it is, if a peer's processes have replaced each other.
 #[derive(Debug)]
 struct Turn {
     present: String,

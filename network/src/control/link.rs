@@ -11,7 +11,7 @@ pub(crate) struct Link {
     pub(crate) id: ConnectionId,
     pub(crate) dialled: bool,
     pub(crate) quic: bool,
-    /// A third peer passes on what it carries.
+    /// Whether it goes through a relay.
     pub(crate) relayed: bool,
 }
 
@@ -26,8 +26,9 @@ impl Link {
 
 /// The best of the connections between `own` and `peer`, listed oldest first.
 ///
-/// Both ends rank alike: what no relay carries, QUIC, then what the smaller key dialled, then the newer. Messages leave by
-/// the best one, so once both ends know all connections the others are idle and can be closed.
+/// Both ends rank alike: direct connections first, then QUIC, then those that the smaller key dialled,
+/// then the newer. Messages leave by the best one, so once both ends know all connections the others are
+/// idle and can be closed.
 pub(crate) fn best(own: PeerKey, peer: PeerKey, links: &[Link]) -> Option<ConnectionId> {
     let smaller = own < peer;
     let rank = |(at, link): &(usize, &Link)| (!link.relayed, link.quic, link.dialled == smaller, *at);

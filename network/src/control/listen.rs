@@ -77,8 +77,8 @@ fn probe(kind: &Kind) -> io::Result<()> {
     socket.bind(&address.into())
 }
 
-/// Waits until the ports of `addresses` are free. quinn keeps its socket while the connections it
-/// closed drain, and tells nobody when that is over.
+/// Waits until the ports of `addresses` are free. quinn keeps its socket while the connections it closed
+/// drain, and does not signal when that is over.
 pub(crate) async fn freed(addresses: &[Multiaddr]) {
     for kind in addresses.iter().filter_map(|address| check(address).ok()) {
         while probe(&kind).is_err() {

@@ -1,7 +1,7 @@
-//! Places for those who dial this peer: members have theirs, strangers share others.
+//! Limits incoming connections, with separate capacity for members and non-members.
 //!
-//! libp2p's limits know neither addresses nor members: 64 connections that say nothing kept everybody out, and
-//! 48 keys of one machine took all places.
+//! libp2p's own limits know neither addresses nor members: 64 silent connections would lock out all
+//! peers, and 48 keys on one machine would take all the capacity.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -21,10 +21,10 @@ use super::key::key_of;
 use super::reach::ip_of;
 use crate::places::{Guest, Origin, has_place, is_free};
 
-/// Tells whether a peer is in a session.
+/// Decides whether a peer is in a session.
 pub type Belongs = Arc<dyn Fn(&PeerKey) -> bool + Send + Sync>;
 
-/// Who is in any session of this peer.
+/// The members of all of this peer's sessions.
 #[derive(Default)]
 pub(crate) struct Members(RwLock<BTreeMap<Hash, Belongs>>);
 
@@ -43,7 +43,7 @@ impl Members {
         self.0.write().unwrap_or_else(PoisonError::into_inner).remove(session);
     }
 
-    /// Who `peer` is now, at the end of a connection.
+    /// Classifies `peer` as a member, or as a non-member from this address.
     pub(crate) fn guest(&self, peer: &PeerKey, address: &Multiaddr) -> Guest {
         let sessions = self.0.read().unwrap_or_else(PoisonError::into_inner);
         if sessions.values().any(|belongs| belongs(peer)) {
@@ -66,7 +66,7 @@ enum Full {
     Connections,
 }
 
-/// Gives connections of others their places.
+/// Admits or denies incoming connections.
 pub(crate) struct Behaviour {
     handshakes: usize,
     connections: usize,
@@ -116,7 +116,7 @@ impl NetworkBehaviour for Behaviour {
         self.pending.remove(&connection);
         let newcomer =
             key_of(&peer).map_or(Guest::Stranger(origin_of(from)), |key| self.members.guest(&key, from));
-        // Who was a stranger may be a member by now.
+        // A non-member may have become a member since it connected.
         let taken = self.established.values().map(|(peer, address)| self.members.guest(peer, address));
         match has_place(self.connections, taken, newcomer) {
             true => Ok(dummy::ConnectionHandler),

@@ -1,4 +1,4 @@
-//! What one peer may send before its bytes are handed up.
+//! Per-peer rate limits on incoming messages, with bans for persistent flooding.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub struct PeerRates {
     /// Their bytes.
     pub bytes: Rate,
     /// Offences forgiven: each message over the limit is one, each rejected gossip message
-    /// [`REJECT_STRIKES`]. A peer that uses them up is shut out for a while.
+    /// [`REJECT_STRIKES`]. A peer that uses them up is banned for a while.
     pub strikes: Rate,
 }
 

@@ -1,4 +1,4 @@
-//! Where an address leads, and how far it reaches.
+//! Helpers that classify and rewrite multiaddresses: public, private, loopback or relayed.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -8,12 +8,12 @@ use libp2p::{Multiaddr, PeerId};
 /// From how far away an address can be dialled; nearest last, so that sorting puts the best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
-    /// Anywhere, as far as the address tells.
+    /// Public, as far as the address shows.
     World,
     /// The local network.
     Network,
-    /// This machine. A link-local IPv6 address is of no use without the interface, whose name nobody else
-    /// knows.
+    /// This machine. A link-local IPv6 address is of no use without the interface, whose name other
+    /// machines do not know.
     Machine,
 }
 
@@ -41,7 +41,7 @@ pub fn to_relay(address: &Multiaddr) -> Multiaddr {
     address.iter().take_while(|part| *part != Protocol::P2pCircuit).collect()
 }
 
-/// The IP address of whoever is behind a multiaddress; a relayed one tells the relay's.
+/// The IP address in a multiaddress. For a relayed one, this is the relay's.
 pub fn ip_of(address: &Multiaddr) -> Option<IpAddr> {
     if is_relayed(address) {
         return None;
@@ -63,7 +63,8 @@ pub fn both(socket: SocketAddr) -> Vec<Multiaddr> {
     vec![ip().with(Protocol::Udp(port)).with(Protocol::QuicV1), ip().with(Protocol::Tcp(port))]
 }
 
-/// Where a peer that is `seen` somewhere can be dialled by what it said of itself: there first, then as it says.
+/// The addresses at which to dial a peer: its announced ones at the IP address where it was `seen`
+/// first, then as announced.
 pub fn heard(said: Vec<Multiaddr>, seen: Option<IpAddr>) -> Vec<Multiaddr> {
     let direct = said.iter().filter(|address| !is_relayed(address));
     let there: Vec<Multiaddr> = direct.filter_map(|address| with_ip(address, seen?)).collect();
@@ -103,7 +104,7 @@ pub fn relay_of(address: &Multiaddr) -> Option<PeerId> {
     relay.filter(|_| is_relayed(address))
 }
 
-/// RFC 1918, link-local, and RFC 6598's shared space behind a provider's translator.
+/// RFC 1918, link-local, and RFC 6598's shared space for carrier-grade NAT.
 fn is_private(ip: Ipv4Addr) -> bool {
     let [a, b, ..] = ip.octets();
     ip.is_private() || ip.is_link_local() || (a == 100 && (64..128).contains(&b))

@@ -3,7 +3,8 @@
 //! TCP is counted at the socket, noise and yamux included. libp2p keeps its QUIC sockets and their
 //! statistics to itself, so QUIC is counted at its streams, and what quinn puts around them is added
 //! from a model: header, tag and stream frame of each packet, an acknowledgement for each two, and the
-//! handshake. A packet ends where its writer flushes or its reader finds nothing more. A test holds the model against the datagrams that really crossed a relay.
+//! handshake. A packet ends where its writer flushes or its reader finds nothing more. A test compares
+//! the model with the datagrams that really crossed a relay.
 
 use std::io;
 use std::pin::Pin;

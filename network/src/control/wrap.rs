@@ -1,4 +1,4 @@
-//! What a behaviour that is wrapped around another one of libp2p's leaves to it.
+//! A macro with which a wrapper around a libp2p behaviour delegates connection handling to it.
 
 /// The handlers of `self.0`, which is of the type that is given.
 macro_rules! leave_connections_to {

@@ -1,4 +1,4 @@
-//! Memory, medians, and the busiest second.
+//! Measurement helpers for the benchmark: peak memory, medians, and the peak bandwidth.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::blobs::Traffic;
 
-/// The middle value; zero of nothing.
+/// The median; zero if there are no values.
 pub fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -17,8 +17,8 @@ pub fn median(values: &[f64]) -> f64 {
     }
 }
 
-/// Forgets this process's peak of resident memory and returns what is resident now, bytes.
-/// Zero where the system does not tell.
+/// Forgets this process's peak of resident memory and returns what is resident now, bytes. Zero where
+/// the system does not report it.
 pub(super) fn reset_peak() -> u64 {
     // 5: "reset the peak resident set size", proc(5).
     let _ = std::fs::write("/proc/self/clear_refs", "5");

@@ -1,4 +1,5 @@
-//! The serving process: one file, as a blob (with and without a cap) and as a bare stream.
+//! The benchmark's server process, which serves one file as a blob (with and without a bandwidth limit)
+//! and as a plain stream.
 
 use std::io::{Read, Write};
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Full disks, damaged files, killed processes.
+//! Tests with full disks, damaged files and killed processes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

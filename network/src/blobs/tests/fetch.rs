@@ -1,4 +1,4 @@
-//! Fetching: from one, from several, falling over, resuming.
+//! Tests of fetching: one source, several sources, failover and resuming.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -63,7 +63,8 @@ async fn a_large_blob_comes_from_several_sources_at_once() {
     assert!((total as f64) < 1.005 * bytes.len() as f64, "{total}");
 }
 
-/// A member with a twentieth of the 2 MB/s that its session admits was faster than any fixed floor, and held up all who asked it.
+/// A source with a twentieth of the session's minimum of 2 MB/s is faster than any fixed floor, but must
+/// still be replaced.
 #[tokio::test]
 async fn a_source_far_below_the_admitted_lines_makes_room_for_the_next() {
     let caps = Caps { up: Rate::bytes_per_second(100_000), ..Caps::default() };

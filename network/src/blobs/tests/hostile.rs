@@ -1,4 +1,4 @@
-//! Peers that lie, and strangers.
+//! Tests with malicious peers and non-members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +47,7 @@ async fn a_source_that_says_nothing_makes_room_before_it_is_judged() {
     let (server, client) = (Peer::new(1), Peer::new(2));
     let data = noise(100_000, 3);
     let root = server.store.insert(&data).unwrap();
-    // As after a kill: the connection stands, and nobody is there.
+    // As after a kill: the connection is open, but no process answers.
     let (endpoint, silent) = liar::endpoint(8);
     let holding = tokio::spawn(async move {
         let connection = endpoint.accept().await.unwrap().await.unwrap();
@@ -94,7 +94,7 @@ async fn a_wrong_expected_length_is_refused_before_anything_is_sent() {
     }
     let error = client.plane.fetch(root, u64::MAX, vec![server.source()]).await.unwrap_err();
     assert!(matches!(error, FetchError::TooLong { length: u64::MAX }));
-    // Whoever goes along with the wrong length cannot prove it.
+    // A source that goes along with the wrong length cannot prove it.
     let bytes = noise(5000, 1);
     let longer = Arc::new(move |_: &Get, _| [bytes.clone(), vec![0]].concat());
     let lying = liar::serve(8, server.store.clone(), longer);
@@ -214,7 +214,7 @@ async fn a_client_without_a_certificate_is_refused() {
     let config = quinn::ClientConfig::new(Arc::new(tls));
     let (endpoint, _) = liar::endpoint(8);
     let address = server.plane.local_addr().unwrap();
-    // The client side is ready before the server has judged it: the first read tells.
+    // The client side is ready before the server has judged it: the first read shows the result.
     let refused = match endpoint.connect_with(config, address, "l").unwrap().await {
         Err(error) => error,
         Ok(connection) => connection.closed().await,

@@ -1,4 +1,4 @@
-//! A peer that speaks the protocol and lies: what it sends is up to the test.
+//! A malicious peer for tests, which speaks the protocol and sends whatever the test chooses.
 
 use std::sync::Arc;
 

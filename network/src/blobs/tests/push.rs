@@ -1,4 +1,4 @@
-//! Pushing, and connections used in both directions.
+//! Tests of pushing, and of connections used in both directions.
 
 use std::sync::Arc;
 

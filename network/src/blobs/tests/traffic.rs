@@ -1,4 +1,4 @@
-//! Every byte is counted, and few are wasted.
+//! Tests that every byte is counted and that the overhead is small.
 
 use super::{Peer, noise};
 
@@ -50,7 +50,7 @@ async fn a_transfer_cut_short_is_counted_too() {
     assert!(server.plane.traffic().sent() >= 1_200);
 }
 
-/// A slot as `demo` has it: everybody pushes a blob to everybody at the same moment.
+/// A slot as in `demo`: all peers push a blob to each other at the same moment.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slot_among_four_peers_costs_little() {
     let peers: Vec<Peer> = (1..=4).map(Peer::new).collect();

@@ -1,4 +1,4 @@
-//! The hash tree: every shape, every slice, every flipped byte.
+//! Tests of the hash tree, for every shape, slice and flipped byte.
 
 use std::io;
 use std::sync::Mutex;

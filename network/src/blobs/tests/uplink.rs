@@ -1,4 +1,4 @@
-//! Whose bytes leave first and come first, where the line is the limit.
+//! Tests of upload and download priorities when bandwidth is the bottleneck.
 
 use driftless_protocol::Hash;
 use driftless_protocol::session::Priorities;
@@ -8,7 +8,8 @@ use crate::bandwidth::{Caps, Rate};
 
 const BLOB: usize = 2 << 20;
 
-/// A peer with two blobs of one length, the first of which belongs to an earlier slot, and a line of 2 MB/s.
+/// A peer with two blobs of one length, the first of which belongs to an earlier slot, and a link of 2
+/// MB/s.
 fn giver() -> (Peer, [Hash; 2]) {
     let caps = Caps { up: Rate::bytes_per_second(2_000_000), ..Caps::default() };
     let giver = Peer::capped(1, open_hooks(), caps);

@@ -1,4 +1,4 @@
-//! One connection's share: a stream for each direction, opened with the first message.
+//! The connection handler for direct messages: one stream per direction, opened with the first message.
 
 use std::io;
 use std::pin::Pin;
@@ -26,7 +26,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Streams that may fail one after the other before the connection is given up.
 const FAILURES: u32 = 3;
 
-/// What a connection tells the behaviour.
+/// An event that a connection reports to the behaviour.
 #[derive(Debug)]
 pub(crate) enum Heard {
     /// A message.

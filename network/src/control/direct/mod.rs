@@ -44,7 +44,7 @@ impl Links {
         self.0.read().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
     }
 
-    /// Whether nothing waits for anybody.
+    /// Whether all queues are empty.
     pub(crate) fn are_empty(&self) -> bool {
         self.0.read().unwrap_or_else(PoisonError::into_inner).values().all(|outbox| outbox.is_empty())
     }

@@ -1,4 +1,4 @@
-//! The queue of one peer: filled by the handle, emptied by one of the peer's connections.
+//! The send queue of one peer, which the handle fills and one of the peer's connections drains.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;

@@ -1,4 +1,4 @@
-//! What peers send: limits first, then the driver.
+//! Applies rate limits to incoming messages and passes them to the driver.
 
 use std::sync::atomic::Ordering;
 
@@ -13,7 +13,7 @@ use crate::control::rate::Admission;
 use crate::control::swarm::session_of;
 
 impl Task {
-    /// Whether a message of `bytes` may be handed up. A peer that keeps flooding is shut out.
+    /// Whether a message of `bytes` may be handed up. A peer that keeps flooding is banned.
     pub(super) fn admit(&mut self, from: PeerKey, bytes: usize) -> bool {
         let now = self.now();
         let admission = self.limiter.admit(from, bytes, now);

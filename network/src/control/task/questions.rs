@@ -1,4 +1,4 @@
-//! What others ask. A question waits until whoever asks has a place: members have theirs, strangers share others.
+//! Queues incoming requests until they get a permit, with separate capacity for members and non-members.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -8,10 +8,10 @@ use libp2p::request_response::{InboundRequestId, ResponseChannel};
 use crate::control::config::Limits;
 use crate::places::{Guest, has_place};
 
-/// So many questions may wait for each place.
+/// The number of requests that may wait per permit.
 const WAITING: usize = 4;
 
-/// A question of another peer. Dropping it declines it.
+/// Another peer's request. Dropping it declines it.
 #[derive(Debug)]
 pub(super) struct Question {
     pub id: InboundRequestId,
@@ -22,7 +22,7 @@ pub(super) struct Question {
     pub channel: ResponseChannel<Vec<u8>>,
 }
 
-/// The questions of others.
+/// The incoming requests.
 #[derive(Default)]
 pub(super) struct Questions {
     answering: HashMap<InboundRequestId, (PeerKey, Guest)>,
@@ -30,7 +30,7 @@ pub(super) struct Questions {
 }
 
 impl Questions {
-    /// Takes a question up, unless too many wait.
+    /// Queues a request, unless too many are waiting.
     pub fn take(&mut self, question: Question, limits: &Limits) {
         let waiting = self.waiting.iter().map(|other| (other.from, other.guest));
         let of_peer = self.answering.values().copied().chain(waiting.clone());
@@ -41,7 +41,7 @@ impl Questions {
         }
     }
 
-    /// The next question to answer, until it is `done`.
+    /// The next request to answer. It holds its permit until it is `done`.
     pub fn next(&mut self, limits: &Limits) -> Option<Question> {
         let answering = self.answering.values().map(|(_, guest)| *guest);
         let finds_place = |question: &Question| has_place(limits.serving, answering.clone(), question.guest);
@@ -51,7 +51,7 @@ impl Questions {
         Some(question)
     }
 
-    /// A question was answered, or came to nothing.
+    /// A request was answered or failed.
     pub fn done(&mut self, id: &InboundRequestId) {
         self.answering.remove(id);
         self.waiting.retain(|question| question.id != *id);

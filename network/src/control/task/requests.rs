@@ -29,7 +29,7 @@ pub(super) struct Requests {
 
 impl Task {
     pub(super) fn request(&mut self, session: Hash, to: PeerKey, bytes: Vec<u8>, reply: Replied) {
-        // Whoever asked may have given up.
+        // The requester may have given up.
         self.requests.asked.retain(|_, asked| !asked.is_closed());
         let peer = peer_of(&to).filter(|peer| self.swarm.is_connected(peer));
         let refusal = match peer {
@@ -88,7 +88,7 @@ impl Task {
         }
     }
 
-    /// Hands questions up as long as there are places; dropping a channel declines.
+    /// Passes requests to the driver while there are permits. Dropping a channel declines its request.
     fn serve_next(&mut self) {
         let limit = self.shared.limits.reply;
         while let Some(question) = self.requests.questions.next(&self.shared.limits) {

@@ -1,4 +1,4 @@
-//! Peers that flood, drivers that sleep, programs that speak something else.
+//! Tests with flooding peers, slow drivers, and programs that speak other protocols.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};

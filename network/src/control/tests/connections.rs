@@ -1,4 +1,4 @@
-//! Starting, dialling, losing and finding each other again.
+//! Tests of starting, dialling, disconnecting and reconnecting.
 
 use super::*;
 

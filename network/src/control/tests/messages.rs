@@ -1,4 +1,4 @@
-//! Messages, gossip and requests between connected peers.
+//! Tests of messages, gossip and requests between connected peers.
 
 use super::*;
 
@@ -93,7 +93,8 @@ async fn gossip_reaches_everybody_once() {
         heard.sort();
         assert_eq!(heard, [b"block 1", b"block 2"]);
     }
-    // A third message, when all copies of the first two are through: nobody hears those again.
+    // A third message, after all copies of the first two have arrived, shows that no peer gets those
+    // again.
     nodes[3].control.publish(session(), b"block 3".to_vec());
     for node in &mut nodes[..3] {
         assert_eq!(node.gossip().await.2, b"block 3");

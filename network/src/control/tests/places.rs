@@ -1,4 +1,5 @@
-//! Strangers, however many, take no places of members, and one address leaves some to others.
+//! Tests that non-members cannot use the members' capacity, and that one address cannot use all of the
+//! non-members'.
 
 use std::sync::Arc;
 
@@ -74,7 +75,7 @@ async fn strangers_of_one_address_leave_places_to_members_and_to_others() {
     fail_to_connect(&mut second, &b).await;
     connect(&mut other, &mut b, address.clone()).await;
     connect(&mut member, &mut b, address).await;
-    // Who became a member leaves its place to the next stranger.
+    // A peer that became a member frees its permit for the next non-member.
     let members = [member.key(), first.key()];
     b.control.recognise(session(), Arc::new(move |peer| members.contains(peer)));
     let address = b.quic();

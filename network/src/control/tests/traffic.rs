@@ -1,4 +1,4 @@
-//! What the counters say, against what crosses a relay.
+//! Tests the traffic counters against the bytes that cross a UDP relay.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -138,8 +138,8 @@ async fn both_ends_count_the_same_and_nothing_is_counted_twice() {
     }
 }
 
-/// What four peers say in a slot: announcements, a proposal, two rounds of votes to everybody, and
-/// the certified block as gossip.
+/// The messages of four peers in a slot: announcements, a proposal, two rounds of votes to all, and the
+/// certified block as gossip.
 async fn slot(nodes: &mut [Node], ordinal: u8) {
     let keys: Vec<PeerKey> = nodes.iter().map(Node::key).collect();
     let statements = [350, 200, 200];
