@@ -53,7 +53,7 @@ pub enum OfflineError {
     Invalid {
         /// Its height.
         height: Height,
-        /// Why.
+        /// The reason.
         reason: Invalid,
     },
     /// The state after a block cannot be computed.
@@ -61,7 +61,7 @@ pub enum OfflineError {
     Candidate {
         /// Its height.
         height: Height,
-        /// Why.
+        /// The reason.
         reason: CandidateError,
     },
     /// The state after a block is not the one that was certified.
@@ -322,7 +322,7 @@ pub(crate) fn read_contribution(folder: &SessionFolder, charter: &Charter, root:
     read_blob(&folder.blobs(), root, charter.manifest.method.blob_bytes(longest))
 }
 
-/// A blob of at most so many bytes that hash to its name.
+/// Reads a blob of at most `most` bytes, checking its hash.
 fn read_blob(folder: &Path, root: &Hash, most: u64) -> Option<Vec<u8>> {
     let bytes = plain::read(&folder.join(root.to_string()), most).ok()?;
     (Hash::of(&bytes) == *root).then_some(bytes)

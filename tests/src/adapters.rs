@@ -89,7 +89,7 @@ fn adapters_learn_what_is_answered_and_leave_in_either_form() {
     let bytes = |name: &str| std::fs::metadata(at(name)).unwrap().len();
     assert!(bytes("adapters/adapter_model.safetensors") < bytes("merged/model.safetensors") / 2);
 
-    // Another session goes on with the adapters, beside the same model.
+    // Another session continues with the adapters and the same base model.
     let next = ["new", "next", "--from", "tune", "--dir", &dir, "--stop-at", "900000", "--print-manifest"];
     let next = run(next).done();
     assert!(next.contains("rank = 4") && next.contains("[origin.model.base]"), "{next}");

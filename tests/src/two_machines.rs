@@ -7,7 +7,7 @@ use driftless_tests::hosts::{Families, Internet, Person, Ports};
 use driftless_tests::peers::program::Running;
 use serde_json::Value;
 
-/// A block that counts so many.
+/// Matches a block that counts `number` contributions.
 pub fn counts(number: u64) -> impl Fn(&Value) -> bool {
     move |line| line["event"] == "block" && line["counted"] == number
 }

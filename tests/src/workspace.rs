@@ -70,7 +70,7 @@ const ALLOWED: [&str; 12] = [
     "CC0-1.0",
     "MIT-0",
     "Unlicense",
-    // Of a library that is used as it is: whoever changes its files publishes those.
+    // File-level copyleft, which is fine for a library that is used unmodified.
     "MPL-2.0",
 ];
 

@@ -1,4 +1,4 @@
-//! The command line: which commands there are. Each has its arguments and help in its file of `commands/`.
+//! Defines the command line and dispatches to the subcommands in `commands/`.
 
 mod addresses;
 pub mod child;
@@ -123,7 +123,7 @@ pub enum Command {
     ServeBlobs(ServeBlobsArguments),
 }
 
-/// Runs what was typed and returns the process's exit code.
+/// Runs the command and returns the process's exit code.
 pub async fn run(arguments: Arguments) -> ExitCode {
     let output = Output::new(arguments.json);
     streams::set_json(arguments.json);

@@ -11,7 +11,7 @@ use super::streams;
 /// Signals within this interval count as one, because programs such as `timeout` signal both the process and
 /// its group.
 const ONE_WISH: Duration = Duration::from_millis(200);
-/// How long a process that was told to stop waits for a reader to take its last output.
+/// How long a process that is shutting down waits for a reader to take its last output.
 const LAST_OUTPUT: Duration = Duration::from_secs(3);
 
 /// Whether a signal has arrived since the first [`Signals`] was made.

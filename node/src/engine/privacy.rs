@@ -1,8 +1,10 @@
-//! Differential privacy of what leaves a house: each update is clipped, and noise is added, before anything else sees it.
+//! Differential privacy of a site's updates: each update is clipped and Gaussian noise is added before it is
+//! encoded.
 //!
-//! The noise is the operating system's, never what the protocol derives. What was released is written down before it can be
-//! sent, so that an update that is made again after a crash counts twice. The accountant composes all updates of the house as Gaussian
-//! mechanisms (Renyi, best order), for whoever adds or removes the house as a whole.
+//! The noise comes from the operating system's randomness, never from the protocol's seeds. Each release is
+//! recorded before it can be sent, so an update that is recomputed after a crash counts twice. The accountant
+//! composes all updates as Gaussian mechanisms (Renyi DP at the best order), with the whole site as the unit
+//! of privacy.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +20,7 @@ use crate::store::SessionFolder;
 /// The file in a session's folder.
 const FILE: &str = "privacy.json";
 
-/// What was promised to the house.
+/// A site's differential privacy settings.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Terms {
     /// Deviation of the noise, in clips.
@@ -27,7 +29,7 @@ pub struct Terms {
     pub clip: f64,
     /// The epsilon that all updates together may come to.
     pub budget: f64,
-    /// The chance that more is told.
+    /// The delta of the guarantee.
     pub delta: f64,
 }
 
@@ -54,17 +56,17 @@ pub enum PrivacyError {
     File {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The reason.
         reason: String,
     },
     /// A number that gives no privacy.
     #[error("{field} must be {allowed}, not {found}")]
     Field {
-        /// Which.
+        /// The option.
         field: &'static str,
-        /// What was said.
+        /// Its value.
         found: f64,
-        /// What may be.
+        /// The allowed range.
         allowed: &'static str,
     },
     /// What left already left without it, or with other numbers.
@@ -83,7 +85,7 @@ pub enum PrivacyError {
 }
 
 impl Terms {
-    /// The epsilon of so many updates.
+    /// The epsilon spent by this many updates.
     pub fn epsilon(&self, updates: u64) -> f64 {
         let (k, z) = (updates as f64, self.noise);
         k / (2.0 * z * z) + (2.0 * k * (1.0 / self.delta).ln()).sqrt() / z
@@ -175,7 +177,7 @@ impl Privacy {
         (self.book.released, self.book.terms.epsilon(self.book.released))
     }
 
-    /// What was promised.
+    /// The settings.
     pub fn terms(&self) -> Terms {
         self.book.terms
     }

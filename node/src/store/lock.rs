@@ -11,8 +11,8 @@ use super::error::StoreError;
 /// Holds a data folder for this process until it is dropped or the process ends, however it ends.
 #[derive(Debug)]
 pub struct FolderLock {
-    // The kernel's lock goes with the open file. The file itself stays: removing it would let a
-    // third process lock a file that has no name any more.
+    // The kernel's lock lasts as long as the open file. The file is never removed, since another process
+    // could then lock the unlinked file.
     _file: File,
 }
 

@@ -1,44 +1,43 @@
-//! Everything of a peer that survives it: one data folder, and one store per session in it.
+//! A peer's persistent storage: one data folder, with one store per session.
 //!
-//! A driver opens a [`Folder`], takes its lock, and for each session opens a [`SessionStore`],
-//! which returns what the session recovers from. From then on it hands over every
-//! [`Record`](driftless_protocol::session::event::Record), and answers other peers through a
-//! [`StoreReader`]. All calls block.
+//! A driver opens a [`Folder`], takes its lock, and opens a [`SessionStore`] for each session, which returns
+//! the data that the session recovers from. It then persists every
+//! [`Record`](driftless_protocol::session::event::Record), and serves other peers through a [`StoreReader`].
+//! All calls block.
 //!
-//! | what | where | durable before |
+//! | record | file | durable before |
 //! |---|---|---|
 //! | own blob | `blobs/<root>` | it is announced |
-//! | sign-once record, log of the running height | `db/sled` | the statement leaves |
-//! | block with certificate | `chain/NNNNNNNN.blocks` | it is applied or sent; then the log is cut |
-//! | block that changed the seats, also on the way to a snapshot | `chain/NNNNNNNN.seats` | the call returns |
-//! | the founder's word for a new committee | `reset` | anything is signed for it |
-//! | snapshot | `pages/<root>`, then `pages/NNNNNNNN.snapshot` | older pages and records go |
-//! | which snapshot is being fetched | `pages/taking` | nothing: a restart goes on with it |
+//! | sign-once record, write-ahead log of the current height | `db/sled` | the statement is sent |
+//! | block with certificate | `chain/NNNNNNNN.blocks` | it is applied or sent; then the log is truncated |
+//! | block that changed the voters, also those leading to a snapshot | `chain/NNNNNNNN.seats` | the call returns |
+//! | the creator's committee reset | `reset` | anything is signed for it |
+//! | snapshot | `pages/<root>`, then `pages/NNNNNNNN.snapshot` | older pages and records are deleted |
+//! | the snapshot being downloaded | `pages/taking` | nothing; a restart resumes the download |
 //! | checkpoint | `checkpoints/NNNNNNNN.checkpoint` | it is relied on at restart |
-//! | that this key signs nothing more | `barred` | nothing: it says nothing |
+//! | that this key has stopped signing | `barred` | nothing; the peer sends no statements |
 //! | how much of the chain and the database is durable | `db/acknowledged` | the call returns |
 //!
-//! Every byte is under a hash. What was being written when the process died is cut or removed;
-//! what was durable once and is damaged or gone is a typed error, because a voter that forgot
-//! what it said could contradict itself. Snapshots and checkpoints have an older one to fall back
-//! to: that is a [`Warning`].
+//! Every byte is covered by a hash. Data that was being written when the process died is removed. Data that
+//! was durable and is now damaged or missing is an error, because a voter that forgot what it signed could
+//! contradict itself. Snapshots and checkpoints can fall back to an older one, which is only a [`Warning`].
 //!
-//! | file | idea |
+//! | file | purpose |
 //! |---|---|
-//! | `folder`, `lock` | layout, identity, sessions, socket; one process per folder |
-//! | `session`, `recovery` | writing and answering; reading back |
+//! | `folder`, `lock` | layout, identity, sessions and socket; one process per folder |
+//! | `session`, `recovery` | writing and serving records; crash recovery |
 //! | `chain/` | append-only files of certified blocks |
-//! | `journal/` | sled: what was signed, the running height's log |
-//! | `acknowledged` | what must be there |
-//! | `bar` | that this key signs nothing more |
-//! | `seatings`, `reset` | who votes, from genesis on |
-//! | `snapshots`, `checkpoints` | two of each |
-//! | `engines` | the engine's part of a large checkpoint, beside it |
-//! | `sweep` | which blobs nobody needs any more |
-//! | `peek` | snapshots, read beside a running node |
-//! | `thread` | the store on a thread of its own |
+//! | `journal/` | signatures and the write-ahead log, in sled |
+//! | `acknowledged` | how much data must be present |
+//! | `bar` | the record that this key has stopped signing |
+//! | `seatings`, `reset` | the voters at every height |
+//! | `snapshots`, `checkpoints` | the two latest of each |
+//! | `engines` | the engine's part of a large checkpoint |
+//! | `sweep` | garbage collection of blobs |
+//! | `peek` | read-only access to snapshots |
+//! | `thread` | runs the store on its own thread |
 //! | `held_out` | the validation metrics that sites reported |
-//! | `frame`, `disk`, `error` | hashed headers; writes and barriers, counted; typed errors |
+//! | `frame`, `disk`, `error` | checksummed headers; metered writes and fsyncs; errors |
 
 mod acknowledged;
 mod bar;

@@ -99,7 +99,7 @@ pub enum SuccessionError {
     Over {
         /// The session.
         session: Hash,
-        /// What it counted.
+        /// The tokens that it counted.
         tokens: u64,
         /// Its token limit.
         stop_at: u64,
@@ -113,7 +113,7 @@ pub enum SuccessionError {
     TooSoon {
         /// The session.
         session: Hash,
-        /// What it counted.
+        /// The tokens that it counted.
         tokens: u64,
         /// The given limit.
         stop_at: u64,

@@ -54,7 +54,7 @@ impl Run {
         Run { dir, steward, charter, store, state, head }
     }
 
-    /// A run of so many heights.
+    /// A run of this many blocks.
     pub(crate) fn of(heights: Height) -> Run {
         let mut run = Run::new();
         (0..heights).for_each(|_| run.go_on());

@@ -15,7 +15,7 @@ pub enum Node {
     Folder(BTreeMap<OsString, Inode>),
 }
 
-/// All files and folders, also such as have no name (any more).
+/// All files and folders, including unlinked ones.
 #[derive(Debug, Clone)]
 pub struct Tree {
     pub nodes: Vec<Node>,

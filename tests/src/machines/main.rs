@@ -96,7 +96,7 @@ fn shown(time: Option<Duration>) -> String {
     time.map_or_else(|| "never".to_owned(), |time| format!("{:.1}", time.as_secs_f64()))
 }
 
-/// How long it takes until a block at `height` or later counts so many.
+/// The time until a block at `height` or later counts `number` contributions.
 fn time_until(running: &mut Running, height: u64, number: u64) -> Option<Duration> {
     let begun = Instant::now();
     let counts = |line: &Value| {

@@ -61,7 +61,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// A network of so many peers.
+    /// A network of this many peers.
     pub fn build(peers: usize) -> Result<Network, Failure> {
         let switch = Namespace::new()?;
         for bridge in BRIDGES {

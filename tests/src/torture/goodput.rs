@@ -22,7 +22,7 @@ pub const STEP: Duration = Duration::from_millis(500);
 /// Seconds until a killed process is started again.
 const DOWN: u64 = 20;
 
-/// Kills for so many minutes, and reports both shares of the steps that all peers could have taken.
+/// Kills peers for this many minutes, and reports real and simulated goodput as shares of all possible steps.
 pub fn measure(stage: &mut Stage<'_>, args: &Arguments, minutes: u64) -> Result<(), Failure> {
     let mut random = Random::new(args.seed, "goodput");
     let kill = |minute| (60 * minute + random.below(20), random.below(args.peers.into()) as usize);

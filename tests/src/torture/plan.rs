@@ -10,7 +10,7 @@ use crate::random::Random;
 pub enum Kind {
     /// One process is killed.
     Kill,
-    /// So many are killed that the others have no quorum.
+    /// Enough processes are killed to lose the quorum.
     DoubleKill,
     /// One process is suspended.
     Stop,
@@ -67,7 +67,7 @@ impl Kind {
     }
 }
 
-/// So many peers away leave no quorum of two thirds.
+/// The number of absent peers that breaks a two-thirds quorum.
 pub fn too_many(peers: usize) -> usize {
     peers - (2 * peers / 3 + 1) + 1
 }
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn a_quorum_is_more_than_two_thirds() {
-        // Of 4 seats 3 are needed, of 5 are 4, of 6 are 5.
+        // The quorum is 3 of 4 voters, 4 of 5, and 5 of 6.
         assert_eq!([4, 5, 6].map(too_many), [2, 2, 2]);
     }
 }

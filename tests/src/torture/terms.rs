@@ -10,7 +10,7 @@ use crate::args::Arguments;
 use crate::failure::Failure;
 use crate::founding::Wanted;
 
-/// So much of the demo's text is enough for some epochs and a quick evaluation.
+/// Bytes of the demo's text to use; enough for some epochs and a quick evaluation.
 const TEXT: usize = 40_000;
 
 /// The session of `args`, with its text in `dir`.

@@ -27,7 +27,7 @@ const FIRST_PORT: u16 = 18_000;
 
 /// Everything of a run.
 pub struct Stage<'a> {
-    /// Where it is written what happens.
+    /// The run's report.
     pub report: &'a mut Report,
     /// The processes.
     pub processes: Processes,

@@ -1,4 +1,4 @@
-//! `driftless audit`: what of this house left, for whoever answers for its data.
+//! `driftless audit`: lists the updates that this site sent, for its data protection officer.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -30,19 +30,19 @@ pub struct AuditArguments {
     pub page: Option<PathBuf>,
 }
 
-/// An update of this house that a block names.
+/// An update of this site that appears in a block.
 struct Update {
     height: u64,
     /// The certified block.
     block: Hash,
-    /// Its place among this house's, or its slot.
+    /// Its sequence number among this site's updates, or its slot.
     number: u32,
     steps: u32,
     bytes: u64,
     root: String,
-    /// Seconds since the session began, where somebody keeps its time.
+    /// Seconds since the session began, if a coordinator records times.
     at: Option<f64>,
-    /// Who could fetch it then.
+    /// The members that could download it.
     to: Vec<PeerKey>,
 }
 
@@ -63,7 +63,7 @@ impl Update {
 
 const HEAD: [&str; 6] = ["height", "update", "steps", "bytes", "seconds", "to"];
 
-/// Lists every update of this folder's key that the chain names, and what privacy was used.
+/// Lists every update of this folder's key in the chain, and the privacy budget spent.
 pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
     let folder = offline::find(dir, options.state.session.as_deref())?;
     let charter = charter_of(&folder)?;
@@ -111,7 +111,7 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
     Ok(())
 }
 
-/// The same as a page of its own, with who could fetch what.
+/// Renders the report as an HTML page, including the members that could download updates.
 fn page(name: &str, lines: &[&str], updates: &[Update]) -> String {
     let head: Vec<&str> = HEAD.into_iter().chain(["certified block"]).collect();
     let row = |update: &Update| update.cells().into_iter().chain([update.block.to_string()]).collect();

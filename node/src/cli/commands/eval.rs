@@ -1,4 +1,4 @@
-//! `driftless eval`: the validation loss of the newest outer parameters.
+//! `driftless eval`: computes validation metrics of a session's latest model.
 
 use std::path::{Path, PathBuf};
 
@@ -56,7 +56,7 @@ pub(crate) fn run(options: &EvalArguments, dir: &Path, output: Output) -> Result
     let manifest = &offline.charter.manifest;
     let texts = offline.texts()?;
     let data = data_for(&offline.charter, &texts, offline.tokenizer().as_deref(), &offline.token_cache())?;
-    // As many sequences at once as in training: evaluating needs no more.
+    // Use the training batch size, so that evaluation needs no more memory than training.
     let engine = engine_of(&offline, options.threads, manifest.training.batch as usize)?;
     let all = data.validation_samples();
     let windows = options.windows.map_or(all, |most| most.min(all));
@@ -97,7 +97,7 @@ pub(crate) fn run(options: &EvalArguments, dir: &Path, output: Output) -> Result
     Ok(())
 }
 
-/// Evaluates on texts that were typed, and if the session began with a trained model that as well.
+/// Evaluates on the text files given with `--data`. For a fine-tuned model, also evaluates the base model.
 fn read_others(offline: &Offline, options: &EvalArguments, output: Output) -> Result<(), CommandError> {
     if options.page.is_some() {
         return Err(CommandError::Usage("--page is only available for tabular models".into()));
@@ -135,7 +135,7 @@ fn read_others(offline: &Offline, options: &EvalArguments, output: Output) -> Re
     Ok(())
 }
 
-/// Evaluates on tables that were typed.
+/// Evaluates on the tables given with `--data`.
 fn judge(offline: &Offline, options: &EvalArguments, output: Output) -> Result<(), CommandError> {
     let mut predictor = predictor(offline, options.threads)?;
     let rows = driftless_tables::read(&options.data, predictor.schema())?;
@@ -162,7 +162,7 @@ fn judge(offline: &Offline, options: &EvalArguments, output: Output) -> Result<(
     Ok(())
 }
 
-/// The newest state of what `argument` names.
+/// Loads the latest state of the session that `argument` names.
 pub(crate) fn load(dir: &Path, argument: Option<&str>, output: Output) -> Result<Offline, CommandError> {
     let offline = Offline::load(offline::find(dir, argument)?)?;
     if offline.missing > 0 {
@@ -174,7 +174,7 @@ pub(crate) fn load(dir: &Path, argument: Option<&str>, output: Output) -> Result
     Ok(offline)
 }
 
-/// What only models of texts can be.
+/// The error for an operation that needs a language model.
 pub(crate) fn no_text(shape: &Shape, what: &str) -> CommandError {
     CommandError::Failed(format!(
         "this session trains a tabular model ({}), which cannot be {what}",
@@ -182,10 +182,10 @@ pub(crate) fn no_text(shape: &Shape, what: &str) -> CommandError {
     ))
 }
 
-/// Rows that a model of tables works on at a time.
+/// Batch size for inference with tabular models.
 pub(crate) const ROWS: usize = 256;
 
-/// The state's model of a table whose columns are described.
+/// A predictor for the latest model of a session that has a table schema.
 pub(crate) fn predictor(offline: &Offline, threads: Option<usize>) -> Result<Predictor, CommandError> {
     let none =
         "this session has no table schema: it trains a language model, or it was created by an older release";
@@ -194,7 +194,7 @@ pub(crate) fn predictor(offline: &Offline, threads: Option<usize>) -> Result<Pre
     Ok(Predictor::new(engine_of(offline, threads, ROWS)?, schema))
 }
 
-/// How it does on the rows that were held out of training.
+/// The model's metrics on the validation set.
 pub(crate) fn held_out(data: &Data, predictor: &mut Predictor) -> Option<Quality> {
     let Data::Rows(table) = data else { return None };
     let training = table.training_rows() as usize;
@@ -224,7 +224,7 @@ fn engine_with(
     reader(shape, &parameters, threads, batch)
 }
 
-/// An engine that only reads its parameters.
+/// An inference-only engine, without optimizer state.
 pub(crate) fn reader(
     shape: Shape,
     parameters: &[f32],

@@ -1,4 +1,4 @@
-//! `driftless import`: checks a Hugging Face folder and keeps it, for `new --from`.
+//! `driftless import`: validates a Hugging Face model and stores a copy for `new --from`.
 
 use std::path::{Path, PathBuf};
 
@@ -33,7 +33,7 @@ pub struct ImportArguments {
     pub context: Option<usize>,
 }
 
-/// Checks and copies the folder, as 32-bit numbers with plain names, into `DIR/imports/NAME`.
+/// Validates the model and copies it to `DIR/imports/NAME`, in float32 with normalized tensor names.
 pub(crate) fn run(options: &ImportArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
     let failed = |source| CommandError::File { path: std::env::temp_dir(), source };
     let scratch = tempfile::tempdir().map_err(failed)?;

@@ -1,4 +1,4 @@
-//! `driftless members`: who takes part in a session, and what became of each.
+//! `driftless members`: lists a session's members and their statistics.
 
 use std::path::{Path, PathBuf};
 
@@ -41,10 +41,10 @@ struct Row<'a> {
     voter: bool,
     /// Slots in which it was counted; in a federated session updates that it delivered.
     counted: u32,
-    /// In a federated session: what became of them.
+    /// Statistics of its updates, in a federated session.
     #[serde(skip_serializing_if = "Option::is_none")]
     silo: Option<&'a Silo>,
-    /// How the model does on rows that it holds back, as it told.
+    /// The validation metrics that it reported.
     #[serde(skip_serializing_if = "Option::is_none")]
     held_out: Option<&'a Figures>,
 }
@@ -70,7 +70,7 @@ impl Row<'_> {
     }
 }
 
-/// Lists them.
+/// Lists the members.
 pub(crate) fn run(options: &MembersArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
     let folder = offline::find(dir, options.state.session.as_deref())?;
     let Offline { charter, state, folder, .. } = Offline::load(folder)?;

@@ -1,7 +1,7 @@
-//! A peer of `demo`: a node that another process started, and that does not outlive it.
+//! The hidden `__peer` command: a node that `demo` starts, and that exits with it.
 //!
-//! It writes where it listens to `DIR/addresses` and says so; then its standard input names the
-//! others, and the session begins. The end of standard input is the order to stop.
+//! It writes its listen addresses to `DIR/addresses` and reports them. It then reads the other peers'
+//! addresses from standard input and starts the session. It stops when standard input closes.
 
 use std::io::BufRead;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ use crate::engine::thread::slow_down;
 use crate::session::node::{FoundingFiles, Node, SessionOptions};
 use crate::store::{SessionFolder, StoreError};
 
-/// How long an orderly stop may take once whoever started this process is gone.
+/// Time allowed for a graceful shutdown after the parent process has gone.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// Options of the hidden peer of `demo`.
@@ -92,13 +92,13 @@ pub(crate) async fn run(options: &PeerArguments, dir: PathBuf, output: Output) -
     foreground.open(session, session_options).await?;
     foreground
         .run(async move {
-            // An error is the thread's end: standard input ended as well.
+            // An error means that the thread exited, so standard input is closed too.
             let _ = gone.await;
         })
         .await
 }
 
-/// Reads orders on a thread of its own; the second half tells that standard input ended.
+/// Reads commands on a separate thread. The second channel signals the end of standard input.
 fn listen() -> (mpsc::Receiver<Order>, oneshot::Receiver<()>) {
     let (orders, receiver) = mpsc::channel(4);
     let (gone, ended) = oneshot::channel();
@@ -106,7 +106,8 @@ fn listen() -> (mpsc::Receiver<Order>, oneshot::Receiver<()>) {
         for line in std::io::stdin().lock().lines().map_while(Result::ok) {
             match serde_json::from_str(&line) {
                 Ok(order) => {
-                    // Later orders (addresses of peers that came back) are not needed: those dial us.
+                    // Later commands (addresses of restarted peers) are not needed, because those peers dial
+                    // us.
                     let _ = orders.try_send(order);
                 }
                 Err(error) => tracing::warn!(%error, "cannot parse a command from the parent process"),
@@ -114,7 +115,7 @@ fn listen() -> (mpsc::Receiver<Order>, oneshot::Receiver<()>) {
         }
         drop(orders);
         let _ = gone.send(());
-        // Whoever started this process is gone: it must not stay behind.
+        // The parent process is gone, so exit even if the shutdown hangs.
         std::thread::sleep(GRACE);
         std::process::exit(1);
     });
@@ -148,7 +149,7 @@ async fn found(
     Ok(())
 }
 
-/// Where this peer listens, for whoever looks into its folder.
+/// Writes this peer's listen addresses to its folder.
 fn write_addresses(node: &Node) -> Result<(), CommandError> {
     let addresses = node.listen_addresses().iter().map(ToString::to_string).collect();
     let path = node.folder().path().join("addresses");

@@ -1,4 +1,4 @@
-//! `driftless predict`: a file's rows with what the model makes of them.
+//! `driftless predict`: writes a table's rows together with the model's predictions.
 
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -33,10 +33,10 @@ pub struct PredictArguments {
     pub threads: Option<usize>,
 }
 
-/// Writes every row of a file, and behind it the class and its probabilities, or the value.
+/// Writes each row followed by the predicted class and its probabilities, or the predicted value.
 pub(crate) fn run(options: &PredictArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
     match predict(options, dir, output) {
-        // Whoever reads had enough.
+        // The reader closed the pipe, as `head` does.
         Err(CommandError::File { source, .. }) if source.kind() == ErrorKind::BrokenPipe => Ok(()),
         done => done,
     }
@@ -70,13 +70,13 @@ fn predict(options: &PredictArguments, dir: &Path, output: Output) -> Result<(),
     group.writer.finish()
 }
 
-/// Rows that are told together.
+/// A batch of rows for inference.
 struct Group {
     predictor: Predictor,
     writer: Writer,
-    /// Their cells, and whether they have no gap that leaves them out.
+    /// Each row's cells, and whether it is predicted (rows dropped for missing values are not).
     rows: Vec<(Vec<String>, bool)>,
-    /// Of those without.
+    /// The features of the predicted rows.
     features: Vec<f32>,
 }
 

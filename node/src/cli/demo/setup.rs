@@ -1,4 +1,4 @@
-//! What a demo needs before its peers start: keys, texts, the manifest, the invitation.
+//! Prepares a demo: keys, dataset, manifest and invitation.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -27,27 +27,27 @@ use crate::store::Folder;
 /// What a demo runs.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Peers.
+    /// Number of peers.
     pub peers: usize,
-    /// Each has data of its own, and the first one coordinates.
+    /// Whether this is a federated demo, in which each peer has its own data and the first coordinates.
     pub silos: bool,
     /// Model, method, training.
     pub preset: Preset,
     /// Counted tokens at which it ends.
     pub stop_at: u64,
-    /// Texts; the embedded one if there are none.
+    /// The dataset's files; empty for the built-in dataset.
     pub data: Vec<PathBuf>,
     /// Bounds of slot deadlines.
     pub deadline: DeadlineBounds,
     /// Compute threads of a peer.
     pub threads: usize,
-    /// What the peers compute on, in turn; at least one.
+    /// The devices assigned to the peers in turn; at least one.
     pub devices: Vec<Device>,
     /// Further arguments of each peer.
     pub arguments: Vec<OsString>,
 }
 
-/// Everything ready to start.
+/// A demo that is ready to start.
 #[derive(Debug)]
 pub struct Stage {
     /// How each peer is started.
@@ -149,7 +149,7 @@ fn arguments(plan: &Plan, dir: &Path, manifest: &Path, invitation: &Path, data: 
     all
 }
 
-/// The files given, or the one that the program carries for such a model.
+/// The given files, or the built-in dataset for the model.
 fn data(plan: &Plan, dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
     if !plan.data.is_empty() && plan.preset.model.is_of_texts() {
         return Ok(texts::plain(&plan.data, &[], Reads::default(), dir).map_err(terms::TermsError::from)?);
@@ -169,7 +169,7 @@ fn data(plan: &Plan, dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
     Ok(vec![path])
 }
 
-/// Writes a file as a whole.
+/// Writes a file atomically.
 pub fn write(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
     files::write(path, bytes, &Inputs::default())
 }

@@ -241,7 +241,7 @@ impl Journal {
         self.buffer.push((key, Some(value)));
         let applied = database.apply(&self.buffer);
         self.buffer.pop();
-        // sled refuses everything after a failed write; it starts anew from its file next time.
+        // sled refuses everything after a failed write, so it is reopened next time.
         applied?;
         self.database = Some(database);
         self.meta = meta;

@@ -6,7 +6,7 @@ use driftless_protocol::session::event::Record;
 use super::fixture::*;
 use crate::store::StoreError;
 
-/// The block of a height, which changes the seats.
+/// A block at this height that changes the voters.
 fn seating(height: Height) -> CertifiedBlock {
     let mut certified = block(height);
     certified.block.items.push(Item::Seats(Seating { seats: vec![signer().key()], before: 0 }));

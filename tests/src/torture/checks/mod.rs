@@ -54,7 +54,7 @@ pub struct Loss {
     pub loss: f64,
     /// Of the state at this height.
     pub height: u64,
-    /// After so many counted tokens.
+    /// The tokens counted at that height.
     pub tokens: u64,
 }
 

@@ -1,4 +1,4 @@
-//! `driftless export`: the newest outer parameters as a Hugging Face folder, or what `export_table` writes.
+//! `driftless export`: writes the latest model as a Hugging Face folder, or as ONNX for tabular models.
 
 mod model_card;
 mod table;
@@ -111,7 +111,8 @@ fn is_superseded(name: &str, exports_adapters: bool) -> bool {
     huggingface::is_exported(name) && !is_of_other_kind
 }
 
-/// An earlier export is replaced; what makes a folder one of a hub's stays what it is, and so do other files, by refusing them.
+/// Checks that the folder holds only an earlier export and repository files such as `.git` or a licence, so
+/// that no other file is overwritten.
 fn check_empty(out: &Path) -> Result<(), CommandError> {
     let failed = |source| CommandError::File { path: out.to_owned(), source };
     let entries = match std::fs::read_dir(out) {

@@ -1,4 +1,4 @@
-//! What somebody should know who gets an exported model.
+//! Generates the model card (`README.md`) of an exported model.
 
 use std::path::Path;
 
@@ -6,12 +6,12 @@ use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::store::offline::Offline;
 
-/// The file's name, by which hubs show it.
+/// The file name under which model hubs show the card.
 pub(super) const CARD: &str = "README.md";
-/// A card without this line was written by somebody, and stays.
+/// A model card without this line was written by hand and is not overwritten.
 const MARK: &str = "<!-- `driftless export` writes this file anew as long as this line is in it. -->";
 
-/// The model's name, and who trained it on what (`texts that all of them have`).
+/// The title and first paragraph; `data` describes the dataset.
 pub(super) fn opening(offline: &Offline, data: &str) -> String {
     let control = &offline.state.control;
     format!(
@@ -29,7 +29,7 @@ pub(super) fn opening(offline: &Offline, data: &str) -> String {
     )
 }
 
-/// Writes the card of a language model, unless somebody wrote another one.
+/// Writes the model card of a language model, unless a hand-written one exists.
 pub(super) fn write(out: &Path, staging: &Path, offline: &Offline) -> Result<(), CommandError> {
     let path = out.join(CARD);
     if path.exists() && !std::fs::read_to_string(&path).is_ok_and(|text| text.contains(MARK)) {
@@ -70,7 +70,7 @@ fn card(offline: &Offline) -> Result<String, CommandError> {
     ))
 }
 
-/// Text as Markdown that shows it as it is.
+/// Escapes text for Markdown.
 fn plain(text: &str) -> String {
     let escaped = |sign: char| sign.is_ascii_punctuation().then_some('\\').into_iter().chain([sign]);
     text.chars().flat_map(escaped).collect()

@@ -1,4 +1,4 @@
-//! `driftless export` of a model of tables: for programs (ONNX), for people who go on with it (safetensors and JSON), and what to know of it.
+//! Exports a tabular model: ONNX for inference, safetensors and JSON for further training, and a model card.
 
 use std::path::Path;
 
@@ -32,7 +32,7 @@ pub(super) fn run(offline: &Offline, out: &Path, output: Output) -> Result<(), C
     let schema = predictor.schema().clone();
     let (session, height) = (offline.charter.session, offline.state.control.height);
     let digest = offline.state.digest();
-    // Whoever exports may not have the rows any more.
+    // The training data may not be available on this machine.
     let rows = offline
         .texts()
         .ok()
@@ -77,7 +77,7 @@ fn weights(offline: &Offline) -> Result<Vec<u8>, CommandError> {
     safetensors::serialize(views, None).map_err(failed)
 }
 
-/// What somebody should know who gets the folder.
+/// The model card.
 fn card(offline: &Offline, quality: Option<&Quality>) -> String {
     let manifest = &offline.charter.manifest;
     let schema = manifest.data.schema();

@@ -1,4 +1,4 @@
-//! `driftless new` on a table: its columns are described once, for every house that joins.
+//! `driftless new` for tabular data: infers the schema that all sites then share.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ use crate::founding::step_size;
 use crate::founding::tables::{self, Wanted};
 use crate::founding::terms::{self, Founding, Overrides};
 
-/// A house weighs at most as much as one with so many times the founder's rows.
+/// A site's weight is capped at this multiple of the creator's row count.
 const MOST_TIMES: u64 = 10;
 
 /// Options of `new` for tables.
@@ -66,7 +66,7 @@ pub enum GapsName {
     Drop,
 }
 
-/// Options that only tables have.
+/// Rejects options that apply only to tables.
 pub(super) fn refuse_options(options: &NewArguments) -> Result<(), CommandError> {
     let TableArguments { label, classes, schema, gaps, balance, equal, start_with, .. } = &options.table;
     match label.is_some()
@@ -87,7 +87,7 @@ pub(super) fn refuse_options(options: &NewArguments) -> Result<(), CommandError>
     }
 }
 
-/// Founds a session on a table.
+/// Creates a session on tabular data.
 pub(super) fn found(
     options: &NewArguments,
     signer: &Signer,
@@ -113,7 +113,7 @@ pub(super) fn found(
     Ok(terms::found_on(&terms, Data::Table { schema, rows }, seed, signer)?)
 }
 
-/// Describes the columns of a manifest's table, which the file leaves to its founder.
+/// Infers the schema for a manifest file that has none.
 pub(super) fn complete(
     manifest: Manifest,
     options: &NewArguments,
@@ -152,7 +152,7 @@ fn rows(options: &NewArguments, private: bool, samples: u64) -> Result<Rows, Com
     }
 }
 
-/// What is wished of the table's description.
+/// The options for schema inference.
 fn wishes(options: &NewArguments, wanted: &Wanted) -> Wishes {
     let gaps = match options.table.gaps {
         None | Some(GapsName::Refuse) => Gaps::Refused,
@@ -169,7 +169,7 @@ fn wishes(options: &NewArguments, wanted: &Wanted) -> Wishes {
     }
 }
 
-/// How houses learn together, by what was typed and the founder's rows.
+/// The site weighting and start condition, from the options and the creator's row count.
 fn houses(options: &TableArguments, rows: u64) -> Houses {
     let at_most = u32::try_from(rows.saturating_mul(MOST_TIMES)).unwrap_or(u32::MAX);
     let weight = if options.equal { Weight::Equal } else { Weight::Rows { at_most } };
@@ -188,7 +188,7 @@ fn read_schema(path: &Path) -> Result<Schema, CommandError> {
     Ok(schema)
 }
 
-/// Shows what everybody in the session will know of the rows.
+/// Prints the schema, which every member will see.
 fn tell(described: &Described, output: Output) {
     output.note(&format!(
         "{} rows. The following goes into the session's manifest, which every peer that joins receives:",

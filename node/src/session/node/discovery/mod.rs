@@ -1,16 +1,18 @@
-//! Who is where. Voters have to reach each other, and whoever joined knows the founder only.
+//! Peer discovery and NAT traversal. Voters must reach each other, but a new member knows only the peer that
+//! invited it.
 //!
 //! | question | file |
 //! |---|---|
 //! | Where does this peer listen? | `listen`, `sockets`, `data_ports` |
-//! | Where do others reach it? | `addresses`, `forwarding` (a home router), `bootstraps` (entry points) |
-//! | Where is the first member? | `entrances` (an invitation's addresses), `tried` (what came of each) |
-//! | Where are the others? | `acquaintances` asks members, `met` remembers them for the next start |
-//! | Can a private address be meant for this machine? | `neighbourhood` |
+//! | Where do others reach it? | `addresses`, `forwarding` (port mapping), `bootstraps` (bootstrap nodes) |
+//! | Where is the first member? | `entrances` (an invitation's addresses), `tried` (the result of each dial) |
+//! | Where are the others? | `acquaintances` asks members, `met` stores them for the next start |
+//! | Is a private address safe to dial? | `neighbourhood` |
 //!
-//! Whoever cannot be dialled is reached through up to three relays until DCUtR has made a direct connection. For blobs both
-//! ends dial where the control plane sees the other, so that each router lets the other in; no blob crosses a relay. Where both
-//! routers give each connection another port, a third member that both reach has the blobs for them.
+//! A peer that cannot be dialled is reached through up to three relays until DCUtR has made a direct
+//! connection. For blobs, both ends dial the address that the control plane observes (hole punching); no blob
+//! crosses a relay. If both peers are behind symmetric NAT, they exchange blobs through a third member that
+//! both can reach.
 
 pub(super) mod acquaintances;
 pub(super) mod addresses;

@@ -80,7 +80,7 @@ pub enum JoinProgress {
     },
     /// This peer will only follow.
     OnlyFollows {
-        /// Why.
+        /// The reason.
         what: String,
         /// What to do in order to train.
         remedy: String,
