@@ -82,7 +82,7 @@ fn observe(silos: &mut BTreeMap<PeerKey, Silo>, followed: &Followed) {
 }
 
 /// The column headers of a table of sites.
-pub const HEAD: [&str; 6] = ["updates", "steps", "trained", "waited", "behind", "weight"];
+pub const HEAD: [&str; 6] = ["updates", "steps", "trained", "waited", "stale", "weight"];
 
 /// A site's cells under [`HEAD`].
 pub fn cells(silo: &Silo) -> [String; 6] {

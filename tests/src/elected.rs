@@ -44,7 +44,7 @@ fn a_founder_alone_becomes_four_and_three_go_on_without_it() {
     }
     let height = grown["height"].as_u64().unwrap();
     new.signal(libc::SIGKILL);
-    others[0].until("ten heights without the founder", |line| {
+    others[0].until("ten heights without the creator", |line| {
         line["event"] == "block" && line["height"].as_u64() > Some(height + 10)
     });
     for other in &mut others {

@@ -1,20 +1,21 @@
-//! What a user does, with real processes of the `driftless` program.
+//! End-to-end tests of what a user does, with real processes of the `driftless` program.
 //!
 //! | module | behaviour |
 //! |---|---|
-//! | `adapters` | two processes train adapters beside a model, on chats |
-//! | `brought` | models and texts as other programs saved them |
+//! | `adapters` | LoRA fine-tuning on chat data with two processes |
+//! | `brought` | models and datasets saved by other programs |
 //! | `crashes` | a short run of `driftless-torture`: five times processes are killed, nothing is lost |
 //! | `demo` | several peers end with one state; its folders are of use afterwards |
 //! | `demo_faults` | a peer is killed; the demo is killed; Ctrl-C; a peer keeps failing |
-//! | `devices` | processors and graphics cards train one model; cards are listed |
+//! | `devices` | CPUs and GPUs train one model; GPUs are listed |
 //! | `joining` | a fifth process joins a running session by the invitation alone |
-//! | `entry_points` | whoever has no invitation finds open sessions; two of three entry points may go |
-//! | `elected` | a committee grows from its founder and goes on without it |
+//! | `entry_points` | bootstrap nodes list open sessions and relay; two of three may fail |
+//! | `elected` | a committee grows from its creator and continues without it |
 //! | `founding` | `new`, the local socket, stop, `run`, `leave` |
-//! | `houses` | three houses learn from tables of their own; a table moves; a manifest is another founder's |
-//! | `steward` | a member dies, the founder stops and comes back on its port, so does the member |
-//! | `succession` | `new --from` a session whose founder is gone: training goes on, the fork is named |
+//! | `help` | the help uses standard terms; the earlier spellings of options still work |
+//! | `houses` | three sites train on private tables; a table moves; a manifest names another creator |
+//! | `steward` | a sole-voter session: a member dies, the creator restarts on its port, and the member returns |
+//! | `succession` | `new --from` a session whose creator is gone: training continues, and the parent is recorded |
 //! | `models` | `export`, `import`, `new --from` |
 //! | `fine_tuning` | four processes fine-tune an imported model with one byte per sample |
 //! | `outputs` | no command overwrites its input or leaves a partial output |
@@ -45,6 +46,7 @@ mod elected;
 mod entry_points;
 mod fine_tuning;
 mod founding;
+mod help;
 mod houses;
 mod joining;
 mod models;

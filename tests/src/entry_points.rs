@@ -107,6 +107,9 @@ fn contributions_do_not_cross_an_entry_point() {
         counted += new.event("block")["counted_bytes"].as_u64().unwrap();
     }
     let passed = traffic(&public.end) - before;
-    eprintln!("{passed} bytes at the entry point, {counted} bytes of contributions counted");
-    assert!(passed < counted / 5, "{passed} bytes went through the entry point while {counted} were counted");
+    eprintln!("{passed} bytes at the bootstrap node, {counted} bytes of contributions counted");
+    assert!(
+        passed < counted / 5,
+        "{passed} bytes went through the bootstrap node while {counted} were counted"
+    );
 }

@@ -74,7 +74,7 @@ fn houses_learn_together_and_each_keeps_its_rows() {
     let joined = third.events("joined").next().unwrap()["height"].as_u64();
     let counts = |block: &&Value| block["counted"] != 0;
     let begun = first.events("block").find(counts).unwrap()["height"].as_u64();
-    assert!(begun > joined, "height {begun:?} counted before the third house joined at {joined:?}");
+    assert!(begun > joined, "height {begun:?} counted before the third site joined at {joined:?}");
     assert!(first.events("block").any(|block| block["counted"] == 3));
 
     for house in [&founder, &turned, &younger] {
@@ -86,7 +86,7 @@ fn houses_learn_together_and_each_keeps_its_rows() {
             std::fs::read_dir(blobs).unwrap().map(|file| std::fs::read(file.unwrap().path()).unwrap());
         assert!(
             files.into_iter().all(|blob| !blob.windows(4).any(|part| part == b"high")),
-            "rows left a house"
+            "rows left a site"
         );
     }
     let told = founder.dir.with_file_name("told.csv");

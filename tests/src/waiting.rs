@@ -93,7 +93,7 @@ fn whoever_runs_a_copy_of_a_folder_is_told_so_and_the_other_goes_on() {
     let mut twins = [original, second.starts("run")];
     let is_told = |line: &Value| line["event"] == "paused" && line["wait"]["matter"] == "twin";
     let told = (0..300).find_map(|turn| twins[turn % 2].within(Duration::from_secs(1), is_told));
-    assert_eq!(told.expect("one of the two is told")["wait"]["mends_itself"], false);
+    assert_eq!(told.expect("one of the two detects the copy")["wait"]["mends_itself"], false);
     let height = founder.height();
     new.until("a later block that counts both", |line| {
         counts(2)(line) && line["height"].as_u64().unwrap() > height

@@ -75,7 +75,7 @@ pub fn check(session: &Session, root: &Path, known: &Known, life: &Life) -> Resu
     let records =
         [Record::Wal(session.wal(height + 1, found.wal)), Record::Block(session.block(height + 1).clone())];
     for record in records {
-        store.persist(&record, true).map_err(|error| format!("going on with {record:?}: {error}"))?;
+        store.persist(&record, true).map_err(|error| format!("continuing with {record:?}: {error}"))?;
     }
     Ok(found)
 }

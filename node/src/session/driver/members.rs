@@ -232,7 +232,7 @@ mod tests {
         assert!(members.take(&voter, &root(6), 40), "two blocks later there is room again");
         members.follow(&state(3, vec![stranger]), || HEAD);
         assert!(!members.take(&voter, &root(7), 40) && members.take(&stranger, &root(7), 40));
-        assert_eq!(members.lock().taken.len(), 1, "who is gone is forgotten");
+        assert_eq!(members.lock().taken.len(), 1, "a former member is forgotten");
     }
 
     #[test]
