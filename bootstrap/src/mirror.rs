@@ -56,6 +56,7 @@ impl Mirror {
         let caps = Caps { up: arguments.up.unwrap_or(Rate::UNLIMITED), ..Caps::default() };
         let hooks = Hooks { welcome: Arc::new(|_| Welcome::Stranger), accept: Arc::new(|_, _, _| false) };
         let (plane, _) = DataPlane::bind(arguments.data(), seed, store.clone(), caps, hooks)?;
+        plane.tunnel_through(control, None);
         let (wanted, fetching) = Default::default();
         Ok(Mirror { control: control.clone(), plane, store, room, wanted, fetching })
     }

@@ -10,15 +10,18 @@
 //! | `tree` | the hash tree: encode, verify, prove |
 //! | `store`, `files`, `partial` | complete blobs; how their files are written and read; unfinished ones |
 //! | `socket`, `transport` | bytes counted and capped; QUIC and TLS settings |
-//! | `peers` | who is connected; dialing |
+//! | `tunnels` | the same packets over a control connection, where UDP does not get through |
+//! | `peers`, `dial` | who is connected; how a new connection is made |
 //! | `wire`, `transfer` | headers; slices between stream and disk |
-//! | `plane`, `serve`, `pace` | the endpoint; what others ask of us; how slowly they may take it |
+//! | `plane`, `accept`, `serve`, `pace` | the endpoint; who may connect; what others ask of us; how slowly they may take it |
 //! | `fetch`, `schedule`, `push` | what we ask of others |
 //! | `claims` | one download per blob at a time |
 //! | `uplink`, `downlink` | whose bytes leave first, and come first |
 
+mod accept;
 pub mod bench;
 mod claims;
+mod dial;
 mod downlink;
 mod fetch;
 mod files;
@@ -36,6 +39,7 @@ mod tests;
 mod transfer;
 mod transport;
 mod tree;
+mod tunnels;
 mod uplink;
 mod wire;
 

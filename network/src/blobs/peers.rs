@@ -7,11 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use driftless_protocol::PeerKey;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use quinn::{Connection, ConnectionError, VarInt};
 use tokio::sync::Notify;
 
+use super::dial::Dialer;
 use super::transport::MAX_STREAMS;
 use super::wire::{CLOSE_DONE, CLOSE_REFUSED};
 
@@ -19,12 +18,6 @@ use super::wire::{CLOSE_DONE, CLOSE_REFUSED};
 const MAX_PER_PEER: usize = 4;
 /// Connections that members open. Strangers have a quarter as many beside.
 pub(crate) const MAX_CONNECTIONS: usize = 512;
-/// Addresses of one peer that are tried.
-const MAX_ADDRESSES: usize = 8;
-/// The next address is tried after this long without an answer from the earlier ones.
-const STAGGER: Duration = Duration::from_millis(250);
-/// A dial ends after this long.
-const DIAL: Duration = Duration::from_secs(10);
 /// Pushes that one peer may have in flight towards us.
 const MAX_PUSHES_PER_PEER: usize = 4;
 /// Blobs that one peer may fetch at a time: a connection's streams, and a quarter of all that are served.
@@ -282,8 +275,7 @@ impl Peers {
 /// are new do not wait for a dial of the old ones: whoever moved says where it is now.
 pub(crate) async fn connect(
     peers: &Peers,
-    endpoint: &quinn::Endpoint,
-    config: impl FnOnce() -> Result<quinn::ClientConfig, super::IdentityError>,
+    dialer: &Dialer<'_>,
     source: &Source,
     adopt: impl FnOnce(Connection),
 ) -> Result<Connection, SourceError> {
@@ -291,18 +283,18 @@ pub(crate) async fn connect(
         return Ok(connection);
     }
     let peer = peers.get(&source.peer);
-    let mut dialing = peer.begin(&source.addresses);
-    while dialing.1.is_empty() && !source.addresses.is_empty() {
+    let addresses = dialer.candidates(&source.addresses);
+    let mut dialing = peer.begin(&addresses);
+    while dialing.1.is_empty() && !addresses.is_empty() {
         // Somebody else does.
         if let Some(connection) = peer.outcome().await {
             return Ok(connection);
         }
-        dialing = peer.begin(&source.addresses);
+        dialing = peer.begin(&addresses);
     }
-    let config = config().map_err(|error| SourceError::Unreachable(error.to_string()))?;
     let dialed = tokio::select! {
         connection = peer.opened() => Ok(connection),
-        dialed = dial(endpoint, config, source.peer, &dialing.1) => dialed.inspect(|new| adopt(new.clone())),
+        dialed = dialer.dial(source.peer, &dialing.1) => dialed.inspect(|new| adopt(new.clone())),
     };
     drop(dialing);
     let dialed = match dialed {
@@ -311,65 +303,4 @@ pub(crate) async fn connect(
     };
     peers.forget(&source.peer, peer);
     dialed
-}
-
-/// Dials the addresses one after the other, each without waiting long for the ones before.
-async fn dial(
-    endpoint: &quinn::Endpoint,
-    config: quinn::ClientConfig,
-    peer: PeerKey,
-    addresses: &[SocketAddr],
-) -> Result<Connection, SourceError> {
-    let mut attempts: FuturesUnordered<_> = addresses
-        .iter()
-        .take(MAX_ADDRESSES)
-        .enumerate()
-        .map(|(index, address)| {
-            let config = config.clone();
-            async move {
-                tokio::time::sleep(STAGGER * index as u32).await;
-                // The name is not looked at: the key is what is checked.
-                let connecting = endpoint
-                    .connect_with(config, *address, "l")
-                    .map_err(|error| SourceError::Unreachable(format!("{address}: {error}")))?;
-                connecting.await.map_err(|error| dial_error(*address, error))
-            }
-        })
-        .collect();
-    let mut failure = SourceError::Unreachable("no address is known".to_owned());
-    let all = async {
-        while let Some(result) = attempts.next().await {
-            match result {
-                Ok(connection) => return Some(connection),
-                Err(error) => {
-                    // That somebody else answers says more than silence elsewhere.
-                    if failure != SourceError::WrongPeer {
-                        failure = error;
-                    }
-                }
-            }
-        }
-        None
-    };
-    match tokio::time::timeout(DIAL, all).await {
-        Ok(Some(connection)) if super::transport::remote_key(&connection) == Some(peer) => Ok(connection),
-        Ok(Some(connection)) => {
-            connection.close(VarInt::from_u32(CLOSE_REFUSED), b"");
-            Err(SourceError::WrongPeer)
-        }
-        Ok(None) => Err(failure),
-        Err(_) => Err(SourceError::Unreachable(format!("no answer in {} s", DIAL.as_secs()))),
-    }
-}
-
-fn dial_error(address: SocketAddr, error: ConnectionError) -> SourceError {
-    // TLS alerts live at 0x100 and above; ours is a certificate with another key.
-    const CRYPTO: std::ops::Range<u64> = 0x100..0x200;
-    match &error {
-        ConnectionError::TransportError(cause) if CRYPTO.contains(&u64::from(cause.code)) => {
-            SourceError::WrongPeer
-        }
-        ConnectionError::ApplicationClosed(_) => SourceError::from(error),
-        _ => SourceError::Unreachable(format!("{address}: {error}")),
-    }
 }

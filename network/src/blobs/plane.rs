@@ -1,6 +1,6 @@
 //! The endpoint: one UDP socket, one identity, both directions.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
@@ -8,27 +8,27 @@ use std::time::{Duration, Instant};
 use driftless_protocol::session::Priorities;
 use driftless_protocol::{Hash, PeerKey};
 use libp2p_identity::Keypair;
-use quinn::{Connection, Endpoint, VarInt};
+use quinn::{Connection, Endpoint, Runtime, TokioRuntime, VarInt};
 use tokio::sync::{Semaphore, mpsc};
 
+use super::accept::accept_all;
 use super::claims::Claims;
+use super::dial::Dialer;
 use super::downlink::Downlink;
 use super::peers::{self, Peers, Source, SourceError};
 use super::serve;
 use super::socket::{self, Traffic};
 use super::store::BlobStore;
 use super::transport::{self, IdentityError};
+use super::tunnels::{Paths, Tunnels, is_tunnel};
 use super::uplink::Uplink;
 use super::wire::{CLOSE_DONE, CLOSE_REFUSED};
 use crate::bandwidth::Caps;
+use crate::control::Control;
 use crate::places::{Guest, Origin, Places, has_place};
 
 /// Events that wait for the driver; a push waits with its last answer when they are full.
 const EVENTS: usize = 256;
-/// Handshakes in progress at a time.
-const HANDSHAKES: usize = 64;
-/// A handshake ends after this long.
-const HANDSHAKE: Duration = Duration::from_secs(10);
 /// How long a fetch lets a push of the same blob go on, at least.
 const GRACE: Duration = Duration::from_secs(3);
 /// Slices being served, pushes being received and fetches in progress at a time.
@@ -99,6 +99,8 @@ pub struct DataPlane {
 
 pub(super) struct Inner {
     pub(super) endpoint: Endpoint,
+    has_udp: bool,
+    pub(super) tunnels: Arc<Tunnels>,
     pair: Keypair,
     key: PeerKey,
     pub(super) store: Arc<BlobStore>,
@@ -133,7 +135,7 @@ impl Drop for CloseOnDrop {
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct DataSocket {
-    socket: UdpSocket,
+    socket: Option<UdpSocket>,
     address: SocketAddr,
 }
 
@@ -142,7 +144,12 @@ impl DataSocket {
     pub fn bind(address: SocketAddr) -> Result<DataSocket, BindError> {
         let failed = |source| BindError::Listen { address, source };
         let socket = socket::bind(address).map_err(failed)?;
-        Ok(DataSocket { address: socket.local_addr().map_err(failed)?, socket })
+        Ok(DataSocket { address: socket.local_addr().map_err(failed)?, socket: Some(socket) })
+    }
+
+    /// No socket at all: the plane uses only tunnels. Its address has port 0.
+    pub fn none() -> DataSocket {
+        DataSocket { socket: None, address: (Ipv4Addr::UNSPECIFIED, 0).into() }
     }
 
     /// The bound address.
@@ -178,18 +185,26 @@ impl DataPlane {
         let (pair, key) = transport::keypair(seed)?;
         let traffic = Arc::new(Traffic::new(caps));
         let listen_error = |source| BindError::Listen { address, source };
-        let socket = socket::shaped(socket, traffic.clone()).map_err(listen_error)?;
+        let udp = socket.map(|socket| TokioRuntime.wrap_udp_socket(socket)).transpose().map_err(listen_error)?;
+        let has_udp = udp.is_some();
+        let (tunnels, packets, offers) = Tunnels::new();
+        let paths = Arc::new(Paths::new(udp, address, tunnels.clone(), packets));
+        let socket = socket::shaped(paths, traffic.clone());
         let server = transport::server(&pair, transport::transport(caps, false))?;
+        let mut tunnel_server = server.clone();
+        tunnel_server.transport_config(transport::tunnelled(caps, false));
         let endpoint = Endpoint::new_with_abstract_socket(
             transport::endpoint(&seed)?,
             Some(server),
             socket,
-            Arc::new(quinn::TokioRuntime),
+            Arc::new(TokioRuntime),
         )
         .map_err(listen_error)?;
         let (events, receiver) = mpsc::channel(EVENTS);
         let inner = Arc::new(Inner {
             endpoint: endpoint.clone(),
+            has_udp,
+            tunnels,
             pair,
             key,
             store,
@@ -208,8 +223,15 @@ impl DataPlane {
             fetching: Semaphore::new(FETCHING),
             events,
         });
-        tokio::spawn(accept_all(inner.clone()));
+        tokio::spawn(accept_all(inner.clone(), offers, Arc::new(tunnel_server)));
         Ok((DataPlane { inner, _close_on_drop: Arc::new(CloseOnDrop(endpoint)) }, receiver))
+    }
+
+    /// Lets blobs travel over the connections of `control` where UDP does not get through. The plane serves `session`;
+    /// without one it accepts the tunnels of all sessions and opens none. Call it once.
+    #[doc(hidden)]
+    pub fn tunnel_through(&self, control: &Control, session: Option<Hash>) {
+        self.inner.tunnels.attach(control.switchboard(), session);
     }
 
     /// Our public key.
@@ -298,17 +320,18 @@ impl Inner {
         if source.peer == self.key {
             return Err(SourceError::Unreachable("that is this peer itself".to_owned()));
         }
-        let config = || transport::client(&self.pair, &source.peer, transport::transport(self.caps, true));
-        peers::connect(&self.peers, &self.endpoint, config, source, |connection| {
+        let (endpoint, pair, tunnels) = (&self.endpoint, &self.pair, &self.tunnels);
+        let dialer = Dialer { endpoint, pair, caps: self.caps, tunnels, has_udp: self.has_udp };
+        peers::connect(&self.peers, &dialer, source, |connection| {
             self.adopt(source.peer, connection);
         })
         .await
     }
 
-    fn has_room_for(&self, peer: PeerKey, connection: &Connection) -> bool {
+    pub(super) fn has_room_for(&self, peer: PeerKey, connection: &Connection) -> bool {
         let guest = |peer, connection: &Connection| match (self.hooks.welcome)(peer) {
             Welcome::Member => Guest::Member,
-            Welcome::Stranger | Welcome::No => Guest::Stranger(origin_of(connection)),
+            Welcome::Stranger | Welcome::No => Guest::Stranger(self.origin_of(connection.remote_address())),
         };
         let taken = self.peers.all().into_iter().map(|(peer, connection)| guest(peer, &connection));
         (self.hooks.welcome)(peer) != Welcome::No
@@ -322,44 +345,27 @@ impl Inner {
     }
 
     /// Remembers a connection and serves what its peer asks on it, whoever dialed.
-    fn adopt(self: &Arc<Self>, peer: PeerKey, connection: Connection) {
+    pub(super) fn adopt(self: &Arc<Self>, peer: PeerKey, connection: Connection) {
         if self.peers.add(&peer, connection.clone()) {
+            if is_tunnel(connection.remote_address()) {
+                tokio::spawn(end_with_tunnel(self.tunnels.clone(), connection.clone()));
+            }
             tokio::spawn(serve::connection(self.clone(), peer, connection));
         } else {
             connection.close(VarInt::from_u32(CLOSE_REFUSED), b"too many connections");
         }
     }
+
+    /// Where packets from this address come from.
+    pub(super) fn origin_of(&self, address: SocketAddr) -> Origin {
+        Origin::of(self.tunnels.remote(address))
+    }
 }
 
-/// Where the other end of a connection is.
-pub(super) fn origin_of(connection: &Connection) -> Origin {
-    Origin::of(Some(connection.remote_address().ip()))
-}
-
-async fn accept_all(inner: Arc<Inner>) {
-    let handshakes = Places::new(HANDSHAKES);
-    while let Some(incoming) = inner.endpoint.accept().await {
-        let Some(place) = handshakes.take(Origin::of(Some(incoming.remote_address().ip()))) else {
-            incoming.refuse();
-            continue;
-        };
-        // Under pressure only those that prove their address are worth a signature.
-        if handshakes.taken() > HANDSHAKES / 2 && !incoming.remote_address_validated() {
-            let _ = incoming.retry();
-            continue;
-        }
-        let inner = inner.clone();
-        tokio::spawn(async move {
-            let _place = place;
-            let Ok(connecting) = incoming.accept() else { return };
-            let Ok(Ok(connection)) = tokio::time::timeout(HANDSHAKE, connecting).await else { return };
-            match transport::remote_key(&connection) {
-                Some(peer) if inner.has_room_for(peer, &connection) => inner.adopt(peer, connection),
-                peer => {
-                    tracing::debug!(?peer, address = %connection.remote_address(), "not admitted");
-                    connection.close(VarInt::from_u32(CLOSE_REFUSED), b"not admitted");
-                }
-            }
-        });
+/// Closes a connection when its tunnel ends, so that the next request dials again instead of waiting for a timeout.
+async fn end_with_tunnel(tunnels: Arc<Tunnels>, connection: Connection) {
+    tokio::select! {
+        _ = connection.closed() => {}
+        () = tunnels.closed(connection.remote_address()) => connection.close(VarInt::from_u32(CLOSE_DONE), b""),
     }
 }

@@ -13,7 +13,7 @@ use super::blocking;
 use super::pace::Pace;
 use super::partial::Partial;
 use super::peers::{Asks, SourceError};
-use super::plane::{BlobEvent, Inner, Welcome, origin_of};
+use super::plane::{BlobEvent, Inner, Welcome};
 use super::store::StoreError;
 use super::transfer::{ReceiveError, STALL, read_exact, receive_slice, send_slice, write_error};
 use super::tree::group_count;
@@ -101,7 +101,7 @@ async fn answer_get(
     let share = match (inner.hooks.welcome)(peer) {
         Welcome::Member => inner.serving.try_acquire().ok().map(Share::Member),
         Welcome::No => None,
-        Welcome::Stranger => inner.strangers.wait(origin_of(&connection), WAIT).await.map(Share::Stranger),
+        Welcome::Stranger => inner.strangers.wait(inner.origin_of(connection.remote_address()), WAIT).await.map(Share::Stranger),
     };
     let Some(share) = share else { return reply(send, Reply::Busy).await };
     let store = inner.store_with(&get.root);

@@ -4,6 +4,8 @@
 //! pass. Going up, a datagram that the bucket does not let pass is `WouldBlock`, as with a full
 //! kernel buffer, and quinn waits. Coming down, datagrams stay in the kernel until the bucket lets
 //! them in; the flow-control window (see `transport`) keeps that queue short.
+//!
+//! Packets in tunnels are capped here too, but counted by the control plane, whose connections carry them.
 
 use std::future::Future;
 use std::io::{self, IoSliceMut};
@@ -14,9 +16,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use quinn::udp::{RecvMeta, Transmit};
-use quinn::{AsyncUdpSocket, Runtime, TokioRuntime, UdpPoller};
+use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::time::{Instant, Sleep, sleep_until};
 
+use super::tunnels::is_tunnel;
 use crate::bandwidth::{Caps, Limiter};
 
 /// What the kernel is asked to buffer in each direction, bytes. The default (208 KiB) loses packets
@@ -90,9 +93,8 @@ pub(crate) fn bind(listen: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 /// Wraps a socket so that its traffic is counted and capped.
-pub(crate) fn shaped(socket: UdpSocket, traffic: Arc<Traffic>) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-    let inner = TokioRuntime.wrap_udp_socket(socket)?;
-    Ok(Arc::new(ShapedSocket { inner, traffic, receive_timer: Mutex::new(None) }))
+pub(crate) fn shaped(inner: Arc<dyn AsyncUdpSocket>, traffic: Arc<Traffic>) -> Arc<dyn AsyncUdpSocket> {
+    Arc::new(ShapedSocket { inner, traffic, receive_timer: Mutex::new(None) })
 }
 
 #[derive(Debug)]
@@ -133,6 +135,7 @@ impl AsyncUdpSocket for ShapedSocket {
         }
         let sent = self.inner.try_send(transmit);
         match &sent {
+            Ok(()) if is_tunnel(transmit.destination) => {}
             Ok(()) => {
                 self.traffic.sent.fetch_add(bytes, Ordering::Relaxed);
             }
@@ -154,9 +157,10 @@ impl AsyncUdpSocket for ShapedSocket {
             most = 1;
         }
         let count = std::task::ready!(self.inner.poll_recv(cx, &mut bufs[..most], meta))?;
-        let bytes: u64 = meta.iter().take(count).map(|meta| meta.len as u64).sum();
-        self.traffic.received.fetch_add(bytes, Ordering::Relaxed);
-        self.traffic.down.charge(bytes);
+        let received = || meta.iter().take(count).map(|meta| (meta.addr, meta.len as u64));
+        let by_udp: u64 = received().filter(|(from, _)| !is_tunnel(*from)).map(|(_, bytes)| bytes).sum();
+        self.traffic.received.fetch_add(by_udp, Ordering::Relaxed);
+        self.traffic.down.charge(received().map(|(_, bytes)| bytes).sum());
         Poll::Ready(Ok(count))
     }
 

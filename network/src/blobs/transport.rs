@@ -14,6 +14,7 @@ use quinn::{Connection, IdleTimeout, TransportConfig, VarInt};
 use rand::rngs::{StdRng, SysRng};
 use rand::{Rng, SeedableRng, TryRng};
 
+use super::tunnels::{self, DelayWindow};
 use crate::bandwidth::Caps;
 
 /// The protocol and its version.
@@ -66,6 +67,20 @@ pub(crate) fn receive_window(caps: Caps) -> VarInt {
 
 /// Limits and timers of one connection. Only the dialer sends keep-alives.
 pub(crate) fn transport(caps: Caps, dialer: bool) -> Arc<TransportConfig> {
+    Arc::new(over_udp(caps, dialer))
+}
+
+/// The same for a connection through a tunnel, which has a fixed packet size and loses nothing.
+pub(crate) fn tunnelled(caps: Caps, dialer: bool) -> Arc<TransportConfig> {
+    let mut config = over_udp(caps, dialer);
+    config
+        .initial_mtu(tunnels::PACKET)
+        .mtu_discovery_config(None)
+        .congestion_controller_factory(Arc::new(DelayWindow::default()));
+    Arc::new(config)
+}
+
+fn over_udp(caps: Caps, dialer: bool) -> TransportConfig {
     let mut config = TransportConfig::default();
     config
         .max_concurrent_bidi_streams(VarInt::from_u32(MAX_STREAMS))
@@ -76,7 +91,7 @@ pub(crate) fn transport(caps: Caps, dialer: bool) -> Arc<TransportConfig> {
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE.as_millis() as u32))))
         .keep_alive_interval(dialer.then_some(KEEP_ALIVE))
         .congestion_controller_factory(Arc::new(quinn::congestion::CubicConfig::default()));
-    Arc::new(config)
+    config
 }
 
 /// How to dial `peer`. Never shared between peers: its session cache belongs to one.

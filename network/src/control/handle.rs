@@ -18,6 +18,7 @@ use super::key::keypair_of;
 use super::places::{Belongs, Members};
 use super::task::{self, Command};
 use super::traffic::{Meter, Traffic};
+use super::tunnel::Switchboard;
 
 /// What handle and task share.
 #[derive(Debug)]
@@ -25,6 +26,7 @@ pub(crate) struct Shared {
     pub(crate) links: Arc<Links>,
     pub(crate) meter: Arc<Meter>,
     pub(crate) members: Arc<Members>,
+    pub(crate) switchboard: Arc<Switchboard>,
     pub(crate) listening: RwLock<Vec<Multiaddr>>,
     /// Peers to keep (with addresses) or to forget that the task has not seen yet.
     pub(crate) wishes: Mutex<BTreeMap<PeerKey, Option<Vec<Multiaddr>>>>,
@@ -74,6 +76,7 @@ impl Control {
             links: Arc::default(),
             meter: Arc::default(),
             members: Arc::default(),
+            switchboard: Arc::default(),
             listening: RwLock::default(),
             wishes: Mutex::default(),
             wished: Notify::new(),
@@ -211,6 +214,10 @@ impl Control {
     /// are free when it returns.
     pub async fn shutdown(self) {
         self.ask(|done| Command::Shutdown { done }).await;
+    }
+
+    pub(crate) fn switchboard(&self) -> Arc<Switchboard> {
+        self.shared.switchboard.clone()
     }
 
     fn command(&self, command: Command) {

@@ -39,6 +39,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 mod traffic;
+pub(crate) mod tunnel;
 mod wrap;
 
 pub use config::{ControlConfig, Limits};

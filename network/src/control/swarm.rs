@@ -29,6 +29,7 @@ use super::places;
 use super::ports::Tcp;
 use super::relays;
 use super::traffic::{Counted, CountedMuxer, Framing, Meter};
+use super::tunnel;
 
 /// What identify must say on both sides.
 pub(crate) const PROTOCOL_VERSION: &str = "driftless/1";
@@ -57,6 +58,7 @@ pub(crate) struct Behaviour {
     pub(crate) checks: Toggle<checks::Server>,
     pub(crate) gossip: Gossip,
     pub(crate) request: request_response::Behaviour<RequestCodec>,
+    pub(crate) tunnel: tunnel::Behaviour,
     pub(crate) direct: direct::Behaviour,
 }
 
@@ -202,6 +204,7 @@ fn behaviour(
         checks: None.into(),
         gossip: gossip(limits)?,
         request,
+        tunnel: tunnel::Behaviour(shared.switchboard.clone()),
         direct: direct::Behaviour::new(own, direct, shared.links.clone()),
     })
 }

@@ -7,6 +7,7 @@ mod liar;
 mod push;
 mod traffic;
 mod tree;
+mod tunnel;
 mod uplink;
 
 use std::net::SocketAddr;

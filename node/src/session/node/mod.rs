@@ -216,6 +216,7 @@ impl Node {
         let data_port = socket.address().port();
         let (plane, blobs) =
             DataPlane::start(socket, inner.seed, reader.blobs().clone(), options.caps, hooks)?;
+        plane.tunnel_through(&inner.control, Some(id));
         plane.also_serve(reader.pages().clone());
         plane.admit_links(charter.manifest.slowest_link);
         let (answers, inputs) = mpsc::channel(driver::INPUTS);

@@ -64,6 +64,7 @@ impl Node {
         let hooks = Hooks { welcome: Arc::new(welcome), accept: Arc::new(|_, _, _| false) };
         let socket = self.inner.data_ports.any()?;
         let (plane, _events) = DataPlane::start(socket, self.inner.seed, store, caps, hooks)?;
+        plane.tunnel_through(&self.inner.control, Some(session));
         let own = self.data_addresses(&plane)();
         let mut sources = self.sources(session, peer, &own).await?;
         let all = wanted.iter().map(|file| file.length).sum();
