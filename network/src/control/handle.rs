@@ -16,6 +16,7 @@ use super::event::{ControlEvent, GossipId, Verdict};
 use super::frame::frame;
 use super::key::keypair_of;
 use super::places::{Belongs, Members};
+use super::proxy::Proxy;
 use super::task::{self, Command};
 use super::traffic::{Meter, Traffic};
 use super::tunnel::Switchboard;
@@ -35,6 +36,7 @@ pub(crate) struct Shared {
     pub(crate) dialled: AtomicBool,
     pub(crate) dropped: DropCounters,
     pub(crate) limits: Limits,
+    pub(crate) proxy: Option<Proxy>,
 }
 
 /// Counters behind [`Dropped`].
@@ -69,6 +71,15 @@ impl Control {
     pub async fn start(
         config: ControlConfig,
     ) -> Result<(Control, mpsc::Receiver<ControlEvent>), ControlError> {
+        Control::start_behind(config, None).await
+    }
+
+    /// Like [`start`](Self::start). With a proxy, all dials go through it, and only TCP addresses can be used.
+    #[doc(hidden)]
+    pub async fn start_behind(
+        config: ControlConfig,
+        proxy: Option<Proxy>,
+    ) -> Result<(Control, mpsc::Receiver<ControlEvent>), ControlError> {
         let keypair = keypair_of(config.seed);
         let (commands, command_receiver) = mpsc::channel(config.limits.commands);
         let (event_sender, events) = mpsc::channel(config.limits.events);
@@ -83,6 +94,7 @@ impl Control {
             dialled: AtomicBool::new(false),
             dropped: DropCounters::default(),
             limits: config.limits.clone(),
+            proxy,
         });
         let key = task::spawn(&config, &keypair, shared.clone(), command_receiver, event_sender).await?;
         Ok((Control { commands, shared, key }, events))
@@ -172,6 +184,12 @@ impl Control {
     /// Others reach this peer at `address`, since a router leads them here.
     pub fn reached_at(&self, address: Multiaddr) {
         self.command(Command::Reached { address });
+    }
+
+    /// Takes back [`reached_at`](Self::reached_at): the router has stopped forwarding this address.
+    #[doc(hidden)]
+    pub fn not_reached_at(&self, address: Multiaddr) {
+        self.command(Command::NotReached { address });
     }
 
     /// The sessions that connected peers are in, and which peers.

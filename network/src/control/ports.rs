@@ -1,4 +1,5 @@
 //! TCP that is dialled from the port that this peer listens on, unless another program has it at some other address of the machine.
+//! With a proxy, every connection is made through it.
 
 use std::io;
 use std::pin::Pin;
@@ -9,10 +10,12 @@ use futures::future::BoxFuture;
 use libp2p::core::transport::{DialOpts, ListenerId, PortUse, TransportError, TransportEvent};
 use libp2p::{Multiaddr, Transport, tcp};
 
+use super::proxy::{Proxy, target_of};
+
 type Inner = tcp::tokio::Transport;
 
 /// The transport.
-pub(crate) struct Tcp(pub Inner);
+pub(crate) struct Tcp(pub Inner, pub Option<Proxy>);
 
 impl Transport for Tcp {
     type Output = <Inner as Transport>::Output;
@@ -33,6 +36,10 @@ impl Transport for Tcp {
         address: Multiaddr,
         options: DialOpts,
     ) -> Result<Self::Dial, TransportError<io::Error>> {
+        if let Some(proxy) = self.1.clone() {
+            let target = target_of(&address).ok_or(TransportError::MultiaddrNotSupported(address))?;
+            return Ok(async move { proxy.connect(&target).await.map(tcp::tokio::TcpStream) }.boxed());
+        }
         let from_own = self.0.dial(address.clone(), options)?;
         // Nothing is bound or sent before it is awaited.
         let from_any = self.0.dial(address, DialOpts { port_use: PortUse::New, ..options })?;

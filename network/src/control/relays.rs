@@ -2,6 +2,7 @@
 //! routers for each other. Only messages pass there: blobs have a plane of their own.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::num::NonZeroU32;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -32,16 +33,7 @@ pub(crate) struct Server(relay::Behaviour);
 impl Server {
     /// `reached` is how many others can be reached through it at a time.
     pub(crate) fn new(own: PeerId, reached: usize) -> Server {
-        let config = relay::Config {
-            max_reservations: reached,
-            max_circuits: reached / 2,
-            max_circuits_per_peer: 8,
-            // Where no direct connection comes about, it carries an hour of a session's messages.
-            max_circuit_duration: Duration::from_secs(3600),
-            max_circuit_bytes: 64 << 20,
-            ..relay::Config::default()
-        };
-        let mut relay = relay::Behaviour::new(own, config);
+        let mut relay = relay::Behaviour::new(own, config(reached));
         // It would begin as soon as a relay lends this peer an address.
         relay.set_status(Some(relay::Status::Disable));
         Server(relay)
@@ -51,14 +43,47 @@ impl Server {
     pub(crate) fn offer(&mut self) {
         self.0.set_status(Some(relay::Status::Enable));
     }
+
+    /// Takes no new reservations or circuits.
+    pub(crate) fn stop_offering(&mut self) {
+        self.0.set_status(Some(relay::Status::Disable));
+    }
+}
+
+/// The limits of a relay with room for `reached` reservations.
+///
+/// A request for a circuit counts even if its destination is absent, and the book asks for each absent peer every two
+/// seconds. libp2p's default of one request in two minutes would let one absent member use up everybody's allowance.
+fn config(reached: usize) -> relay::Config {
+    let burst = |requests| NonZeroU32::new(requests).unwrap_or(NonZeroU32::MIN);
+    let config = relay::Config {
+        max_reservations: reached,
+        max_circuits: reached / 2,
+        max_circuits_per_peer: 8,
+        // Where no direct connection comes about, it carries an hour of a session's messages.
+        max_circuit_duration: Duration::from_secs(3600),
+        max_circuit_bytes: 64 << 20,
+        reservation_rate_limiters: Vec::new(),
+        circuit_src_rate_limiters: Vec::new(),
+        ..relay::Config::default()
+    };
+    // Each limit is a burst, and the interval at which one more request is allowed.
+    config
+        .circuit_src_per_peer(burst(256), Duration::from_millis(50))
+        .circuit_src_per_ip(burst(1024), Duration::from_millis(5))
+        .reservation_rate_per_peer(burst(30), Duration::from_secs(10))
+        .reservation_rate_per_ip(burst(1024), Duration::from_secs(1))
 }
 
 impl NetworkBehaviour for Server {
     leave_connections_to!(relay::Behaviour);
 
     fn on_swarm_event(&mut self, event: FromSwarm) {
-        if !matches!(&event, FromSwarm::ConnectionEstablished(opened) if opened.endpoint.is_relayed()) {
-            self.0.on_swarm_event(event);
+        match &event {
+            FromSwarm::ConnectionEstablished(opened) if opened.endpoint.is_relayed() => {}
+            // It would hand this address to its clients, but no circuit can lead through two relays.
+            FromSwarm::ExternalAddrConfirmed(confirmed) if is_relayed(confirmed.addr) => {}
+            _ => self.0.on_swarm_event(event),
         }
     }
 
@@ -97,7 +122,9 @@ impl Relays {
     /// there are enough.
     pub(crate) fn wanted(&self, relay: PeerId, address: &Multiaddr) -> Option<Multiaddr> {
         let known = self.used.values().any(|other| other.relay == relay);
-        if known || self.public || self.used.len() >= RELAYS || is_relayed(address) {
+        // A public address may be of one IP version only, or stop working unnoticed: one relay is always kept.
+        let enough = if self.public { 1 } else { RELAYS };
+        if known || self.used.len() >= enough || is_relayed(address) {
             return None;
         }
         let mut address = address.clone();
@@ -167,6 +194,29 @@ mod tests {
         assert!(relays.wanted(fourth, &address).is_some());
         relays.public = true;
         assert_eq!(relays.wanted(fourth, &address), None);
+        relays.closed(listeners[2]);
+        assert!(relays.wanted(fourth, &address).is_some(), "a public peer keeps one relay");
+    }
+
+    #[test]
+    fn a_relay_allows_what_members_ask_for_absent_peers_but_no_flood() {
+        let from: Multiaddr = "/ip4/5.1.1.1/tcp/7".parse().unwrap();
+        let allows = |limiters: &mut [Box<dyn relay::RateLimiter>], peer, at| {
+            limiters.iter_mut().all(|limiter| limiter.try_next(peer, &from, at))
+        };
+        let (mut config, start) = (config(1024), std::time::Instant::now());
+        // Eight members behind one router ask for ten absent peers every two seconds, for ten minutes.
+        let members = [(); 8].map(|()| PeerId::random());
+        for second in (0..600).step_by(2) {
+            for member in members.iter().cycle().take(8 * 10) {
+                let at = start + Duration::from_secs(second);
+                assert!(allows(&mut config.circuit_src_rate_limiters, *member, at), "after {second} s");
+            }
+        }
+        let end = start + Duration::from_secs(600);
+        assert!(!(0..1000).all(|_| allows(&mut config.circuit_src_rate_limiters, members[0], end)));
+        // As many reservations from one address as it may have connections.
+        assert!((0..1024).all(|_| allows(&mut config.reservation_rate_limiters, PeerId::random(), end)));
     }
 
     #[test]

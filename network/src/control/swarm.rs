@@ -25,8 +25,10 @@ use super::error::ControlError;
 use super::frame::RequestCodec;
 use super::handle::Shared;
 use super::instances::with_instance;
+use super::names::SystemNames;
 use super::places;
 use super::ports::Tcp;
+use super::proxy::Proxy;
 use super::relays;
 use super::traffic::{Counted, CountedMuxer, Framing, Meter};
 use super::tunnel;
@@ -93,7 +95,11 @@ pub(crate) fn build(
     shared: &Shared,
 ) -> Result<Swarm<Behaviour>, ControlError> {
     let (relayed, relay_client) = relay::client::new(keypair.public().to_peer_id());
-    let direct = transport(keypair, shared.meter.clone())?;
+    let direct = match &shared.proxy {
+        // Neither QUIC nor a resolver: nothing may bypass the proxy.
+        Some(proxy) => over_tcp(keypair, shared.meter.clone(), Some(proxy.clone()))?,
+        None => Transport::boxed(SystemNames::new(transport(keypair, shared.meter.clone())?)),
+    };
     let relayed = relayed
         .upgrade(Version::V1Lazy)
         .authenticate(noise_of(keypair)?)
@@ -115,7 +121,7 @@ fn transport(keypair: &Keypair, meter: Arc<Meter>) -> Result<Boxed<(PeerId, Stre
     Ok(match dns::tokio::Transport::system(inner) {
         Ok(transport) => transport.boxed(),
         Err(error) => {
-            tracing::warn!(%error, "the system's DNS resolver cannot be used: host names in addresses may not resolve");
+            tracing::debug!(%error, "no name servers are configured: /dnsaddr addresses will not resolve");
             let inner = sockets(keypair, meter)?;
             dns::tokio::Transport::custom(inner, dns::ResolverConfig::default(), dns::ResolverOpts::default())
                 .boxed()
@@ -125,19 +131,27 @@ fn transport(keypair: &Keypair, meter: Arc<Meter>) -> Result<Boxed<(PeerId, Stre
 
 /// TCP with noise and yamux, and QUIC; both counted.
 fn sockets(keypair: &Keypair, meter: Arc<Meter>) -> Result<Boxed<(PeerId, StreamMuxerBox)>, ControlError> {
-    let tcp_meter = meter.clone();
-    let tcp = Tcp(tcp::tokio::Transport::new(tcp::Config::default()))
-        .map(move |socket, _| Counted::new(socket, tcp_meter.clone(), Framing::Socket))
-        .upgrade(Version::V1Lazy)
-        .authenticate(noise_of(keypair)?)
-        .multiplex(yamux_config())
-        .timeout(HANDSHAKE_TIMEOUT)
-        .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)));
+    let tcp = over_tcp(keypair, meter.clone(), None)?;
     let quic = quic::tokio::Transport::new(quic_config(keypair)).map(move |(peer, connection), point| {
         meter.quic_handshake(point.is_dialer());
         (peer, StreamMuxerBox::new(CountedMuxer::new(connection, meter.clone())))
     });
     Ok(quic.or_transport(tcp).map(|either, _| either.into_inner()).boxed())
+}
+
+fn over_tcp(
+    keypair: &Keypair,
+    meter: Arc<Meter>,
+    proxy: Option<Proxy>,
+) -> Result<Boxed<(PeerId, StreamMuxerBox)>, ControlError> {
+    let tcp = Tcp(tcp::tokio::Transport::new(tcp::Config::default()), proxy)
+        .map(move |socket, _| Counted::new(socket, meter.clone(), Framing::Socket))
+        .upgrade(Version::V1Lazy)
+        .authenticate(noise_of(keypair)?)
+        .multiplex(yamux_config())
+        .timeout(HANDSHAKE_TIMEOUT)
+        .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)));
+    Ok(tcp.boxed())
 }
 
 fn noise_of(keypair: &Keypair) -> Result<noise::Config, ControlError> {

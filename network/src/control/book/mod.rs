@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use driftless_protocol::PeerKey;
@@ -139,7 +139,10 @@ impl Book {
             beside
                 .extend(relayed.into_iter().filter(|address| !beside.contains(address)).collect::<Vec<_>>());
             // What a dial in progress has tried is left to it.
-            let addresses = if kept.dials > 0 { beside } else { kept.addresses.clone() };
+            let mut addresses = if kept.dials > 0 { beside } else { kept.addresses.clone() };
+            // All addresses of a connected relay lead to the same request, and each would count against its limits.
+            let mut asked = BTreeSet::new();
+            addresses.retain(|address| !can_ask(&address) || asked.insert(relay_of(address)));
             kept.dials += 1;
             (*peer, addresses)
         })

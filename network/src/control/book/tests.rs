@@ -179,3 +179,18 @@ fn a_peer_does_not_keep_itself() {
     book.keep(SMALL, address(1), 9, at(0));
     assert_eq!(book.next_due(), None);
 }
+
+#[test]
+fn a_connected_relay_is_asked_once_per_dial() {
+    let mut book = Book::new(SMALL, GRACE);
+    let key = driftless_protocol::basics::identity::Signer::from_seed([9; 32]).key();
+    let relay = peer_of(&key).unwrap();
+    let through = ["udp/4001/quic-v1", "tcp/4001"].map(|transport| -> Multiaddr {
+        format!("/ip4/5.1.1.2/{transport}/p2p/{relay}/p2p-circuit").parse().unwrap()
+    });
+    book.opened(key, link(1, true, true), at(0));
+    book.keep(LARGE, through.to_vec(), 8, at(0));
+    for now in [at(0), at(2000)] {
+        assert_eq!(book.take_due(now), [(LARGE, through[..1].to_vec())]);
+    }
+}

@@ -45,6 +45,9 @@ pub(crate) enum Command {
     Reached {
         address: Multiaddr,
     },
+    NotReached {
+        address: Multiaddr,
+    },
     Sessions {
         done: oneshot::Sender<BTreeMap<Hash, Vec<PeerKey>>>,
     },
@@ -84,6 +87,7 @@ impl Task {
                 self.swarm.add_external_address(address.clone());
                 self.can_be_dialled_at(&address);
             }
+            Command::NotReached { address } => self.withdraw(&address),
             Command::Sessions { done } => {
                 let _ = done.send(self.sessions());
             }

@@ -226,7 +226,7 @@ impl Task {
                 self.book.hurry(now);
                 self.tell(ControlEvent::ListenAddress { address });
             }
-            SwarmEvent::ExpiredListenAddr { .. } => self.update_listening(),
+            SwarmEvent::ExpiredListenAddr { address, .. } => self.withdraw(&address),
             SwarmEvent::ExternalAddrConfirmed { address } if !is_relayed(&address) => {
                 self.can_be_dialled_at(&address)
             }

@@ -213,10 +213,23 @@ impl Task {
         self.can_be_dialled();
     }
 
-    /// Everybody can dial this peer: it needs no relay, and is one.
+    /// Everybody can dial this peer: it needs only a spare relay, and is one itself.
     fn can_be_dialled(&mut self) {
         self.relays.public = true;
         self.swarm.behaviour_mut().relay.offer();
+        self.update_listening();
+    }
+
+    /// An address has stopped leading here. Without another public one, this peer needs relays again and is none itself.
+    pub(super) fn withdraw(&mut self, address: &Multiaddr) {
+        let was_public = self.swarm.external_addresses().any(|public| public == address);
+        if was_public && !self.external.contains(address) {
+            self.swarm.remove_external_address(address);
+            if self.swarm.external_addresses().all(is_relayed) {
+                self.relays.public = false;
+                self.swarm.behaviour_mut().relay.stop_offering();
+            }
+        }
         self.update_listening();
     }
 

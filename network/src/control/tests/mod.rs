@@ -4,6 +4,8 @@ mod chaos;
 mod connections;
 mod messages;
 mod places;
+mod proxy;
+mod reachability;
 mod traffic;
 
 use std::time::Duration;
