@@ -23,6 +23,7 @@
 //! | `privacy` | `--private`, privacy budgets, `audit`, and the terms that a joiner requires |
 //! | `private_data` | two silos train on texts that stay where they are |
 //! | `real_and_simulated` | the simulator makes the bits of four processes again, from their chain alone |
+//! | `restricted_networks` | sites with only TCP, a proxy or another IP version; a creator with Docker bridges |
 //! | `silos` | FedCompass: silos of any speed, a coordinator that is killed |
 //! | `throttled_run` | a short run of `driftless-throttled`: two peers on slow lines beside their plan |
 //! | `two_machines` | an invitation lets another machine in, whatever is between them; who moved or was away comes back |
@@ -56,6 +57,7 @@ mod privacy;
 mod private_data;
 mod real_and_simulated;
 mod released_paths;
+mod restricted_networks;
 mod silos;
 mod steward;
 mod succession;

@@ -52,6 +52,14 @@ fn makes_up_for_two_that_change_ports(by: Asked) {
     let [founder, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));
     let (mut new, invitation) = founder.founds(&format!("--bootstrap {at}"));
     takes_part(&joiner, &invitation, &mut new);
+
+    let mappings = || {
+        let rules = homes[0].line.end.run("nft", &["list", "chain", "inet", "upnp", "asked"], "").unwrap();
+        String::from_utf8(rules).unwrap().matches("dnat").count()
+    };
+    assert_ne!(mappings(), 0);
+    new.interrupt();
+    assert_eq!(mappings(), 0, "ports stay open after the exit");
 }
 
 #[test]

@@ -29,7 +29,11 @@ async fn next_incoming(inner: &Inner, offers: &mut mpsc::Receiver<Tunnel>) -> Op
 }
 
 /// Runs until the endpoint is closed.
-pub(super) async fn accept_all(inner: Arc<Inner>, mut offers: mpsc::Receiver<Tunnel>, tunnel_server: Arc<ServerConfig>) {
+pub(super) async fn accept_all(
+    inner: Arc<Inner>,
+    mut offers: mpsc::Receiver<Tunnel>,
+    tunnel_server: Arc<ServerConfig>,
+) {
     let handshakes = Places::new(HANDSHAKES);
     while let Some(incoming) = next_incoming(&inner, &mut offers).await {
         let Some(place) = handshakes.take(inner.origin_of(incoming.remote_address())) else {

@@ -40,7 +40,11 @@ impl Dialer<'_> {
     }
 
     /// Tries [`candidates`](Self::candidates). If all fail, the error is that of UDP.
-    pub(crate) async fn dial(&self, peer: PeerKey, candidates: &[SocketAddr]) -> Result<Connection, SourceError> {
+    pub(crate) async fn dial(
+        &self,
+        peer: PeerKey,
+        candidates: &[SocketAddr],
+    ) -> Result<Connection, SourceError> {
         let Some(udp) = candidates.strip_suffix(&[NEW_TUNNEL]) else {
             return self.over_udp(peer, candidates).await;
         };
@@ -93,7 +97,8 @@ impl Dialer<'_> {
     }
 
     fn config(&self, peer: &PeerKey, settings: Arc<TransportConfig>) -> Result<ClientConfig, SourceError> {
-        transport::client(self.pair, peer, settings).map_err(|error| SourceError::Unreachable(error.to_string()))
+        transport::client(self.pair, peer, settings)
+            .map_err(|error| SourceError::Unreachable(error.to_string()))
     }
 }
 

@@ -185,7 +185,8 @@ impl DataPlane {
         let (pair, key) = transport::keypair(seed)?;
         let traffic = Arc::new(Traffic::new(caps));
         let listen_error = |source| BindError::Listen { address, source };
-        let udp = socket.map(|socket| TokioRuntime.wrap_udp_socket(socket)).transpose().map_err(listen_error)?;
+        let udp =
+            socket.map(|socket| TokioRuntime.wrap_udp_socket(socket)).transpose().map_err(listen_error)?;
         let has_udp = udp.is_some();
         let (tunnels, packets, offers) = Tunnels::new();
         let paths = Arc::new(Paths::new(udp, address, tunnels.clone(), packets));

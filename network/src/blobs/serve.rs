@@ -101,7 +101,11 @@ async fn answer_get(
     let share = match (inner.hooks.welcome)(peer) {
         Welcome::Member => inner.serving.try_acquire().ok().map(Share::Member),
         Welcome::No => None,
-        Welcome::Stranger => inner.strangers.wait(inner.origin_of(connection.remote_address()), WAIT).await.map(Share::Stranger),
+        Welcome::Stranger => inner
+            .strangers
+            .wait(inner.origin_of(connection.remote_address()), WAIT)
+            .await
+            .map(Share::Stranger),
     };
     let Some(share) = share else { return reply(send, Reply::Busy).await };
     let store = inner.store_with(&get.root);

@@ -39,7 +39,9 @@ impl SystemNames {
     }
 
     async fn dial_name(self, name: String, address: Multiaddr, options: DialOpts) -> io::Result<Connection> {
-        let unresolved = |reason: &dyn ToString| io::Error::other(format!("cannot resolve {name:?}: {}", reason.to_string()));
+        let unresolved = |reason: &dyn ToString| {
+            io::Error::other(format!("cannot resolve {name:?}: {}", reason.to_string()))
+        };
         let found = tokio::net::lookup_host((name.as_str(), 0)).await.map_err(|error| unresolved(&error))?;
         let resolved = found.filter_map(|socket| at(&address, socket.ip())).take(ADDRESSES);
         let mut dials = Vec::new();
@@ -52,7 +54,12 @@ impl SystemNames {
         Ok(select_ok(dials).await?.0)
     }
 
-    async fn dial_after(self, delay: Duration, address: Multiaddr, options: DialOpts) -> io::Result<Connection> {
+    async fn dial_after(
+        self,
+        delay: Duration,
+        address: Multiaddr,
+        options: DialOpts,
+    ) -> io::Result<Connection> {
         tokio::time::sleep(delay).await;
         let dial = self.inner().dial(address, options).map_err(io::Error::other)?;
         dial.await
@@ -81,9 +88,15 @@ impl Transport for SystemNames {
         self.inner().remove_listener(id)
     }
 
-    fn dial(&mut self, address: Multiaddr, options: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
+    fn dial(
+        &mut self,
+        address: Multiaddr,
+        options: DialOpts,
+    ) -> Result<Self::Dial, TransportError<io::Error>> {
         let name = match address.iter().next() {
-            Some(Protocol::Dns(name) | Protocol::Dns4(name) | Protocol::Dns6(name)) => Some(name.into_owned()),
+            Some(Protocol::Dns(name) | Protocol::Dns4(name) | Protocol::Dns6(name)) => {
+                Some(name.into_owned())
+            }
             _ => None,
         };
         match name {

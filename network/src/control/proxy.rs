@@ -19,7 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 /// Bytes of the longest HTTP response header that is read.
 const MAX_HEADER: usize = 16 << 10;
 const SOCKS_PORT: u16 = 1080;
-const BAD_CREDENTIALS: &str = "did not accept the credentials: give them as USER:PASSWORD@ in front of its host";
+const BAD_CREDENTIALS: &str =
+    "did not accept the credentials: give them as USER:PASSWORD@ in front of its host";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -137,9 +138,11 @@ impl Proxy {
         match status.await.map_err(|error| format!("did not answer like an HTTP proxy: {error}"))? {
             200..300 => Ok(socket),
             407 => Err(format!("{BAD_CREDENTIALS} (HTTP 407; only Basic authentication is supported)")),
-            403 => Err("forbids this destination (HTTP 403): ask its administrator to allow it; many proxies \
+            403 => {
+                Err("forbids this destination (HTTP 403): ask its administrator to allow it; many proxies \
                         allow only port 443"
-                .into()),
+                    .into())
+            }
             status => Err(format!("could not connect (HTTP {status})")),
         }
     }
@@ -153,7 +156,9 @@ impl Proxy {
             None => Socks5Stream::connect_with_socket(socket, target).await,
         };
         connected.map(Socks5Stream::into_inner).map_err(|error| match error {
-            AuthorizationRequired | NoAcceptableAuthMethods | PasswordAuthFailure(_) => BAD_CREDENTIALS.into(),
+            AuthorizationRequired | NoAcceptableAuthMethods | PasswordAuthFailure(_) => {
+                BAD_CREDENTIALS.into()
+            }
             other => format!("could not connect: {other}"),
         })
     }

@@ -93,7 +93,12 @@ impl Switchboard {
     /// The best direct connection with `peer`: QUIC before TCP, then the newest.
     pub(crate) fn carrier(&self, peer: &PeerKey) -> Option<Carrier> {
         let state = self.lock();
-        state.carriers.values().filter(|carrier| carrier.peer == *peer).max_by_key(|carrier| carrier.quic).cloned()
+        state
+            .carriers
+            .values()
+            .filter(|carrier| carrier.peer == *peer)
+            .max_by_key(|carrier| carrier.quic)
+            .cloned()
     }
 
     /// Hands a stream that a peer opened to the data plane that it names.
@@ -116,13 +121,25 @@ pub(crate) struct Behaviour(pub(crate) Arc<Switchboard>);
 
 impl Behaviour {
     /// `path` shows the transport, and whether a relay is in between.
-    fn handler(&self, connection: ConnectionId, peer: PeerId, path: &Multiaddr, remote: &Multiaddr) -> Handler {
+    fn handler(
+        &self,
+        connection: ConnectionId,
+        peer: PeerId,
+        path: &Multiaddr,
+        remote: &Multiaddr,
+    ) -> Handler {
         let (sender, requests) = mpsc::channel(OPENING);
         let quic = path.iter().any(|part| part == Protocol::QuicV1);
         let peer = key_of(&peer).filter(|_| !is_relayed(path));
         let carrier = peer.map(|peer| Carrier { peer, remote: ip_of(remote), quic, requests: sender });
         self.0.lock().carriers.extend(carrier.clone().map(|carrier| (connection, carrier)));
-        Handler { connection, switchboard: self.0.clone(), carrier, requests, routing: FuturesUnordered::new() }
+        Handler {
+            connection,
+            switchboard: self.0.clone(),
+            carrier,
+            requests,
+            routing: FuturesUnordered::new(),
+        }
     }
 }
 

@@ -116,8 +116,8 @@ impl Outcome {
 /// A running command that writes lines of JSON. Its error output becomes the test's, which is shown if the test fails.
 pub struct Running {
     child: Child,
-    /// Disconnects when all error output was copied.
-    errors_copied: Receiver<()>,
+    /// Delivers all error output once it has ended.
+    errors: Receiver<String>,
     lines: Receiver<Value>,
     /// All lines read so far.
     pub said: Vec<Value>,
@@ -138,12 +138,15 @@ impl Running {
     pub fn of(command: &mut Command) -> Running {
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let (id, stderr) = (child.id(), BufReader::new(child.stderr.take().unwrap()));
-        let (copying, errors_copied) = sync_channel(0);
+        let (ended, errors) = sync_channel(1);
         std::thread::spawn(move || {
+            let mut all = String::new();
             for line in stderr.split(b'\n').map_while(Result::ok) {
-                eprintln!("process {id}: {}", String::from_utf8_lossy(&line));
+                let line = String::from_utf8_lossy(&line);
+                eprintln!("process {id}: {line}");
+                all.extend([&*line, "\n"]);
             }
-            drop(copying);
+            let _ = ended.send(all);
         });
         let stdout = BufReader::new(child.stdout.take().unwrap());
         let (sender, lines) = sync_channel(1 << 16);
@@ -155,7 +158,7 @@ impl Running {
                 }
             }
         });
-        Running { child, errors_copied, lines, said: Vec::new() }
+        Running { child, errors, lines, said: Vec::new() }
     }
 
     /// Writes a line of JSON to its standard input.
@@ -218,6 +221,14 @@ impl Running {
         self.said.iter().filter(move |line| line["event"] == name)
     }
 
+    /// Stops it with Ctrl-C and returns its error output.
+    #[track_caller]
+    pub fn interrupt(&mut self) -> String {
+        self.signal(libc::SIGINT);
+        assert_eq!(self.wait(), Some(0));
+        self.errors.recv_timeout(PATIENCE).unwrap()
+    }
+
     fn tail(&self) -> String {
         let last = self.said.iter().rev().take(5).rev();
         last.map(|line| format!("\n  {line}")).collect()
@@ -230,7 +241,7 @@ impl Drop for Running {
         let _ = self.child.wait();
         if std::thread::panicking() {
             // Its own children may keep the pipe open.
-            let _ = self.errors_copied.recv_timeout(Duration::from_secs(1));
+            let _ = self.errors.recv_timeout(Duration::from_secs(1));
             eprintln!("process {} last reported:{}", self.child.id(), self.tail());
         }
     }

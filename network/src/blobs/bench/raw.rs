@@ -28,7 +28,8 @@ fn endpoint(seed: u8) -> Result<Endpoint, BindError> {
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
     let listen = |source| BindError::Listen { address, source };
     let traffic = Arc::new(Traffic::new(Caps::default()));
-    let socket = socket::bind(address).and_then(|socket| quinn::Runtime::wrap_udp_socket(&quinn::TokioRuntime, socket));
+    let socket = socket::bind(address)
+        .and_then(|socket| quinn::Runtime::wrap_udp_socket(&quinn::TokioRuntime, socket));
     let socket = socket::shaped(socket.map_err(listen)?, traffic);
     let config = transport::endpoint(&[seed; 32])?;
     Endpoint::new_with_abstract_socket(config, Some(server), socket, Arc::new(quinn::TokioRuntime))

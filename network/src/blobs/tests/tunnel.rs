@@ -8,7 +8,9 @@ use tokio::sync::mpsc;
 
 use super::{LOOPBACK, noise, open_hooks};
 use crate::bandwidth::Caps;
-use crate::blobs::{BlobStore, DataPlane, DataSocket, FetchError, Hooks, Pushed, Source, SourceError, Welcome};
+use crate::blobs::{
+    BlobStore, DataPlane, DataSocket, FetchError, Hooks, Pushed, Source, SourceError, Welcome,
+};
 use crate::control::{Control, ControlConfig, ControlEvent};
 
 const SESSION: Hash = Hash([7; 32]);
@@ -100,7 +102,10 @@ async fn a_peer_that_is_not_welcome_gets_nothing_through_a_tunnel() {
     let (mut a, mut b) = (Site::plain(1).await, Site::without_udp(2, closed, Caps::default()).await);
     a.dial(&mut b).await;
     let error = a.plane.fetch(b.holds(LENGTH, 1), LENGTH as u64, vec![b.source()]).await.unwrap_err();
-    assert!(matches!(&error, FetchError::NoSource { failures, .. } if failures[0].1 == SourceError::Refused), "{error}");
+    assert!(
+        matches!(&error, FetchError::NoSource { failures, .. } if failures[0].1 == SourceError::Refused),
+        "{error}"
+    );
 }
 
 #[tokio::test]

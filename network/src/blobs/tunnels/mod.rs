@@ -83,7 +83,11 @@ impl Tunnels {
     pub(crate) fn new() -> (Arc<Tunnels>, mpsc::Receiver<Arrived>, mpsc::Receiver<Tunnel>) {
         let (arrived, packets) = mpsc::channel(ARRIVED);
         let (offered, offers) = mpsc::channel(OFFERED);
-        (Arc::new(Tunnels { table: Mutex::default(), arrived, offered, control: OnceLock::new() }), packets, offers)
+        (
+            Arc::new(Tunnels { table: Mutex::default(), arrived, offered, control: OnceLock::new() }),
+            packets,
+            offers,
+        )
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
@@ -107,7 +111,9 @@ impl Tunnels {
     pub(crate) async fn due(&self, peer: &PeerKey) {
         loop {
             match self.control.get().and_then(|(switchboard, _)| switchboard.carrier(peer)) {
-                Some(carrier) => return sleep(if carrier.quic { HEAD_START_WITH_QUIC } else { HEAD_START }).await,
+                Some(carrier) => {
+                    return sleep(if carrier.quic { HEAD_START_WITH_QUIC } else { HEAD_START }).await;
+                }
                 None => sleep(LOOK).await,
             }
         }
@@ -186,7 +192,11 @@ impl Drop for Opened {
     }
 }
 
-async fn read_packets(from: impl AsyncRead + Unpin, number: u16, to: &mpsc::Sender<Arrived>) -> io::Result<()> {
+async fn read_packets(
+    from: impl AsyncRead + Unpin,
+    number: u16,
+    to: &mpsc::Sender<Arrived>,
+) -> io::Result<()> {
     let mut from = BufReader::with_capacity(BUFFER, from);
     loop {
         let packet = timeout(IDLE, read_packet(&mut from)).await??;

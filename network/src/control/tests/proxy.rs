@@ -71,7 +71,10 @@ async fn a_refusal_names_the_proxy_and_the_reason_but_not_the_credentials() {
     for ((scheme, dialogue), reason) in cases {
         let failure = dial_through(scheme, dialogue, &peer).await.dial_failure().await.to_string();
         assert!(failure.contains(&format!("the proxy {scheme}://127.0.0.1:")), "{failure}");
-        assert!(failure.contains(reason) && !failure.contains("Aladdin") && !failure.contains("sesame"), "{failure}");
+        assert!(
+            failure.contains(reason) && !failure.contains("Aladdin") && !failure.contains("sesame"),
+            "{failure}"
+        );
     }
 }
 
@@ -95,11 +98,19 @@ async fn nothing_is_dialled_directly_when_the_proxy_is_down() {
 
 #[test]
 fn urls_are_shown_without_credentials_even_when_they_are_wrong() {
-    let shown = |text: &str| text.parse::<Proxy>().map(|proxy| format!("{proxy:?}")).map_err(|error| error.to_string());
+    let shown = |text: &str| {
+        text.parse::<Proxy>().map(|proxy| format!("{proxy:?}")).map_err(|error| error.to_string())
+    };
     assert_eq!(shown("http://ann:secret@proxy.example:3128/").unwrap(), "Proxy(http://proxy.example:3128)");
     assert_eq!(shown("http://proxy.example").unwrap(), "Proxy(http://proxy.example:80)");
     assert_eq!(shown("socks5h://ann:secret@[::1]").unwrap(), "Proxy(socks5://[::1]:1080)");
-    let wrong = ["secret:1@host:1", "https://a:secret@host", "http://secret:12/3@host", "http://a:secret@", "socks5://"];
+    let wrong = [
+        "secret:1@host:1",
+        "https://a:secret@host",
+        "http://secret:12/3@host",
+        "http://a:secret@",
+        "socks5://",
+    ];
     for text in wrong {
         let error = shown(text).unwrap_err();
         assert!(error.contains("HOST:PORT") && !error.contains("secret"), "{error}");

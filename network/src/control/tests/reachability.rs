@@ -26,7 +26,9 @@ async fn reserve(node: &mut Node, seed: u8) -> Node {
     relay.connected(node.key()).await;
     let id = peer_of(&relay.key());
     node.next(|event| match event {
-        ControlEvent::ListenAddress { address } if is_relayed(&address) && relay_of(&address) == id => Some(()),
+        ControlEvent::ListenAddress { address } if is_relayed(&address) && relay_of(&address) == id => {
+            Some(())
+        }
         _ => None,
     })
     .await;

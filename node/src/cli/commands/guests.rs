@@ -16,7 +16,7 @@ use crate::cli::error::CommandError;
 use crate::cli::local_socket::{Verb, ask};
 use crate::cli::output::Output;
 use crate::cli::report::short;
-use crate::session::node::Wish;
+use crate::session::node::{Wish, private_addresses_note};
 use crate::store::Folder;
 use crate::store::offline::{self, Offline};
 
@@ -85,7 +85,12 @@ fn when(text: &str) -> Result<SystemTime, String> {
         Err(_) => date().or_else(|| humantime::parse_rfc3339_weak(text).ok()),
     };
     let at = at.ok_or("expected a duration such as 12h or 7days, or a date such as 2027-01-31")?;
-    if at <= SystemTime::now() { Err("this time is in the past".into()) } else { Ok(at) }
+    let now = SystemTime::now();
+    if at <= now {
+        let now = humantime::format_rfc3339_seconds(now);
+        return Err(format!("this time is in the past: this machine's clock shows {now}"));
+    }
+    Ok(at)
 }
 
 /// Prints an invitation.
@@ -108,6 +113,10 @@ pub(crate) async fn invite(
     for object in &ask(&folder, about(Verb::Invite, which).letting_in(guest)).await? {
         output.result(object, || text_of(object, "invitation"));
         if let Some(note) = object.get("note").and_then(Value::as_str) {
+            output.note(&format!("note: {note}"));
+        }
+        let invitation = Invitation::from_text(&text_of(object, "invitation")).ok();
+        if let Some(note) = invitation.as_ref().and_then(private_addresses_note) {
             output.note(&format!("note: {note}"));
         }
     }

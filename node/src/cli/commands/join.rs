@@ -15,7 +15,7 @@ use crate::cli::kept::{self, PrivacyArguments};
 use crate::cli::output::{Output, bytes};
 use crate::cli::report::short;
 use crate::cli::settings::{self, NetworkArguments, Settings, session_options};
-use crate::session::node::{JoinProgress, SessionOptions};
+use crate::session::node::{JoinProgress, SessionOptions, private_addresses_note};
 
 /// Characters of an invalid argument that an error shows. It may be an invitation, which is secret.
 const SHOWN: usize = 24;
@@ -54,7 +54,8 @@ pub struct JoinArguments {
 /// Joins and runs until the session ends or is stopped.
 pub(crate) async fn run(options: &JoinArguments, dir: PathBuf, output: Output) -> Result<(), CommandError> {
     if let Some(host) = &options.list {
-        return open_sessions::run(host, output).await;
+        let proxy = settings::resolve(dir, settings::typed(&options.network)?)?.proxy;
+        return open_sessions::run(host, proxy, output).await;
     }
     let invitation = Invitation::from_text(&read_invitation(&options.invitation)?)?;
     let follow = Settings { contribute: options.follow.then_some(false), ..Settings::default() };
@@ -67,6 +68,9 @@ pub(crate) async fn run(options: &JoinArguments, dir: PathBuf, output: Output) -
     let mut foreground = Foreground::start(&config, output).await?;
     foreground.say_started();
     output.note("contacting the peers listed in the invitation");
+    if let Some(note) = private_addresses_note(&invitation) {
+        output.note(&format!("note: {note}"));
+    }
     let id = invitation.session;
     let (tell, told) = watch::channel(Opening::new(id, &short(id), "asking the invitation's peers for it"));
     let mut follows = false;

@@ -15,26 +15,27 @@ use tokio::time::timeout;
 use crate::cli::addresses;
 use crate::cli::error::CommandError;
 use crate::cli::output::{Output, bytes};
-use crate::control::{Control, ControlConfig, ControlEvent};
+use crate::control::{Control, ControlConfig, ControlEvent, Proxy};
 use crate::directory::{self, DIRECTORY, Listed};
 
 /// Timeout for connecting to the bootstrap node.
 const ANSWER: Duration = Duration::from_secs(15);
 
-/// Prints the sessions, largest first. This does not use the data folder.
-pub(crate) async fn run(host: &str, output: Output) -> Result<(), CommandError> {
+/// Prints the sessions, largest first. This writes nothing to the data folder.
+pub(crate) async fn run(host: &str, proxy: Option<Proxy>, output: Output) -> Result<(), CommandError> {
     let addresses = addresses::entrance(host)?;
     let mut seed = [0; 32];
     SysRng.try_fill_bytes(&mut seed).map_err(|error| CommandError::Failed(error.to_string()))?;
     let config = ControlConfig { listen: Vec::new(), ..ControlConfig::loopback(seed) };
     let (control, mut events) =
-        Control::start(config).await.map_err(crate::session::node::NodeError::from)?;
+        Control::start_behind(config, proxy.clone()).await.map_err(crate::session::node::NodeError::from)?;
     addresses.into_iter().for_each(|address| control.dial(address, None));
     let listed = match timeout(ANSWER, connected(&mut events)).await {
         Ok(Some(peer)) => control.request(*DIRECTORY, peer, Vec::new()).await.ok(),
         _ => {
+            let through = proxy.map_or_else(String::new, |proxy| format!(" through the proxy {proxy}"));
             return Err(CommandError::Failed(format!(
-                "no bootstrap node answers at {host}; check the address and port"
+                "no bootstrap node answers at {host}{through}; check the address and port"
             )));
         }
     };

@@ -12,7 +12,7 @@ use crate::cli::foreground::Foreground;
 use crate::cli::kept;
 use crate::cli::output::Output;
 use crate::cli::report::{Line, Report};
-use crate::cli::settings::{self, Config, NetworkArguments, Settings, session_options};
+use crate::cli::settings::{self, Config, NetworkArguments, ProxySetting, Settings, session_options};
 use crate::cli::signals::Signals;
 use crate::control::ControlError;
 use crate::session::node::NodeError;
@@ -43,7 +43,8 @@ pub(crate) async fn run(options: &RunArguments, dir: PathBuf, output: Output) ->
             folder.path().display()
         )));
     }
-    let addresses = typed.clone().or(kept_addresses(&sessions));
+    let proxy = if typed.proxy.is_some() { None } else { kept_proxy(&sessions)? };
+    let addresses = typed.clone().or(Settings { proxy, ..kept_addresses(&sessions) });
     let config = settings::resolve(folder.path().to_owned(), addresses)?;
     let mut foreground = start(&config, output).await?;
     foreground.say_started();
@@ -117,6 +118,18 @@ async fn open(
     Ok(())
 }
 
+/// The proxy that any of the sessions stores. It applies to all, since they share the node's connections.
+fn kept_proxy(sessions: &[SessionFolder]) -> Result<Option<ProxySetting>, CommandError> {
+    let mut proxies: Vec<_> =
+        sessions.iter().filter_map(|session| kept::settings(session).ok()?.proxy).collect();
+    proxies.dedup();
+    if proxies.len() > 1 {
+        let text = "the sessions of this folder store different proxies; choose one for all with --proxy";
+        return Err(CommandError::Usage(text.into()));
+    }
+    Ok(proxies.pop())
+}
+
 /// Merges the sessions' stored addresses, since one node listens for all of them.
 fn kept_addresses(sessions: &[SessionFolder]) -> Settings {
     let mut all = Settings::default();
@@ -143,6 +156,21 @@ fn kept_addresses(sessions: &[SessionFolder]) -> Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stored_proxy_applies_to_all_sessions_and_two_are_refused() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let sessions = dirs.each_ref().map(|dir| SessionFolder::at(dir.path()));
+        let store = |session: &SessionFolder, url: &str| {
+            let proxy = Some(ProxySetting::try_from(url.to_owned()).unwrap());
+            kept::keep(session, &Settings { proxy: proxy.clone(), ..Settings::default() }, None).unwrap();
+            proxy
+        };
+        let stored = store(&sessions[1], "http://first:3128");
+        assert_eq!(kept_proxy(&sessions).unwrap(), stored);
+        store(&sessions[0], "http://second:3128");
+        assert!(kept_proxy(&sessions).unwrap_err().to_string().contains("--proxy"));
+    }
 
     #[test]
     fn the_router_is_left_alone_after_a_restart_too() {

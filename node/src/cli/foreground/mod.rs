@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use driftless_protocol::Hash;
 use driftless_protocol::session::event::{Command, Ending, Event, Waiting};
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
@@ -71,15 +72,31 @@ pub(super) struct Foreground {
     inbox: mpsc::Receiver<News>,
     requests: mpsc::Receiver<Request>,
     _server: Server,
+    _mappings: RemovesMappings,
     signals: Signals,
     stopping: bool,
+}
+
+/// Removes the node's port mappings from the router however the command ends.
+struct RemovesMappings(Node);
+
+impl Drop for RemovesMappings {
+    fn drop(&mut self) {
+        let runtime = Handle::try_current().ok();
+        if let Some(runtime) =
+            runtime.filter(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
+        {
+            tokio::task::block_in_place(|| runtime.block_on(self.0.remove_port_mappings()));
+        }
+    }
 }
 
 impl Foreground {
     /// Starts the node: identity, sockets, local socket.
     pub async fn start(config: &Config, output: Output) -> Result<Foreground, CommandError> {
         let signals = Signals::new()?;
-        let node = Node::start(config.node.clone()).await?;
+        let node = Node::start_behind(config.node.clone(), config.proxy.clone()).await?;
+        let _mappings = RemovesMappings(node.clone());
         if config.upnp {
             node.ask_router();
         }
@@ -101,6 +118,7 @@ impl Foreground {
             inbox,
             requests,
             _server: server,
+            _mappings,
             stopping,
         })
     }
@@ -128,9 +146,13 @@ impl Foreground {
         match all.map(|address| Reach::of(&address)).min() {
             Some(Reach::World) => {}
             Some(Reach::Network) => self.output.note(
-                "note: the invitation works only in this node's local network. To accept peers from the \
-                 internet, forward a port (TCP and UDP) and the next one (UDP) on your router, and pass \
-                 --listen PORT --advertise PUBLIC-IP:PORT",
+                "note: the invitation has only private addresses, so it works only in this node's local network. To \
+                 accept peers from the internet, pass --bootstrap HOST, or forward a port (TCP and UDP) and the next \
+                 one (UDP) on your router and pass --listen PORT --advertise PUBLIC-IP:PORT",
+            ),
+            None if config.proxy.is_some() => self.output.note(
+                "warning: with --proxy this node accepts no connections, so the invitation has no address; pass \
+                 --listen PORT or --bootstrap HOST",
             ),
             Some(Reach::Machine) | None => self.output.note(
                 "warning: this node listens on loopback only, so the invitation works only on this machine; \

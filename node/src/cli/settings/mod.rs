@@ -4,6 +4,7 @@
 //! The order of precedence is the command line, the session's stored options, `DIR/config.toml`, and the
 //! default. The environment supplies only the location of the data folder.
 
+mod proxy;
 #[cfg(test)]
 mod tests;
 
@@ -21,8 +22,11 @@ use serde::{Deserialize, Serialize};
 
 use super::addresses::{addresses, entrance, listen_addresses};
 use crate::bandwidth::{Caps, Rate};
+use crate::control::Proxy;
 use crate::engine::device::{Compute, Device, Share};
 use crate::session::node::{Listen, NodeOptions, SessionOptions};
+
+pub use proxy::ProxySetting;
 
 /// Network and compute options of a node.
 #[derive(Debug, Clone, Default, Args)]
@@ -42,6 +46,10 @@ pub struct NetworkArguments {
     /// Do not ask a home router to forward this peer's ports (UPnP, PCP or NAT-PMP).
     #[arg(long)]
     pub no_upnp: bool,
+    /// Make all connections through a proxy: `http://[USER:PASSWORD@]HOST:PORT`, or the same with `socks5`.
+    /// The node then sends no UDP and accepts connections only if --listen is given. `none` overrides a stored proxy.
+    #[arg(long, value_name = "URL", value_parser = proxy::WithoutEcho)]
+    pub proxy: Option<ProxySetting>,
     /// Upload bandwidth limit per session for updates and files, such as 5Mbit. Control messages, which are
     /// the only traffic of spsa and fzoo, are not limited. If this or --down is below the session's minimum
     /// (`slowest_link` in the manifest, 1Mbit by default), this peer follows without training.
@@ -100,6 +108,9 @@ pub struct Settings {
     /// Ask a home router to forward this peer's ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upnp: Option<bool>,
+    /// The proxy for all connections.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<ProxySetting>,
     /// Upload bandwidth limit.
     pub up: Option<Rate>,
     /// Download bandwidth limit.
@@ -130,6 +141,7 @@ impl From<&NetworkArguments> for Settings {
             advertise: arguments.advertise.clone(),
             bootstrap: arguments.bootstrap.clone(),
             upnp: arguments.no_upnp.then_some(false),
+            proxy: arguments.proxy.clone(),
             up: arguments.up,
             down: arguments.down,
             device: arguments.device.clone(),
@@ -153,6 +165,7 @@ impl Settings {
             advertise: list(self.advertise, other.advertise),
             bootstrap: list(self.bootstrap, other.bootstrap),
             upnp: self.upnp.or(other.upnp),
+            proxy: self.proxy.or(other.proxy),
             up: self.up.or(other.up),
             down: self.down.or(other.down),
             device: self.device.or(other.device),
@@ -193,6 +206,8 @@ pub struct Config {
     pub bootstrap: Vec<Vec<Multiaddr>>,
     /// Ask a home router to forward this peer's ports.
     pub upnp: bool,
+    /// The proxy for all connections.
+    pub proxy: Option<Proxy>,
     /// Bandwidth limits of a session's data plane.
     pub caps: Caps,
     /// The compute resources for training.
@@ -279,6 +294,7 @@ pub fn resolve(dir: PathBuf, written: Settings) -> Result<Config, ConfigError> {
     for text in &settings.bootstrap {
         bootstrap.push(entrance(text)?);
     }
+    let proxy = settings.proxy.and_then(ProxySetting::proxy);
     let rate = |rate: Option<Rate>| rate.unwrap_or(Rate::UNLIMITED);
     Ok(Config {
         compute: Compute {
@@ -295,7 +311,8 @@ pub fn resolve(dir: PathBuf, written: Settings) -> Result<Config, ConfigError> {
         caps: Caps { up: rate(settings.up), down: rate(settings.down) },
         node: NodeOptions { dir, listen, advertise },
         bootstrap,
-        upnp: settings.upnp.unwrap_or(true),
+        upnp: proxy.is_none() && settings.upnp.unwrap_or(true),
+        proxy,
     })
 }
 
@@ -321,6 +338,7 @@ pub fn loopback(dir: PathBuf, compute: Compute) -> Config {
         node,
         bootstrap: Vec::new(),
         upnp: false,
+        proxy: None,
         caps: Caps::default(),
         compute,
         keep_history: false,

@@ -1,5 +1,6 @@
 //! A running node: one identity, one control plane, any number of sessions.
 
+mod clock;
 mod discovery;
 mod error;
 mod founding;
@@ -14,7 +15,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::invitation::{Invitation, Ticket};
@@ -28,20 +29,21 @@ use tokio::task::JoinHandle;
 use super::driver::{self, Channels, Driver, DriverError, Members, Parts};
 use super::wait::Scene;
 use crate::blobs::{DataPlane, Hooks, Welcome};
-use crate::control::{Control, ControlConfig, Limits};
+use crate::control::{Control, ControlConfig, Limits, Proxy};
 use crate::engine::thread::ComputeWorker;
 use crate::store::thread::StoreThread;
 use crate::store::{Folder, FolderLock};
 use discovery::acquaintances::Acquaintances;
 use discovery::data_ports::DataPorts;
-use discovery::met;
 use discovery::sockets::Sockets;
+use discovery::{forwarding, met};
 use prepared::Prepared;
 use router::Router;
 
 pub use super::driver::{SessionEvent, SessionStatus};
 pub use discovery::listen::{EVERYWHERE, Listen, Reach};
 pub(crate) use discovery::neighbourhood::Neighbourhood;
+pub(crate) use discovery::tried::private_addresses_note;
 pub use error::NodeError;
 pub use founding::{FoundingFiles, genesis_state};
 pub use guests::Wish;
@@ -78,6 +80,7 @@ struct Inner {
     seed: [u8; 32],
     control: Control,
     router: Router,
+    forwarding: Mutex<Option<forwarding::Task>>,
     /// What invitations name, by session.
     invited: Mutex<BTreeMap<Hash, (Height, Hash)>>,
 }
@@ -136,6 +139,14 @@ impl SessionHandle {
 impl Node {
     /// Takes the folder's lock and identity and starts the control plane.
     pub async fn start(options: NodeOptions) -> Result<Node, NodeError> {
+        Node::start_behind(options, None).await
+    }
+
+    /// Like [`start`](Self::start). With a proxy, all connections are made through it.
+    pub(crate) async fn start_behind(options: NodeOptions, proxy: Option<Proxy>) -> Result<Node, NodeError> {
+        if let Some(problem) = clock::problem(SystemTime::now()) {
+            tracing::warn!("{problem}");
+        }
         let folder = Folder::create(&options.dir)?;
         let _lock = folder.lock()?;
         let signer = folder.identity_or_new()?;
@@ -148,10 +159,24 @@ impl Node {
             agent: concat!("driftless/", env!("CARGO_PKG_VERSION")).to_string(),
             limits: Limits::default(),
         };
-        let Sockets { control, events, data_ports } = Sockets::open(listen, &folder, &config).await?;
+        let Sockets { control, events, data_ports } = match proxy {
+            Some(proxy) => Sockets::behind(proxy, listen, config).await?,
+            None => Sockets::open(listen, &folder, &config).await?,
+        };
         let router = Router::start(control.clone(), events);
-        let invited = Mutex::default();
-        let inner = Inner { advertise, data_ports, folder, _lock, signer, seed, control, router, invited };
+        let (forwarding, invited) = Default::default();
+        let inner = Inner {
+            advertise,
+            data_ports,
+            folder,
+            _lock,
+            signer,
+            seed,
+            control,
+            router,
+            forwarding,
+            invited,
+        };
         Ok(Node { inner: Arc::new(inner) })
     }
 
@@ -287,6 +312,7 @@ impl Node {
 
     /// Stops the control plane; sessions should have ended before.
     pub async fn shutdown(self) {
+        self.remove_port_mappings().await;
         self.inner.control.clone().shutdown().await;
     }
 }

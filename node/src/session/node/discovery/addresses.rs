@@ -1,8 +1,8 @@
 //! Determines the addresses that a node advertises, and maintains its connections to known peers.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use driftless_protocol::PeerKey;
@@ -15,7 +15,7 @@ use super::forwarding::Forwarding;
 use super::listen;
 use crate::blobs::DataPlane;
 use crate::control::{RELAYS, ip_of, is_relayed, key_of, to_relay};
-use crate::session::node::{Inner, Node, Reach};
+use crate::session::node::{Inner, Node};
 
 /// How long startup waits for the bootstrap nodes.
 const ENTER: Duration = Duration::from_secs(5);
@@ -39,17 +39,24 @@ impl Node {
 
     /// Starts asking the home router, if there is one, to forward this peer's ports.
     pub fn ask_router(&self) {
-        let Inner { control, router, data_ports, .. } = &*self.inner;
+        let Inner { control, router, data_ports, seed, forwarding, .. } = &*self.inner;
         let (control, router, data) = (control.clone(), router.clone(), data_ports.taken());
-        tokio::spawn(Forwarding { control, router, data }.keep());
+        let mut task = forwarding.lock().unwrap_or_else(PoisonError::into_inner);
+        task.get_or_insert_with(|| Forwarding::start(control, router, data, seed));
     }
 
-    /// The control plane's listen addresses, widest reach first and QUIC before TCP.
+    /// Stops asking the router, and removes the mappings that it has made.
+    pub(crate) async fn remove_port_mappings(&self) {
+        let task = self.inner.forwarding.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(task) = task {
+            task.stop().await;
+        }
+    }
+
+    /// The control plane's listen addresses, the most useful first: by reach, then the default route's, and QUIC
+    /// before TCP.
     pub fn listen_addresses(&self) -> Vec<Multiaddr> {
-        let mut addresses = self.inner.control.listen_addresses();
-        let is_tcp = |address: &Multiaddr| address.iter().any(|part| matches!(part, Protocol::Tcp(_)));
-        addresses.sort_by_cached_key(|address| (Reach::of(address), is_tcp(address), address.to_string()));
-        addresses
+        listen::by_usefulness(self.inner.control.listen_addresses())
     }
 
     /// Maintains connections to the peers whose keys are known, and to their relays, which may hold blobs
@@ -58,7 +65,8 @@ impl Node {
         let mut known: BTreeMap<PeerKey, Vec<Multiaddr>> = BTreeMap::new();
         let mut unknown = Vec::new();
         let leading = peers.iter().filter(|(_, address)| is_relayed(address));
-        let leading: Vec<_> = leading.map(|(_, address)| (None, to_relay(address))).collect();
+        let leading: Vec<_> =
+            leading.flat_map(|(_, address)| with_tcp(to_relay(address))).map(|relay| (None, relay)).collect();
         for (key, address) in peers.iter().chain(&leading) {
             // In a relayed address the last key is the peer's; the relay's comes earlier.
             let named = match address.iter().last() {
@@ -82,12 +90,16 @@ impl Node {
     pub(crate) fn data_addresses(&self, plane: &DataPlane) -> Arc<dyn Fn() -> Vec<String> + Send + Sync> {
         let (advertise, control) = (self.inner.advertise.clone(), self.inner.control.clone());
         let router = self.inner.router.clone();
-        let Ok(local) = plane.local_addr() else { return Arc::new(Vec::new) };
+        let Some(local) = plane.local_addr().ok().filter(|local| local.port() != 0) else {
+            return Arc::new(Vec::new);
+        };
         Arc::new(move || {
-            let listening = listen::for_others(control.listen_addresses());
-            let all = advertise.iter().chain(&listening).filter_map(ip_of);
+            let listening = listen::for_others(listen::by_usefulness(control.listen_addresses()));
+            let mut others: Vec<IpAddr> =
+                listening.iter().filter_map(ip_of).chain(router.observed()).collect();
+            others.sort_by_key(|ip| listen::is_like_a_bridge(*ip));
             let mut addresses: Vec<String> = Vec::new();
-            for ip in all.chain(router.observed()) {
+            for ip in advertise.iter().filter_map(ip_of).chain(others) {
                 let usable = local.ip().is_unspecified() || local.ip() == ip;
                 let text = SocketAddr::new(ip, local.port()).to_string();
                 if usable && !addresses.contains(&text) {
@@ -109,4 +121,13 @@ impl Node {
             .extend(self.listen_addresses().into_iter().filter(|own| !self.inner.advertise.contains(own)));
         listen::for_others(addresses)
     }
+}
+
+/// An address, and TCP on the same port if it uses QUIC: an invitation may have room for only one address of a relay.
+fn with_tcp(address: Multiaddr) -> impl Iterator<Item = Multiaddr> {
+    let parts = address.iter().filter(|part| *part != Protocol::QuicV1);
+    let tcp: Multiaddr =
+        parts.map(|part| if let Protocol::Udp(port) = part { Protocol::Tcp(port) } else { part }).collect();
+    let tcp = (tcp != address).then_some(tcp);
+    std::iter::once(address).chain(tcp)
 }

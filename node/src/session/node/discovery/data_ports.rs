@@ -15,8 +15,8 @@ const SIDE_BY_SIDE: u16 = 8;
 /// Hands out the ports; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct DataPorts {
-    /// The address that was asked for.
-    first: SocketAddr,
+    /// The address that was asked for; None if the node uses no UDP.
+    first: Option<SocketAddr>,
     /// The first session's socket. It is bound when the node starts, so no other program can take the port in between.
     reserved: Arc<Mutex<Option<DataSocket>>>,
     taken: watch::Sender<BTreeSet<u16>>,
@@ -26,12 +26,17 @@ impl DataPorts {
     /// Binds the first session's port.
     pub fn reserve(first: SocketAddr) -> Result<DataPorts, BindError> {
         let reserved = Arc::new(Mutex::new(Some(DataSocket::bind(first)?)));
-        Ok(DataPorts { first, reserved, taken: watch::Sender::default() })
+        Ok(DataPorts { first: Some(first), reserved, taken: watch::Sender::default() })
+    }
+
+    /// For a node whose blobs travel only in tunnels.
+    pub fn none() -> DataPorts {
+        DataPorts { first: None, reserved: Arc::default(), taken: watch::Sender::default() }
     }
 
     /// A socket on a port that the system chooses.
     pub fn any(&self) -> Result<DataSocket, BindError> {
-        DataSocket::bind(SocketAddr::new(self.first.ip(), 0))
+        self.first.map_or(Ok(DataSocket::none()), |first| DataSocket::bind(SocketAddr::new(first.ip(), 0)))
     }
 
     /// A socket for a session: the reserved one, else the next free port, else any port.
@@ -43,8 +48,9 @@ impl DataPorts {
     }
 
     fn next_free(&self) -> Option<DataSocket> {
-        let mut ports = (0..SIDE_BY_SIDE).filter_map(|next| self.first.port().checked_add(next));
-        ports.find_map(|port| DataSocket::bind(SocketAddr::new(self.first.ip(), port)).ok())
+        let first = self.first?;
+        let mut ports = (0..SIDE_BY_SIDE).filter_map(|next| first.port().checked_add(next));
+        ports.find_map(|port| DataSocket::bind(SocketAddr::new(first.ip(), port)).ok())
     }
 
     /// Frees the port of a session that ended.
@@ -66,7 +72,7 @@ mod tests {
     fn the_first_port_is_held_from_the_start_and_later_sessions_get_the_next_ones() {
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let ports = (19_000..20_000).find_map(|port| DataPorts::reserve(at(port)).ok()).unwrap();
-        let first = ports.first;
+        let first = ports.first.unwrap();
         assert!(std::net::UdpSocket::bind(first).is_err(), "the port is not held");
         let sockets = [(); 3].map(|()| ports.take().unwrap());
         let found: Vec<u16> = sockets.iter().map(|socket| socket.address().port()).collect();

@@ -7,7 +7,7 @@ use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 
 pub use crate::control::Reach;
-use crate::control::relay_of;
+use crate::control::{ip_of, is_relayed, relay_of};
 
 /// Where a node listens.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +56,45 @@ fn has_ipv6() -> bool {
     UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_ok()
 }
 
+/// Whether an address uses TCP.
+pub(super) fn is_tcp(address: &Multiaddr) -> bool {
+    address.iter().any(|part| matches!(part, Protocol::Tcp(_)))
+}
+
+/// Sorts this node's addresses, the most useful to others first.
+pub(super) fn by_usefulness(addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
+    sorted(addresses, &default_route_sources())
+}
+
+/// Widest reach first; then the default route's address, and bridges last; then QUIC before TCP.
+fn sorted(mut addresses: Vec<Multiaddr>, default_route: &[IpAddr]) -> Vec<Multiaddr> {
+    addresses.sort_by_cached_key(|address| {
+        let ip = ip_of(address);
+        let elsewhere = !ip.is_some_and(|ip| default_route.contains(&ip));
+        let kind = (Reach::of(address), is_relayed(address), elsewhere, ip.is_some_and(is_like_a_bridge));
+        (kind, is_tcp(address), address.to_string())
+    });
+    addresses
+}
+
+/// Whether this is the first address of a private network, which a machine has on its bridges for containers and VMs.
+pub(super) fn is_like_a_bridge(ip: IpAddr) -> bool {
+    matches!(ip, IpAddr::V4(ip) if ip.is_private() && ip.octets()[3] == 1)
+}
+
+/// The addresses from which this machine reaches the internet. Connecting a UDP socket looks up the route and sends
+/// nothing; the destinations are documentation addresses (RFC 5737, RFC 3849).
+fn default_route_sources() -> Vec<IpAddr> {
+    let source = |(any, destination): (IpAddr, IpAddr)| {
+        let socket = UdpSocket::bind((any, 0)).ok()?;
+        socket.connect((destination, 9)).ok()?;
+        Some(socket.local_addr().ok()?.ip())
+    };
+    let ipv4 = (Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::new(203, 0, 113, 1).into());
+    let ipv6 = (Ipv6Addr::UNSPECIFIED.into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into());
+    [ipv4, ipv6].into_iter().filter_map(source).collect()
+}
+
 /// Orders addresses for advertising, omitting loopback unless there is nothing else. The kinds are
 /// interleaved, so that the first few addresses include each kind.
 pub(crate) fn for_others(mut addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
@@ -100,6 +139,19 @@ fn one_way_through_each_relay_first(addresses: Vec<Multiaddr>) -> Vec<Multiaddr>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_default_route_comes_first_and_bridges_come_last() {
+        let ips =
+            ["10.8.0.6", "172.17.0.1", "172.18.0.1", "192.168.7.2"].map(|ip| ip.parse::<IpAddr>().unwrap());
+        let all = |order: [usize; 4]| -> Vec<Multiaddr> {
+            order.into_iter().flat_map(|at| crate::control::both((ips[at], 7).into())).collect()
+        };
+        let told = |default_route: &[IpAddr]| for_others(sorted(all([2, 1, 3, 0]), default_route));
+        assert_eq!(told(&ips[3..]), all([3, 0, 1, 2]));
+        assert_eq!(told(&ips[2..3]), all([2, 0, 3, 1]));
+        assert_eq!(told(&[]), all([0, 3, 1, 2]));
+    }
 
     #[test]
     fn every_interface_means_both_families() {

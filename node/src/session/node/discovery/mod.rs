@@ -12,7 +12,7 @@
 //! A peer that cannot be dialled is reached through up to three relays until DCUtR has made a direct
 //! connection. For blobs, both ends dial the address that the control plane observes (hole punching); no blob
 //! crosses a relay. If both peers are behind symmetric NAT, they exchange blobs through a third member that
-//! both can reach.
+//! both can reach. Where UDP does not get through, blobs are tunnelled over a direct control connection.
 
 pub(super) mod acquaintances;
 pub(super) mod addresses;

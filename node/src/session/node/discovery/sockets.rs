@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use super::data_ports::DataPorts;
 use super::listen::{self, Listen};
 use crate::blobs::BindError;
-use crate::control::{Control, ControlConfig, ControlError, ControlEvent, both};
+use crate::control::{Control, ControlConfig, ControlError, ControlEvent, Proxy, both};
 use crate::session::node::error::NodeError;
 use crate::store::Folder;
 
@@ -41,6 +41,18 @@ impl Sockets {
                 Sockets::on_kept_port(ip, random, folder, config).await
             }
         }
+    }
+
+    /// The sockets of a node that uses a proxy: none for UDP, and for TCP only those that the user named.
+    pub async fn behind(proxy: Proxy, listen: Listen, config: ControlConfig) -> Result<Sockets, NodeError> {
+        let mut listen = match listen {
+            Listen::At { control, data } => listen::to_bind(control, data).0,
+            Listen::Kept(_) => Vec::new(),
+        };
+        listen.retain(listen::is_tcp);
+        let (control, events) =
+            Control::start_behind(ControlConfig { listen, ..config }, Some(proxy)).await?;
+        Ok(Sockets { control, events, data_ports: DataPorts::none() })
     }
 
     /// Binds the folder's port, else the first of `others` that is free. A folder without a port keeps that one.

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use driftless_protocol::agreed::invitation::Invitation;
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 
-use crate::control::{ip_of, is_relayed, to_relay};
+use crate::control::{Reach, ip_of, is_relayed, to_relay};
 
 /// Addresses that are remembered.
 const MAX: usize = 16;
@@ -19,14 +20,22 @@ enum Outcome {
     Elsewhere,
     /// The connection was refused.
     Refused,
+    /// The proxy made no connection.
+    Proxy(String),
     Other(String),
     Silent,
     NoWay,
+    /// No transport takes the address.
+    Unusable,
 }
 
 impl Outcome {
     /// Classifies a failure by its message, because the transports wrap errors in their own types.
     fn of(reason: &str) -> Outcome {
+        if let Some(start) = reason.find("the proxy ") {
+            let line = reason[start..].lines().next().unwrap_or_default();
+            return Outcome::Proxy(line.split("; /").next().unwrap_or(line).to_owned());
+        }
         let lower = reason.to_lowercase();
         let known = [
             ("refused", Outcome::Refused),
@@ -34,6 +43,7 @@ impl Outcome {
             ("timeout", Outcome::Silent),
             ("unreachable", Outcome::NoWay),
             ("no route", Outcome::NoWay),
+            ("is not supported", Outcome::Unusable),
         ];
         let known = known.into_iter().find(|(sign, _)| lower.contains(sign));
         known.map_or_else(|| Outcome::Other(reason.to_owned()), |(_, outcome)| outcome)
@@ -43,9 +53,10 @@ impl Outcome {
         match self {
             Outcome::Elsewhere => "a Driftless node answers, but it does not run this session",
             Outcome::Refused => "connection refused (the machine is up, but no node listens there)",
-            Outcome::Other(reason) => reason,
+            Outcome::Proxy(reason) | Outcome::Other(reason) => reason,
             Outcome::Silent => "no answer",
             Outcome::NoWay => "no route to host",
+            Outcome::Unusable => "this kind of address cannot be used (a proxy carries only TCP)",
         }
     }
 }
@@ -83,21 +94,29 @@ impl Tried {
         }
     }
 
-    /// A line for each address, followed by advice.
-    pub fn text(&self) -> String {
+    /// A line for each address, followed by advice. `note` explains why the addresses cannot work, if that is known.
+    pub fn text(&self, note: Option<&str>) -> String {
         let mut lines: Vec<String> =
             self.0.iter().map(|(place, outcome)| format!("  {place}: {}", outcome.words())).collect();
+        let found = |wanted: &[Outcome]| self.0.values().any(|outcome| wanted.contains(outcome));
+        lines.extend(note.map(str::to_owned));
+        if self.0.values().any(|outcome| matches!(outcome, Outcome::Proxy(_)))
+            && !found(&[Outcome::Elsewhere])
+        {
+            lines.push("check --proxy, and that the session is still running at this address".into());
+            return lines.join("\n");
+        }
         if !self.0.is_empty() && self.0.values().all(|outcome| *outcome == Outcome::NoWay) {
             lines.push("is this machine online?".into());
             return lines.join("\n");
         }
-        let found = |wanted: &[Outcome]| self.0.values().any(|outcome| wanted.contains(outcome));
         if found(&[Outcome::Elsewhere, Outcome::Refused]) {
             lines.push(
                 "the session has ended, is temporarily stopped, or has moved to another address".into(),
             );
         } else {
             lines.push("the remote machine is off, has a new address, or is behind a NAT or firewall".into());
+            lines.push("if your network allows connections only through a proxy, pass --proxy URL".into());
         }
         lines.push(
             "ask the member who invited you whether the session is still running, and for a new invitation \
@@ -105,6 +124,22 @@ impl Tried {
                 .into(),
         );
         lines.join("\n")
+    }
+}
+
+/// What to tell both sides about an invitation that has addresses, but no public one.
+pub(crate) fn private_addresses_note(invitation: &Invitation) -> Option<&'static str> {
+    let addresses = invitation.addresses.iter().filter_map(|address| address.parse::<Multiaddr>().ok());
+    match addresses.map(|address| Reach::of(&address)).min()? {
+        Reach::World => None,
+        Reach::Network => Some(
+            "the invitation has only private addresses, so it works only in the inviting node's local network. For other \
+             networks, that node must run with --bootstrap HOST or --advertise PUBLIC-IP:PORT and make a new invitation",
+        ),
+        Reach::Machine => Some(
+            "the invitation has only loopback addresses, so it works only on the inviting node's machine. For other \
+             machines, that node needs another --listen address, and --bootstrap HOST if it is behind NAT",
+        ),
     }
 }
 
@@ -130,13 +165,23 @@ mod tests {
     }
 
     #[test]
+    fn a_proxy_that_refuses_is_not_taken_for_the_remote_machine() {
+        let mut tried = Tried::default();
+        let reason = "the proxy http://p:1 cannot be reached: Connection refused";
+        tried.failed(&address("/ip4/5.1.1.1/udp/4001/quic-v1"), "Multiaddr is not supported");
+        tried.failed(&address("/ip4/5.1.1.1/tcp/4001"), &format!("/ip4/5.1.1.1/tcp/4001: {reason}"));
+        let text = tried.text(None);
+        assert!(text.starts_with(&format!("  5.1.1.1, port 4001: {reason}\ncheck --proxy")), "{text}");
+    }
+
+    #[test]
     fn each_address_has_a_line_that_tells_most() {
         let mut tried = Tried::default();
         tried.failed(&address("/ip4/5.1.1.1/udp/4001/quic-v1"), "Handshake with the remote timed out.");
-        assert!(tried.text().contains("5.1.1.1, port 4001: no answer\nthe remote machine is off"));
+        assert!(tried.text(None).contains("5.1.1.1, port 4001: no answer\nthe remote machine is off"));
         tried.failed(&address("/ip4/5.1.1.1/tcp/4001"), "Connection refused (os error 111)");
         tried.failed(&address("/ip4/5.1.1.1/udp/4001/quic-v1"), "Handshake with the remote timed out.");
-        let text = tried.text();
+        let text = tried.text(None);
         let (first, advice) = text.split_once('\n').unwrap();
         assert_eq!(
             first,
@@ -150,7 +195,11 @@ mod tests {
         let mut tried = Tried::default();
         let relayed = format!("/ip4/5.1.1.2/tcp/4001/p2p/{}/p2p-circuit", libp2p::PeerId::random());
         tried.failed(&address(&relayed), "Response from behaviour was canceled: oneshot canceled");
-        assert!(tried.text().starts_with("  via relay 5.1.1.2, port 4001: no answer\n"), "{}", tried.text());
+        assert!(
+            tried.text(None).starts_with("  via relay 5.1.1.2, port 4001: no answer\n"),
+            "{}",
+            tried.text(None)
+        );
     }
 
     #[test]
@@ -158,6 +207,6 @@ mod tests {
         let mut tried = Tried::default();
         tried.failed(&address("/ip4/5.1.1.1/tcp/4001"), "No route to host (os error 113)");
         tried.failed(&address("/ip4/5.1.1.1/udp/4001/quic-v1"), "Network is unreachable (os error 101)");
-        assert_eq!(tried.text(), "  5.1.1.1, port 4001: no route to host\nis this machine online?");
+        assert_eq!(tried.text(None), "  5.1.1.1, port 4001: no route to host\nis this machine online?");
     }
 }

@@ -197,6 +197,9 @@ impl Node {
     }
 
     async fn fetch_manifest(&self, invitation: &Invitation) -> Result<(SignedManifest, PeerKey), NodeError> {
+        if let Some(problem) = super::clock::problem(std::time::SystemTime::now()) {
+            return Err(NodeError::Fetch { what: "the session".into(), reason: problem.into() });
+        }
         let addresses = invitation.addresses.iter().filter_map(|address| address.parse().ok());
         let peers: Vec<(Option<PeerKey>, Multiaddr)> = addresses.map(|address| (None, address)).collect();
         let entrances = self.keep(&peers);
@@ -237,7 +240,7 @@ impl Node {
                     Some(reason) => {
                         NodeError::Fetch { what: "the manifest".into(), reason: reason.to_string() }
                     }
-                    None => NodeError::Unreachable(tried.text()),
+                    None => NodeError::Unreachable(tried.text(super::private_addresses_note(invitation))),
                 });
             }
             let _ = tokio::time::timeout_at(deadline.min(now + ASK_AGAIN), connected.changed()).await;

@@ -1,52 +1,77 @@
-//! Port forwarding with the Port Control Protocol (PCP) or its predecessor NAT-PMP.
+//! Port mappings by the Port Control Protocol (RFC 6887) or its predecessor NAT-PMP (RFC 6886).
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::num::NonZeroU16;
 use std::time::Duration;
 
+use crab_nat::pcp::{self, BaseMapRequest, Failure, Nonce};
 use crab_nat::{InternetProtocol, PortMapping, PortMappingOptions, PortMappingType, TimeoutConfig, natpmp};
 use igd_next::PortMappingProtocol;
 
 use super::{LEASE, Port, Refusal};
 
-/// Short timeouts, since a router that supports the protocol answers within half a second.
+/// A request is sent three times in about two seconds.
 const ANSWER: TimeoutConfig =
     TimeoutConfig { initial_timeout: Duration::from_millis(250), max_retries: 2, max_retry_timeout: None };
 
-/// Asks the default gateway to forward the same port numbers from `seen` to `own`.
-pub(super) async fn forward(own: IpAddr, seen: IpAddr, ports: &[Port]) -> Result<(), Refusal> {
+pub(super) fn default_gateway() -> Result<Ipv4Addr, Refusal> {
     let device = netdev::get_default_gateway().map_err(Refusal::NoGateway)?;
-    let gateway =
-        *device.ipv4.first().ok_or_else(|| Refusal::NoGateway("the gateway has no IPv4 address".into()))?;
-    for (protocol, port) in ports {
-        let Some(wanted) = NonZeroU16::new(*port) else { continue };
-        let protocol = match protocol {
-            PortMappingProtocol::TCP => InternetProtocol::Tcp,
-            PortMappingProtocol::UDP => InternetProtocol::Udp,
-        };
-        let options = PortMappingOptions {
-            external_port: Some(wanted),
-            lifetime_seconds: Some(LEASE.as_secs() as u32),
-            timeout_config: Some(ANSWER),
-        };
-        let mapped = PortMapping::new(gateway.into(), own, protocol, wanted, options).await;
-        let mapping = mapped.map_err(|error| Refusal::Port { port: *port, reason: error.to_string() })?;
-        let has = match mapping.mapping_type() {
-            PortMappingType::Pcp { external_ip, .. } => external_ip.to_canonical(),
-            PortMappingType::NatPmp => {
-                let asked = natpmp::external_address(gateway.into(), Some(ANSWER)).await;
-                asked.map_err(|error| Refusal::Address(error.to_string()))?.into()
-            }
-        };
-        let outside = mapping.external_port();
-        if has != seen || outside != wanted {
-            // Remove a mapping that will not be used.
-            let _ = mapping.try_drop().await;
-            return Err(match has == seen {
-                true => Refusal::Port { port: *port, reason: format!("it offers port {outside} instead") },
-                false => Refusal::Another { has, seen },
-            });
+    device.ipv4.first().copied().ok_or_else(|| Refusal::NoGateway("it has no IPv4 address".into()))
+}
+
+/// Makes or renews the mapping of a port of `own`.
+pub(super) async fn map(
+    gateway: Ipv4Addr,
+    own: IpAddr,
+    (protocol, port): Port,
+    secret: &[u8; 32],
+) -> Result<PortMapping, Refusal> {
+    let refused = |reason: String| Refusal::Port { port, reason };
+    let wanted = NonZeroU16::new(port).ok_or_else(|| refused("it is not a valid port".into()))?;
+    let protocol = match protocol {
+        PortMappingProtocol::TCP => InternetProtocol::Tcp,
+        PortMappingProtocol::UDP => InternetProtocol::Udp,
+    };
+    let options = PortMappingOptions {
+        external_port: Some(wanted),
+        lifetime_seconds: Some(LEASE.as_secs() as u32),
+        timeout_config: Some(ANSWER),
+    };
+    let request = BaseMapRequest::new(gateway.into(), own, protocol, wanted);
+    match pcp::port_mapping(request, Some(nonce(secret, protocol, port)), None, options).await {
+        // Some NAT-PMP servers ignore requests of a version that they do not know.
+        Err(Failure::UnsupportedVersion(_) | Failure::Timeout) => {
+            let mapped = natpmp::port_mapping(gateway.into(), protocol, wanted, options).await;
+            mapped.map_err(|error| refused(error.to_string()))
         }
+        mapped => mapped.map_err(|error| refused(error.to_string())),
     }
-    Ok(())
+}
+
+/// A server renews or removes a mapping only for the nonce that made it (RFC 6887, section 11.3), so the nonce stays
+/// the same, across restarts too.
+fn nonce(secret: &[u8; 32], protocol: InternetProtocol, port: u16) -> Nonce {
+    let [high, low] = port.to_be_bytes();
+    let hash = blake3::keyed_hash(secret, &[protocol as u8, high, low]);
+    let (words, _) = hash.as_bytes().as_chunks::<4>();
+    [0, 1, 2].map(|at| u32::from_be_bytes(words[at]))
+}
+
+/// Fails unless a mapping leads from the same port number at `seen`.
+pub(super) async fn check(mapping: &PortMapping, seen: IpAddr) -> Result<(), Refusal> {
+    let has: IpAddr = match mapping.mapping_type() {
+        PortMappingType::Pcp { external_ip, .. } => external_ip.to_canonical(),
+        PortMappingType::NatPmp => {
+            let asked = natpmp::external_address(mapping.gateway(), Some(ANSWER)).await;
+            asked.map_err(|error| Refusal::Address(error.to_string()))?.into()
+        }
+    };
+    let (inside, outside) = (mapping.internal_port(), mapping.external_port());
+    if has != seen {
+        Err(Refusal::Another { has, seen })
+    } else if inside != outside {
+        Err(Refusal::Port { port: inside.get(), reason: format!("it offers port {outside} instead") })
+    } else {
+        Ok(())
+    }
 }

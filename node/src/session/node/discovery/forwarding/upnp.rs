@@ -1,28 +1,51 @@
-//! Port forwarding with UPnP.
+//! Port mappings by UPnP.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use igd_next::SearchOptions;
-use igd_next::aio::tokio::search_gateway;
+use igd_next::aio::Gateway;
+use igd_next::aio::tokio::{Tokio, search_gateway};
+use igd_next::{AddPortError, SearchOptions};
+use tokio::time::timeout;
 
 use super::{LEASE, Port, Refusal};
 
-/// How long a router has to answer.
-const ANSWER: Duration = Duration::from_secs(5);
+/// A router that answers UPnP requests.
+#[derive(Clone)]
+pub(super) struct Router {
+    gateway: Gateway<Tokio>,
+    /// How long it has for each answer.
+    limit: Duration,
+}
 
-/// Asks the first router that answers to forward the same port numbers from `seen` to `own`.
-pub(super) async fn forward(own: IpAddr, seen: IpAddr, ports: &[Port]) -> Result<(), Refusal> {
-    let options = SearchOptions { timeout: Some(ANSWER), ..SearchOptions::default() };
-    let gateway = search_gateway(options).await?;
-    let has = gateway.get_external_ip().await.map_err(|error| Refusal::Address(error.to_string()))?;
-    if has != seen {
-        return Err(Refusal::Another { has, seen });
+impl Router {
+    /// The first router that answers a search, if its external address is `seen`.
+    pub async fn find(search: SocketAddr, limit: Duration, seen: IpAddr) -> Result<Router, Refusal> {
+        let mut options = SearchOptions::default();
+        (options.broadcast_address, options.timeout) = (search, Some(limit));
+        let gateway = search_gateway(options).await?;
+        let has = timeout(limit, gateway.get_external_ip()).await?;
+        let has = has.map_err(|error| Refusal::Address(error.to_string()))?;
+        if has != seen {
+            return Err(Refusal::Another { has, seen });
+        }
+        Ok(Router { gateway, limit })
     }
-    for (protocol, port) in ports {
-        let lease = LEASE.as_secs() as u32;
-        let added = gateway.add_port(*protocol, *port, SocketAddr::new(own, *port), lease, "Driftless").await;
-        added.map_err(|error| Refusal::Port { port: *port, reason: error.to_string() })?;
+
+    /// Forwards a port to `own`: for [`LEASE`], or permanently if the router can do nothing else (error 725).
+    pub async fn map(&self, own: IpAddr, (protocol, port): Port) -> Result<(), Refusal> {
+        let to = SocketAddr::new(own, port);
+        let add =
+            |seconds| timeout(self.limit, self.gateway.add_port(protocol, port, to, seconds, "Driftless"));
+        let added = match add(LEASE.as_secs() as u32).await? {
+            Err(AddPortError::OnlyPermanentLeasesSupported) => add(0).await?,
+            added => added,
+        };
+        added.map_err(|error| Refusal::Port { port, reason: error.to_string() })
     }
-    Ok(())
+
+    /// Removes a mapping; false if the router refuses or does not answer.
+    pub async fn unmap(&self, (protocol, port): Port) -> bool {
+        matches!(timeout(self.limit, self.gateway.remove_port(protocol, port)).await, Ok(Ok(())))
+    }
 }

@@ -1,0 +1,124 @@
+//! The port mappings that this node has at its router: all of the wanted ones, or none.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use crab_nat::PortMapping;
+use futures::future::join_all;
+use igd_next::SearchOptions;
+
+use super::{LEASE, LOOK, Port, Refusal, pcp, upnp};
+
+/// Where routers are asked.
+pub(super) struct Routers {
+    /// Where the UPnP search is sent.
+    pub search: SocketAddr,
+    /// How long a UPnP router has for each answer.
+    pub timeout: Duration,
+    /// Finds the PCP or NAT-PMP server.
+    pub gateway: Box<dyn Fn() -> Result<Ipv4Addr, Refusal> + Send + Sync>,
+}
+
+impl Default for Routers {
+    fn default() -> Routers {
+        let search = SearchOptions::default().broadcast_address;
+        Routers { search, timeout: Duration::from_secs(5), gateway: Box::new(pcp::default_gateway) }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Method {
+    Upnp,
+    Pcp,
+}
+
+/// What is needed to remove a mapping.
+enum Mapping {
+    Upnp(Box<upnp::Router>),
+    Pcp(PortMapping),
+}
+
+pub(super) struct Mappings {
+    routers: Routers,
+    /// PCP's nonces are derived from it.
+    secret: [u8; 32],
+    open: Vec<(Port, Mapping)>,
+}
+
+impl Mappings {
+    pub fn new(routers: Routers, seed: &[u8; 32]) -> Mappings {
+        Mappings { routers, secret: blake3::derive_key("driftless PCP nonces", seed), open: Vec::new() }
+    }
+
+    /// Makes or renews mappings from `seen` to `own` for exactly these ports. Returns the time until the next renewal.
+    pub async fn update(&mut self, own: IpAddr, seen: IpAddr, ports: &[Port]) -> Result<Duration, Refusal> {
+        self.keep_only(ports).await;
+        let methods = match self.open.first() {
+            Some((_, Mapping::Pcp(_))) => [Method::Pcp, Method::Upnp],
+            _ => [Method::Upnp, Method::Pcp],
+        };
+        let mut refusals = Vec::new();
+        for method in methods {
+            let (name, mapped) = match method {
+                Method::Upnp => ("UPnP", self.by_upnp(own, seen, ports).await),
+                Method::Pcp => ("PCP", self.by_pcp(own, seen, ports).await),
+            };
+            match mapped {
+                Ok(lifetime) => return Ok((lifetime / 2).max(LOOK)),
+                Err(refusal) => refusals.push(format!("{name}: {refusal}")),
+            }
+            self.remove_all().await;
+        }
+        Err(Refusal::All(refusals.join("; ")))
+    }
+
+    pub async fn remove_all(&mut self) {
+        self.keep_only(&[]).await;
+    }
+
+    async fn by_upnp(&mut self, own: IpAddr, seen: IpAddr, ports: &[Port]) -> Result<Duration, Refusal> {
+        let router = upnp::Router::find(self.routers.search, self.routers.timeout, seen).await?;
+        for port in ports {
+            router.map(own, *port).await?;
+            self.record(*port, Mapping::Upnp(Box::new(router.clone())));
+        }
+        Ok(LEASE)
+    }
+
+    async fn by_pcp(&mut self, own: IpAddr, seen: IpAddr, ports: &[Port]) -> Result<Duration, Refusal> {
+        let gateway = (self.routers.gateway)()?;
+        let mut shortest = LEASE;
+        for port in ports {
+            let mapping = pcp::map(gateway, own, *port, &self.secret).await?;
+            shortest = shortest.min(Duration::from_secs(mapping.lifetime().into()));
+            self.record(*port, Mapping::Pcp(mapping.clone()));
+            pcp::check(&mapping, seen).await?;
+        }
+        Ok(shortest)
+    }
+
+    fn record(&mut self, port: Port, mapping: Mapping) {
+        self.open.retain(|(known, _)| *known != port);
+        self.open.push((port, mapping));
+    }
+
+    /// Removes the other mappings. One that cannot be removed expires by itself, unless it is permanent.
+    async fn keep_only(&mut self, ports: &[Port]) {
+        let mut removals = Vec::new();
+        for (port, mapping) in self.open.iter().filter(|(port, _)| !ports.contains(port)) {
+            removals.push(remove(*port, mapping));
+        }
+        join_all(removals).await;
+        self.open.retain(|(port, _)| ports.contains(port));
+    }
+}
+
+async fn remove(port: Port, mapping: &Mapping) {
+    let removed = match mapping {
+        Mapping::Upnp(router) => router.unmap(port).await,
+        Mapping::Pcp(mapping) => mapping.clone().try_drop().await.is_ok(),
+    };
+    if !removed {
+        tracing::info!("the router did not remove the mapping of port {}", port.1);
+    }
+}

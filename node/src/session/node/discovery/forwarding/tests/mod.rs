@@ -1,0 +1,81 @@
+//! Port mappings at mock routers on the loopback interface.
+
+mod router;
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use igd_next::PortMappingProtocol::{TCP, UDP};
+
+use self::router::{EXTERNAL, MockRouter, Pcp, Upnp};
+use super::mappings::Mappings;
+use super::{Port, Refusal};
+
+const OWN: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+const PORTS: [Port; 3] = [(UDP, 4001), (TCP, 4001), (UDP, 4002)];
+
+fn node(router: &MockRouter) -> Mappings {
+    Mappings::new(router.routers(), &[1; 32])
+}
+
+async fn update(mappings: &mut Mappings, ports: &[Port]) -> Result<Duration, Refusal> {
+    mappings.update(OWN, EXTERNAL.into(), ports).await
+}
+
+#[tokio::test]
+async fn pcp_is_tried_after_a_refusal_by_upnp_and_renewed_with_the_same_nonce_in_time() {
+    let router = MockRouter::start(Upnp::Refuses(4001), Pcp::Strict).await;
+    let mut mappings = node(&router);
+    for _ in 0..2 {
+        // The router grants 120 seconds.
+        assert_eq!(update(&mut mappings, &PORTS).await.unwrap(), Duration::from_secs(60));
+    }
+    let mut restarted = node(&router);
+    update(&mut restarted, &PORTS).await.unwrap();
+    let mut other = Mappings::new(router.routers(), &[2; 32]);
+    let refusal = update(&mut other, &PORTS).await.unwrap_err().to_string();
+    assert!(refusal.contains("Not authorized"), "{refusal}");
+    assert_eq!(router.mapped(), ["TCP 4001", "UDP 4001", "UDP 4002"]);
+    restarted.remove_all().await;
+    assert!(router.mapped().is_empty());
+}
+
+#[tokio::test]
+async fn permanent_leases_are_accepted_and_removed_when_a_session_or_the_node_ends() {
+    let router = MockRouter::start(Upnp::PermanentOnly, Pcp::Refuses).await;
+    let mut mappings = node(&router);
+    update(&mut mappings, &PORTS).await.unwrap();
+    assert_eq!(router.mapped(), ["TCP 4001", "UDP 4001", "UDP 4002"]);
+    update(&mut mappings, &PORTS[..2]).await.unwrap();
+    assert_eq!(router.mapped(), ["TCP 4001", "UDP 4001"]);
+    mappings.remove_all().await;
+    assert!(router.mapped().is_empty());
+}
+
+#[tokio::test]
+async fn no_port_stays_open_after_a_later_one_was_refused() {
+    let router = MockRouter::start(Upnp::Refuses(4002), Pcp::Refuses).await;
+    let refusal = update(&mut node(&router), &PORTS).await.unwrap_err().to_string();
+    assert!(refusal.contains("port 4002"), "{refusal}");
+    assert!(router.mapped().is_empty());
+}
+
+#[tokio::test]
+async fn nat_pmp_is_tried_after_upnp_and_pcp_stay_silent() {
+    let router = MockRouter::start(Upnp::Hangs, Pcp::OnlyNatPmp).await;
+    let mut routers = router.routers();
+    routers.timeout = Duration::from_millis(500);
+    let mut mappings = Mappings::new(routers, &[1; 32]);
+    update(&mut mappings, &PORTS[..1]).await.unwrap();
+    assert_eq!(router.mapped(), ["UDP 4001"]);
+    mappings.remove_all().await;
+    assert!(router.mapped().is_empty());
+}
+
+#[tokio::test]
+async fn a_router_behind_a_second_nat_keeps_no_mapping() {
+    let router = MockRouter::start(Upnp::PermanentOnly, Pcp::Strict).await;
+    let refusal = node(&router).update(OWN, [198, 51, 100, 9].into(), &PORTS).await.unwrap_err().to_string();
+    assert_eq!(refusal.matches("second NAT").count(), 2, "{refusal}");
+    assert!(router.mapped().is_empty());
+}

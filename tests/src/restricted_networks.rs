@@ -1,0 +1,151 @@
+//! Sites that have only TCP, only a proxy or the wrong IP version, and creators with many addresses or only private ones.
+
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::time::Duration;
+
+use driftless_protocol::agreed::invitation::Invitation;
+use driftless_tests::hosts::{Families, Internet, Person, Ports};
+use driftless_tests::peers::namespace::Namespace;
+use driftless_tests::peers::program::Running;
+
+use super::houses::patients;
+use super::two_machines::{counts, takes_part};
+
+/// A site is counted within this time after its `join` starts.
+const JOINS_WITHIN: Duration = Duration::from_secs(15);
+
+/// Lets outgoing TCP connections through and nothing else.
+const TCP_ONLY: &str = "table inet site {
+    chain out { type filter hook output priority 0; oif lo accept; meta l4proto udp drop; }
+    chain in { type filter hook input priority 0; policy drop; iif lo accept; ct state established,related accept; }
+}";
+
+fn with_table(machine: &Namespace, rows: std::ops::Range<u32>) -> Person {
+    let person = Person::at(machine);
+    person.keeps("patients.csv", &patients(["age", "dose", "risk"], rows, 40));
+    person
+}
+
+/// Creates a closed session on private tables.
+fn creates(creator: &Person, options: &str) -> (Running, String) {
+    let words = "new ward --private --data patients.csv --model linear --threads 1 --least-step 10000";
+    let mut new = creator.starts(&format!("{words} {options}"));
+    let invitation = new.event("founded")["invitation"].as_str().unwrap().to_owned();
+    (new, invitation)
+}
+
+/// Joins, and waits until the site has applied a block that counts both: blobs have then travelled both ways.
+#[track_caller]
+fn is_counted(site: &Person, invitation: &str, options: &str) -> Running {
+    let mut join = site.starts(&format!("join {invitation} --data patients.csv --threads 1 {options}"));
+    assert!(join.within(JOINS_WITHIN, counts(2)).is_some(), "not counted within {JOINS_WITHIN:?}");
+    join
+}
+
+#[test]
+fn a_site_with_outgoing_tcp_only_is_counted() {
+    let Some(internet) = Internet::permitted() else { return };
+    let lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
+    lines[1].end.run("nft", &["-f", "-"], TCP_ONLY).unwrap();
+    let (creator, site) = (with_table(&lines[0].end, 0..100), with_table(&lines[1].end, 100..200));
+    let (_new, invitation) = creates(&creator, "");
+    is_counted(&site, &invitation, "");
+}
+
+#[test]
+fn a_dataset_is_fetched_over_tcp() {
+    let Some(internet) = Internet::permitted() else { return };
+    let lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
+    lines[1].end.run("nft", &["-f", "-"], TCP_ONLY).unwrap();
+    let [creator, joiner] = lines.each_ref().map(|line| Person::at(&line.end));
+    let (mut new, invitation) = creator.founds("");
+    takes_part(&joiner, &invitation, &mut new);
+}
+
+#[test]
+fn a_site_that_listens_on_ipv4_joins_a_creator_on_ipv6() {
+    let Some(internet) = Internet::permitted() else { return };
+    let lines = [Families::V6, Families::Both].map(|families| internet.line(families).unwrap());
+    let (creator, site) = (with_table(&lines[0].end, 0..100), with_table(&lines[1].end, 100..200));
+    let (_new, invitation) = creates(&creator, "");
+    is_counted(&site, &invitation, &format!("--listen {}:4001", lines[1].ipv4().unwrap()));
+}
+
+/// Starts an HTTP proxy on port 3128 that knows one user, `ann:secret`, and one destination, `creator.test:4001`.
+fn start_proxy(machine: &Namespace, creator: SocketAddr) {
+    let listener = machine.visit(|| TcpListener::bind("0.0.0.0:3128")).unwrap();
+    let machine = machine.clone();
+    let serve = move |mut client: TcpStream| -> io::Result<()> {
+        // The client sends nothing more before it has the answer.
+        let header: Vec<String> = BufReader::new(&client)
+            .lines()
+            .map_while(Result::ok)
+            .take_while(|line| !line.is_empty())
+            .collect();
+        let expected = ["CONNECT creator.test:4001 HTTP/1.1", "Proxy-Authorization: Basic YW5uOnNlY3JldA=="];
+        if !expected.iter().all(|line| header.iter().any(|found| found == line)) {
+            return client.write_all(b"HTTP/1.1 403 Forbidden\r\n\r\n");
+        }
+        let server = machine.visit(|| TcpStream::connect(creator))?;
+        client.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
+        for (mut from, mut to) in [(client.try_clone()?, server.try_clone()?), (server, client)] {
+            to.set_nodelay(true)?;
+            std::thread::spawn(move || {
+                let _ = io::copy(&mut from, &mut to);
+                let _ = to.shutdown(Shutdown::Both);
+            });
+        }
+        Ok(())
+    };
+    std::thread::spawn(move || listener.incoming().flatten().for_each(|client| drop(serve(client))));
+}
+
+#[test]
+fn a_site_behind_a_proxy_is_counted_sends_nothing_past_it_and_remembers_it() {
+    let Some(internet) = Internet::permitted() else { return };
+    let lines = [(); 3].map(|()| internet.line(Families::V4).unwrap());
+    let [creator_ip, _, proxy_ip] = lines.each_ref().map(|line| line.ipv4().unwrap());
+    start_proxy(&lines[2].end, (creator_ip, 4001).into());
+    let firewall = format!(
+        "table ip site {{
+            chain out {{ type filter hook output priority 0; ip daddr {proxy_ip} tcp dport 3128 accept; counter drop; }}
+        }}"
+    );
+    lines[1].end.run("nft", &["-f", "-"], &firewall).unwrap();
+    let (creator, site) = (with_table(&lines[0].end, 0..100), with_table(&lines[1].end, 100..200));
+    let (_new, invitation) = creates(&creator, "--listen 4001 --advertise /dns/creator.test/tcp/4001");
+
+    let mut join = is_counted(&site, &invitation, &format!("-vv --proxy http://ann:secret@{proxy_ip}:3128"));
+    let errors = join.interrupt();
+    let printed = format!("{errors} {:?}", join.said);
+    assert!(!printed.contains("secret") && !printed.contains("YW5uOnNlY3JldA"), "the password was printed");
+    let height = creator.height();
+    site.starts("run").until("a later block that counts both", |line| {
+        counts(2)(line) && line["height"].as_u64().unwrap() > height
+    });
+    let rules = String::from_utf8(lines[1].end.run("nft", &["list", "ruleset"], "").unwrap()).unwrap();
+    assert!(rules.contains("counter packets 0 "), "something bypassed the proxy: {rules}");
+}
+
+#[test]
+fn a_creator_with_docker_bridges_is_joined_and_both_sides_learn_that_its_addresses_are_private() {
+    let Some(internet) = Internet::permitted() else { return };
+    let home = internet.home(Ports::Kept, Families::V4).unwrap();
+    let hosts = [(); 2].map(|()| home.host().unwrap());
+    for net in 17..21 {
+        let bridge = format!(
+            "link add br{net} type bridge\naddress add 172.{net}.0.1/16 dev br{net}\nlink set br{net} up"
+        );
+        hosts[0].inside.ip(&bridge).unwrap();
+    }
+    let (creator, site) = (with_table(&hosts[0].inside, 0..100), with_table(&hosts[1].inside, 100..200));
+    let (mut new, invitation) = creates(&creator, "");
+    let addresses = Invitation::from_text(&invitation).unwrap().addresses;
+    assert!(addresses[0].starts_with(&format!("/ip4/{}/", hosts[0].ip)), "{addresses:?}");
+    assert!(addresses.iter().any(|address| address.starts_with("/ip4/172.")), "{addresses:?}");
+    let mut join = is_counted(&site, &invitation, "");
+    for notes in [creator.asks("invite").stderr, join.interrupt(), new.interrupt()] {
+        assert!(notes.contains("only private addresses") && notes.contains("--bootstrap"), "{notes}");
+    }
+}
