@@ -1,7 +1,8 @@
 //! A writer that never blocks: a bounded queue in memory, and a thread that writes it out.
 //!
-//! A peer must keep serving the others while nobody reads its terminal or its log. When the queue is full the oldest
-//! entries are dropped, so the last lines of a program survive, and a notice in their place says how many lines are missing.
+//! A peer must keep serving the others while its terminal or log is not being read. When the queue is
+//! full the oldest entries are dropped, so the last lines of a program survive, and a notice in their
+//! place says how many lines are missing.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};

@@ -154,7 +154,7 @@ impl World {
         Ok(())
     }
 
-    /// A disk is not full any more: its driver goes on with what waited, in order.
+    /// Handles a disk that has space again: its driver resumes with the waiting outputs, in order.
     pub(crate) fn space(&mut self, peer: usize) -> Result<(), Violation> {
         if self.peers[peer].full.is_none_or(|until| until > self.now) {
             return Ok(());

@@ -58,7 +58,7 @@ impl<T> Flow<T> {
     }
 }
 
-/// All transfers of a world.
+/// All transfers of a simulation.
 #[derive(Debug)]
 pub(crate) struct Flows<T> {
     access: Vec<Access>,

@@ -53,7 +53,7 @@ impl Reach {
     }
 }
 
-/// All links of a world.
+/// All links of a simulation.
 #[derive(Debug)]
 pub struct Network {
     random: Random,

@@ -21,7 +21,7 @@ use crate::flows::Access;
 use crate::network::{Link, Reach};
 use crate::random::Random;
 
-/// A whole world before it starts.
+/// A whole simulation before it starts.
 #[derive(Debug, Clone)]
 pub struct Setup {
     /// The random seed.

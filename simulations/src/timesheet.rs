@@ -27,7 +27,7 @@ pub struct Timesheet {
 }
 
 impl Timesheet {
-    /// Of a world so far.
+    /// The timesheet of a simulation so far.
     #[must_use]
     pub fn of(world: &World) -> Timesheet {
         let mut sheet = Timesheet::default();

@@ -177,7 +177,7 @@ impl SliceEncoder {
 pub(crate) enum DecodeError<E> {
     /// The bytes do not belong to this root; the first group that cannot be trusted.
     WrongByte { group: u64 },
-    /// A batch did not end with a whole item, or goes on after the last one.
+    /// A batch did not end with a whole item, or continues after the last one.
     Misaligned,
     /// The place for verified bytes failed.
     Write(E),

@@ -1,8 +1,9 @@
-//! Closes connections whose other end hangs: its kernel goes on acknowledging, so TCP notices nothing.
+//! Closes connections whose other end hangs: its kernel keeps acknowledging, so TCP notices nothing.
 //!
-//! QUIC lives in the process and falls silent with it: its own timeout ends such a connection. On TCP, and
-//! through a relay, pings are more frequent, and what counts is when the last one was answered: libp2p reports no first
-//! failure of a ping, and the second one only after the ten seconds in which a stream may be negotiated.
+//! QUIC lives in the process and falls silent with it: its own timeout ends such a connection. On TCP,
+//! and through a relay, pings are more frequent, and what counts is when the last one was answered:
+//! libp2p reports no first failure of a ping, and the second one only after the ten seconds in which a
+//! stream may be negotiated.
 
 use std::collections::HashMap;
 use std::task::{Context, Poll};

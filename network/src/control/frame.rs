@@ -27,7 +27,8 @@ pub(crate) fn frame(session: Hash, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Leaves out of whole frames, which follow `last` on their stream, what the frame before each says.
+/// Removes the session id from each frame that repeats the previous frame's. `last` is the stream's
+/// previous session.
 pub(crate) fn shorten(frames: &[u8], last: &mut Option<Hash>) -> Vec<u8> {
     let mut out = Vec::with_capacity(frames.len());
     let mut rest = frames;
@@ -90,7 +91,7 @@ async fn read_prefix<T: AsyncRead + Unpin>(io: &mut T) -> io::Result<Option<usiz
     Ok(Some(u32::from_le_bytes(prefix) as usize))
 }
 
-/// Exactly `length` bytes. Memory grows with what arrives, not with what was promised.
+/// Exactly `length` bytes. Memory grows with what arrives, not with the announced length.
 async fn read_payload<T: AsyncRead + Unpin>(io: &mut T, length: usize) -> io::Result<Vec<u8>> {
     let mut payload = Vec::with_capacity(length.min(FIRST_ALLOCATION));
     io.take(length as u64).read_to_end(&mut payload).await?;

@@ -24,7 +24,7 @@ impl Innocent {
         self.restored.insert(key);
     }
 
-    /// A certified state convicts these.
+    /// A certified state bans these keys.
     ///
     /// # Errors
     /// If one of them is honest.

@@ -50,7 +50,7 @@ pub struct Terms {
     pub peers: u64,
     /// Whether a peer claims a longer chain than it has.
     pub boasts: bool,
-    /// Whether a founder may reset the committee.
+    /// Whether the session's creator may reset the committee.
     pub elected: bool,
 }
 

@@ -107,7 +107,7 @@ impl FaultForm {
         }
     }
 
-    /// Adds what happens to a world whose peers are in these regions.
+    /// Adds the fault to a simulation whose peers are in these regions.
     pub fn happen(
         &self,
         random: &mut Random,

@@ -3,7 +3,7 @@
 use super::draw::Draw;
 use crate::faults::Fault;
 
-/// A part of a seed's world. `None` keeps all.
+/// A part of a seed's simulation. `None` keeps everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cut {
     /// The first so many peers.

@@ -27,7 +27,7 @@ pub fn shrink(draw: &Draw, finding: Finding, told: &mut dyn FnMut(&Cut)) -> (Cut
     }
 }
 
-/// Worlds with one thing less, the largest things first.
+/// Simulations with one element removed, the largest elements first.
 fn smaller(cut: &Cut) -> Vec<Cut> {
     let mut all = Vec::new();
     if let Some(peers) = cut.peers.filter(|peers| *peers > 1) {

@@ -61,18 +61,18 @@ impl std::fmt::Display for Finding {
     }
 }
 
-/// Runs a world to its end.
+/// Runs a simulation to its end.
 ///
 /// # Errors
-/// What went wrong.
+/// The simulation's failure.
 pub fn try_out(draw: &Draw) -> Result<(), Finding> {
     trace(draw).map(drop)
 }
 
-/// [`World::trace`] at a world's end.
+/// [`World::trace`] at a simulation's end.
 ///
 /// # Errors
-/// What went wrong.
+/// The simulation's failure.
 pub fn trace(draw: &Draw) -> Result<Hash, Finding> {
     match panic::catch_unwind(AssertUnwindSafe(|| live(draw))) {
         Ok(result) => result,

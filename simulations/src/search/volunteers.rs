@@ -19,7 +19,7 @@ const SHARE: u32 = 100;
 /// The number of slots until the end, if every peer is counted in each.
 const SLOTS: u64 = 12;
 
-/// The world of a seed, if it is one of these.
+/// The simulation of a seed, if it is of this kind.
 pub(super) fn volunteers(seed: u64) -> Option<Draw> {
     let mut random = Random::new(seed, "volunteers");
     if !random.chance(SHARE) {

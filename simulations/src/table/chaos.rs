@@ -106,7 +106,7 @@ impl Cell {
         Ok((outcome, Timesheet::of(&world)))
     }
 
-    /// The world of a method: period and fragments are the same for all that have them.
+    /// The setup for a method. Period and fragments are the same for all methods that have them.
     #[must_use]
     pub fn setup_of(&self, terms: Terms, method: MethodName) -> Setup {
         let mut setup = self.setup(terms);
@@ -119,7 +119,7 @@ impl Cell {
         setup
     }
 
-    /// The world before it starts.
+    /// The simulation's setup.
     #[must_use]
     pub fn setup(&self, terms: Terms) -> Setup {
         let mut setup = Setup::small(terms.seed, 1);

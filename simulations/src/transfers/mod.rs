@@ -42,8 +42,9 @@ struct Awaited {
     sources: Vec<PeerKey>,
 }
 
-/// A push to several peers, as `node` does it: to so many candidates at a time, until enough hold the blob
-/// or none is left. With one copy out, the others hold up its end for a while only, and go on behind it.
+/// A push to several peers, as in `node`: to a few candidates at a time, until enough hold the blob or
+/// none is left. Once one copy exists, the others delay the end of the push only for a while, and then
+/// continue in the background.
 #[derive(Debug)]
 struct Push {
     peer: usize,
@@ -62,7 +63,7 @@ struct Push {
     patient_until: Option<Time>,
 }
 
-/// All transfers of a world.
+/// All transfers of a simulation.
 #[derive(Debug)]
 pub(crate) struct Transfers {
     flows: Flows<Carried>,

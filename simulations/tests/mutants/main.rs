@@ -4,7 +4,7 @@
 use driftless_protocol::basics::mutant::Mutant;
 use driftless_sim::search::{Draw, quietly, shrink, try_out};
 
-/// A world that catches it, and which checker does.
+/// For each mutant, a seed that detects it and the checker that does.
 const CAUGHT: [(Mutant, u64, &str); 22] = [
     (Mutant::HalfDecides, 3, "quorum"),
     (Mutant::VotesBeforeFsync, 7, "innocent"),

@@ -8,7 +8,7 @@ use driftless_sim::{PeerSetup, Setup, World};
 
 use crate::support::{at, told, until, world};
 
-/// A founder and so many candidates, in a session without an end.
+/// A creator and this many candidates, in a session without an end.
 fn founded(seed: u64, candidates: usize) -> Setup {
     let mut setup = Setup::small(seed, 1);
     setup.elected = true;
@@ -17,7 +17,7 @@ fn founded(seed: u64, candidates: usize) -> Setup {
     setup
 }
 
-/// Such a world once it has so many seats.
+/// Such a simulation once it has this many seats.
 fn grown(seed: u64, candidates: usize, seats: usize) -> World {
     let mut world = world(founded(seed, candidates));
     assert!(until(&mut world, 300_000, |world| sitting(world) == seats), "{} seats", sitting(&world));
@@ -42,7 +42,7 @@ fn within(world: &mut World, seconds: u64, done: impl FnMut(&World) -> bool) -> 
     until(world, end, done)
 }
 
-/// Peers but the founder that sit, so many.
+/// This many voters other than the creator.
 fn voters(world: &World, count: usize) -> Vec<usize> {
     (1..world.peers().len()).filter(|peer| sits(world, *peer)).take(count).collect()
 }
@@ -200,7 +200,7 @@ fn a_peer_that_holds_a_higher_certificate_stops_a_reset() {
     let paused = at(&world, 0);
     assert!(!within(&mut world, 60, |world| at(world, 0) > paused), "ten of sixteen do not decide");
     assert_eq!(at(&world, holder), paused + 1);
-    // The founder asks for a reset just as the holder comes back.
+    // The creator asks for a reset just as the holder comes back.
     world.inject(world.now(), Fault::Heal);
     world.command(world.now() + Span::millis(1), 0, Command::Reset);
     assert!(within(&mut world, 60, |world| at(world, 0) > paused + 10));

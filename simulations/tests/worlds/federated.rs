@@ -57,7 +57,7 @@ fn silos_of_different_speed_are_counted_together_and_nothing_is_lost() {
         let schedule = &world.certified().control.coordination().unwrap().schedule;
         // After the last block nothing is pending.
         assert_eq!((schedule.pending().count(), schedule.counted), (0, merged as u64));
-        // The slow ones were given fewer steps, and delivered nearly as often as the fast.
+        // The slow sites were assigned fewer steps, and delivered nearly as often as the fast ones.
         let given: Vec<u32> = schedule.clients.iter().map(|client| client.steps).collect();
         assert!(given.iter().min() < given.iter().max(), "{given:?}");
         let members = &world.certified().control.members;

@@ -36,7 +36,7 @@ fn setup(seed: u64, peers: usize, batches: u64) -> Setup {
     setup
 }
 
-/// Steps that the members of a world had counted, batch by batch.
+/// The steps that were counted for each member, batch by batch.
 fn steps(world: &World) -> Vec<Vec<u32>> {
     let counted = closings(world).into_iter();
     counted.map(|closing| closing.counted.iter().map(|counted| counted.work.steps).collect()).collect()
@@ -126,7 +126,7 @@ fn a_batch_goes_on_when_its_orderer_is_gone() {
     }
 }
 
-/// How often each peer of a world was counted.
+/// How often each peer was counted.
 fn counted(world: &World) -> Vec<u32> {
     let control = &world.certified().control;
     world.peers().iter().map(|peer| control.member(&peer.key).map_or(0, |member| member.counted)).collect()

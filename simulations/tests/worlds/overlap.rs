@@ -18,7 +18,7 @@ use crate::support::{report, until, world};
 const PERIOD: u32 = 12;
 /// How far from the law a round may be.
 const ALLOWED: f64 = 0.01;
-/// Rounds before the world is steady, and rounds that are counted.
+/// Warm-up rounds before the steady state, and rounds that are measured.
 const BEFORE: usize = 10;
 const COUNTED: usize = 30;
 

@@ -20,8 +20,8 @@ pub fn world(setup: Setup) -> World {
     World::new(setup).expect("valid terms")
 }
 
-/// Runs a world until all peers ended; they must all be complete within `limit` virtual seconds,
-/// at the certified state.
+/// Runs a simulation until all peers ended; they must all be complete within `limit` virtual seconds, at
+/// the certified state.
 pub fn complete(world: &mut World, limit: u64) {
     let done = world.run_until(at(limit * 1000), all_ended).unwrap_or_else(|violation| panic!("{violation}"));
     assert!(done, "not at the end after {limit} s\n{}", report(world));
@@ -31,7 +31,7 @@ pub fn complete(world: &mut World, limit: u64) {
     }
 }
 
-/// Runs a world until `limit` virtual milliseconds, or until `done`.
+/// Runs a simulation until `limit` virtual milliseconds, or until `done`.
 pub fn until(world: &mut World, limit: u64, done: impl FnMut(&World) -> bool) -> bool {
     world.run_until(at(limit), done).unwrap_or_else(|violation| panic!("{violation}"))
 }

@@ -27,7 +27,7 @@ pub(super) async fn dial(endpoint: &Endpoint, seed: u8, to: &Source) -> Connecti
     endpoint.connect_with(config, to.addresses[0], "l").unwrap().await.unwrap()
 }
 
-/// What a liar does with the honest encoding of the slice it was asked for.
+/// How a malicious peer alters the honest encoding of the requested slice.
 pub(super) type Lie = Arc<dyn Fn(&Get, Vec<u8>) -> Vec<u8> + Send + Sync>;
 
 /// Serves `store`, every slice changed by `lie`, then finishes the stream.

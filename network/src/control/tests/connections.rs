@@ -142,7 +142,7 @@ async fn what_was_queued_is_written_before_the_end() {
     assert!(!a.control.join_session(session()).await);
 }
 
-/// The first process of `b` stays up here and goes on answering: what a killed one cannot do.
+/// The first process of `b` stays up here and keeps answering, which a killed one could not.
 #[tokio::test]
 async fn a_peer_that_was_started_again_is_spoken_to_and_not_its_old_process() {
     let (mut a, mut old) = (Node::start(1).await, Node::start(2).await);

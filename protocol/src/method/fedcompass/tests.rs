@@ -183,7 +183,7 @@ fn nobody_waits_for_a_client_that_is_gone() {
     world.arrive(10.0, 'a', 0.0);
     world.arrive(11.0, 'b', 0.0);
     assert_eq!(world.arrive(19.0, 'b', 1.0), Branch::Waits);
-    // a leaves: b's update counts at once, and b goes on.
+    // a leaves: b's update counts at once, and b continues.
     let outcome = world.schedule.leave(&world.rules, 19.5, key('a'));
     assert_eq!((outcome.aggregated.len(), outcome.dispatched), (1, vec![key('b')]));
     // It weighs as much as all there are.

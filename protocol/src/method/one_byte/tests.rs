@@ -160,7 +160,8 @@ fn a_step_of_fewer_than_half_moves_nothing_and_half_do_not_say_how_large_the_oth
     };
     let huge: (PeerKey, &[u8]) = (keys[0], &[127, 127]);
     assert!(moved(2, &[huge]) > 1000.0 && moved(3, &[huge]) == 0.0);
-    // One of two, beside slopes of 1: a sum of at most 2 (3 + 1), of which a step takes half of a quarter.
+    // One of two, next to derivatives of 1: a sum of at most 2 (3 + 1), of which a step takes half of a
+    // quarter.
     assert!(moved(4, &[huge, (keys[1], &[64, 64])]) <= 1.0);
 }
 

@@ -127,7 +127,8 @@ impl Restart {
         }
     }
 
-    /// Leaves out what this key may have signed elsewhere. Returns the log of the height that was running.
+    /// Skips the slots and heights that this key may have signed for elsewhere. Returns the log of the
+    /// height that was running.
     pub fn stop_listening(
         &mut self,
         now: Time,

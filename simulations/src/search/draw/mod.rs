@@ -49,7 +49,7 @@ pub struct Wish {
 }
 
 impl Draw {
-    /// The world of a seed.
+    /// The simulation of a seed.
     #[must_use]
     pub fn new(seed: u64) -> Draw {
         if let Some(draw) = volunteers(seed) {
@@ -278,7 +278,7 @@ fn full_disks(setup: &mut Setup) {
     }
 }
 
-/// A moment among the faults of a world.
+/// Shifts a fault's time past the committee's growth, in an elected session.
 fn growing(setup: &Setup, at: Time) -> Time {
     if setup.elected { at + GROWTH } else { at }
 }

@@ -203,7 +203,7 @@ fn whoever_comes_back_contributes_when_the_others_do() {
     // The others announced to stream 1 just now: stream 0 is next, 2 steps later.
     peer.training.join_in(slot(1, 0), &[1, 1]);
     assert_eq!((peer.training.streams[0].due, peer.training.streams[1].due), (2, 4));
-    // A block that was late: what came after it tells better, as long as there is hardly any work.
+    // After a late block, the later ones are a better guide, as long as there is hardly any work.
     peer.training.join_in(slot(0, 1), &[2, 1]);
     assert_eq!((peer.training.streams[0].due, peer.training.streams[1].due), (4, 2));
     peer.training.streams.iter_mut().for_each(|stream| stream.steps = 3);

@@ -185,11 +185,11 @@ impl Batch {
         self.own.range(self.listed()..).map(|(step, bytes)| (*step, &bytes[..]))
     }
 
-    /// Adds the next step's list, and those after it that came before. One that comes too early is kept. Whoever
-    /// sends it may leave out the receiver's own bytes.
+    /// Adds the next step's list, and any later ones that arrived early. A list that arrives too early
+    /// is kept. The sender may omit the receiver's own bytes.
     ///
-    /// Returns whether it was taken: it is not where it is of another step or malformed, or where own bytes are
-    /// left out that this peer does not know.
+    /// Returns whether the list was accepted. It is rejected if it is for another step, is malformed, or
+    /// omits own bytes that this peer does not know.
     pub fn push(&mut self, step: u32, listed: u64, bytes: Vec<u8>) -> bool {
         let most = self.drawn.len() * usize::from(self.method.samples);
         if step > self.listed() && self.early.len() < EARLY && bytes.len() <= most {
@@ -316,7 +316,7 @@ mod tests {
         assert_eq!((batch.due(), unlisted(&batch)), (Some(2), vec![1]));
         let step = vec![(key(1), vec![10, 11]), (key(2), vec![20, 21])];
         assert_eq!((batch.behind(2, 0), batch.behind(2, 1)), (vec![step], vec![]));
-        // Lists go on without it: it measures where they are.
+        // The lists continue without it, so it measures at their step.
         assert!(batch.push(1, 0b100, vec![30, 31]) && batch.push(2, 0b100, vec![32, 33]));
         assert_eq!((batch.due(), batch.behind(3, 1).len()), (Some(3), 1));
         assert!(batch.push(3, 0b100, vec![34, 35]) && batch.is_over());

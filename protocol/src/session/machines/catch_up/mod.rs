@@ -15,7 +15,7 @@ use crate::session::message::SnapshotOffer;
 
 /// Certified blocks kept ahead of the head.
 const MAX_QUEUED: usize = 128;
-/// The very next block is given this long to come by gossip, which is on its way to everybody.
+/// How long to wait for the very next block to arrive by gossip.
 const GOSSIP: Span = Span::millis(500);
 /// Peers whose heads are kept.
 const MAX_HEADS: usize = 2 * MAX_MEMBERS;

@@ -154,7 +154,7 @@ impl Instance {
         }
     }
 
-    /// Tells the driver that a timer ran out.
+    /// Notifies the driver that a timer expired.
     pub fn run_out(&mut self, now: Time, timer: Timer, attempt: Attempt) {
         self.log(WalRecord::Timeout { height: self.height, attempt, timer });
         let kind = match timer {
