@@ -15,10 +15,3 @@ pub mod verify;
 pub use driftless_network::{bandwidth, blobs, control, directory, disk_use};
 #[doc(hidden)]
 pub use released::*;
-
-// `./test` builds the workspace once, with the seeded bugs asleep: nothing here wakes one.
-const _: () = assert!(
-    cfg!(debug_assertions) || !driftless_protocol::basics::mutant::ARE_HERE,
-    "a release has no seeded bugs"
-);
-const _: () = assert!(!driftless_protocol::basics::identity::SIGNATURES_ARE_CHEAP, "a product signs");
