@@ -168,7 +168,8 @@ impl Peer {
             self.odd = true;
             recovered.snapshot = Some(snapshot);
         }
-        let session = Session::restore(now, charter, signer, options, || genesis.clone(), recovered);
+        let mut session = Session::restore(now, charter, signer, options, || genesis.clone(), recovered);
+        session.seed_round_keys(Random::key(self.life.into(), &format!("round keys of {}", self.key)));
         self.session = Some(session);
         Ok(())
     }

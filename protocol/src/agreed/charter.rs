@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::block::Slot;
 use super::cache::Cache;
 use super::coordination::Coordination;
-use super::manifest::{Admission, DataFile, Held, Manifest, ManifestError, Pacing, TABLE_RULES};
+use super::manifest::{Admission, DataFile, Held, Manifest, ManifestError, Pacing, STRICT_RULES, TABLE_RULES};
 use super::membership::{ControlPage, Federation, LeaseRules};
 use super::state::{Array, Page, PageError, Shape, State};
 use crate::basics::identity::{Hash, PeerKey};
@@ -205,6 +205,12 @@ impl Charter {
     /// Whether contributions are masked, so that only their sum becomes known.
     pub fn is_masked(&self) -> bool {
         self.manifest.method.codec() == Some(Codec::Masked)
+    }
+
+    /// Whether secure aggregation uses a roster and fresh keys in every round.
+    #[doc(hidden)]
+    pub fn has_round_keys(&self) -> bool {
+        self.is_masked() && self.manifest.rules >= STRICT_RULES
     }
 
     /// The key whose token a joiner needs; none where anybody may join.

@@ -134,6 +134,8 @@ pub enum Domain {
     HeldOut = 19,
     /// The secret that the creator shares with the remaining members after one is removed.
     Circle = 20,
+    /// A site's public key for one round of secure aggregation.
+    RoundKey = 21,
 }
 
 /// Which session, and which generation of its committee, a statement belongs to.
@@ -192,6 +194,11 @@ impl Signer {
 }
 
 impl PeerKey {
+    /// Whether these bytes are a point on the curve, so that [`Signer::agree`] accepts them.
+    pub(crate) fn is_valid(&self) -> bool {
+        VerifyingKey::from_bytes(&self.0).is_ok()
+    }
+
     /// Whether `signature` is this key's over `content`.
     pub fn verify<T: Encode>(
         &self,

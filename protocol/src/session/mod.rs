@@ -14,7 +14,7 @@
 //!
 //! | part | job | inputs and messages |
 //! |---|---|---|
-//! | [`collect`] | tracks open slots, fetches blobs, decides when to stop waiting | `Announce`, `Unmask`, `BlobStored`, `BlobFailed` |
+//! | [`collect`] | tracks open slots, fetches blobs, decides when to stop waiting | `Announce`, `RoundKey`, `Unmask`, `DropOut`, `BlobStored`, `BlobFailed` |
 //! | [`contribute`] | trains, encodes, pushes and announces | `WorkDone`, `Pushed`, `HeldOut` |
 //! | [`one_byte`] | orders and follows batches of steps | `Samples`, `List` |
 //! | [`decide`] | proposes, checks and votes | `Propose`, `Vote`, `Candidate`, `Join`, `Leave`, `Stand`, `Presence`, `Revoke`, `Reset` |
@@ -129,6 +129,21 @@ impl Session {
         self.contribute.training.declare(rows);
     }
 
+    /// Seeds the per-round keys of secure aggregation. Call it before the first input, with bytes from the operating
+    /// system's random number generator, and never store or reuse them. Without it the keys have no forward secrecy.
+    pub fn seed_round_keys(&mut self, entropy: [u8; 32]) {
+        self.contribute.masks.seed(entropy);
+    }
+
+    /// Names the other sites that this one expects in secure aggregation. Call it before the first input.
+    ///
+    /// The site then sends no update to a round that includes any other key, or that has too few of these: it needs more
+    /// than two thirds of them, counting itself, and at least three. It warns and waits instead.
+    pub fn expect_sites(&mut self, sites: impl IntoIterator<Item = PeerKey>) {
+        self.contribute.masks.expect(&self.cx, sites);
+        self.contribute.set_draws(&mut self.cx, self.restart.readiness());
+    }
+
     /// Lets the other members know how the model does on this peer's own rows; before the first input.
     pub fn tell_others_of_held_out(&mut self) {
         self.contribute.figures.tell_others(&self.cx);
@@ -214,7 +229,7 @@ impl Session {
             follow.catch_up.next_timeout(),
             participation.ending_timeout(cx, self.done_at),
             contribute.outgoing.next_push(),
-            collect.unmasking.timeout(cx),
+            contribute.masks.timeout(),
         ];
         let some = some
             .into_iter()
@@ -240,7 +255,6 @@ impl Session {
             let height = self.cx.height();
             self.apply_next(now);
             self.collect.slots.note_whole(now);
-            self.collect.unmasking.go_on(now, &mut self.cx, self.restart.readiness());
             self.vote(now);
             if self.cx.height() == height {
                 break;
@@ -253,6 +267,9 @@ impl Session {
         }
         self.vote_late(now);
         self.work(now);
+        if self.send_mask_message(now) {
+            self.vote(now);
+        }
         self.contribute.outgoing.push_encoded(now, &mut self.cx, &self.collect);
         if self.participation.drive_ending(now, &mut self.cx, self.restart.readiness(), &self.contribute) {
             ask_to_leave(&mut self.cx, &mut self.decide.pending);
@@ -286,7 +303,9 @@ impl Session {
             Message::Presence(presence) => decide.elections.presence_received(cx, from, presence),
             Message::Reset(reset) => self.reset_received(now, from, reset),
             Message::Revoke(word) => decide.pending.revocation_received(cx, word),
-            Message::Unmask(word) => collect.unmasking.received(cx, word),
+            Message::RoundKey(key) => collect.masked.key_received(cx, from, key),
+            Message::Unmask(shares) => collect.masked.shares_received(cx, shares),
+            Message::DropOut { slot } => collect.dropout_received(cx, from, slot),
             Message::HeldOut(word) => contribute.figures.received(cx, &word),
             Message::Circle(word) => follow.ciphers.circle_received(cx, word),
             Message::Head { height } => {

@@ -7,6 +7,7 @@ use super::event::Waiting;
 use crate::agreed::block::Height;
 use crate::basics::identity::PeerKey;
 use crate::basics::time::Time;
+use crate::method::masking;
 
 /// What keeps a peer from training.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,7 +76,9 @@ impl Session {
         {
             return Some(Obstacle::Voters(absence));
         }
-        let awaited = self.cx.charter.awaited(&self.cx.state.control);
+        let (charter, control) = (&self.cx.charter, &self.cx.state.control);
+        let fewest = if charter.is_masked() { masking::FEWEST } else { 0 };
+        let awaited = charter.awaited(control).max(fewest.saturating_sub(control.members.len()));
         if waits && awaited > 0 && self.cx.is_member() {
             return Some(Obstacle::Beginning { awaited });
         }

@@ -18,7 +18,7 @@ const AGE: u64 = 16;
 pub struct Members {
     session: Hash,
     contributors: usize,
-    /// Of masked contributions a slot may count none, for which nobody is to blame.
+    /// An abandoned round of secure aggregation is held only against the sites that its roster lacks.
     masked: bool,
     missed: BTreeMap<(PeerKey, u16), u32>,
 }
@@ -77,12 +77,12 @@ impl Members {
 
     /// Who was drawn for a slot, and who was counted.
     fn close(&mut self, before: &ControlPage, block: &Block, closing: &Closing) {
-        if self.masked && closing.counted.is_empty() {
-            return;
-        }
         let slot = closing.slot;
         for key in before.drawn(slot.ordinal, block.parent, self.contributors) {
-            *self.missed.entry((key, slot.stream)).or_default() += 1;
+            let is_absent = before.roster().is_some_and(|roster| !roster.sites().contains(&key));
+            if !self.masked || !closing.counted.is_empty() || is_absent {
+                *self.missed.entry((key, slot.stream)).or_default() += 1;
+            }
         }
         for counted in &closing.counted {
             if let Some(member) = before.members.get(usize::from(counted.member)) {

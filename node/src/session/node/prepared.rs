@@ -11,6 +11,8 @@ use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::session::{Options, Session};
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
+use rand::TryRng;
+use rand::rngs::SysRng;
 
 use super::{Inner, NodeError, founding, genesis_state};
 use crate::bandwidth::Caps;
@@ -62,6 +64,8 @@ pub(super) struct SessionSeed {
     charter: Arc<Charter>,
     genesis: State,
     recovered: driftless_protocol::session::event::Recovered,
+    /// Seeds the round keys of secure aggregation.
+    entropy: [u8; 32],
 }
 
 impl SessionSeed {
@@ -78,8 +82,17 @@ impl SessionSeed {
         };
         let now = driftless_protocol::basics::time::Time(0);
         let genesis = self.genesis;
-        Session::restore(now, self.charter, signer.clone(), options, || genesis, self.recovered)
+        let mut session = Session::restore(now, self.charter, signer.clone(), options, || genesis, self.recovered);
+        session.seed_round_keys(self.entropy);
+        session
     }
+}
+
+fn entropy() -> Result<[u8; 32], NodeError> {
+    let mut bytes = [0; 32];
+    let failed = |error| NodeError::Crashed(format!("the system's random number generator failed: {error}"));
+    SysRng.try_fill_bytes(&mut bytes).map_err(failed)?;
+    Ok(bytes)
 }
 
 impl Prepared {
@@ -129,7 +142,7 @@ impl Prepared {
         if !begins && recovered.checkpoint.is_none() {
             engine.ramp(RAMP);
         }
-        let seed = SessionSeed { charter: charter.clone(), genesis, recovered };
+        let seed = SessionSeed { charter: charter.clone(), genesis, recovered, entropy: entropy()? };
         Ok(Prepared { charter, manifest: manifest.to_bytes(), store, sweep, session: seed, engine })
     }
 }

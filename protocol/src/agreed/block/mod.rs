@@ -5,8 +5,11 @@
 //! `transition/`.
 
 mod certificate;
+mod roster;
 
 pub use certificate::{Certificate, CertifiedBlock, Proposal, Step, Vote};
+#[doc(hidden)]
+pub use roster::{Roster, RoundKey};
 
 use bincode::{Decode, Encode};
 
@@ -241,6 +244,8 @@ pub enum Item {
     Gather(Closing),
     /// What houses told of the masks that are left over in the sum.
     Unmask(Vec<Signed<Unmasking>>),
+    /// The sites of the open round of secure aggregation, and their round keys (rules 6).
+    Roster(Roster),
 }
 
 /// One step of the chain.

@@ -14,7 +14,7 @@ pub(crate) use leases::{MAX_LEASE_PIECES, consume, positions};
 
 use bincode::{Decode, Encode};
 
-use super::block::{Closing, Height};
+use super::block::{Closing, Height, Roster, Slot};
 use super::coordination::Coordination;
 use crate::basics::identity::PeerKey;
 use crate::basics::mutant::Mutant;
@@ -126,6 +126,9 @@ pub struct More {
     pub may_vote: Vec<PeerKey>,
     /// Who may invite, beside who founded it, ascending.
     pub delegates: Vec<PeerKey>,
+    /// The sites of the open round of secure aggregation (rules 6).
+    #[doc(hidden)]
+    pub roster: Tail<Roster>,
 }
 
 /// What was done before a session's first block: nothing, unless it was founded on another one.
@@ -192,6 +195,18 @@ impl ControlPage {
     /// Masked contributions that the next block sums.
     pub fn gathered(&self) -> Option<&Closing> {
         self.federation.as_ref()?.more.as_ref()?.gathered.as_ref()
+    }
+
+    /// The sites of the open round of secure aggregation, once a block has fixed them (rules 6).
+    #[doc(hidden)]
+    pub fn roster(&self) -> Option<&Roster> {
+        self.federation.as_ref()?.more.as_ref()?.roster.as_ref()
+    }
+
+    /// The next slot of stream 0 to close.
+    #[doc(hidden)]
+    pub fn next_slot(&self) -> Slot {
+        Slot { stream: 0, ordinal: self.closed.first().copied().unwrap_or(0) }
     }
 
     /// Who may take a seat in a closed session, beside its founders, ascending.

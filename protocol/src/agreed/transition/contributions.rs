@@ -27,7 +27,8 @@ impl Ground<'_> {
     pub fn drawn(&self, slot: Slot) -> Result<Vec<PeerKey>, Invalid> {
         let Ground { charter, control, .. } = self;
         let next = control.closed.get(usize::from(slot.stream)) == Some(&slot.ordinal);
-        if !next || !control.has_draw(slot.ordinal) || !charter.has_begun(control) {
+        let has_slots = charter.manifest.method.fedcompass().is_none();
+        if !has_slots || !next || !control.has_draw(slot.ordinal) || !charter.has_begun(control) {
             return Err(Invalid::SlotNotOpen(slot));
         }
         // As of the parent: whoever another stream's closing shows out was drawn for this one.
@@ -93,7 +94,9 @@ pub(crate) fn check_counted(
     let (_, length) =
         counted.payload.blob().ok_or("the payload is inline, but this method requires a blob")?;
     match &counted.payload {
-        Payload::Masked { sealed, .. } if charter.is_masked() => sealed.check(&member.key, drawn)?,
+        Payload::Masked { sealed, .. } if charter.is_masked() => {
+ masked::check_sealed(charter, control, &member.key, drawn, sealed)?;
+ }
         _ if charter.is_masked() => return Err("secure aggregation requires a masked update"),
         Payload::Masked { .. } => return Err("the update is masked, but secure aggregation is off"),
         Payload::Blob { .. } | Payload::Inline(_) => {}
@@ -234,8 +237,9 @@ fn book(
     counted: &[Counted],
 ) {
     control.closed[usize::from(slot.stream)] += 1;
-    if control.gathered().is_some() {
-        control.more().gathered = None;
+    if control.gathered().is_some() || control.roster().is_some() {
+        let more = control.more();
+        (more.gathered, *more.roster) = (None, None);
     }
     let keys: Vec<PeerKey> = parts.iter().map(|part| part.member).collect();
     control.note_counted(usize::from(slot.stream), drawn, &keys);

@@ -1,18 +1,26 @@
-//! Masked contributions are summed in two blocks: the first fixes whose, the second has what is known of their masks.
+//! The blocks of one round of secure aggregation.
+//!
+//! | item | fixes | rules |
+//! |---|---|---|
+//! | `Roster` | the sites of the round and their round keys | 6 |
+//! | `Gather` | whose contributions are summed | 5 and 6 |
+//! | `Unmask`, `Close` | the shares that unmask the sum, and the sum itself | 5 and 6 |
+//!
+//! A `Close` that counts nothing abandons the round at any stage.
 
 use super::Invalid;
 use super::contributions::Ground;
-use crate::agreed::block::{Closing, Item, Payload, Unmasking, Work};
+use crate::agreed::block::{Closing, Item, Payload, Roster, RoundKey, Slot, Unmasking, Work};
 use crate::agreed::charter::Charter;
 use crate::agreed::manifest::Weight;
 use crate::agreed::membership::ControlPage;
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
-use crate::method::masking::{self, FEWEST, MOST, Mask, Masked};
+use crate::method::masking::{self, FEWEST, MOST, Mask, Masked, Sealed};
 
-/// The largest weight: sums are of 64 bits.
+/// The largest weight that keeps a sum within 64 bits.
 const HEAVIEST: u64 = 1 << 24;
 
-/// What a contribution is multiplied by before it is masked: nobody can do that afterwards.
+/// The factor by which a site multiplies its contribution before masking it. Nobody can apply a weight afterwards.
 pub fn weight(charter: &Charter, work: &Work) -> u64 {
     match charter.manifest.data.houses().map(|houses| houses.weight) {
         Some(Weight::Rows { at_most }) => work.samples.len().min(u64::from(at_most)).clamp(1, HEAVIEST),
@@ -20,7 +28,7 @@ pub fn weight(charter: &Charter, work: &Work) -> u64 {
     }
 }
 
-/// The contributions of a closing, as their masks are looked at.
+/// The masked contributions of a closing.
 pub fn summed<'a>(control: &'a ControlPage, closing: &'a Closing) -> Vec<Masked<'a>> {
     let masked = closing.counted.iter().filter_map(|counted| {
         let house = control.members.get(usize::from(counted.member))?.key;
@@ -30,63 +38,152 @@ pub fn summed<'a>(control: &'a ControlPage, closing: &'a Closing) -> Vec<Masked<
     masked.collect()
 }
 
-/// Nothing comes between the two blocks: members keep their places, and no other slot opens.
-pub(super) fn check_turn(before: &ControlPage, items: &[Item]) -> Result<(), Invalid> {
-    let goes_on = matches!(items.first(), Some(Item::Reset(_) | Item::Unmask(_) | Item::Close(_)));
+/// The fewest contributions that the sum of the open round may have.
+pub fn fewest(control: &ControlPage) -> usize {
+    control.roster().map_or(FEWEST, |roster| roster.threshold.into())
+}
+
+/// Nothing comes between a `Gather` and its `Close`, so the members keep their indices.
+///
+/// Rules 5 also accept an `Unmask` without a `Close`, which lets a block remove a member from the gathered sum.
+pub(super) fn check_turn(charter: &Charter, before: &ControlPage, items: &[Item]) -> Result<(), Invalid> {
+    let continues = match items {
+        [Item::Reset(_) | Item::Close(_), ..] | [Item::Unmask(_), Item::Close(_), ..] => true,
+        [Item::Unmask(_), ..] => !charter.has_round_keys(),
+        _ => false,
+    };
     match before.gathered() {
-        Some(_) if !goes_on => Err(Invalid::Masked("the pending sum must first be unmasked or abandoned")),
+        Some(_) if !continues => Err(Invalid::Masked("the gathered sum must be closed first")),
         _ => Ok(()),
     }
 }
 
-/// The first block.
+/// Whether a site signed this key for this slot, and it is a point on the curve.
+pub fn is_round_key(charter: &Charter, slot: Slot, key: &Signed<RoundKey>) -> bool {
+    let scope = RoundKey::scope(charter.session);
+    key.content.slot == slot
+        && charter.cache.signatures.holds(&key.by, Domain::RoundKey, scope, &key.content, &key.signature)
+        && key.content.key.is_valid()
+}
+
+/// Checks everything about a roster that does not depend on the state.
+pub fn check_roster(charter: &Charter, slot: Slot, roster: &Roster) -> Result<(), &'static str> {
+    let keys = &roster.keys;
+    if !(FEWEST..=MOST).contains(&keys.len()) || keys.windows(2).any(|pair| pair[0].by >= pair[1].by) {
+        return Err("a roster must list 3 to 10 sites in ascending order");
+    }
+    if usize::from(roster.threshold) < masking::threshold(keys.len()) {
+        return Err("the roster's threshold is too low for its sites");
+    }
+    match keys.iter().all(|key| is_round_key(charter, slot, key)) {
+        true => Ok(()),
+        false => Err("a key in the roster is invalid, or its site did not sign it for this slot"),
+    }
+}
+
+/// Applies a `Roster`.
+pub(super) fn enroll(ground: Ground<'_>, control: &mut ControlPage, roster: &Roster) -> Result<(), Invalid> {
+    if !ground.charter.has_round_keys() {
+        return Err(Invalid::Masked("this session does not use round keys"));
+    }
+    if ground.control.roster().is_some() {
+        return Err(Invalid::Masked("this round already has a roster"));
+    }
+    let slot = ground.control.next_slot();
+    let drawn = ground.drawn(slot)?;
+    check_roster(ground.charter, slot, roster).map_err(Invalid::Masked)?;
+    if !roster.keys.iter().all(|key| drawn.contains(&key.by)) {
+        return Err(Invalid::Masked("the roster lists a site that was not sampled"));
+    }
+    if usize::from(roster.threshold) != masking::threshold(drawn.len()) {
+        return Err(Invalid::Masked("the roster's threshold does not match the number of sampled sites"));
+    }
+    *control.more().roster = Some(roster.clone());
+    Ok(())
+}
+
+/// Checks that a contribution shares masks with the right sites.
+pub(super) fn check_sealed(
+    charter: &Charter,
+    control: &ControlPage,
+    site: &PeerKey,
+    drawn: &[PeerKey],
+    sealed: &Sealed,
+) -> Result<(), &'static str> {
+    if !charter.has_round_keys() {
+        return sealed.check(site, drawn);
+    }
+    // A voter may receive an announcement before the block with the roster. It checks again after that block.
+    if control.roster().is_some_and(|roster| roster.sites() != sealed.houses) {
+        return Err("its masks are not for the sites of the roster");
+    }
+    sealed.check(site, &[])
+}
+
+/// Applies a `Gather`.
 pub(super) fn gather(charter: &Charter, control: &mut ControlPage, closing: &Closing) -> Result<(), Invalid> {
     if !charter.is_masked() {
-        return Err(Invalid::Masked("this session does not use secure aggregation"));
+        return Err(Invalid::Masked("this session does not use it"));
     }
-    if closing.counted.len() < FEWEST {
-        return Err(Invalid::Masked("a sum of so few updates would reveal them to the other contributors"));
+    if charter.has_round_keys() && control.roster().is_none() {
+        return Err(Invalid::Masked("this round has no roster yet"));
+    }
+    if closing.counted.len() < fewest(control) {
+        return Err(Invalid::Masked("the sum has too few contributions to hide each of them"));
     }
     control.more().gathered = Some(closing.clone());
     Ok(())
 }
 
-/// What houses tell in the second.
+/// Checks an `Unmask`, and returns the masks that remain in the sum.
 pub(super) fn unmask(
     charter: &Charter,
     scope: Scope,
     before: &ControlPage,
-    told: &[Signed<Unmasking>],
+    revealed: &[Signed<Unmasking>],
 ) -> Result<Vec<Mask>, Invalid> {
     let closing = before.gathered().ok_or(Invalid::Masked("there is no sum to unmask"))?;
-    let ascending = told.windows(2).all(|pair| pair[0].by < pair[1].by);
-    let theirs = told.iter().all(|word| is_word(charter, scope, before, word));
-    if !ascending || !theirs || told.len() > MOST {
-        return Err(Invalid::Masked("the unmasking data is not signed by the sites"));
+    let ascending = revealed.windows(2).all(|pair| pair[0].by < pair[1].by);
+    let signed = revealed.iter().all(|shares| is_unmasking(charter, scope, before, shares));
+    if !ascending || !signed || revealed.len() > MOST {
+        return Err(Invalid::Masked("the shares are not signed by distinct members for this sum"));
     }
-    let told: Vec<_> = told.iter().map(|word| (word.by, word.content.parts.clone())).collect();
-    masking::recover(&summed(before, closing), &told)
-        .ok_or(Invalid::Masked("the unmasking data is incomplete or wrong"))
+    recover(before, closing, revealed).ok_or(Invalid::Masked("there are too few correct shares"))
 }
 
-/// Whether a house says so of the sum in this state.
-pub fn is_word(charter: &Charter, scope: Scope, control: &ControlPage, word: &Signed<Unmasking>) -> bool {
-    word.content.height == control.height
-        && control.index_of(&word.by).is_some()
-        && charter.cache.signatures.holds(&word.by, Domain::Unmasking, scope, &word.content, &word.signature)
+/// The masks that remain in a gathered sum, if the shares are enough to recover them.
+pub fn recover(control: &ControlPage, closing: &Closing, revealed: &[Signed<Unmasking>]) -> Option<Vec<Mask>> {
+    let shares: Vec<_> = revealed.iter().map(|shares| (shares.by, shares.content.parts.clone())).collect();
+    let threshold = control.roster().map(|roster| roster.threshold.into());
+    masking::recover_with(threshold, &summed(control, closing), &shares)
 }
 
-/// A slot closes with the sum that was gathered, or with nothing.
+/// Whether a member signed these shares for the sum in this state.
+pub fn is_unmasking(charter: &Charter, scope: Scope, control: &ControlPage, shares: &Signed<Unmasking>) -> bool {
+    let Signed { by, content, signature } = shares;
+    content.height == control.height
+        && control.index_of(by).is_some()
+        && charter.cache.signatures.holds(by, Domain::Unmasking, scope, content, signature)
+}
+
+/// A slot closes with the gathered sum or with nothing. Returns the members that were expected to contribute.
 pub(super) fn check_close(
     ground: Ground<'_>,
     closing: &Closing,
     is_unmasked: bool,
 ) -> Result<Vec<PeerKey>, Invalid> {
-    let drawn = ground.drawn(closing.slot)?;
-    match ground.control.gathered() {
-        // Nobody is to blame that it came to nothing.
-        _ if closing.counted.is_empty() && !is_unmasked => Ok(Vec::new()),
-        Some(gathered) if gathered == closing && is_unmasked => Ok(drawn),
-        _ => Err(Invalid::Masked("the slot must close with exactly the contributions that were gathered")),
+    let (control, mut drawn) = (ground.control, ground.drawn(closing.slot)?);
+    if closing.counted.is_empty() && !is_unmasked {
+        // Only the sites that a roster shows to be absent have missed the slot. That lets the others go on without them
+        // in the end.
+        drawn.retain(|site| control.roster().is_some_and(|roster| roster.key_of(site).is_none()));
+        return Ok(drawn);
     }
+    if control.gathered() != Some(closing) || !is_unmasked {
+        return Err(Invalid::Masked("the slot does not close with the gathered sum"));
+    }
+    if summed(control, closing).len() != closing.counted.len() {
+        return Err(Invalid::Masked("a member was removed after the sum was gathered"));
+    }
+    Ok(drawn)
 }

@@ -9,7 +9,7 @@ mod candidate;
 mod contributions;
 mod federated;
 mod guests;
-mod masked;
+pub(crate) mod masked;
 mod statements;
 
 pub use candidate::{CandidateError, CandidateJob};
@@ -20,7 +20,6 @@ pub(crate) use federated::check_update;
 pub(crate) use guests::may_invite;
 pub(crate) use guests::may_stand;
 pub use guests::{check_guest, check_ticket};
-pub(crate) use masked::{is_word as is_unmasking, summed, weight as masked_weight};
 pub use statements::{JOIN_AGE, LEAVE_AGE};
 pub(crate) use statements::{check_evidence, check_join, check_leave, check_stand, guilty};
 
@@ -238,7 +237,7 @@ fn plan(
     control.height += 1;
     let (mut aggregations, mut federated) = (Vec::new(), Federated::default());
     check_order(items)?;
-    masked::check_turn(before, items)?;
+    masked::check_turn(charter, before, items)?;
     let ground = Ground { charter, control: before, parent, base, scope };
     let mut masks = None;
     for (index, item) in items.iter().enumerate() {
@@ -249,6 +248,7 @@ fn plan(
                 let next = close(ground, &mut control, closing, masks.take())?;
                 aggregations.extend(next);
             }
+            Item::Roster(roster) => masked::enroll(ground, &mut control, roster)?,
             Item::Gather(closing) => {
                 ground.check(closing)?;
                 masked::gather(charter, &mut control, closing)?;
@@ -278,7 +278,7 @@ fn plan(
     Ok(Plan { control: control.into(), aggregations: aggregations.into(), federated: federated.into() })
 }
 
-/// Nothing but the seats comes with a reset, or with contributions that are gathered; a stream closes once, and there is one roll.
+/// A reset, a roster and a gathered sum come with nothing but the seats. A stream closes once, and there is one roll.
 fn check_order(items: &[Item]) -> Result<(), Invalid> {
     for (index, pair) in items.windows(2).enumerate() {
         let (before, after) = (item_order(&pair[0]), item_order(&pair[1]));
@@ -289,10 +289,11 @@ fn check_order(items: &[Item]) -> Result<(), Invalid> {
                 | Item::Seats(_)
                 | Item::Reset(_)
                 | Item::Merge(_)
+                | Item::Roster(_)
                 | Item::Gather(_)
                 | Item::Unmask(_)
         );
-        let alone = matches!(pair[0], Item::Reset(_) | Item::Gather(_)) && !matches!(pair[1], Item::Seats(_));
+        let alone = matches!(pair[0], Item::Reset(_) | Item::Roster(_) | Item::Gather(_)) && !matches!(pair[1], Item::Seats(_));
         if after < before || (once && after == before) || alone {
             return Err(Invalid::ItemOrder(index + 1));
         }
@@ -315,7 +316,7 @@ fn continues_page(control: &ControlPage, parent: Hash, block: &Block) -> Result<
 fn item_order(item: &Item) -> (u8, u16) {
     match item {
         Item::Reset(_) => (0, 0),
-        Item::Gather(_) => (0, 1),
+        Item::Roster(_) | Item::Gather(_) => (0, 1),
         Item::Unmask(_) => (0, 2),
         Item::Close(closing) => (1, closing.slot.stream),
         Item::Arrive(_) | Item::Clock(_) => (1, u16::MAX),

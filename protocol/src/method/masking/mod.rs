@@ -1,14 +1,19 @@
-//! Secure aggregation: a contribution is noise to everybody but its author, and only the sum of a slot's becomes known.
+//! Secure aggregation: a contribution looks random to everybody but its author, and only the sum of a round becomes known.
 //!
-//! Source: Bonawitz et al. 2017, "Practical secure aggregation for privacy-preserving machine learning". Every two houses
-//! share a mask, which one of them adds and the other subtracts, and each adds another one of its own. Parts of all these
-//! secrets are in the announcement, encrypted for the other houses. Once a block fixed what is summed, the houses tell
-//! their parts of what is left over in that sum: the own mask of each that is in it, and what it shares with those that are not. So
-//! a house that goes between the two is still counted, and nobody ever hears both of one house.
+//! Source: Bonawitz et al. 2017, "Practical secure aggregation for privacy-preserving machine learning". Every pair of
+//! sites shares a mask, which one adds and the other subtracts, and each site adds a self mask. The announcement carries
+//! Shamir shares of the seeds of all these masks, encrypted for the other sites. Once a block has fixed who is in the sum,
+//! the sites reveal their shares of the masks that remain in it: the self mask of each site in the sum, and its pairwise
+//! masks with the sites outside. A site that drops out after that block is still counted.
 //!
-//! Other than there, two houses agree on their secret by the keys that they have, so that no exchange of keys comes first; and
-//! what is shared are seeds of masks, not the key.
+//! There are two differences from the paper. The shared secrets are the seeds of the masks, not the private key. And there
+//! is no consistency check round: each site reveals shares for one sum per round, and [`threshold`] is so high that
+//! showing different sums to different sites does not isolate any of them.
+//!
+//! Under rules 6 the sites use keys that exist for one round only ([`Round::with_round_keys`]). Under rules 5 they use
+//! their identity keys, and a simple majority of shares recovers a seed.
 
+mod keys;
 mod sharing;
 #[cfg(test)]
 mod tests;
@@ -16,41 +21,46 @@ mod tests;
 use bincode::{Decode, Encode};
 
 use super::codec;
-use crate::basics::identity::{Domain, Hash, PeerKey, Scope, Signer};
+use crate::basics::identity::{Hash, PeerKey, Signer};
 use crate::basics::slot::Slot;
 use crate::basics::wire;
 
-/// The most contributions to a sum: a block holds what their houses tell each other.
+#[doc(hidden)]
+pub use keys::Keyring;
+#[doc(hidden)]
+pub use sharing::join as combine_shares;
+
+/// The most contributions in a sum: a block has to hold all their encrypted shares.
 pub const MOST: usize = 10;
-/// The fewest: in a sum of two, each house knows the other's part.
+/// The fewest contributions in a sum: in a sum of two, each site can work out the other's.
 pub const FEWEST: usize = 3;
 
-/// What a mask follows from, or a part of that.
+/// The seed of a mask, or a share of one.
 pub type Secret = [u8; 32];
 
-/// What a house tells the others of its masks.
+/// What a site publishes about its masks.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Sealed {
-    /// With whom it shares masks, itself included, ascending.
+    /// The sites of the round, including the author, in ascending order.
     pub houses: Vec<PeerKey>,
-    /// Hashes of its secrets, in the order of the houses; at its own place is that of the mask which is its own.
+    /// The hash of the seed shared with each site. The author's own position has that of its self mask.
     pub secrets: Vec<Hash>,
-    /// For each house its parts of all these secrets, encrypted.
+    /// For each site, its encrypted shares of all these seeds.
     pub parts: Vec<Vec<Secret>>,
 }
 
 /// A masked contribution.
 #[derive(Clone, Copy, Debug)]
 pub struct Masked<'a> {
-    /// The peer's role.
+    /// Its author.
     pub house: PeerKey,
-    /// Its blob.
+    /// The hash of its blob.
     pub root: Hash,
-    /// What it told of its masks.
+    /// What the author published about its masks.
     pub sealed: &'a Sealed,
 }
 
-/// The secrets of one session's slot.
+/// One round of secure aggregation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Round {
     /// The session.
@@ -59,7 +69,7 @@ pub struct Round {
     pub slot: Slot,
 }
 
-/// A mask that is left over in a sum.
+/// A mask that remains in a sum.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Mask {
     seed: Secret,
@@ -67,118 +77,145 @@ pub struct Mask {
 }
 
 impl Sealed {
-    /// Whether a contribution of `house` can be summed with those of all who are drawn.
+    /// Checks that a contribution of `house` can be summed with those of the sampled sites.
     pub fn check(&self, house: &PeerKey, drawn: &[PeerKey]) -> Result<(), &'static str> {
-        let houses = self.houses.len();
+        let sites = self.houses.len();
         let has = |key| self.houses.binary_search(key).is_ok();
         let ascending = self.houses.windows(2).all(|pair| pair[0] < pair[1]);
-        let whole = self.secrets.len() == houses
-            && self.parts.len() == houses
-            && self.parts.iter().all(|parts| parts.len() == houses);
-        if !whole || !ascending || houses > MOST || !has(house) {
-            return Err("its masking data is incomplete");
+        let whole = self.secrets.len() == sites
+            && self.parts.len() == sites
+            && self.parts.iter().all(|shares| shares.len() == sites);
+        if !whole || !ascending || sites > MOST || !has(house) {
+            return Err("its mask shares are incomplete");
         }
-        if drawn.iter().all(has) { Ok(()) } else { Err("it shares no mask with one of the selected members") }
+        if drawn.iter().all(has) { Ok(()) } else { Err("it shares no mask with one of the sampled sites") }
     }
 }
 
 impl Round {
-    /// Multiplies an encoded contribution by its weight, adds all masks, and tells of them. None if this peer is not among the
-    /// houses.
+    /// Multiplies an encoded contribution by its weight and masks it as rules 5 do. Returns `None` if the signer is not
+    /// one of the sites.
     pub fn mask(self, signer: &Signer, houses: &[PeerKey], weight: u64, bytes: &mut [u8]) -> Option<Sealed> {
-        let me = signer.key();
-        let own = houses.binary_search(&me).ok()?;
-        // Whoever encodes again after a crash has other secrets: under one mask, two contributions would tell what they differ by.
-        let private = self.private(signer, Hash::of(bytes));
-        let agreed = houses.iter().map(|house| signer.agree(house)).collect::<Option<Vec<Secret>>>()?;
-        let secret = |(place, agreed): (usize, &Secret)| match place == own {
-            true => derive(&private, "own", &()),
-            false => derive(agreed, "shared", &self.name()),
-        };
-        let secrets: Vec<Secret> = agreed.iter().enumerate().map(secret).collect();
-        for lane in bytes.as_chunks_mut::<8>().0 {
-            *lane = u64::from_le_bytes(*lane).wrapping_mul(weight).to_le_bytes();
-        }
-        for (house, seed) in houses.iter().zip(&secrets) {
-            add_noise(bytes, seed, is_added(&me, house));
-        }
-        let root = Hash::of(bytes);
-        let needed = needed(houses);
-        let split = |(place, secret): (usize, &Secret)| {
-            let coefficient = |index: usize| derive(&private, "coefficient", &(place as u64, index as u64));
-            let coefficients: Vec<Secret> = (1..needed).map(coefficient).collect();
-            sharing::split(secret, &coefficients, houses.len())
-        };
-        let split: Vec<Vec<Secret>> = secrets.iter().enumerate().map(split).collect();
-        let parts = agreed.iter().enumerate().map(|(reader, agreed)| {
-            let mut parts: Vec<Secret> = split.iter().map(|parts| parts[reader]).collect();
-            self.encrypt(agreed, root, &mut parts);
-            parts
-        });
-        let parts = parts.collect();
-        let secrets = secrets.iter().map(|secret| Hash::of(secret)).collect();
-        Some(Sealed { houses: houses.to_vec(), secrets, parts })
+        self.with_identity_keys(signer).mask(houses, weight, bytes)
     }
 
-    /// This peer's parts of all that is left over in a sum, in its order. None if it is not among its houses.
+    /// The signer's shares of the masks that remain in a sum, as rules 5 reveal them. Returns `None` if it holds none.
     pub fn tell(self, signer: &Signer, sum: &[Masked<'_>]) -> Option<Vec<Secret>> {
-        let me = signer.key();
-        let mut told = Vec::new();
-        for masked in sum {
-            let reader = masked.sealed.houses.binary_search(&me).ok()?;
-            let mut parts = masked.sealed.parts.get(reader)?.clone();
-            self.encrypt(&signer.agree(&masked.house)?, masked.root, &mut parts);
-            told.extend(left_over(masked, sum).filter_map(|place| parts.get(place)));
-        }
-        Some(told)
+        self.with_identity_keys(signer).reveal(sum)
     }
 
     fn name(self) -> (Hash, Slot) {
         (self.session, self.slot)
     }
+}
 
-    /// Something that nobody else can know, and that is another one for other contents.
-    fn private(self, signer: &Signer, contents: Hash) -> Secret {
-        let scope = Scope { session: self.session, generation: 0 };
-        let signature = signer.sign(Domain::Masks, scope, &(self.slot, contents));
-        *blake3::hash(&signature.0).as_bytes()
+impl Keyring<'_> {
+    /// Multiplies an encoded contribution by its weight and adds all masks. Returns `None` if this site is not one of
+    /// `sites`, or has no key for one of them.
+    pub fn mask(&self, sites: &[PeerKey], weight: u64, bytes: &mut [u8]) -> Option<Sealed> {
+        let own = sites.binary_search(&self.site).ok()?;
+        // Another update gets another self mask: two updates under the same masks would reveal their difference.
+        let private = self.private(Hash::of(bytes));
+        let agreed = sites.iter().map(|site| self.agree(site)).collect::<Option<Vec<Secret>>>()?;
+        let seed = |(place, agreed): (usize, &Secret)| match place == own {
+            true => derive(&private, "own", &()),
+            false => derive(agreed, "shared", &self.round.name()),
+        };
+        let seeds: Vec<Secret> = agreed.iter().enumerate().map(seed).collect();
+        for lane in bytes.as_chunks_mut::<8>().0 {
+            *lane = u64::from_le_bytes(*lane).wrapping_mul(weight).to_le_bytes();
+        }
+        for (site, seed) in sites.iter().zip(&seeds) {
+            add_noise(bytes, seed, is_added(&self.site, site));
+        }
+        let root = Hash::of(bytes);
+        let needed = self.threshold().unwrap_or(majority(sites));
+        let split = |(place, seed): (usize, &Secret)| {
+            let coefficient = |index: usize| derive(&private, "coefficient", &(place as u64, index as u64));
+            let coefficients: Vec<Secret> = (1..needed).map(coefficient).collect();
+            sharing::split(seed, &coefficients, sites.len())
+        };
+        let split: Vec<Vec<Secret>> = seeds.iter().enumerate().map(split).collect();
+        let parts = agreed.iter().enumerate().map(|(reader, agreed)| {
+            let mut shares: Vec<Secret> = split.iter().map(|shares| shares[reader]).collect();
+            self.encrypt(agreed, root, &mut shares);
+            shares
+        });
+        let parts = parts.collect();
+        let secrets = seeds.iter().map(|seed| Hash::of(seed)).collect();
+        Some(Sealed { houses: sites.to_vec(), secrets, parts })
     }
 
-    /// Encrypts, and decrypts: a blob's name is used for one author and one reader, so its key is used once.
-    fn encrypt(self, agreed: &Secret, root: Hash, parts: &mut [Secret]) {
-        let key = derive(agreed, "parts", &(self.name(), root));
-        let mut noise = blake3::Hasher::new_keyed(&key).finalize_xof();
-        for part in parts {
+    /// This site's shares of the masks that remain in a sum, in the order of the sum. Returns `None` if it holds none.
+    pub fn reveal(&self, sum: &[Masked<'_>]) -> Option<Vec<Secret>> {
+        let mut revealed = Vec::new();
+        for masked in sum {
+            let reader = masked.sealed.houses.binary_search(&self.site).ok()?;
+            let mut shares = masked.sealed.parts.get(reader)?.clone();
+            self.encrypt(&self.agree(&masked.house)?, masked.root, &mut shares);
+            revealed.extend(left_over(masked, sum).filter_map(|place| shares.get(place)));
+        }
+        Some(revealed)
+    }
+
+    /// Encrypts or decrypts. The key depends on the author, the reader and the blob, so it is used once.
+    fn encrypt(&self, agreed: &Secret, root: Hash, shares: &mut [Secret]) {
+        let key = derive(agreed, "parts", &(self.round.name(), root));
+        let mut stream = blake3::Hasher::new_keyed(&key).finalize_xof();
+        for share in shares {
             let mut next = [0; 32];
-            noise.fill(&mut next);
-            part.iter_mut().zip(next).for_each(|(byte, noise)| *byte ^= noise);
+            stream.fill(&mut next);
+            share.iter_mut().zip(next).for_each(|(byte, stream)| *byte ^= stream);
         }
     }
 }
 
-/// The masks that are left over in a sum, by what houses told of them. None while too few did, or what they told is wrong.
+/// Under rules 6, how many of the sampled sites must be in a sum, and how many shares recover a seed.
+///
+/// This is the paper's bound for a server that colludes with clients, which a coordinator with data of its own always does.
+#[doc(hidden)]
+pub fn threshold(sampled: usize) -> usize {
+    (2 * sampled / 3 + 1).max(FEWEST)
+}
+
+/// Under rules 5, how many shares recover a seed.
+fn majority(sites: &[PeerKey]) -> usize {
+    sites.len() / 2 + 1
+}
+
+/// Recovers the masks that remain in a sum of rules 5. Returns `None` if there are too few correct shares.
 pub fn recover(sum: &[Masked<'_>], told: &[(PeerKey, Vec<Secret>)]) -> Option<Vec<Mask>> {
+    recover_with(None, sum, told)
+}
+
+/// Like [`recover`], with the round's threshold if it has one.
+pub(crate) fn recover_with(
+    threshold: Option<usize>,
+    sum: &[Masked<'_>],
+    revealed: &[(PeerKey, Vec<Secret>)],
+) -> Option<Vec<Mask>> {
     let places = sum.iter().flat_map(|masked| left_over(masked, sum).map(move |place| (masked, place)));
     let mask = |(index, (masked, place)): (usize, (&Masked<'_>, usize))| {
         let Masked { house, sealed, .. } = masked;
-        let part = |(by, parts): &(PeerKey, Vec<Secret>)| {
-            Some((sealed.houses.binary_search(by).ok()? as u8 + 1, *parts.get(index)?))
+        let share = |(by, shares): &(PeerKey, Vec<Secret>)| {
+            Some((u8::try_from(sealed.houses.binary_search(by).ok()? + 1).ok()?, *shares.get(index)?))
         };
-        let parts: Vec<(u8, Secret)> = told.iter().filter_map(part).collect();
-        let needed = needed(&sealed.houses);
-        // Some may have told something else: there are as many ways to leave them out as there are parts.
-        let starts = if parts.len() < needed { 0 } else { parts.len() };
-        let secrets = (0..starts).map(|start| {
-            let some = parts.iter().cycle().skip(start).take(needed);
+        let shares: Vec<(u8, Secret)> = revealed.iter().filter_map(share).collect();
+        let needed = threshold.unwrap_or(majority(&sealed.houses));
+        // A site may have revealed a wrong share, so every run of consecutive shares is tried.
+        let starts = if shares.len() < needed { 0 } else { shares.len() };
+        let mut seeds = (0..starts).map(|start| {
+            let some = shares.iter().cycle().skip(start).take(needed);
             sharing::join(&some.copied().collect::<Vec<_>>())
         });
-        let seed = secrets.into_iter().find(|secret| Hash::of(secret) == sealed.secrets[place])?;
+        let hash = sealed.secrets.get(place)?;
+        let seed = seeds.find(|seed| Hash::of(seed) == *hash)?;
         Some(Mask { seed, is_added: is_added(house, &sealed.houses[place]) })
     };
     places.enumerate().map(mask).collect()
 }
 
-/// The mean of masked contributions that weigh so much together.
+/// The weighted mean of masked contributions whose weights add up to `weight`.
 pub fn mean<'a>(blobs: impl Iterator<Item = &'a [u8]>, masks: &[Mask], weight: u64, out: &mut [f32]) {
     let mut sum = vec![0; 8 * out.len()];
     for blob in blobs {
@@ -192,12 +229,7 @@ pub fn mean<'a>(blobs: impl Iterator<Item = &'a [u8]>, masks: &[Mask], weight: u
     }
 }
 
-/// How many houses have to tell their parts of a secret: more than half, or two halves could be told of other sums.
-fn needed(houses: &[PeerKey]) -> usize {
-    houses.len() / 2 + 1
-}
-
-/// Places of the secrets whose masks stay in the sum: its own, and those that it shares with houses that are not in it.
+/// The positions of the seeds whose masks remain in the sum: the self mask, and those shared with sites outside the sum.
 fn left_over(masked: &Masked<'_>, sum: &[Masked<'_>]) -> impl Iterator<Item = usize> {
     let is_in = |house: &PeerKey| sum.iter().any(|other| other.house == *house);
     let stays = |house: &PeerKey| *house == masked.house || !is_in(house);
@@ -205,12 +237,13 @@ fn left_over(masked: &Masked<'_>, sum: &[Masked<'_>]) -> impl Iterator<Item = us
     places.map(|(place, _)| place).collect::<Vec<_>>().into_iter()
 }
 
-/// Whether `house` adds the mask that it shares with `other`, or its own; the other one subtracts it.
+/// Whether `house` adds its mask with `other` or subtracts it. A self mask is added.
 fn is_added(house: &PeerKey, other: &PeerKey) -> bool {
     house <= other
 }
 
-fn derive(from: &Secret, what: &str, about: &impl Encode) -> Secret {
+/// Derives an independent secret for one purpose.
+pub(crate) fn derive(from: &Secret, what: &str, about: &impl Encode) -> Secret {
     let mut hasher = blake3::Hasher::new_keyed(from);
     hasher.update(what.as_bytes()).update(b"\0").update(&wire::encode(about));
     *hasher.finalize().as_bytes()

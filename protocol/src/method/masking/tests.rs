@@ -150,3 +150,54 @@ fn a_block_holds_as_many_as_a_sum_has() {
     let message = Message::Unmask(told[0].clone());
     assert_eq!(Message::from_bytes(&message.to_bytes()), Ok(message));
 }
+
+#[test]
+fn the_threshold_is_more_than_two_thirds() {
+    // Bonawitz et al. 2017 need floor(2n/3) + 1 against a server that colludes with clients.
+    assert_eq!([2, 3, 4, 5, 6, 7, 8, 9, 10].map(threshold), [3, 3, 3, 4, 5, 5, 6, 7, 7]);
+}
+
+/// To isolate a site, a coordinator needs its self mask and its mask with every other honest site. It may show each
+/// honest site a different sum, but a site reveals shares for one sum, which leaves out at most n - t sites.
+#[test]
+fn different_sums_for_different_sites_yield_too_few_shares() {
+    for sites in FEWEST..=MOST {
+        for corrupt in 1..=((sites - 1) / 3).max(1) {
+            let (honest, needed) = (sites - corrupt, threshold(sites) - corrupt);
+            assert!(needed >= 2, "a sum has two honest updates");
+            assert!(2 * needed > honest, "the victim cannot be both in and out");
+            assert!((honest - 1) * needed > honest * (sites - threshold(sites)), "{sites} sites, {corrupt} corrupt");
+        }
+    }
+}
+
+#[test]
+fn round_keys_give_the_plain_sum_and_bind_the_masks_to_the_roster() {
+    let identities = keys(&houses(5));
+    let secrets: Vec<Signer> = (11..16).map(|seed| Signer::from_seed([seed; 32])).collect();
+    let roster: Vec<(PeerKey, PeerKey)> = identities.iter().copied().zip(keys(&secrets)).collect();
+    let keyring = |at: usize| ROUND.with_round_keys(identities[at], &secrets[at], roster.clone(), 4);
+    let contribute = |keyring: Keyring<'_>, value: f32| {
+        let mut bytes = Vec::new();
+        Codec::Masked.encode(&[value], 0, &mut bytes).unwrap();
+        let sealed = keyring.mask(&identities, 1, &mut bytes).unwrap();
+        (bytes, sealed)
+    };
+    // The last site drops out before it contributes.
+    let sent: Vec<_> = (0..4).map(|at| contribute(keyring(at), [1.0, 2.0, 4.0, -0.5][at])).collect();
+    let sum = identities.iter().zip(&sent);
+    let sum: Vec<Masked<'_>> =
+        sum.map(|(site, (bytes, sealed))| Masked { house: *site, root: Hash::of(bytes), sealed }).collect();
+    let shares: Vec<_> = (0..4).map(|at| (identities[at], keyring(at).reveal(&sum).unwrap())).collect();
+    let mut mean = [0.0];
+    super::mean(sent.iter().map(|(bytes, _)| &bytes[..]), &recover_with(Some(4), &sum, &shares).unwrap(), 4, &mut mean);
+    assert_eq!(mean, [1.625]);
+    assert_eq!(recover_with(Some(3), &sum, &shares[1..]), None, "three shares are on no polynomial of degree 2");
+
+    // Site 1 is shown a roster with another key for site 4. It shares no mask with site 0 then.
+    assert_eq!(sent[1].1.secrets[0], sent[0].1.secrets[1]);
+    let mut other = roster.clone();
+    other[4].1 = identities[4];
+    let (_, misled) = contribute(ROUND.with_round_keys(identities[1], &secrets[1], other, 4), 2.0);
+    assert_ne!(misled.secrets[0], sent[0].1.secrets[1]);
+}

@@ -5,10 +5,10 @@ pub(super) mod coordinating;
 pub mod deadlines;
 pub mod grace;
 mod listed;
+pub(super) mod masked;
 mod mirrors;
 pub(super) mod priorities;
 pub mod slots;
-pub(super) mod unmasking;
 
 use std::collections::BTreeSet;
 
@@ -22,14 +22,14 @@ use crate::basics::time::Time;
 use blobs::{Blobs, FETCH_AGAIN};
 use coordinating::Coordinating;
 use slots::{Slots, Verdict};
-use unmasking::Unmasking;
+use masked::MaskedRound;
 
 /// What this peer has of everybody's contributions.
 pub(super) struct Collect {
     pub slots: Slots,
     pub blobs: Blobs,
     pub coordinating: Coordinating,
-    pub unmasking: Unmasking,
+    pub masked: MaskedRound,
     /// Contributions that the last block counted which closed a slot.
     counted: Vec<(Slot, Hash)>,
 }
@@ -40,15 +40,16 @@ impl Collect {
             slots: Slots::new(&cx.charter),
             blobs: Blobs::default(),
             coordinating: Coordinating::default(),
-            unmasking: Unmasking::default(),
+            masked: MaskedRound::default(),
             counted: Vec::new(),
         }
     }
 
     /// A new head. Returns early announcements that have their slot now.
     pub fn open_slots(&mut self, now: Time, cx: &Context) -> Vec<Signed<Announcement>> {
-        self.unmasking.begin(cx);
-        self.slots.refresh(now, cx.ground())
+        let early = self.slots.refresh(now, cx.ground());
+        self.begin_masked_height(now, cx);
+        early
     }
 
     /// Judges an announcement and fetches its blob. Returns whether it is new, or the proof that its author
@@ -134,6 +135,6 @@ impl Collect {
         tell(to, "requested blobs", self.blobs.fetching.len(), cx.fetched_at_most());
         self.slots.holdings(&cx.charter, to);
         self.coordinating.holdings(to);
-        self.unmasking.holdings(to);
+        self.masked.holdings(to);
     }
 }

@@ -1,6 +1,7 @@
 //! This peer's own work: `training` says what is next, `orders` has the `worker` do it, `outgoing` gets the update to the voters.
 
 mod held_out;
+mod masks;
 pub(super) mod orders;
 pub(super) mod outgoing;
 pub mod training;
@@ -15,6 +16,7 @@ use crate::agreed::membership::Member;
 use crate::basics::holdings::Tell;
 use crate::basics::time::Time;
 use held_out::Figures;
+use masks::Masks;
 use orders::Orders;
 use outgoing::Outgoing;
 use training::Training;
@@ -25,6 +27,7 @@ pub(super) struct Contribute {
     pub orders: Orders,
     pub outgoing: Outgoing,
     pub figures: Figures,
+    pub masks: Masks,
     /// Why training stands still.
     pub waiting: Waiting,
 }
@@ -37,6 +40,7 @@ impl Contribute {
             orders: Orders::default(),
             outgoing: Outgoing::default(),
             figures: Figures::default(),
+            masks: Masks::default(),
             waiting: Waiting::No,
         }
     }
@@ -82,11 +86,11 @@ impl Contribute {
     }
 
     /// Tells training which open slots take a contribution of this peer.
-    pub fn set_draws(&mut self, cx: &Context, readiness: Readiness) {
+    pub fn set_draws(&mut self, cx: &mut Context, readiness: Readiness) {
         let begun = cx.charter.has_begun(&cx.state.control);
         let mut draws = if begun { cx.ground().draws() } else { Vec::new() };
         for (ordinal, drawn) in &mut draws {
-            if !readiness.may_contribute_to(*ordinal) {
+            if !readiness.may_contribute_to(*ordinal) || !self.masks.accepts_sample(cx, readiness, drawn) {
                 drawn.retain(|key| *key != cx.me);
             }
         }

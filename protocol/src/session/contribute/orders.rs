@@ -165,6 +165,10 @@ impl Contribute {
         }
         match (self.training.next(&cx.state), silent) {
             (Next::Work(Work::Encode { .. }) | Next::Wait(_), Some(why)) => self.set_waiting(cx, why),
+            (Next::Work(Work::Encode { slot, .. }), None) if !self.masks.may_encode(now, cx, slot) => {
+                let why = explain(now, cx, catch_up, Waiting::Certificate);
+                self.set_waiting(cx, why);
+            }
             (Next::Work(work), _) => {
                 self.set_waiting(cx, Waiting::No);
                 let order = match &work {

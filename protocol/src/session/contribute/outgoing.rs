@@ -20,7 +20,6 @@ use crate::basics::time::{Span, Time};
 use crate::session::collect::Collect;
 use crate::session::collect::priorities::LONGEST_WAIT;
 use crate::session::collect::slots::{COPIES, Slots};
-use crate::session::collect::unmasking::mask;
 use crate::session::context::Context;
 use crate::session::event::{Event, Output, Record};
 use crate::session::message::Message;
@@ -302,7 +301,7 @@ impl Contribute {
     ) -> Option<Ready> {
         let wanted =
             self.awaited_base(cx, &collect.slots, slot, &work).filter(|_| readiness.may_announce(slot));
-        let sealed = wanted.and_then(|_| mask(cx, slot, &work, &mut bytes));
+        let sealed = wanted.filter(|_| cx.charter.is_masked()).and_then(|_| self.masks.mask(cx, &work, &mut bytes));
         let Some(base) = wanted.filter(|_| sealed.is_some() || !cx.charter.is_masked()) else {
             self.training.not_announced(slot);
             return None;

@@ -29,10 +29,10 @@ impl Decide {
             // A blob is still on its way, or others know more: a block of nothing would only hold them up.
             return;
         }
-        let gathers = matches!(closings[..], [Item::Gather(_)]);
+        let stands_alone = matches!(closings[..], [Item::Roster(_) | Item::Gather(_)]);
         let mut items = match reset {
             Some(reset) => vec![Item::Reset(reset)],
-            None if gathers => closings,
+            None if stands_alone => closings,
             None => {
                 let closings = closings.into_iter().chain(collect.coordinating.arrivals(now, cx));
                 let mut statements = self.pending.statements();

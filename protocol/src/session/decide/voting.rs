@@ -8,7 +8,7 @@ use crate::basics::identity::Signer;
 use crate::basics::time::{Span, Time};
 use crate::session::collect::Collect;
 use crate::session::collect::slots::Slots;
-use crate::session::collect::unmasking::end_of_unmasking;
+use crate::session::collect::masked::shares_deadline;
 use crate::session::context::Context;
 use crate::session::event::{Output, Record};
 use crate::session::readiness::Readiness;
@@ -100,7 +100,7 @@ impl Decide {
         let mut times = Vec::new();
         if !entered || self.has_deferred() {
             times = collect.slots.deadlines(cx.ground()).collect();
-            times.extend(end_of_unmasking(cx));
+            times.extend(shares_deadline(cx));
             times.extend(collect.coordinating.next_group_timeout(cx));
             times.extend(collect.slots.ends_of_objections(cx.ground()));
         }

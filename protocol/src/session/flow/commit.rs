@@ -60,7 +60,9 @@ impl Session {
         self.decide.pending.forget_stale(&mut self.cx);
         self.cancel_transfers();
         report(&mut self.cx, &block, was_member);
-        self.collect.unmasking.warn_of_few(&mut self.cx, &block);
+        if !durable {
+ self.contribute.masks.applied(&mut self.cx, &block);
+ }
         if block.seating().is_some() {
             self.seats_changed();
         }
@@ -115,6 +117,7 @@ impl Session {
         let Session { cx, contribute, collect, follow, restart, stepping, .. } = self;
         let early = collect.open_slots(now, cx);
         follow.ciphers.close_circle(cx);
+        contribute.masks.begin(cx);
         contribute.set_draws(cx, restart.readiness());
         stepping.begin_batch(now, cx, &mut contribute.training, &mut collect.slots);
         collect.coordinating.begin(now, cx);

@@ -10,6 +10,7 @@ use crate::session::contribute::orders::Product;
 use crate::session::contribute::outgoing::Ready;
 use crate::session::decide::candidates::Purpose;
 use crate::session::decide::voting::Decision;
+use crate::session::event::Waiting;
 use crate::session::follow::applying::compare_digests;
 use crate::session::machines::worker::WorkDone;
 use crate::session::message::Message;
@@ -31,6 +32,26 @@ impl Session {
                 stepping.contribute_batch(now, cx, restart.readiness(), &mut contribute.training, collect);
             self.announce_own(now, ready);
         }
+    }
+
+    /// Sends this site's round key, shares or withdrawal to the voters, if that is due. Returns whether it was.
+    pub(in crate::session) fn send_mask_message(&mut self, now: Time) -> bool {
+        let Session { cx, contribute, restart, .. } = self;
+        let readiness = restart.readiness();
+        let is_idle = matches!(contribute.waiting, Waiting::Paused | Waiting::Stopped | Waiting::Spent);
+        if is_idle && !contribute.training.is_in_flight() {
+            contribute.masks.withdraw();
+        }
+        if !readiness.may_sign() || readiness.replaying {
+            return false;
+        }
+        let Some(message) = contribute.masks.poll_message(now, cx) else { return false };
+        let (me, voters) = (cx.me, cx.other_voters());
+        cx.send(voters, message.clone());
+        if cx.is_voter() {
+            self.handle_message(now, me, message);
+        }
+        true
     }
 
     pub(in crate::session) fn engine_answered(&mut self, now: Time, done: WorkDone) {

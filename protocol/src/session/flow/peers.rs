@@ -31,6 +31,7 @@ impl Session {
     pub(in crate::session) fn peer_restarted(&mut self, peer: PeerKey) {
         self.follow.catch_up.will_not_answer(&peer);
         self.collect.slots.began_anew(peer);
+        self.collect.masked.forget_key(&peer);
         if self.cx.connected.contains(&peer) {
             self.introduce(peer);
         }

@@ -7,7 +7,7 @@ use bincode::{Decode, Encode};
 
 use crate::agreed::block::{
     Admittance, Announcement, Block, CertifiedBlock, Height, HeldOut, Join, Leave, Presence, Proposal, Reset,
-    Revocation, Slot, Stand, Unmasking, Vote,
+    Revocation, RoundKey, Slot, Stand, Unmasking, Vote,
 };
 use crate::agreed::circle::Circle;
 use crate::agreed::committee::MAX_SEATS;
@@ -122,6 +122,13 @@ pub enum Message {
     HeldOut(Signed<HeldOut>),
     /// The founder of a closed session has a new cipher for its gossip: for those alone who are left.
     Circle(Signed<Circle>),
+    /// A site applies for the roster of a round of secure aggregation (rules 6).
+    RoundKey(Signed<RoundKey>),
+    /// The sender is on the roster of a round of secure aggregation, but takes no further part in it (rules 6).
+    DropOut {
+        /// The round's slot.
+        slot: Slot,
+    },
 }
 
 /// Where a peer listens on the control plane, as another one knows it.

@@ -148,6 +148,20 @@ fn golden_bytes_of_statements_and_blocks() {
 }
 
 #[test]
+fn golden_bytes_of_a_round_of_secure_aggregation() {
+    use crate::agreed::block::{Roster, RoundKey};
+
+    let slot = Slot { stream: 0, ordinal: 2 };
+    let content = RoundKey { slot, key: PeerKey([4; 32]) };
+    let key = Signed { by: PeerKey([8; 32]), content, signature: Signature([7; 64]) };
+    let signed = [&[8; 32][..], &[0, 2], &[4; 32], &[7; 64]].concat();
+    assert_eq!(Message::RoundKey(key.clone()).to_bytes(), [&[30][..], &signed].concat());
+    assert_eq!(Message::DropOut { slot }.to_bytes(), [31, 0, 2]);
+    let roster = Item::Roster(Roster { keys: vec![key], threshold: 3 });
+    assert_eq!(encode(&roster), [&[13, 1][..], &signed, &[3]].concat());
+}
+
+#[test]
 fn golden_bytes_of_federated_items() {
     let payload = Payload::Inline(vec![7, 8]);
     let slot = Slot { stream: 0, ordinal: 2 };

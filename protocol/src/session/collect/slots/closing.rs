@@ -115,7 +115,8 @@ impl Slots {
         let patience = self.deadlines[usize::from(slot.stream)].deadline(self.slot_time(open));
         // Contributions to it were held back until its turn; but somebody may be awaited in vain for the slots before it.
         let turn = open.first.map_or(Time(u64::MAX), |first| first + self.turn_time(open));
-        let deadline = turn.clamp(open.opened + patience, open.opened + patience.times(2));
+        let start = open.roster_at.unwrap_or(open.opened);
+        let deadline = turn.clamp(start + patience, start + patience.times(2));
         let whole = open.whole.map(|since| since + INSISTENCE);
         whole.into_iter().chain(self.grace_end(slot, open)).fold(deadline, Time::min)
     }
@@ -155,7 +156,7 @@ impl Slots {
         open.opened + self.deadlines[usize::from(slot.stream)].earliest(self.slot_time(open))
     }
 
-    fn is_late(&self, now: Time, slot: Slot, open: &OpenSlot) -> bool {
+    pub(super) fn is_late(&self, now: Time, slot: Slot, open: &OpenSlot) -> bool {
         now >= self.deadline(slot, open)
     }
 }

@@ -6,6 +6,7 @@
 mod absences;
 mod announcements;
 mod closing;
+mod roster;
 
 pub use crate::session::ground::Ground;
 pub use announcements::Verdict;
@@ -52,6 +53,8 @@ struct Dispute {
 #[derive(Debug, Clone)]
 struct OpenSlot {
     opened: Time,
+    /// When the roster of a round of secure aggregation was applied. Contributions are encoded only after that.
+    roster_at: Option<Time>,
     /// Since when no slot is open that comes before it: until then its contributions are not given to anybody.
     first: Option<Time>,
     drawn: Vec<PeerKey>,
@@ -206,6 +209,7 @@ impl Slots {
                 let drawn = ground.drawn(ordinal);
                 let open = self.open.entry(slot).or_insert_with(|| OpenSlot {
                     opened: now,
+                    roster_at: None,
                     first: None,
                     drawn: Vec::new(),
                     longest: 1,

@@ -190,6 +190,11 @@ impl Training {
         let at = stream.in_flight.iter().position(|flight| flight.ordinal == closing.slot.ordinal);
         let flight = at.and_then(|at| stream.in_flight.remove(at));
         stream.in_flight.retain(|flight| flight.ordinal > closing.slot.ordinal);
+        if flight.is_some() && !counted && self.charter.is_masked() {
+            // The update may have been unmasked in a sum that this peer never saw. If it entered a second sum, the
+            // difference between the two could isolate one site's update.
+            return self.start_over(state);
+        }
         if let Some(flight) = flight.as_ref().filter(|flight| !counted && !flight.restored) {
             self.take_back(index, flight);
         }

@@ -85,7 +85,8 @@ impl Training {
         // Where all of it was sent, theta holds nothing that is not known otherwise; nor where it stays at the
         // outer parameters.
         let all_sent = self.has_rounds() && saved.steps.iter().all(|steps| *steps == 0);
-        let holds_work = !all_sent && !self.stays_at_outer();
+        // With secure aggregation the saved work may have been sent since, and it must not enter a second sum.
+        let holds_work = !all_sent && !self.stays_at_outer() && !self.charter.is_masked();
         let goes_on = !counted_since
             && holds_work
             && [saved.due.len(), saved.steps.len(), saved.tokens.len(), saved.base.len()]
