@@ -1,5 +1,7 @@
 //! Tests of blocks with several items.
 
+mod random_blocks;
+
 use super::*;
 use crate::agreed::block::{
     Announcement, Closing, Counted, Evidence, Grant, Guest, Join, Leave, Revocation, Role, Work,

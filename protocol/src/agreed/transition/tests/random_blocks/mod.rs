@@ -1,0 +1,135 @@
+//! No sequence of well-signed items makes the transition panic, in any kind of session.
+//!
+//! The generator holds every key. It makes items that are nearly valid in the current state, with extreme numbers mixed
+//! in, and follows each block that is accepted.
+
+mod items;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::agreed::block::{Block, Certificate, CertifiedBlock, Item};
+use crate::agreed::charter::Charter;
+use crate::agreed::committee::{Committee, QuorumRule};
+use crate::agreed::manifest::{Admission, Data, DataFile, Manifest, Pacing, STRICT_RULES, TABLE_RULES};
+use crate::agreed::membership::ControlPage;
+use crate::agreed::transition::{CandidateJob, Parent, compose, follow, item_order};
+use crate::basics::identity::{Hash, Signer};
+use crate::basics::wire;
+use crate::method::codec::Codec;
+use crate::method::{Method, MethodName};
+use crate::model::{GptShape, Model};
+use crate::session::message::Message;
+use items::Generator;
+
+const BLOCKS: usize = 120;
+
+/// A small session of this method. The committee, the admission, the data and the pacing vary with the seed.
+fn manifest(name: MethodName, seed: u8, signers: &[Signer]) -> Manifest {
+    let mut preset = Manifest::preset("gpt:tiny").unwrap();
+    preset.model = Model::Gpt(GptShape { layers: 2, heads: 1, width: 2, context: 4, vocabulary: 256 });
+    if let Method::StreamingDiLoCo(method) = &mut preset.method {
+        method.fragments = 2;
+    }
+    let mut preset = preset.with_method(name);
+    if let Method::OneByte(method) = &mut preset.method {
+        method.batch_steps = 2;
+    }
+    let creator = signers[0].key();
+    let is_federated = name == MethodName::FedCompass;
+    let committee = match seed % 3 {
+        1 if !is_federated => Committee::Elected { founder: creator },
+        2 if !is_federated => {
+            Committee::Named { keys: signers[..4].iter().map(Signer::key).collect(), quorum: QuorumRule::TwoThirds }
+        }
+        _ => Committee::Steward { key: creator },
+    };
+    let files = vec![DataFile { name: "text".into(), root: Hash::default(), length: 1 }];
+    let data = match is_federated || seed.is_multiple_of(2) {
+        true => Data::Private { max_tokens_per_slot: 1 << 60 },
+        false => Data::Public { files, samples_per_epoch: 1000 },
+    };
+    let mut manifest = Manifest { name: "random blocks".into(), ..preset.manifest(committee, data) };
+    if seed % 4 < 2 {
+        manifest.admission = Admission::Invitation { issuer: creator };
+    }
+    if seed.is_multiple_of(4) {
+        manifest.rules = STRICT_RULES;
+    }
+    if name == MethodName::StreamingDiLoCo && seed % 4 == 1 {
+        manifest.pacing = Pacing::DECOUPLED;
+    }
+    manifest
+}
+
+/// Follows random blocks, and returns the wire tags of the items that were accepted.
+fn accepted_items(manifest: Manifest, seed: u8, signers: &[Signer]) -> BTreeSet<u8> {
+    let charter = Arc::new(Charter::new(manifest).unwrap());
+    let mut generator = Generator::new(&charter, signers, seed);
+    let mut accepted = BTreeSet::new();
+    for _ in 0..BLOCKS {
+        let mut items = generator.items();
+        if !generator.one_in(16) {
+            items.sort_by_key(item_order);
+        }
+        let (state, head) = (generator.state.clone(), generator.head);
+        let mut block = Block { height: state.control.height + 1, generation: 0, parent: head, items, digest: head };
+        if !survives_the_wire(&block) {
+            continue;
+        }
+        let Ok(plan) = compose(&charter, Parent { state: &state, hash: head }, &mut block.items) else { continue };
+        block.generation = plan.control.generation;
+        assert_eq!(*follow(&charter, &state.control, head, &block).unwrap().control, *plan.control);
+        assert_eq!(ControlPage::from_bytes(&plan.control.to_bytes()).as_ref(), Ok(&*plan.control));
+        let job = CandidateJob::new(0, charter.clone(), state, plan);
+        if let Ok(state) = job.run(&mut |root| generator.blob(root)) {
+            accepted.extend(block.items.iter().map(|item: &Item| wire::encode(item)[0]));
+            (generator.state, generator.head) = (state, block.hash());
+        }
+    }
+    accepted
+}
+
+fn survives_the_wire(block: &Block) -> bool {
+    let certificate = Certificate { attempt: 0, precommits: Vec::new() };
+    Message::from_bytes(&Message::Block(CertifiedBlock { block: block.clone(), certificate }).to_bytes()).is_ok()
+}
+
+fn signers() -> Vec<Signer> {
+    let mut signers: Vec<Signer> = (1..=5).map(|seed| Signer::from_seed([seed; 32])).collect();
+    signers.sort_by_key(Signer::key);
+    signers
+}
+
+#[test]
+fn no_well_signed_block_panics_with_any_method() {
+    let (signers, mut accepted) = (signers(), BTreeSet::new());
+    for name in MethodName::ALL {
+        for seed in 0..4 {
+            println!("{name:?}, seed {seed}");
+            let items = accepted_items(manifest(name, seed, &signers), seed, &signers);
+            // Tag 0 is `Close`, and tag 8 is `Arrive`.
+            assert_eq!(items.contains(&8), name == MethodName::FedCompass, "{items:?}");
+            assert_eq!(items.contains(&0), name != MethodName::FedCompass, "{items:?}");
+            accepted.extend(items);
+        }
+    }
+    assert!((0..=10).all(|tag| accepted.contains(&tag)), "some kind of item was never accepted: {accepted:?}");
+}
+
+#[test]
+fn no_well_signed_block_panics_with_secure_aggregation() {
+    let signers = signers();
+    for rules in [TABLE_RULES, STRICT_RULES] {
+        let mut accepted = BTreeSet::new();
+        for seed in (0..12).step_by(2) {
+            println!("rules {rules}, seed {seed}");
+            let mut manifest = Manifest { rules, max_contributors: 10, ..manifest(MethodName::FedAvg, seed, &signers) };
+            let Method::StreamingDiLoCo(method) = &mut manifest.method else { unreachable!() };
+            method.codec = Codec::Masked;
+            accepted.extend(accepted_items(manifest, seed, &signers));
+        }
+        // The tags of `Gather`, `Unmask` and `Roster`.
+        assert_eq!([11, 12, 13].map(|tag| accepted.contains(&tag)), [true, true, rules == STRICT_RULES]);
+    }
+}
