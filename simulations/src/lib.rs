@@ -4,6 +4,8 @@
 //! decided by one seed. Checkers watch every step and name seed, time, peer and height of what
 //! they find. Threads serve independent worlds only.
 
+#[doc(hidden)]
+pub mod adversary;
 pub mod checkers;
 mod clock;
 pub mod commands;

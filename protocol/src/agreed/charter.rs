@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use super::block::Slot;
 use super::cache::Cache;
 use super::coordination::Coordination;
-use super::manifest::{Admission, DataFile, Held, Manifest, ManifestError, Pacing, STRICT_RULES, TABLE_RULES};
+use super::manifest::{
+    Admission, DataFile, Held, Manifest, ManifestError, Pacing, STRICT_RULES, TABLE_RULES,
+};
 use super::membership::{ControlPage, Federation, LeaseRules};
 use super::state::{Array, Page, PageError, Shape, State};
 use crate::basics::identity::{Hash, PeerKey};

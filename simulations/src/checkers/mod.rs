@@ -13,6 +13,7 @@ mod one_digest;
 mod progress;
 mod quorum;
 mod seats;
+mod secrecy;
 mod signed_once;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +41,7 @@ pub use counted_once::CountedOnce;
 pub use fold::Fold;
 pub(crate) use progress::{Progress, Terms};
 pub use quorum::Quorum;
+pub(crate) use secrecy::Secrecy;
 pub use signed_once::SignedOnce;
 
 /// What every world keeps.

@@ -12,6 +12,7 @@ mod crowd; // more peers than can all know each other
 mod decoupled; // slots that do not wait for the slow
 mod determinism; // one seed, one trace
 mod digits; // CO2 and error feedback
+mod dishonest_coordinator; // attacks on secure aggregation
 mod ef21; // and what is known of every member's gradient
 mod elections;
 mod endings; // stop_at

@@ -82,7 +82,8 @@ impl SessionSeed {
         };
         let now = driftless_protocol::basics::time::Time(0);
         let genesis = self.genesis;
-        let mut session = Session::restore(now, self.charter, signer.clone(), options, || genesis, self.recovered);
+        let mut session =
+            Session::restore(now, self.charter, signer.clone(), options, || genesis, self.recovered);
         session.seed_round_keys(self.entropy);
         session
     }

@@ -95,8 +95,8 @@ pub(crate) fn check_counted(
         counted.payload.blob().ok_or("the payload is inline, but this method requires a blob")?;
     match &counted.payload {
         Payload::Masked { sealed, .. } if charter.is_masked() => {
- masked::check_sealed(charter, control, &member.key, drawn, sealed)?;
- }
+            masked::check_sealed(charter, control, &member.key, drawn, sealed)?;
+        }
         _ if charter.is_masked() => return Err("secure aggregation requires a masked update"),
         Payload::Masked { .. } => return Err("the update is masked, but secure aggregation is off"),
         Payload::Blob { .. } | Payload::Inline(_) => {}

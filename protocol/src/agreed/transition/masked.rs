@@ -152,14 +152,23 @@ pub(super) fn unmask(
 }
 
 /// The masks that remain in a gathered sum, if the shares are enough to recover them.
-pub fn recover(control: &ControlPage, closing: &Closing, revealed: &[Signed<Unmasking>]) -> Option<Vec<Mask>> {
+pub fn recover(
+    control: &ControlPage,
+    closing: &Closing,
+    revealed: &[Signed<Unmasking>],
+) -> Option<Vec<Mask>> {
     let shares: Vec<_> = revealed.iter().map(|shares| (shares.by, shares.content.parts.clone())).collect();
     let threshold = control.roster().map(|roster| roster.threshold.into());
     masking::recover_with(threshold, &summed(control, closing), &shares)
 }
 
 /// Whether a member signed these shares for the sum in this state.
-pub fn is_unmasking(charter: &Charter, scope: Scope, control: &ControlPage, shares: &Signed<Unmasking>) -> bool {
+pub fn is_unmasking(
+    charter: &Charter,
+    scope: Scope,
+    control: &ControlPage,
+    shares: &Signed<Unmasking>,
+) -> bool {
     let Signed { by, content, signature } = shares;
     content.height == control.height
         && control.index_of(by).is_some()

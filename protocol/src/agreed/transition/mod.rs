@@ -293,7 +293,8 @@ fn check_order(items: &[Item]) -> Result<(), Invalid> {
                 | Item::Gather(_)
                 | Item::Unmask(_)
         );
-        let alone = matches!(pair[0], Item::Reset(_) | Item::Roster(_) | Item::Gather(_)) && !matches!(pair[1], Item::Seats(_));
+        let alone = matches!(pair[0], Item::Reset(_) | Item::Roster(_) | Item::Gather(_))
+            && !matches!(pair[1], Item::Seats(_));
         if after < before || (once && after == before) || alone {
             return Err(Invalid::ItemOrder(index + 1));
         }

@@ -166,7 +166,10 @@ fn different_sums_for_different_sites_yield_too_few_shares() {
             let (honest, needed) = (sites - corrupt, threshold(sites) - corrupt);
             assert!(needed >= 2, "a sum has two honest updates");
             assert!(2 * needed > honest, "the victim cannot be both in and out");
-            assert!((honest - 1) * needed > honest * (sites - threshold(sites)), "{sites} sites, {corrupt} corrupt");
+            assert!(
+                (honest - 1) * needed > honest * (sites - threshold(sites)),
+                "{sites} sites, {corrupt} corrupt"
+            );
         }
     }
 }
@@ -190,9 +193,18 @@ fn round_keys_give_the_plain_sum_and_bind_the_masks_to_the_roster() {
         sum.map(|(site, (bytes, sealed))| Masked { house: *site, root: Hash::of(bytes), sealed }).collect();
     let shares: Vec<_> = (0..4).map(|at| (identities[at], keyring(at).reveal(&sum).unwrap())).collect();
     let mut mean = [0.0];
-    super::mean(sent.iter().map(|(bytes, _)| &bytes[..]), &recover_with(Some(4), &sum, &shares).unwrap(), 4, &mut mean);
+    super::mean(
+        sent.iter().map(|(bytes, _)| &bytes[..]),
+        &recover_with(Some(4), &sum, &shares).unwrap(),
+        4,
+        &mut mean,
+    );
     assert_eq!(mean, [1.625]);
-    assert_eq!(recover_with(Some(3), &sum, &shares[1..]), None, "three shares are on no polynomial of degree 2");
+    assert_eq!(
+        recover_with(Some(3), &sum, &shares[1..]),
+        None,
+        "three shares are on no polynomial of degree 2"
+    );
 
     // Site 1 is shown a roster with another key for site 4. It shares no mask with site 0 then.
     assert_eq!(sent[1].1.secrets[0], sent[0].1.secrets[1]);

@@ -142,7 +142,8 @@ impl Collect {
     fn roster(&self, now: Time, cx: &Context) -> Option<Vec<Item>> {
         let (slot, drawn) = (cx.state.control.next_slot(), drawn(cx));
         let present = drawn.iter().filter(|site| !self.slots.is_gone(site));
-        let keys = present.filter_map(|site| self.masked.keys.get(site)).filter(|key| key.content.slot == slot);
+        let keys =
+            present.filter_map(|site| self.masked.keys.get(site)).filter(|key| key.content.slot == slot);
         let roster = Roster { keys: keys.cloned().collect(), threshold: threshold(drawn.len()) as u8 };
         (roster.keys.len() >= FEWEST && self.is_final(now, cx, &roster)).then(|| vec![Item::Roster(roster)])
     }
@@ -169,7 +170,8 @@ impl Collect {
         let (slot, drawn) = (cx.state.control.next_slot(), drawn(cx));
         let members = cx.state.control.members.iter().map(|member| member.key);
         let present = members.filter(|member| !self.slots.is_gone(member));
-        let (sampled, others): (Vec<PeerKey>, Vec<PeerKey>) = present.partition(|member| drawn.contains(member));
+        let (sampled, others): (Vec<PeerKey>, Vec<PeerKey>) =
+            present.partition(|member| drawn.contains(member));
         if sampled.len() < FEWEST {
             return sampled.len() + others.len() >= FEWEST;
         }

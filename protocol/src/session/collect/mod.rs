@@ -21,8 +21,8 @@ use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::time::Time;
 use blobs::{Blobs, FETCH_AGAIN};
 use coordinating::Coordinating;
-use slots::{Slots, Verdict};
 use masked::MaskedRound;
+use slots::{Slots, Verdict};
 
 /// What this peer has of everybody's contributions.
 pub(super) struct Collect {

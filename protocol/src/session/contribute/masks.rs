@@ -65,7 +65,8 @@ impl Masks {
             return Some(format!("site {unknown} takes part, and it is not one of the expected keys"));
         }
         let needed = self.expected.as_ref().map_or(FEWEST, |expected| threshold(expected.len().min(MOST)));
-        (sites.len() < needed).then(|| format!("a round needs at least {needed} sites, and has {}", sites.len()))
+        (sites.len() < needed)
+            .then(|| format!("a round needs at least {needed} sites, and has {}", sites.len()))
     }
 
     /// Whether this site trains for a round for which these sites are sampled. If not, the user is told why.
@@ -75,7 +76,10 @@ impl Masks {
         }
         let Some(objection) = self.objection(drawn) else { return true };
         if !readiness.replaying {
-        self.warn_once(cx, format!("secure aggregation is waiting, and this site sends nothing: {objection}"));
+            self.warn_once(
+                cx,
+                format!("secure aggregation is waiting, and this site sends nothing: {objection}"),
+            );
         }
         false
     }
@@ -84,7 +88,8 @@ impl Masks {
     pub fn applied(&mut self, cx: &mut Context, block: &Block) {
         match block.closings().next().filter(|_| cx.charter.is_masked()) {
             Some(closing) if closing.counted.is_empty() => {
-                let text = "a round of secure aggregation counted nothing, because too few sites completed it";
+                let text =
+                    "a round of secure aggregation counted nothing, because too few sites completed it";
                 self.warn_once(cx, text.into());
             }
             Some(_) => self.warned = None,
@@ -188,7 +193,11 @@ impl Masks {
             (None, None) => {
                 let (slot, secret) = self.round_key.as_ref()?;
                 let (scope, key) = (RoundKey::scope(cx.charter.session), secret.key());
-                Some(Message::RoundKey(cx.signer.seal(Domain::RoundKey, scope, RoundKey { slot: *slot, key })))
+                Some(Message::RoundKey(cx.signer.seal(
+                    Domain::RoundKey,
+                    scope,
+                    RoundKey { slot: *slot, key },
+                )))
             }
         }
     }
@@ -198,7 +207,8 @@ impl Masks {
         if self.sum != Some((cx.state.control.next_slot(), name_of_sum(cx, closing))) {
             return None;
         }
-        let shares = Unmasking { height: cx.height(), parts: keyring.reveal(&summed(&cx.state.control, closing))? };
+        let shares =
+            Unmasking { height: cx.height(), parts: keyring.reveal(&summed(&cx.state.control, closing))? };
         Some(Message::Unmask(cx.signer.seal(Domain::Unmasking, cx.scope(), shares)))
     }
 }
@@ -211,7 +221,13 @@ fn is_authentic(cx: &Context, closing: &Closing) -> bool {
         let Some(member) = control.members.get(usize::from(counted.member)) else { return false };
         let (announcement, signature) = (counted.announcement(slot, base), &counted.signature);
         matches!(counted.payload, Payload::Masked { .. })
-            && cx.charter.cache.signatures.holds(&member.key, Domain::Announcement, cx.scope(), &announcement, signature)
+            && cx.charter.cache.signatures.holds(
+                &member.key,
+                Domain::Announcement,
+                cx.scope(),
+                &announcement,
+                signature,
+            )
     });
     let sum = summed(control, closing);
     is_signed && sum.len() >= fewest(control) && sum.windows(2).all(|pair| pair[0].house < pair[1].house)

@@ -301,7 +301,8 @@ impl Contribute {
     ) -> Option<Ready> {
         let wanted =
             self.awaited_base(cx, &collect.slots, slot, &work).filter(|_| readiness.may_announce(slot));
-        let sealed = wanted.filter(|_| cx.charter.is_masked()).and_then(|_| self.masks.mask(cx, &work, &mut bytes));
+        let sealed =
+            wanted.filter(|_| cx.charter.is_masked()).and_then(|_| self.masks.mask(cx, &work, &mut bytes));
         let Some(base) = wanted.filter(|_| sealed.is_some() || !cx.charter.is_masked()) else {
             self.training.not_announced(slot);
             return None;

@@ -61,8 +61,8 @@ impl Session {
         self.cancel_transfers();
         report(&mut self.cx, &block, was_member);
         if !durable {
- self.contribute.masks.applied(&mut self.cx, &block);
- }
+            self.contribute.masks.applied(&mut self.cx, &block);
+        }
         if block.seating().is_some() {
             self.seats_changed();
         }

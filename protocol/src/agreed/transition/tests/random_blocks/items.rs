@@ -6,8 +6,8 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::agreed::block::{
-    Announcement, Arrival, Closing, Counted, Evidence, Item, Join, Leave, Payload, Presence, Reset, Revocation,
-    Roll, Roster, RoundKey, Slot, Stand, Step, Unmasking, Vote, Work,
+    Announcement, Arrival, Closing, Counted, Evidence, Item, Join, Leave, Payload, Presence, Reset,
+    Revocation, Roll, Roster, RoundKey, Slot, Stand, Step, Unmasking, Vote, Work,
 };
 use crate::agreed::charter::Charter;
 use crate::agreed::coordination::base;
@@ -93,7 +93,11 @@ impl<'a> Generator<'a> {
             0 => self.join(signer),
             1 => self.leave(),
             2 if self.one_in(2) => self.convict(signer),
-            3 => Item::Stand(signer.seal(Domain::Stand, self.scope(), Stand { height, stands: self.one_in(2) })),
+            3 => Item::Stand(signer.seal(
+                Domain::Stand,
+                self.scope(),
+                Stand { height, stands: self.one_in(2) },
+            )),
             4 => self.roll(),
             5 => self.reset(height),
             6 => self.arrive(),
@@ -108,7 +112,8 @@ impl<'a> Generator<'a> {
 
     fn join(&mut self, signer: &Signer) -> Item {
         let (session, height) = (self.charter.session, self.about(self.state.control.height));
-        let ticket = self.charter.token_issuer().map(|_| Ticket::issue(&self.signers[0], session, self.below(4)));
+        let ticket =
+            self.charter.token_issuer().map(|_| Ticket::issue(&self.signers[0], session, self.below(4)));
         let admittance = ticket.map(|ticket| ticket.admit(session, signer.key()));
         Item::Join(signer.seal(Domain::Join, self.scope(), Join { height, admittance }))
     }
@@ -120,10 +125,16 @@ impl<'a> Generator<'a> {
 
     fn convict(&mut self, signer: &Signer) -> Item {
         let scope = self.scope();
-        let vote = |block| signer.seal(Domain::Vote, scope, Vote { height: 1, attempt: 0, step: Step::Prevote, block });
+        let vote = |block| {
+            signer.seal(Domain::Vote, scope, Vote { height: 1, attempt: 0, step: Step::Prevote, block })
+        };
         Item::Convict(match self.one_in(2) {
             true => Evidence::Votes(Box::new([vote(None), vote(Some(self.head))])),
-            false => Evidence::Revoked(self.signers[0].seal(Domain::Revocation, scope, Revocation { key: signer.key() })),
+            false => Evidence::Revoked(self.signers[0].seal(
+                Domain::Revocation,
+                scope,
+                Revocation { key: signer.key() },
+            )),
         })
     }
 
@@ -156,7 +167,8 @@ impl<'a> Generator<'a> {
     fn arrive(&mut self) -> Item {
         let signer = self.anybody();
         let client = self.state.control.coordination().and_then(|known| known.schedule.client(&signer.key()));
-        let (ordinal, version, steps) = client.map_or((0, 0, 1), |client| (client.next_update, client.base, client.steps));
+        let (ordinal, version, steps) =
+            client.map_or((0, 0, 1), |client| (client.next_update, client.base, client.steps));
         let update = self.announce(signer, Slot { stream: 0, ordinal }, base(version), steps);
         Item::Arrive(Arrival { at: self.time(), update })
     }
@@ -170,7 +182,8 @@ impl<'a> Generator<'a> {
     fn closing(&mut self) -> Closing {
         let (slot, control) = (self.slot(), self.state.control.clone());
         let is_open = control.closed.get(usize::from(slot.stream)) == Some(&slot.ordinal);
-        let base = if is_open { self.state.base(&self.charter.manifest.method, slot).digest() } else { self.head };
+        let base =
+            if is_open { self.state.base(&self.charter.manifest.method, slot).digest() } else { self.head };
         let drawn = self.sites(slot);
         let mut counted = Vec::new();
         for (member, signer) in (0..).zip(self.members()) {
@@ -244,7 +257,9 @@ impl<'a> Generator<'a> {
         let (slot, scope) = (self.slot(), RoundKey::scope(self.charter.session));
         let drawn = self.sites(slot);
         let sites = self.signers.iter().filter(|signer| drawn.contains(&signer.key()) != self.one_in(12));
-        let keys = sites.map(|site| site.seal(Domain::RoundKey, scope, RoundKey { slot, key: site.key() })).collect();
+        let keys = sites
+            .map(|site| site.seal(Domain::RoundKey, scope, RoundKey { slot, key: site.key() }))
+            .collect();
         Item::Roster(Roster { keys, threshold: self.about(threshold(drawn.len()) as u64) as u8 })
     }
 
@@ -255,7 +270,11 @@ impl<'a> Generator<'a> {
         for signer in self.members() {
             let mut parts = self.keyring(signer, control.next_slot()).reveal(&sum).unwrap_or_default();
             parts.truncate(self.about(100) as usize);
-            revealed.push(signer.seal(Domain::Unmasking, self.scope(), Unmasking { height: control.height, parts }));
+            revealed.push(signer.seal(
+                Domain::Unmasking,
+                self.scope(),
+                Unmasking { height: control.height, parts },
+            ));
         }
         Item::Unmask(revealed)
     }

@@ -39,9 +39,10 @@ fn manifest(name: MethodName, seed: u8, signers: &[Signer]) -> Manifest {
     let is_federated = name == MethodName::FedCompass;
     let committee = match seed % 3 {
         1 if !is_federated => Committee::Elected { founder: creator },
-        2 if !is_federated => {
-            Committee::Named { keys: signers[..4].iter().map(Signer::key).collect(), quorum: QuorumRule::TwoThirds }
-        }
+        2 if !is_federated => Committee::Named {
+            keys: signers[..4].iter().map(Signer::key).collect(),
+            quorum: QuorumRule::TwoThirds,
+        },
         _ => Committee::Steward { key: creator },
     };
     let files = vec![DataFile { name: "text".into(), root: Hash::default(), length: 1 }];
@@ -73,11 +74,14 @@ fn accepted_items(manifest: Manifest, seed: u8, signers: &[Signer]) -> BTreeSet<
             items.sort_by_key(item_order);
         }
         let (state, head) = (generator.state.clone(), generator.head);
-        let mut block = Block { height: state.control.height + 1, generation: 0, parent: head, items, digest: head };
+        let mut block =
+            Block { height: state.control.height + 1, generation: 0, parent: head, items, digest: head };
         if !survives_the_wire(&block) {
             continue;
         }
-        let Ok(plan) = compose(&charter, Parent { state: &state, hash: head }, &mut block.items) else { continue };
+        let Ok(plan) = compose(&charter, Parent { state: &state, hash: head }, &mut block.items) else {
+            continue;
+        };
         block.generation = plan.control.generation;
         assert_eq!(*follow(&charter, &state.control, head, &block).unwrap().control, *plan.control);
         assert_eq!(ControlPage::from_bytes(&plan.control.to_bytes()).as_ref(), Ok(&*plan.control));
@@ -92,7 +96,8 @@ fn accepted_items(manifest: Manifest, seed: u8, signers: &[Signer]) -> BTreeSet<
 
 fn survives_the_wire(block: &Block) -> bool {
     let certificate = Certificate { attempt: 0, precommits: Vec::new() };
-    Message::from_bytes(&Message::Block(CertifiedBlock { block: block.clone(), certificate }).to_bytes()).is_ok()
+    Message::from_bytes(&Message::Block(CertifiedBlock { block: block.clone(), certificate }).to_bytes())
+        .is_ok()
 }
 
 fn signers() -> Vec<Signer> {
@@ -114,7 +119,10 @@ fn no_well_signed_block_panics_with_any_method() {
             accepted.extend(items);
         }
     }
-    assert!((0..=10).all(|tag| accepted.contains(&tag)), "some kind of item was never accepted: {accepted:?}");
+    assert!(
+        (0..=10).all(|tag| accepted.contains(&tag)),
+        "some kind of item was never accepted: {accepted:?}"
+    );
 }
 
 #[test]
@@ -124,7 +132,8 @@ fn no_well_signed_block_panics_with_secure_aggregation() {
         let mut accepted = BTreeSet::new();
         for seed in (0..12).step_by(2) {
             println!("rules {rules}, seed {seed}");
-            let mut manifest = Manifest { rules, max_contributors: 10, ..manifest(MethodName::FedAvg, seed, &signers) };
+            let mut manifest =
+                Manifest { rules, max_contributors: 10, ..manifest(MethodName::FedAvg, seed, &signers) };
             let Method::StreamingDiLoCo(method) = &mut manifest.method else { unreachable!() };
             method.codec = Codec::Masked;
             accepted.extend(accepted_items(manifest, seed, &signers));
