@@ -1,11 +1,10 @@
 //! The `driftless` program: parses the arguments, sets up logging and runs the command.
 
-use std::io::{IsTerminal, stderr};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use driftless::cli::streams::Stderr;
+use driftless::cli::streams::Log;
 use driftless::cli::{self, Arguments};
 use driftless::engine::memory;
 use tracing_subscriber::EnvFilter;
@@ -41,8 +40,8 @@ fn start_log(verbose: u8) {
     };
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter))
-        .with_writer(|| Stderr)
-        .with_ansi(stderr().is_terminal())
+        .with_writer(|| Log)
+        .with_ansi(false)
         .with_target(verbose > 1)
         .init();
 }

@@ -85,7 +85,8 @@ impl From<ConnectionError> for SourceError {
             {
                 SourceError::Refused
             }
-            other => SourceError::Lost(other.to_string()),
+            // The text includes the reason that the other peer gave for closing.
+            other => SourceError::Lost(other.to_string().replace(char::is_control, " ")),
         }
     }
 }

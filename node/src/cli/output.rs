@@ -6,6 +6,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
+use driftless_output::printable;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
@@ -78,9 +79,10 @@ impl Output {
     }
 }
 
+/// Writes a line. Any text may contain something that another peer chose, so control characters are escaped.
 fn say(mut to: impl Write, text: &str) {
     // One write, so that a line is queued or dropped as a whole.
-    let _ = to.write_all(format!("{text}\n").as_bytes()).and_then(|()| to.flush());
+    let _ = to.write_all(format!("{}\n", printable(text)).as_bytes()).and_then(|()| to.flush());
 }
 
 /// A progress bar or line.
@@ -130,7 +132,7 @@ impl Progress {
                 bar.reset_eta();
             }
             bar.set_position(position);
-            bar.set_message(message);
+            bar.set_message(printable(&message).into_owned());
             return;
         }
         if !self.plain || self.told.is_some_and(|told| told.elapsed() < PLAIN_EVERY) {
@@ -193,6 +195,16 @@ pub fn columns(cells: impl IntoIterator<Item = impl std::fmt::Display>) -> Strin
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_control_character_is_printed_and_json_keeps_its_value() {
+        let (text, mut printed) = ("\x1b]0;title\x07\u{9b}2J\x7f", Vec::new());
+        say(&mut printed, text);
+        say(&mut printed, &serde_json::to_string(text).unwrap());
+        let printed = String::from_utf8(printed).unwrap();
+        assert!(!printed.replace('\n', "").contains(char::is_control), "{printed:?}");
+        assert_eq!(serde_json::from_str::<String>(printed.lines().nth(1).unwrap()).unwrap(), text);
+    }
 
     #[test]
     fn numbers_are_short() {

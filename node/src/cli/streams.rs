@@ -12,6 +12,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use driftless_network::spool::Spool;
+use driftless_output::printable;
 use indicatif::{ProgressDrawTarget, TermLike};
 
 /// How many bytes of each stream wait for a reader before the oldest lines are dropped.
@@ -121,9 +122,9 @@ fn remember(error: &io::Error) {
     }
 }
 
-/// Standard error, for notes, progress and the log.
+/// Standard error, for notes and progress.
 #[derive(Debug)]
-pub struct Stderr;
+pub(crate) struct Stderr;
 
 impl Write for Stderr {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -132,6 +133,20 @@ impl Write for Stderr {
             None => io::stderr().write_all(bytes)?,
         }
         Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The log's writer. Log records quote what other peers sent, so control characters are escaped.
+#[derive(Debug)]
+pub struct Log;
+
+impl Write for Log {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        Stderr.write_all(printable(&String::from_utf8_lossy(bytes)).as_bytes()).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

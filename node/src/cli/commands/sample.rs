@@ -6,6 +6,7 @@ use std::path::Path;
 use clap::Args;
 use driftless_compute::sample::{Sampling, generate};
 use driftless_compute::{CpuEngine, LanguageShape, Shape, Tokenizer};
+use driftless_output::printable;
 use serde_json::json;
 
 use super::StateArgument;
@@ -60,7 +61,7 @@ pub(crate) fn run(options: &SampleArguments, dir: &Path, output: Output) -> Resu
     let text = write(&offline, &options.prompt, options.length, &sampling, options.threads, |piece| {
         if live {
             // `Stdout` remembers a failure.
-            let _ = Stdout.write_all(piece.as_bytes()).and_then(|()| Stdout.flush());
+            let _ = Stdout.write_all(printable(piece).as_bytes()).and_then(|()| Stdout.flush());
         }
     })?;
     output.text("");

@@ -73,7 +73,7 @@ impl Table {
     pub fn note(&self, text: &str) {
         match &self.live {
             // A drawing error must not end the demo.
-            Some(live) => drop(live.all.println(text)),
+            Some(live) => drop(live.all.println(driftless_output::printable(text))),
             None => self.output.note(text),
         }
     }
