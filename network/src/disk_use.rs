@@ -1,9 +1,30 @@
 //! What writing to the disk costs: barriers, bytes, and the time that threads waited for both.
 
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
+
+/// Makes the names in a folder durable. Some file systems (SMB, many FUSE drivers) cannot do that; then this warns once and
+/// succeeds.
+#[doc(hidden)]
+pub fn sync_folder(folder: &Path) -> io::Result<()> {
+    static WARNED: Once = Once::new();
+    match File::open(folder)?.sync_all() {
+        Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => {
+            WARNED.call_once(|| {
+                let folder = folder.display();
+                tracing::warn!("the file system of {folder} cannot sync folders, so a power cut may lose recent files");
+            });
+            Ok(())
+        }
+        result => result,
+    }
+}
 
 /// What it cost so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]

@@ -151,11 +151,7 @@ impl Offline {
                     if path.is_file() { Ok(path) } else { Err(OfflineError::NoText(file.name.clone())) }
                 })
                 .collect(),
-            Held::ByEach { .. } => {
-                let list = std::fs::read_to_string(self.folder.path().join("private-data"));
-                let list = list.map_err(|_| OfflineError::NoText("(private)".into()))?;
-                Ok(list.lines().map(PathBuf::from).collect())
-            }
+            Held::ByEach { .. } => self.folder.private_data().map_err(|_| OfflineError::NoText("(private)".into())),
         }
     }
 

@@ -1,9 +1,11 @@
 //! Output files never replace an input, and are never left half written. What others chose stays data.
 
+use std::ffi::OsStr;
 use std::fs;
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-use driftless_tests::peers::program::{Outcome, Running, run, text};
+use driftless_tests::peers::program::{Outcome, run};
 use tempfile::TempDir;
 
 use crate::houses::patients;
@@ -13,14 +15,14 @@ struct Site(TempDir);
 
 impl Site {
     fn trained_on(table: &str) -> Site {
-        let site = Site(tempfile::tempdir().unwrap());
-        let (dir, file) = (site.path("data"), site.path("train.csv"));
-        fs::write(&file, table).unwrap();
-        let new =
-            ["new", "ward", "--private", "--data", text(&file), "--dir", text(&dir), "--model", "linear"];
-        let options = ["--stop-at", "2000", "--listen", "127.0.0.1:0", "--threads", "1"];
-        assert_eq!(Running::start(new.iter().chain(&options)).wait(), Some(0));
-        site
+        Site(tempfile::tempdir().unwrap()).train(table)
+    }
+
+    fn train(self, table: &str) -> Site {
+        fs::write(self.path("train.csv"), table).unwrap();
+        let options = "--model linear --stop-at 2000 --listen 127.0.0.1:0 --threads 1";
+        self.run(&format!("new ward --private --data @train.csv {options}")).done();
+        self
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -85,4 +87,14 @@ fn an_endless_schema_is_refused() {
     let site = Site(tempfile::tempdir().unwrap());
     fs::write(site.path("train.csv"), patients(["age", "dose", "risk"], 0..200, 40)).unwrap();
     site.run("new ward --data @train.csv --schema /dev/zero --print-manifest").refused(1, &["longer than"]);
+}
+
+#[test]
+fn a_folder_name_may_be_long_and_in_any_encoding() {
+    let name = ["Klinik Zürich 病院 ".repeat(6).as_bytes(), b"\xfc"].concat();
+    let folder = tempfile::Builder::new().prefix(OsStr::from_bytes(&name)).tempdir().unwrap();
+    let site = Site(folder).train(&patients(["age", "dose", "risk"], 0..200, 40));
+    assert_eq!(site.run("eval ward --json").object()["event"], "evaluated");
+    assert_eq!(site.run("export ward --out @model --json").object()["event"], "exported");
+    assert!(site.path("model/model.onnx").is_file());
 }

@@ -316,7 +316,7 @@ impl BlobStore {
     /// Makes renames and removals in the folder durable.
     pub(crate) fn sync_folder(&self) -> Result<(), StoreError> {
         self.meter
-            .barrier(|| File::open(&self.folder).and_then(|folder| folder.sync_all()))
+            .barrier(|| crate::disk_use::sync_folder(&self.folder))
             .map_err(|error| StoreError::io(&self.folder, error))
     }
 

@@ -5,8 +5,8 @@
 //! failure is `{"error":...,"done":true}`.
 
 use std::io;
-use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use driftless_protocol::PeerKey;
@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use crate::session::node::Wish;
-use crate::store::{Folder, StoreError};
+use crate::store::{Folder, StoreError, set_private_mode};
 
 /// The version of requests.
 pub const VERSION: u32 = 1;
@@ -154,17 +154,43 @@ pub struct Server {
 impl Server {
     /// Listens in the folder. The caller holds its lock, so an existing socket is stale.
     pub fn start(folder: &Folder) -> Result<(Server, mpsc::Receiver<Request>), StoreError> {
-        let path = folder.new_socket()?;
-        let failed = |source| StoreError::Io { path: path.clone(), source };
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
-            _ => {}
+        let mut path = folder.new_socket()?;
+        let mut listener = listen(&path);
+        if let Err(error) = &listener {
+            // exFAT, SMB and Windows drives under WSL cannot hold a socket, or cannot keep other users away from it.
+            tracing::debug!(%error, "cannot listen in the data folder; trying the temporary folder");
+            path = folder.new_socket_elsewhere()?;
+            listener = listen(&path);
         }
-        let listener = UnixListener::bind(&path).map_err(failed)?;
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).map_err(failed)?;
+        let listener = listener.map_err(|source| StoreError::Io { path: path.clone(), source })?;
         let (requests, receiver) = mpsc::channel(QUEUE);
         let task = tokio::spawn(accept(listener, requests));
         Ok((Server { path, task }, receiver))
+    }
+}
+
+/// Binds a socket that only this user can connect to.
+fn listen(path: &Path) -> io::Result<UnixListener> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let listener = UnixListener::bind(path)?;
+    if !set_private_mode(path, 0o600)? {
+        std::fs::remove_file(path)?;
+        return Err(io::Error::other("this file system cannot make a socket private; set TMPDIR to another one"));
+    }
+    Ok(listener)
+}
+
+/// Connects to a socket, even if the client's name for its folder is too long for a socket address.
+async fn connect(path: &Path) -> io::Result<UnixStream> {
+    match (UnixStream::connect(path).await, path.parent().zip(path.file_name())) {
+        (Err(error), Some((folder, name))) if error.kind() == io::ErrorKind::InvalidInput => {
+            let folder = std::fs::File::open(folder)?;
+            UnixStream::connect(Path::new(&format!("/proc/self/fd/{}", folder.as_raw_fd())).join(name)).await
+        }
+        (result, _) => result,
     }
 }
 
@@ -242,7 +268,7 @@ fn reply_text(result: Result<Vec<Value>, String>) -> String {
 /// Sends a request to a folder's node and returns the reply's objects, without the end marker.
 pub async fn ask(folder: &Folder, question: Question) -> Result<Vec<Map<String, Value>>, AskError> {
     let here = || folder.path().to_owned();
-    let stream = UnixStream::connect(folder.socket()).await.map_err(|source| match source.kind() {
+    let stream = connect(&folder.socket()).await.map_err(|source| match source.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => AskError::NotRunning { folder: here() },
         _ => AskError::Broken { folder: here(), source },
     })?;
@@ -276,6 +302,8 @@ async fn converse(stream: UnixStream, question: Question) -> io::Result<Vec<Map<
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     async fn node(folder: &Folder) -> (Server, JoinHandle<()>) {
@@ -346,5 +374,25 @@ mod tests {
         assert!(!folder.socket().starts_with(folder.path()));
         assert_eq!(ask(&folder, about(Verb::Status, None)).await.unwrap().len(), 2);
         drop(server);
+    }
+
+    #[tokio::test]
+    async fn a_client_may_know_the_folder_by_a_long_name() {
+        let directory = tempfile::tempdir().unwrap();
+        let long = Folder::create(directory.path().join("ü".repeat(100))).unwrap();
+        let short = directory.path().join("short");
+        std::os::unix::fs::symlink(long.path(), &short).unwrap();
+        assert!(matches!(ask(&long, about(Verb::Status, None)).await, Err(AskError::NotRunning { .. })));
+        let (_server, _task) = node(&Folder::open(short).unwrap()).await;
+        assert_eq!(ask(&long, about(Verb::Status, None)).await.unwrap().len(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_folder_that_cannot_hold_the_socket_points_to_another_place() {
+        let directory = tempfile::tempdir().unwrap();
+        let folder = Folder::open(directory.path()).unwrap();
+        std::fs::create_dir(folder.socket()).unwrap();
+        let (_server, _task) = node(&folder).await;
+        assert_eq!(ask(&folder, about(Verb::Status, None)).await.unwrap().len(), 2);
     }
 }

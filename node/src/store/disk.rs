@@ -3,12 +3,13 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
 use super::error::StoreError;
 use crate::blobs::BlobStore;
-use crate::disk_use::DiskMeter;
+use crate::disk_use::{DiskMeter, sync_folder};
 
 /// Counts fsyncs and bytes; in tests it also injects failures.
 #[derive(Debug, Default)]
@@ -43,7 +44,7 @@ impl Disk {
     pub(super) fn sync_folder(&self, folder: &Path) -> Result<(), StoreError> {
         #[cfg(test)]
         self.faults.step(folder)?;
-        let synced = self.meter.barrier(|| File::open(folder).and_then(|folder| folder.sync_all()));
+        let synced = self.meter.barrier(|| sync_folder(folder));
         synced.map_err(|error| StoreError::io(folder, error))
     }
 
@@ -117,6 +118,31 @@ impl NewFile<'_> {
         self.length += bytes.len() as u64;
         Ok(())
     }
+}
+
+/// Sets a mode that keeps other users out, and returns whether it applies. exFAT, SMB and Windows drives under WSL refuse or
+/// ignore modes.
+pub(crate) fn set_private_mode(path: &Path, mode: u32) -> io::Result<bool> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+    match fs::set_permissions(path, fs::Permissions::from_mode(mode)) {
+        Err(error) if !matches!(error.kind(), PermissionDenied | Unsupported | InvalidInput) => Err(error),
+        _ => Ok(fs::metadata(path)?.permissions().mode() & 0o077 == 0),
+    }
+}
+
+/// Keeps other users out of a file or folder, or warns once that its file system cannot.
+pub(super) fn make_private(path: &Path, mode: u32) -> Result<(), StoreError> {
+    static WARNED: Once = Once::new();
+    if !set_private_mode(path, mode).map_err(|error| StoreError::io(path, error))? {
+        WARNED.call_once(|| {
+            let path = path.display();
+            tracing::warn!(
+                "the file system of {path} does not support permissions, so other users of this machine may be able to \
+                 read this peer's key and data; choose another --dir if that matters"
+            );
+        });
+    }
+    Ok(())
 }
 
 /// Makes a folder and everything above it, durably.
@@ -205,4 +231,24 @@ fn names(folder: &Path) -> Result<Vec<(String, PathBuf)>, StoreError> {
         }
     }
     Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Like exFAT and SMB, procfs refuses both modes and the syncing of folders.
+    #[test]
+    fn a_file_system_without_modes_and_folder_syncs_is_no_error() {
+        let folder = Path::new("/proc/self");
+        assert!(File::open(folder).unwrap().sync_all().is_err());
+        Disk::default().sync_folder(folder).unwrap();
+        assert!(!set_private_mode(folder, 0o700).unwrap());
+        make_private(folder, 0o700).unwrap();
+
+        let usual = tempfile::tempdir().unwrap();
+        assert!(set_private_mode(usual.path(), 0o700).unwrap());
+        let missing = usual.path().join("missing");
+        assert!(make_private(&missing, 0o700).is_err() && Disk::default().sync_folder(&missing).is_err());
+    }
 }

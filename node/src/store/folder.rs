@@ -10,9 +10,10 @@
 //! DIR/sessions/<16 hex>/    manifest chain/ pages/ blobs/ checkpoints/ db/ log/
 //! ```
 
+use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Read};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::Hash;
@@ -21,13 +22,15 @@ use driftless_protocol::basics::identity::Signer;
 use rand::TryRng;
 use rand::rngs::SysRng;
 
-use super::disk::{Disk, make_folder, sync_above};
+use super::disk::{Disk, make_folder, make_private, sync_above};
 use super::error::StoreError;
 use super::lock::FolderLock;
 use super::plain;
 
 /// Longest path that a Unix socket is bound to here; the kernel's own limit is 107 bytes.
 const SOCKET_PATH: usize = 100;
+/// The file in a session's folder that lists its private data, one path per line.
+const PRIVATE_DATA: &str = "private-data";
 
 /// A peer's data folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,8 +44,7 @@ impl Folder {
         let path = path.into();
         if !path.is_dir() {
             make_folder(&path)?;
-            let private = fs::Permissions::from_mode(0o700);
-            fs::set_permissions(&path, private).map_err(|error| StoreError::io(&path, error))?;
+            make_private(&path, 0o700)?;
         }
         Ok(Folder { path })
     }
@@ -156,28 +158,31 @@ impl Folder {
     /// is used and written to `DIR/socket`.
     pub fn new_socket(&self) -> Result<PathBuf, StoreError> {
         let natural = self.path.join("node.sock");
-        let pointer = self.path.join("socket");
-        let disk = Disk::default();
-        if natural.as_os_str().len() <= SOCKET_PATH {
-            disk.remove(&pointer)?;
-            return Ok(natural);
+        if natural.as_os_str().len() > SOCKET_PATH {
+            return self.new_socket_elsewhere();
         }
+        Disk::default().remove(&self.path.join("socket"))?;
+        Ok(natural)
+    }
+
+    /// Chooses a new path for the socket in the temporary folder, and writes it to `DIR/socket`.
+    pub(crate) fn new_socket_elsewhere(&self) -> Result<PathBuf, StoreError> {
+        let pointer = self.path.join("socket");
         let mut word = [0; 8];
         SysRng
             .try_fill_bytes(&mut word)
             .map_err(|error| StoreError::io(&pointer, io::Error::other(error)))?;
         let name = format!("driftless-{}.sock", data_encoding::HEXLOWER.encode(&word));
         let mut path = std::env::temp_dir().join(&name);
-        if path.as_os_str().len() > SOCKET_PATH {
+        if path.is_relative() || path.as_os_str().len() > SOCKET_PATH {
             path = Path::new("/tmp").join(&name);
         }
-        disk.replace(&pointer, &[path.as_os_str().as_encoded_bytes()])?;
+        Disk::default().replace(&pointer, &[path.as_os_str().as_encoded_bytes()])?;
         Ok(path)
     }
 
     /// Where a running node of this folder listens.
     pub fn socket(&self) -> PathBuf {
-        use std::os::unix::ffi::OsStringExt;
         match fs::read(self.path.join("socket")) {
             Ok(bytes) if !bytes.is_empty() => std::ffi::OsString::from_vec(bytes).into(),
             _ => self.path.join("node.sock"),
@@ -289,6 +294,31 @@ impl SessionFolder {
         Disk::default().replace(&self.path.join(name), &[bytes])
     }
 
+    /// The paths of this site's private training data.
+    pub(crate) fn private_data(&self) -> io::Result<Vec<PathBuf>> {
+        let list = fs::read(self.path.join(PRIVATE_DATA))?;
+        let lines = list.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+        Ok(lines.map(|line| OsStr::from_bytes(line).into()).collect())
+    }
+
+    /// Stores those paths durably, with the names of the files that lie in this folder. The paths are made absolute, since
+    /// `run` may be started in another folder.
+    pub(crate) fn keep_private_data(&self, paths: &[PathBuf]) -> Result<(), StoreError> {
+        let mut lines = Vec::new();
+        for path in paths {
+            let failed = |error| StoreError::io(path, error);
+            let line = std::path::absolute(path).map_err(failed)?.into_os_string().into_vec();
+            if line.contains(&b'\n') {
+                return Err(failed(io::Error::other("the path contains a line break; rename the file or its folder")));
+            }
+            lines.push(line);
+            if let Some(parent) = path.parent().filter(|parent| parent.starts_with(&self.path)) {
+                Disk::default().sync_folder(parent)?;
+            }
+        }
+        self.put(PRIVATE_DATA, &lines.join(&b'\n'))
+    }
+
     /// Creates the subfolders, and syncs them and their parents.
     ///
     /// A killed process may have left directory entries that were never synced. The next process relies on
@@ -299,8 +329,7 @@ impl SessionFolder {
         folders.iter().try_for_each(|folder| make_folder(folder))?;
         if new {
             // The data folder may be readable by other users.
-            let private = fs::Permissions::from_mode(0o700);
-            fs::set_permissions(&self.path, private).map_err(|error| StoreError::io(&self.path, error))?;
+            make_private(&self.path, 0o700)?;
         }
         folders.iter().try_for_each(|folder| disk.sync_folder(folder))?;
         // The session, `sessions`, the data folder, and what the data folder lies in.

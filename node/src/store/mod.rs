@@ -64,6 +64,7 @@ mod tests;
 pub mod thread;
 
 pub use chain::{ChainReader, ReadBlock, TornTail};
+pub(crate) use disk::set_private_mode;
 pub use engines::EngineFiles;
 pub use error::{StoreError, Warning};
 pub use folder::{Folder, SessionFolder};

@@ -39,7 +39,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let (heights, peers, tokens) = (recorded.heights, recorded.peers, recorded.tokens);
     let seconds = recorded.span.0 as f64 / 1e6;
     if arguments.json {
-        let object = json!({"event": "recorded", "file": out, "heights": heights, "peers": peers,
+        let object = json!({"event": "recorded", "file": out.to_string_lossy(), "heights": heights, "peers": peers,
             "tokens": tokens, "seconds": seconds});
         say!("{object}");
     } else {

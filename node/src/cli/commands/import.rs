@@ -80,7 +80,7 @@ pub(crate) fn run(options: &ImportArguments, dir: &Path, output: Output) -> Resu
     };
     let object = json!({
         "event": "imported",
-        "from": kept,
+        "from": kept.to_string_lossy(),
         "model": shape.name(),
         "parameters": shape.parameter_count(),
         "layers": layers,

@@ -12,7 +12,7 @@ use super::{Node, NodeError};
 use crate::blobs::BlobStore;
 pub use crate::founding::FoundingFiles;
 use crate::founding::terms::Founding;
-use crate::store::{Options as StoreOptions, SessionStore, StoreError, StoreReader};
+use crate::store::{Options as StoreOptions, SessionFolder, SessionStore, StoreError, StoreReader};
 
 impl Node {
     /// Creates the folder of a session that is being created or joined.
@@ -71,19 +71,14 @@ fn insert_data(charter: &Charter, blobs: &BlobStore, paths: &[PathBuf]) -> Resul
     }
 }
 
-/// Stores the paths of private data, which never becomes a blob. They are absolute, since `run` may be
-/// started in another folder.
+/// Stores the paths of private data, which never becomes a blob.
 pub(super) fn keep_private_list(blobs: &BlobStore, paths: &[PathBuf]) -> Result<(), NodeError> {
-    let absolute = |path: &PathBuf| Ok(std::path::absolute(path)?.display().to_string());
-    let list: Result<Vec<String>, std::io::Error> = paths.iter().map(absolute).collect();
-    let file = private_list(blobs);
-    list.and_then(|list| std::fs::write(&file, list.join("\n")))
-        .map_err(|source| NodeError::Store(crate::store::StoreError::Io { path: file, source }))
+    Ok(folder_of(blobs).keep_private_data(paths)?)
 }
 
-/// The file that lists the private data. It is outside the blob folder, so it is never served.
-fn private_list(blobs: &BlobStore) -> PathBuf {
-    blobs.folder().parent().unwrap_or(Path::new(".")).join("private-data")
+/// The session folder that holds these blobs.
+fn folder_of(blobs: &BlobStore) -> SessionFolder {
+    SessionFolder::at(blobs.folder().parent().unwrap_or(Path::new(".")))
 }
 
 fn insert(blobs: &BlobStore, path: &Path, name: &str, expected: Hash) -> Result<(), NodeError> {
@@ -99,9 +94,7 @@ fn insert(blobs: &BlobStore, path: &Path, name: &str, expected: Hash) -> Result<
 pub(super) fn data_paths(charter: &Charter, reader: &StoreReader) -> Result<Vec<PathBuf>, NodeError> {
     match charter.manifest.data.held() {
         Held::ByEach { .. } => {
-            let list = std::fs::read_to_string(private_list(reader.blobs()));
-            let list = list.map_err(|_| NodeError::PrivateData)?;
-            let paths: Vec<PathBuf> = list.lines().map(PathBuf::from).collect();
+            let paths = folder_of(reader.blobs()).private_data().map_err(|_| NodeError::PrivateData)?;
             match paths.iter().find(|path| !path.exists()) {
                 Some(gone) => Err(NodeError::Moved(gone.clone())),
                 None => Ok(paths),

@@ -5,12 +5,11 @@
 //! opened.
 
 use std::fs::{File, OpenOptions};
-use std::os::unix::fs::PermissionsExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::store::disk::{Disk, free_bytes, make_folder};
+use crate::store::disk::{Disk, free_bytes, make_folder, make_private};
 use crate::store::error::StoreError;
 
 /// Memory for cached pages.
@@ -42,7 +41,7 @@ impl Database {
         let path = folder.join("db");
         let failed = |error| StoreError::io(&path, error);
         let file = OpenOptions::new().read(true).write(true).open(&path).map_err(failed)?;
-        file.set_permissions(std::fs::Permissions::from_mode(0o600)).map_err(failed)?;
+        make_private(&path, 0o600)?;
         let conf = folder.join("conf");
         let opened = File::open(&conf).map_err(|error| StoreError::io(&conf, error))?;
         disk.sync(&opened, &conf)?;

@@ -95,7 +95,7 @@ pub(crate) fn run(options: &ExportArguments, dir: &Path, output: Output) -> Resu
     let is_stale = |name: &str| is_superseded(name, options.adapters.is_some());
     folder.commit(&files::session_inputs(&offline.folder), is_stale).map_err(files::failed(&options.out))?;
     let (height, digest) = (offline.state.control.height, offline.state.digest());
-    let object = json!({ "event": "exported", "out": options.out, "height": height, "digest": digest });
+    let object = json!({ "event": "exported", "out": options.out.to_string_lossy(), "height": height, "digest": digest });
     output.result(&object, || {
         format!("wrote {} (height {height}, state {}): {written}", options.out.display(), digest.short())
     });
