@@ -18,7 +18,9 @@ pub fn sync_folder(folder: &Path) -> io::Result<()> {
         Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => {
             WARNED.call_once(|| {
                 let folder = folder.display();
-                tracing::warn!("the file system of {folder} cannot sync folders, so a power cut may lose recent files");
+                tracing::warn!(
+                    "the file system of {folder} cannot sync folders, so a power cut may lose recent files"
+                );
             });
             Ok(())
         }

@@ -5,6 +5,9 @@ pub mod blobs;
 pub mod control;
 pub mod directory;
 pub mod disk_use;
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+pub mod fuzz;
 mod places;
 #[doc(hidden)]
 pub mod spool;

@@ -151,7 +151,9 @@ impl Offline {
                     if path.is_file() { Ok(path) } else { Err(OfflineError::NoText(file.name.clone())) }
                 })
                 .collect(),
-            Held::ByEach { .. } => self.folder.private_data().map_err(|_| OfflineError::NoText("(private)".into())),
+            Held::ByEach { .. } => {
+                self.folder.private_data().map_err(|_| OfflineError::NoText("(private)".into()))
+            }
         }
     }
 

@@ -6,6 +6,9 @@
 
 pub mod agreed;
 pub mod basics;
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+pub mod fuzz;
 pub mod method;
 pub mod model;
 pub mod planner;

@@ -135,7 +135,7 @@ pub(crate) fn days(year: i32, month: i32, day: i32) -> Option<f64> {
 
 /// A date as ISO 8601 writes it.
 pub(crate) fn written(days: f64) -> String {
-    match Date::from_julian_day(days.floor() as i32 + EPOCH) {
+    match Date::from_julian_day((days.floor() as i32).saturating_add(EPOCH)) {
         Ok(date) => format!("{:04}-{:02}-{:02}", date.year(), u8::from(date.month()), date.day()),
         Err(_) => days.to_string(),
     }

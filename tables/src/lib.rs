@@ -25,6 +25,9 @@ mod delimited;
 mod describe;
 mod encode;
 mod error;
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+pub mod fuzz;
 mod header;
 mod limits;
 mod lines;

@@ -18,6 +18,7 @@
 //! | `succession` | `new --from` a session whose creator is gone: training continues, and the parent is recorded |
 //! | `models` | `export`, `import`, `new --from` |
 //! | `fine_tuning` | four processes fine-tune an imported model with one byte per sample |
+//! | `fuzz_targets` | no process: every fuzz target has a body, and every body a target |
 //! | `outputs` | no command overwrites its input or leaves a partial output |
 //! | `plan` | `plan` compares methods; `new` founds nothing that does not fit |
 //! | `privacy` | `--private`, privacy budgets, `audit`, and the terms that a joiner requires |
@@ -47,6 +48,7 @@ mod elected;
 mod entry_points;
 mod fine_tuning;
 mod founding;
+mod fuzz_targets;
 mod help;
 mod houses;
 mod joining;

@@ -41,7 +41,7 @@ mod transport;
 mod tree;
 mod tunnels;
 mod uplink;
-mod wire;
+pub(crate) mod wire;
 
 pub use fetch::{FetchError, Fetched};
 pub use files::{OpenBlob, outboard_of};

@@ -23,7 +23,7 @@ mod config;
 mod direct;
 mod error;
 mod event;
-mod frame;
+pub(crate) mod frame;
 mod handle;
 mod instances;
 mod key;

@@ -13,7 +13,9 @@ use crate::store::SessionFolder;
 pub(crate) fn session_inputs(session: &SessionFolder) -> Inputs {
     let data_folder = session.path().ancestors().nth(2);
     let shared = ["identity", "config.toml", "sessions"].map(|name| Some(data_folder?.join(name)));
-    Inputs::new([session.path()]).and(shared.into_iter().flatten()).and(session.private_data().unwrap_or_default())
+    Inputs::new([session.path()])
+        .and(shared.into_iter().flatten())
+        .and(session.private_data().unwrap_or_default())
 }
 
 /// Replaces the file at `path`, unless it is one of `inputs`.

@@ -178,7 +178,9 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
     let listener = UnixListener::bind(path)?;
     if !set_private_mode(path, 0o600)? {
         std::fs::remove_file(path)?;
-        return Err(io::Error::other("this file system cannot make a socket private; set TMPDIR to another one"));
+        return Err(io::Error::other(
+            "this file system cannot make a socket private; set TMPDIR to another one",
+        ));
     }
     Ok(listener)
 }

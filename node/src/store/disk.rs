@@ -156,14 +156,10 @@ pub(super) fn make_folder(path: &Path) -> Result<(), StoreError> {
 
 /// Syncs a parent folder, which may not belong to us.
 pub(super) fn sync_above(disk: &Disk, folder: &Path) -> Result<(), StoreError> {
-    use io::ErrorKind::{InvalidInput, PermissionDenied};
     let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
     match disk.sync_folder(folder) {
-        // A folder that is writable but not readable, or whose file system lacks this operation, cannot be
-        // synced; the user chose it.
-        Err(StoreError::Io { source, .. }) if matches!(source.kind(), PermissionDenied | InvalidInput) => {
-            Ok(())
-        }
+        // A folder that is writable but not readable cannot be synced; the user chose it.
+        Err(StoreError::Io { source, .. }) if source.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         result => result,
     }
 }

@@ -309,7 +309,9 @@ impl SessionFolder {
             let failed = |error| StoreError::io(path, error);
             let line = std::path::absolute(path).map_err(failed)?.into_os_string().into_vec();
             if line.contains(&b'\n') {
-                return Err(failed(io::Error::other("the path contains a line break; rename the file or its folder")));
+                return Err(failed(io::Error::other(
+                    "the path contains a line break; rename the file or its folder",
+                )));
             }
             lines.push(line);
             if let Some(parent) = path.parent().filter(|parent| parent.starts_with(&self.path)) {

@@ -53,7 +53,8 @@ pub(super) fn run(offline: &Offline, out: &Path, output: Output) -> Result<(), C
     put(TERMS, format!("{terms:#}\n").as_bytes())?;
     put(CARD, card(offline, quality.as_ref()).as_bytes())?;
     folder.commit(&files::session_inputs(&offline.folder), |_| false).map_err(files::failed(out))?;
-    let object = json!({ "event": "exported", "out": out.to_string_lossy(), "height": height, "digest": digest });
+    let object =
+        json!({ "event": "exported", "out": out.to_string_lossy(), "height": height, "digest": digest });
     output.result(&object, || {
         format!(
             "wrote {} (height {height}, state {}): {MODEL} takes the table's raw columns as inputs, and \
