@@ -58,7 +58,7 @@ impl Contacts {
 mod tests {
     use super::*;
 
-    fn told(listen: &[&str]) -> Vec<String> {
+    fn advertised(listen: &[&str]) -> Vec<String> {
         let (mut contacts, peer) = (Contacts::default(), PeerKey([1; 32]));
         let address = |text: &str| text.parse::<Multiaddr>().unwrap();
         let seen = address("/ip4/5.1.1.1/tcp/50000");
@@ -71,9 +71,9 @@ mod tests {
     #[test]
     fn peers_are_named_where_others_reach_them() {
         let home = ["/ip4/192.168.0.2/tcp/7", "/ip4/127.0.0.1/tcp/7"];
-        assert_eq!(told(&home), ["/ip4/5.1.1.1/tcp/7"]);
+        assert_eq!(advertised(&home), ["/ip4/5.1.1.1/tcp/7"]);
         let relayed = format!("/ip4/5.9.9.9/tcp/4001/p2p/{}/p2p-circuit", libp2p::PeerId::random());
-        assert_eq!(told(&[home[0], &relayed]), [relayed]);
-        assert!(told(&[]).is_empty());
+        assert_eq!(advertised(&[home[0], &relayed]), [relayed]);
+        assert!(advertised(&[]).is_empty());
     }
 }

@@ -34,10 +34,11 @@ pub fn of(folder: &Path) -> Result<[u8; 32], IdentityError> {
             let mut seed = [0; 32];
             SysRng.try_fill_bytes(&mut seed).map_err(|error| failed(io::Error::other(error)))?;
             fs::create_dir_all(folder).map_err(failed)?;
-            let drawn = folder.join("identity.new");
-            let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&drawn);
+            let temporary = folder.join("identity.new");
+            let file =
+                OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary);
             file.and_then(|mut file| file.write_all(&seed).and_then(|()| file.sync_all())).map_err(failed)?;
-            fs::rename(&drawn, &path).map_err(failed)?;
+            fs::rename(&temporary, &path).map_err(failed)?;
             Ok(seed)
         }
         Err(error) => Err(failed(error)),

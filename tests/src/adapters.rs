@@ -58,8 +58,8 @@ fn adapters_learn_what_is_answered_and_leave_in_either_form() {
         ["new", "tune", "--from", &from, "--data", &data, "--dir", &dir, "--lora", "4", "--context", "32"];
     let numbers =
         ["--tokens", "40000", "--batch", "2", "--learning-rate", "2e-2", "--threads", "1", "--peers", "2"];
-    let mut founder = Running::start([&new[..], &numbers, &["--listen", "127.0.0.1:0"]].concat());
-    let invitation = founder.event("founded")["invitation"].as_str().unwrap().to_owned();
+    let mut creator = Running::start([&new[..], &numbers, &["--listen", "127.0.0.1:0"]].concat());
+    let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();
     let mut member = Running::start(["join", &invitation, "--dir", &at("member"), "--listen", "127.0.0.1:0"]);
     // The creator may finish its schedule before the other peer joins.
     let learned = |line: &Value| {
@@ -67,9 +67,9 @@ fn adapters_learn_what_is_answered_and_leave_in_either_form() {
             && line["counted"] == 2
             && line["tokens"].as_u64().is_some_and(|tokens| tokens > 40_000)
     };
-    founder.until("a block that counts both", learned);
-    [&founder, &member].iter().for_each(|peer| peer.signal(2));
-    assert_eq!((founder.wait(), member.wait()), (Some(0), Some(0)));
+    creator.until("a block that counts both", learned);
+    [&creator, &member].iter().for_each(|peer| peer.signal(2));
+    assert_eq!((creator.wait(), member.wait()), (Some(0), Some(0)));
 
     // Two answers as often as each other, whose words follow from the first: ln 2 in two of seven tokens.
     let dir = at("member");

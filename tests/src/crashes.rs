@@ -27,7 +27,7 @@ fn five_kills_lose_nothing() {
 }
 
 #[test]
-fn wrong_use_is_told_from_a_broken_promise() {
+fn invalid_usage_and_a_failed_run_have_different_exit_codes() {
     let code = |words: &[&str]| {
         let mut torture = Command::new(env!("CARGO_BIN_EXE_driftless-torture"));
         torture.args(words).output().unwrap().status.code()

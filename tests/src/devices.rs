@@ -4,14 +4,14 @@
 use driftless_tests::peers::program::{Running, folder_with_text, run, text};
 
 #[test]
-fn two_processors_and_two_cards_hold_the_same_bits_at_every_height() {
+fn two_cpus_and_two_gpus_hold_the_same_bits_at_every_height() {
     // Long enough for drivers that first translate shaders while all cores are busy.
     mixed("--model gpt:2-2-32-16 --method streaming-diloco --period 5 --tokens 61440");
 }
 
 /// With SPSA, GPUs generate the perturbations themselves.
 #[test]
-fn one_byte_per_sample_leads_processors_and_cards_to_the_same_bits() {
+fn one_byte_per_sample_leads_cpus_and_gpus_to_the_same_bits() {
     mixed("--model gpt:1-1-8-8 --method spsa --period 8 --tokens 15360");
 }
 
@@ -36,9 +36,9 @@ fn mixed(session: &str) {
 }
 
 #[test]
-fn cards_are_listed_and_unknown_ones_refused() {
-    let cards = run(["devices", "--json"]).done();
-    assert!(cards.lines().count() >= 1 && cards.contains("\"backend\":\"vulkan\""), "{cards}");
+fn gpus_are_listed_and_unknown_ones_refused() {
+    let gpus = run(["devices", "--json"]).done();
+    assert!(gpus.lines().count() >= 1 && gpus.contains("\"backend\":\"vulkan\""), "{gpus}");
     run(["bench", "--device", "gpu:no such device", "--seconds", "1"]).refused(1, &["no such device", "0: "]);
     run(["bench", "--device", "tpu"]).refused(2, &["auto, cpu, gpu"]);
 }

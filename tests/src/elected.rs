@@ -7,15 +7,15 @@ use driftless_tests::peers::program::{Running, SMALL, folder_with_text, run, tex
 const LISTEN: &str = "/ip4/127.0.0.1/tcp/0";
 
 #[test]
-fn a_founder_alone_becomes_four_and_three_go_on_without_it() {
+fn a_committee_grows_to_four_and_three_continue_without_the_creator() {
     let (folder, data) = folder_with_text();
     let dir = |name: &str| folder.path().join(name);
-    let founder = dir("founder");
+    let creator = dir("founder");
     let mut new = Running::start([
         "new",
         "plays",
         "--dir",
-        text(&founder),
+        text(&creator),
         "--data",
         text(&data),
         "--model",

@@ -51,8 +51,8 @@ fn an_imported_model_is_fine_tuned_with_kilobytes_and_a_late_joiner_replays_the_
     for (option, path) in [("--from", at("hf")), ("--data", at("text.txt")), ("--dir", at("founder"))] {
         words.extend([option.to_owned(), text(&path).to_owned()]);
     }
-    let mut founder = Running::start(words.iter().map(String::as_str));
-    let invitation = founder.event("founded")["invitation"].as_str().unwrap().to_owned();
+    let mut creator = Running::start(words.iter().map(String::as_str));
+    let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();
     let join = |name: &str| {
         let dir = at(name);
         Running::start([
@@ -69,30 +69,30 @@ fn an_imported_model_is_fine_tuned_with_kilobytes_and_a_late_joiner_replays_the_
     let before = run(["eval", "--json", "--dir", text(&at("founder"))]).object()["loss"].as_f64().unwrap();
     let mut members = [join("second"), join("third")];
     let all = |line: &serde_json::Value| line["event"] == "block" && line["counted"] == 3;
-    founder.until("a block that counts three", all);
+    creator.until("a block that counts three", all);
     let mut late = join("fourth");
     late.event("announced");
 
-    assert_eq!(founder.wait(), Some(0));
-    let last = founder.events("block").last().unwrap().clone();
+    assert_eq!(creator.wait(), Some(0));
+    let last = creator.events("block").last().unwrap().clone();
     assert_eq!(last["last"], true, "{last}");
     for peer in members.iter_mut().chain([&mut late]) {
         assert_eq!(peer.wait(), Some(0));
         let end = peer.events("block").last().unwrap();
         assert_eq!((&end["height"], &end["digest"]), (&last["height"], &last["digest"]));
     }
-    let mut slots = founder.events("block").flat_map(|block| block["closed"].as_array().unwrap());
+    let mut slots = creator.events("block").flat_map(|block| block["closed"].as_array().unwrap());
     assert!(slots.any(|slot| slot["counted"] == 4), "the fourth was never counted");
-    let after = founder.events("evaluated").last().unwrap()["loss"].as_f64().unwrap();
+    let after = creator.events("evaluated").last().unwrap()["loss"].as_f64().unwrap();
     assert!(after < before - 0.02, "{before} {after}");
     // A byte a sample, and a bit for each step.
-    let log: u64 = founder.events("block").map(|block| block["counted_bytes"].as_u64().unwrap()).sum();
+    let log: u64 = creator.events("block").map(|block| block["counted_bytes"].as_u64().unwrap()).sum();
     println!("loss {before:.4} to {after:.4}; the log of the whole run: {log} bytes");
     assert!(log < 12_000, "{log}");
 }
 
 #[test]
-fn a_model_that_one_has_learns_new_texts_and_keeps_what_it_knows() {
+fn a_pretrained_model_learns_a_new_dataset_without_forgetting() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     std::fs::create_dir(at("hf")).unwrap();
@@ -102,7 +102,7 @@ fn a_model_that_one_has_learns_new_texts_and_keeps_what_it_knows() {
     let path = |name: &str| text(&at(name)).to_owned();
     let (from, new, known, dir) = (path("hf"), path("new.txt"), path("known.txt"), path("founder"));
 
-    let mut founder = Running::start([
+    let mut creator = Running::start([
         "new",
         "tune",
         "--from",
@@ -118,9 +118,9 @@ fn a_model_that_one_has_learns_new_texts_and_keeps_what_it_knows() {
         "--dir",
         &dir,
     ]);
-    assert_eq!(founder.wait(), Some(0));
-    let told = founder.events("block").last().unwrap()["tokens"].as_u64().unwrap();
-    let passes = told as f64 / OTHER_ENGLISH.len() as f64;
+    assert_eq!(creator.wait(), Some(0));
+    let tokens = creator.events("block").last().unwrap()["tokens"].as_u64().unwrap();
+    let passes = tokens as f64 / OTHER_ENGLISH.len() as f64;
     // A tenth is the validation set.
     assert!((1.7..2.1).contains(&passes), "{passes}");
 
@@ -153,7 +153,7 @@ fn tokenizer(words: u32) -> String {
 /// Without these settings, other programs never stop generating, or prepend another model's token to each
 /// text.
 #[test]
-fn what_a_model_says_of_its_tokens_and_chats_is_in_everybodys_export() {
+fn token_and_chat_settings_are_in_every_members_export() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| text(&folder.path().join(name)).to_owned();
     let write = |name: &str, text: &str| std::fs::write(at(name), text).unwrap();
@@ -174,8 +174,8 @@ fn what_a_model_says_of_its_tokens_and_chats_is_in_everybodys_export() {
     let words = ["--committee", "steward", "--threads", "1", "--listen", "127.0.0.1:0"];
     let from = at("founder/imports/hf");
     let new = ["new", "tune", "--from", &from, "--data", &at("text.txt"), "--dir", &at("founder")];
-    let mut founder = Running::start([&new[..], &words].concat());
-    let invitation = founder.event("founded")["invitation"].as_str().unwrap().to_owned();
+    let mut creator = Running::start([&new[..], &words].concat());
+    let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();
     let mut member = Running::start(["join", &invitation, "--dir", &at("member"), "--listen", "127.0.0.1:0"]);
     member.event("block");
 
@@ -198,7 +198,7 @@ fn what_a_model_says_of_its_tokens_and_chats_is_in_everybodys_export() {
 
 /// Chat tokens were added to a tokenizer without resizing its model.
 #[test]
-fn a_tokenizer_with_more_tokens_than_its_model_is_noticed_before_anything_is_founded() {
+fn a_tokenizer_with_more_tokens_than_its_model_is_noticed_before_a_session_is_created() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| text(&folder.path().join(name)).to_owned();
     std::fs::write(at("tokenizer.json"), tokenizer(260)).unwrap();

@@ -23,7 +23,7 @@ fn found(dir: &Path, data: &Path) -> Running {
 }
 
 #[test]
-fn a_running_node_answers_pauses_resumes_stops_and_goes_on() {
+fn a_running_node_answers_pauses_resumes_stops_and_restarts() {
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("data");
     let mut node = found(&dir, &data);

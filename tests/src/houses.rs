@@ -22,18 +22,18 @@ pub fn patients(columns: [&str; 3], rows: std::ops::Range<u32>, youngest: u32) -
     columns.join(";") + "\r\n" + &rows.map(row).collect::<String>()
 }
 
-struct House {
+struct Site {
     _folder: TempDir,
     dir: PathBuf,
     table: PathBuf,
 }
 
-impl House {
-    fn new(table: &str) -> House {
+impl Site {
+    fn new(table: &str) -> Site {
         let folder = tempfile::tempdir().unwrap();
         let [dir, file] = ["data", "patients.csv"].map(|name| folder.path().join(name));
         std::fs::write(&file, table).unwrap();
-        House { _folder: folder, dir, table: file }
+        Site { _folder: folder, dir, table: file }
     }
 
     fn joins(&self, invitation: &str, table: &Path) -> Running {
@@ -47,28 +47,28 @@ impl House {
 }
 
 #[test]
-fn houses_learn_together_and_each_keeps_its_rows() {
-    let founder = House::new(&patients(["age", "dose", "risk"], 0..200, 40));
-    let turned = House::new(&patients(["risk", "dose", "age"], 200..280, 40));
-    let younger = House::new(&patients(["age", "dose", "risk"], 280..320, 20));
-    let others = founder.dir.with_file_name("others.csv");
+fn sites_train_together_and_each_keeps_its_rows() {
+    let creator = Site::new(&patients(["age", "dose", "risk"], 0..200, 40));
+    let reordered = Site::new(&patients(["risk", "dose", "age"], 200..280, 40));
+    let younger = Site::new(&patients(["age", "dose", "risk"], 280..320, 20));
+    let others = creator.dir.with_file_name("others.csv");
     std::fs::write(&others, patients(["dose", "age", "risk"], 320..520, 30)).unwrap();
 
-    let found = ["new", "ward", "--data", text(&founder.table), "--dir", text(&founder.dir), "--private"];
+    let found = ["new", "ward", "--data", text(&creator.table), "--dir", text(&creator.dir), "--private"];
     let terms = ["--model", "linear", "--start-with", "3", "--tokens", "40000", "--stop-at", "40000"];
     let mut first = Running::start(found.iter().chain(&terms).chain(&NODE));
     let founded = first.event("founded");
     let [session, invitation] = ["session", "invitation"].map(|name| founded[name].as_str().unwrap());
-    let wrong = founder.dir.with_file_name("wrong.csv");
+    let wrong = creator.dir.with_file_name("wrong.csv");
     std::fs::write(&wrong, "age;weight;risk\r\n50;80;low\r\n60;70;high\r\n").unwrap();
-    let join = ["join", invitation, "--dir", text(&turned.dir), "--data", text(&wrong)];
+    let join = ["join", invitation, "--dir", text(&reordered.dir), "--data", text(&wrong)];
     let refused = run(join.iter().chain(&NODE));
     assert!(
         refused.stderr.contains("wrong.csv: it has no column dose; it has age, weight, risk"),
         "{refused:?}"
     );
 
-    let mut second = turned.joins(invitation, &turned.table);
+    let mut second = reordered.joins(invitation, &reordered.table);
     let mut third = younger.joins(invitation, &younger.table);
     assert_eq!((first.wait(), second.wait(), third.wait()), (Some(0), Some(0), Some(0)));
     let joined = third.events("joined").next().unwrap()["height"].as_u64();
@@ -77,11 +77,11 @@ fn houses_learn_together_and_each_keeps_its_rows() {
     assert!(begun > joined, "height {begun:?} counted before the third site joined at {joined:?}");
     assert!(first.events("block").any(|block| block["counted"] == 3));
 
-    for house in [&founder, &turned, &younger] {
-        let judged = house.asks(&["eval", "ward", "--data", text(&others)]);
+    for site in [&creator, &reordered, &younger] {
+        let judged = site.asks(&["eval", "ward", "--data", text(&others)]);
         assert_eq!(judged["rows"], 200);
         assert!(judged["quality"]["accuracy"].as_f64().unwrap() > 0.95, "{judged}");
-        let blobs = house.dir.join("sessions").join(session).join("blobs");
+        let blobs = site.dir.join("sessions").join(session).join("blobs");
         let files =
             std::fs::read_dir(blobs).unwrap().map(|file| std::fs::read(file.unwrap().path()).unwrap());
         assert!(
@@ -89,19 +89,20 @@ fn houses_learn_together_and_each_keeps_its_rows() {
             "rows left a site"
         );
     }
-    let told = founder.dir.with_file_name("told.csv");
-    let predict = ["predict", "ward", text(&others), "--out", text(&told), "--dir", text(&founder.dir)];
+    let predictions = creator.dir.with_file_name("told.csv");
+    let predict =
+        ["predict", "ward", text(&others), "--out", text(&predictions), "--dir", text(&creator.dir)];
     run(predict).done();
-    let told = std::fs::read_to_string(told).unwrap();
+    let predictions = std::fs::read_to_string(predictions).unwrap();
     let header = "dose,age,risk,predicted risk,probability of high,probability of low";
-    assert_eq!((told.lines().next(), told.lines().count()), (Some(header), 201));
+    assert_eq!((predictions.lines().next(), predictions.lines().count()), (Some(header), 201));
 }
 
 #[test]
-fn whoever_comes_late_is_told_and_a_table_that_moved_is_found() {
-    let founder = House::new(&patients(["age", "dose", "risk"], 0..100, 40));
-    let other = House::new(&patients(["age", "dose", "risk"], 100..200, 40));
-    let found = ["new", "ward", "--data", text(&founder.table), "--dir", text(&founder.dir), "--private"];
+fn a_late_joiner_is_warned_and_a_table_that_moved_is_found() {
+    let creator = Site::new(&patients(["age", "dose", "risk"], 0..100, 40));
+    let other = Site::new(&patients(["age", "dose", "risk"], 100..200, 40));
+    let found = ["new", "ward", "--data", text(&creator.table), "--dir", text(&creator.dir), "--private"];
     // The learning rate schedule ends after the first round.
     let mut first = Running::start(found.iter().chain(&["--tokens", "100"]).chain(&NODE));
     let invitation = first.event("founded")["invitation"].as_str().unwrap().to_owned();
@@ -122,14 +123,14 @@ fn whoever_comes_late_is_told_and_a_table_that_moved_is_found() {
 }
 
 #[test]
-fn a_manifest_of_another_founder_is_refused() {
-    let house = House::new(&patients(["age", "dose", "risk"], 0..100, 40));
+fn a_manifest_of_another_creator_is_refused() {
+    let site = Site::new(&patients(["age", "dose", "risk"], 0..100, 40));
     let elsewhere = tempfile::tempdir().unwrap();
-    let new = ["new", "ward", "--data", text(&house.table), "--model", "mlp:4"];
+    let new = ["new", "ward", "--data", text(&site.table), "--model", "mlp:4"];
     let printed = run(new.iter().chain(&["--print-manifest", "--dir", text(elsewhere.path())])).done();
-    let file = house.table.with_file_name("ward.toml");
+    let file = site.table.with_file_name("ward.toml");
     std::fs::write(&file, printed).unwrap();
     let manifest =
-        ["new", "ward", "--manifest", text(&file), "--data", text(&house.table), "--dir", text(&house.dir)];
+        ["new", "ward", "--manifest", text(&file), "--data", text(&site.table), "--dir", text(&site.dir)];
     run(manifest.iter().chain(&NODE)).refused(1, &["ward.toml: the manifest names", "this folder's key is"]);
 }

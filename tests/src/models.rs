@@ -5,16 +5,16 @@ use std::os::unix::fs::PermissionsExt;
 use driftless_tests::peers::program::{Running, folder_with_text, run, text};
 
 #[test]
-fn an_exported_gpt_is_imported_and_goes_on_from_the_same_loss() {
-    go_on_from_an_export("gpt:tiny", 834_304);
+fn an_exported_gpt_is_imported_and_continues_from_the_same_loss() {
+    continue_from_an_export("gpt:tiny", 834_304);
 }
 
 #[test]
-fn an_exported_llama_is_imported_and_goes_on_from_the_same_loss() {
-    go_on_from_an_export("llama:tiny", 803_968);
+fn an_exported_llama_is_imported_and_continues_from_the_same_loss() {
+    continue_from_an_export("llama:tiny", 803_968);
 }
 
-fn go_on_from_an_export(model: &str, parameters: u64) {
+fn continue_from_an_export(model: &str, parameters: u64) {
     let (folder, data) = folder_with_text();
     let at = |name: &str| folder.path().join(name);
     let mut demo = Running::start([

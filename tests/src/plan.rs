@@ -44,7 +44,7 @@ fn what_does_not_fit_is_refused_with_the_sum_and_what_does_fit() {
 }
 
 #[test]
-fn new_founds_nothing_that_does_not_fit_unless_it_is_made_to() {
+fn new_refuses_a_session_that_does_not_fit_unless_forced() {
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("data");
     let new = ["new", "crowd", "--dir", text(&dir), "--data", text(&data), "--listen", "127.0.0.1:0"];

@@ -28,16 +28,16 @@ fn a_text_that_is_cut_short_while_it_is_trained_on_ends_no_process() {
     let long = std::fs::read_to_string(&file).unwrap().replace("stop_at = 20000", "stop_at = 2000000000");
     std::fs::write(&file, long).unwrap();
     let found = ["new", "silo", "--manifest", text(&file), "--data", text(&own), "--dir", text(&dir)];
-    let mut founder = Running::start(found.iter().chain(&["--listen", "127.0.0.1:0", "--threads", "1"]));
-    founder.event("trained");
+    let mut creator = Running::start(found.iter().chain(&["--listen", "127.0.0.1:0", "--threads", "1"]));
+    creator.event("trained");
     std::fs::write(&own, "gone").unwrap();
-    founder.until("word of it", |line| line.to_string().contains("own.txt changed during training"));
-    founder.signal(libc::SIGINT);
-    assert_eq!(founder.wait(), Some(0));
+    creator.until("word of it", |line| line.to_string().contains("own.txt changed during training"));
+    creator.signal(libc::SIGINT);
+    assert_eq!(creator.wait(), Some(0));
 }
 
 #[test]
-fn silos_train_on_texts_of_their_own_that_nobody_else_gets() {
+fn sites_train_on_private_datasets_that_no_other_peer_gets() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     let [own, theirs, dir, joiner] = ["own.txt", "theirs.txt", "here", "there"].map(at);
@@ -49,8 +49,8 @@ fn silos_train_on_texts_of_their_own_that_nobody_else_gets() {
     let found =
         ["new", "silos", "--private", "--data", text(&own), "--dir", text(&dir), "--committee", "steward"];
     let terms = ["--period", "2", "--stop-at", "20000", "--tokens", "20000"];
-    let mut founder = Running::start(found.iter().chain(&terms).chain(&node));
-    let founded = founder.event("founded");
+    let mut creator = Running::start(found.iter().chain(&terms).chain(&node));
+    let founded = creator.event("founded");
     let [session, invitation] = ["session", "invitation"].map(|name| founded[name].as_str().unwrap());
 
     let join = ["join", invitation, "--dir", text(&joiner)];
@@ -58,10 +58,10 @@ fn silos_train_on_texts_of_their_own_that_nobody_else_gets() {
     assert!(bare.code == Some(1) && bare.stderr.contains("pass your files with --data"), "{bare:?}");
     let mut joined = Running::start(join.iter().chain(&["--data", text(&theirs)]).chain(&node));
 
-    assert_eq!((founder.wait(), joined.wait()), (Some(0), Some(0)));
-    let last = founder.events("block").last().unwrap().clone();
+    assert_eq!((creator.wait(), joined.wait()), (Some(0), Some(0)));
+    let last = creator.events("block").last().unwrap().clone();
     assert_eq!(joined.events("block").last().unwrap()["digest"], last["digest"]);
-    assert!(founder.events("block").any(|block| block["counted"] == 2), "the other silo was never counted");
+    assert!(creator.events("block").any(|block| block["counted"] == 2), "the other silo was never counted");
     for node in [&dir, &joiner] {
         let blobs = node.join("sessions").join(session).join("blobs");
         assert!(blobs.is_dir());
@@ -73,7 +73,7 @@ fn silos_train_on_texts_of_their_own_that_nobody_else_gets() {
 
 /// A private UTF-16 file, and a shared JSON Lines file of which a joiner has its own copy.
 #[test]
-fn texts_are_taken_as_people_have_them() {
+fn datasets_are_accepted_in_utf_16_and_json_lines() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     let plays = std::str::from_utf8(&driftless_compute::TINY_SHAKESPEARE[..40_000]).unwrap();
@@ -95,8 +95,8 @@ fn texts_are_taken_as_people_have_them() {
 
     let [dir, joiner, data] = ["public", "joiner", "plays.jsonl"].map(at);
     let [dir, joiner, data] = [&dir, &joiner, &data].map(|path| text(path));
-    let mut founder = Running::start(["new", "all", "--data", data, "--dir", dir].into_iter().chain(node));
-    let invitation = founder.event("founded")["invitation"].as_str().unwrap().to_owned();
+    let mut creator = Running::start(["new", "all", "--data", data, "--dir", dir].into_iter().chain(node));
+    let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();
     let mut joined =
         Running::start(["join", &invitation, "--data", data, "--dir", joiner].into_iter().chain(node));
     joined.event("joined");

@@ -32,7 +32,7 @@ fn the_simulator_makes_the_same_bits_as_four_processes() {
 }
 
 #[test]
-fn and_of_what_is_left_out_and_sent_later() {
+fn and_with_error_feedback() {
     same_bits(MethodName::SparseLoCo);
 }
 
@@ -52,7 +52,7 @@ fn and_a_round_late() {
 }
 
 #[test]
-fn and_of_gradients_that_everybody_knows_a_part_of() {
+fn and_with_ef21() {
     same_bits(MethodName::Ef21);
 }
 
@@ -141,8 +141,8 @@ fn start(dir: &Path, peer: usize, data: &Path) -> Running {
 }
 
 fn addresses(dir: &Path, peer: usize) -> Addresses {
-    let told = std::fs::read_to_string(dir.join(format!("peer-{peer}/addresses"))).unwrap();
-    serde_json::from_str(&told).unwrap()
+    let written = std::fs::read_to_string(dir.join(format!("peer-{peer}/addresses"))).unwrap();
+    serde_json::from_str(&written).unwrap()
 }
 
 fn recorded_as_a_scenario(session: &SessionFolder, manifest: &Manifest) {

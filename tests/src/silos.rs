@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::houses::patients;
 
-const FOUNDS: &str = "new ward --data ward.csv --private --method fedcompass --model linear --start-with 3 --period 20 \
+const CREATE: &str = "new ward --data ward.csv --private --method fedcompass --model linear --start-with 3 --period 20 \
                       --tokens 30000 --stop-at 30000 --threads 1";
 
 #[test]
@@ -23,7 +23,7 @@ fn a_coordinator_that_is_killed_loses_and_repeats_no_update() {
         person.keeps("ward.csv", &patients(["age", "dose", "risk"], rows, 40));
     }
     let [coordinator, second, third] = &people;
-    let mut first = coordinator.starts(FOUNDS);
+    let mut first = coordinator.starts(CREATE);
     let invitation = first.event("founded")["invitation"].as_str().unwrap().to_owned();
     let join = format!("join {invitation} --data ward.csv --threads 1");
     let mut others = [second.starts(&join), third.starts(&join)];
@@ -43,8 +43,8 @@ fn a_coordinator_that_is_killed_loses_and_repeats_no_update() {
     assert_eq!(members.len(), 3);
     assert!(members.iter().all(|member| member["silo"]["updates"].as_u64() > Some(0)), "{members:?}");
     // They reported their validation metrics.
-    let told = members.iter().filter(|member| member["held_out"]["accuracy"].is_f64());
-    assert!(told.count() >= 2, "{members:?}");
+    let reported = members.iter().filter(|member| member["held_out"]["accuracy"].is_f64());
+    assert!(reported.count() >= 2, "{members:?}");
     coordinator.asks("members --page ward.html").done();
     let page = String::from_utf8(coordinator.holds("ward.html").unwrap()).unwrap();
     assert!(page.contains(" sites, worst for "), "{page}");
@@ -56,21 +56,21 @@ fn each_invitation_lets_in_whom_it_was_made_for_and_can_be_taken_back() {
     let lines = [(); 4].map(|()| internet.line(Families::V4).unwrap());
     let people = lines.each_ref().map(|line| Person::at(&line.end));
     people.iter().for_each(|person| person.keeps("ward.csv", &patients(["age", "dose", "risk"], 0..120, 40)));
-    let [founder, ward, lab, stranger] = &people;
+    let [creator, ward, lab, non_member] = &people;
     let key = |person: &Person| person.asks("identity").object()["key"].as_str().unwrap().to_owned();
-    let mut new = founder.starts(
+    let mut new = creator.starts(
         "new ward --data ward.csv --private --method fedavg --model linear --period 20 --threads 1 --batch 4",
     );
-    let founders = new.event("founded")["invitation"].as_str().unwrap().to_owned();
+    let creators = new.event("founded")["invitation"].as_str().unwrap().to_owned();
     let invite_by = |person: &Person, how: &str| {
         let said = person.asks(&format!("invite ward {how}")).object();
         said["invitation"].as_str().unwrap().to_owned()
     };
-    let invite = |how: &str| invite_by(founder, how);
+    let invite = |how: &str| invite_by(creator, how);
     let join = |invitation: &str| format!("join {invitation} --data ward.csv --threads 1");
 
     let turned_away = |invitation: &str| {
-        let mut join = stranger.starts(&join(invitation));
+        let mut join = non_member.starts(&join(invitation));
         let text = join.event("error")["text"].as_str().unwrap().to_owned();
         assert!(text.contains("was revoked; ask the session's creator"), "{text}");
         assert_eq!(join.wait(), Some(1));
@@ -88,11 +88,11 @@ fn each_invitation_lets_in_whom_it_was_made_for_and_can_be_taken_back() {
     turned_away(&once);
 
     let revoked = |new: &mut Running, what: &str| {
-        founder.asks(&format!("revoke {what}")).done();
+        creator.asks(&format!("revoke {what}")).done();
         new.event("revoked")["key"].as_str().unwrap().to_owned()
     };
-    revoked(&mut new, &founders);
-    turned_away(&founders);
+    revoked(&mut new, &creators);
+    turned_away(&creators);
     let ends = invite("--until 1s");
     new.event("revoked");
     turned_away(&ends);
@@ -104,7 +104,7 @@ fn each_invitation_lets_in_whom_it_was_made_for_and_can_be_taken_back() {
     assert!(not_its.code == Some(1) && not_its.stderr.contains("only the session's creator"), "{not_its:?}");
 
     // A follower receives everything but is not a member.
-    let mut follower = stranger.starts(&join(&invite("--role follow")));
+    let mut follower = non_member.starts(&join(&invite("--role follow")));
     follower.until("word that it only follows", |line| line["wait"]["matter"] == "uninvited");
     follower.event("block");
     follower.signal(libc::SIGINT);
@@ -179,9 +179,9 @@ fn a_demo_shows_what_became_of_each_silo() {
         of("updates").iter().all(|updates| *updates > 0) && of("steps")[0] > 2 * of("steps")[4],
         "{silos:?}"
     );
-    let told = run(["history", "--csv", "--dir", text(&dir.join("peer-2"))]).done();
+    let reported = run(["history", "--csv", "--dir", text(&dir.join("peer-2"))]).done();
     let mut counted: BTreeMap<&str, u64> = BTreeMap::new();
-    for line in told.lines().skip(1) {
+    for line in reported.lines().skip(1) {
         let cells: Vec<&str> = line.split(',').collect();
         if !cells[7].is_empty() {
             *counted.entry(cells[7]).or_default() += 1;
@@ -193,7 +193,7 @@ fn a_demo_shows_what_became_of_each_silo() {
 }
 
 #[test]
-fn a_house_stops_at_its_privacy_budget_and_can_show_what_left() {
+fn a_site_stops_at_its_privacy_budget_and_can_audit_its_updates() {
     let folder = tempfile::tempdir().unwrap();
     let [dir, table] = ["data", "ward.csv"].map(|name| folder.path().join(name));
     std::fs::write(&table, patients(["age", "dose", "risk"], 0..200, 40)).unwrap();

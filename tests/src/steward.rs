@@ -3,16 +3,16 @@
 use driftless_tests::peers::program::{Running, SMALL, folder_with_text, run, text};
 
 #[test]
-fn a_founder_comes_back_beside_a_dead_member_on_the_same_port() {
+fn a_creator_restarts_on_the_same_port_while_a_member_is_dead() {
     let (folder, data) = folder_with_text();
-    let [founder, member] = ["founder", "member"].map(|name| folder.path().join(name));
+    let [creator, member] = ["founder", "member"].map(|name| folder.path().join(name));
     let data = text(&data);
     // Without --listen, the port is chosen once and kept.
     let mut new = Running::start([
         "new",
         "home",
         "--dir",
-        text(&founder),
+        text(&creator),
         "--data",
         data,
         "--committee",
@@ -42,7 +42,7 @@ fn a_founder_comes_back_beside_a_dead_member_on_the_same_port() {
     let both = |line: &serde_json::Value| line["event"] == "block" && line["counted"] == 2;
     new.until("a block that counts both", both);
 
-    let ask = |words: &[&str]| run(words.iter().copied().chain(["--dir", text(&founder)]));
+    let ask = |words: &[&str]| run(words.iter().copied().chain(["--dir", text(&creator)]));
     ask(&["leave"]).refused(1, &["1 other members", "--yes"]);
     ask(&["finish"]).refused(1, &["1 other members", "--yes"]);
 
@@ -54,7 +54,7 @@ fn a_founder_comes_back_beside_a_dead_member_on_the_same_port() {
     let height = new.events("block").last().unwrap()["height"].as_u64().unwrap();
 
     // The member is still one for 8 slots, and their deadlines follow what was certified before.
-    let mut again = Running::start(["run", "--dir", text(&founder)]);
+    let mut again = Running::start(["run", "--dir", text(&creator)]);
     assert_eq!(ports(&again.event("started")), listens);
     again.until("two later blocks", |line| {
         line["event"] == "block" && line["height"].as_u64().unwrap() > height + 1

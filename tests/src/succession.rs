@@ -29,9 +29,9 @@ impl Orphaned {
 
 fn orphaned() -> Orphaned {
     let (folder, data) = folder_with_text();
-    let [founder, heir] = ["founder", "heir"].map(|name| folder.path().join(name));
+    let [creator, heir] = ["founder", "heir"].map(|name| folder.path().join(name));
     let new =
-        ["new", "plays", "--dir", text(&founder), "--data", text(&data), "--period", "2", "--batch", "2"];
+        ["new", "plays", "--dir", text(&creator), "--data", text(&data), "--period", "2", "--batch", "2"];
     let mut new = Running::start(new.into_iter().chain(LISTEN));
     let invitation = new.event("founded")["invitation"].as_str().unwrap().to_owned();
     let mut joiner = Running::start(["join", &invitation, "--dir", text(&heir)].into_iter().chain(LISTEN));
@@ -42,7 +42,7 @@ fn orphaned() -> Orphaned {
     joiner.signal(libc::SIGINT);
     assert_eq!(joiner.wait(), Some(0));
     let last = joiner.events("block").last().unwrap().clone();
-    fs::remove_dir_all(founder).unwrap();
+    fs::remove_dir_all(creator).unwrap();
     fs::remove_file(data).unwrap();
     Orphaned { folder, last }
 }
@@ -62,7 +62,7 @@ fn roots(offline: &Offline) -> Vec<Hash> {
 }
 
 #[test]
-fn another_peer_goes_on_from_its_folder_and_a_third_joins_it() {
+fn another_peer_continues_from_its_folder_and_a_third_joins_it() {
     let orphaned = orphaned();
     let [heir, third] = ["heir", "third"].map(|name| orphaned.dir(name));
     let parent = load(&heir, "plays");
@@ -123,7 +123,7 @@ fn another_peer_goes_on_from_its_folder_and_a_third_joins_it() {
 }
 
 #[test]
-fn nothing_is_founded_on_what_is_damaged_or_under_terms_that_contradict() {
+fn a_damaged_parent_and_contradictory_options_are_refused() {
     let orphaned = orphaned();
     let [heir, other] = ["heir", "other"].map(|name| orphaned.dir(name));
     let new = |from: &Path, more: &[&str]| {

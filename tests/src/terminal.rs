@@ -18,7 +18,7 @@ fn other_spellings_of_the_same_numbers_give_the_same_plan() {
 }
 
 #[test]
-fn output_that_a_full_disk_loses_is_a_failure_and_what_nobody_reads_is_none() {
+fn output_lost_to_a_full_disk_is_a_failure_but_a_closed_pipe_is_not() {
     let folder = tempfile::tempdir().unwrap();
     run([&DEMO[..], &["--tokens", "2k", "--dir", text(folder.path())]].concat()).done();
     for arguments in [&["history", "--csv"][..], &["eval", "--json"], &["plan"]] {
@@ -57,18 +57,18 @@ fn what_status_suggests_can_be_pasted_and_is_what_run_does() {
     let (dir, data) = (folder.path().join("Anna's $HOME"), folder.path().join("digits.csv"));
     std::fs::write(&data, driftless_compute::DIGITS).unwrap();
     let here = |command| run([command, "--dir", text(&dir)]);
-    let mut founder =
+    let mut creator =
         Running::start(["new", "x", "--dir", text(&dir), "--data", text(&data), "--listen", "127.0.0.1:0"]);
-    founder.event("block");
-    founder.signal(libc::SIGINT);
-    assert_eq!(founder.wait(), Some(0));
+    creator.event("block");
+    creator.signal(libc::SIGINT);
+    assert_eq!(creator.wait(), Some(0));
 
     let words = shlex::split(here("status").stderr.split('`').nth(1).unwrap()).unwrap();
     assert_eq!(words, ["driftless", "run", "--dir", text(&dir)]);
-    let mut founder = Running::start(&words[1..]);
-    founder.event("trained");
+    let mut creator = Running::start(&words[1..]);
+    creator.event("trained");
     here("finish").done();
-    assert_eq!(founder.wait(), Some(0));
+    assert_eq!(creator.wait(), Some(0));
     here("status").refused(1, &["starts one"]);
     here("run").refused(1, &["no session to resume"]);
 }

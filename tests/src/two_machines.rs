@@ -14,10 +14,10 @@ pub fn counts(number: u64) -> impl Fn(&Value) -> bool {
 
 /// Joins, and takes part.
 #[track_caller]
-pub fn takes_part(joiner: &Person, invitation: &str, founder: &mut Running) -> Running {
+pub fn takes_part(joiner: &Person, invitation: &str, creator: &mut Running) -> Running {
     let mut join = joiner.joins(invitation);
     join.event("joined");
-    founder.until("a block that counts both", counts(2));
+    creator.until("a block that counts both", counts(2));
     join
 }
 
@@ -25,27 +25,27 @@ pub fn takes_part(joiner: &Person, invitation: &str, founder: &mut Running) -> R
 fn an_invitation_lets_another_machine_in() {
     let Some(internet) = Internet::permitted() else { return };
     let lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
-    let [founder, joiner] = lines.each_ref().map(|line| Person::at(&line.end));
-    let (mut new, invitation) = founder.founds("");
+    let [creator, joiner] = lines.each_ref().map(|line| Person::at(&line.end));
+    let (mut new, invitation) = creator.founds("");
     takes_part(&joiner, &invitation, &mut new);
 }
 
 #[test]
-fn a_founder_at_home_forwards_its_ports() {
+fn a_creator_behind_nat_forwards_its_ports() {
     let Some(internet) = Internet::permitted() else { return };
     let homes = [Ports::Kept, Ports::Changed].map(|ports| internet.home(ports, Families::V4).unwrap());
     let hosts = homes.each_ref().map(|home| home.host().unwrap());
     for port in [4001, 4002] {
         homes[0].forward(port, &hosts[0]).unwrap();
     }
-    let [founder, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));
+    let [creator, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));
     let advertised = homes[0].line.ipv4().unwrap();
-    let (mut new, invitation) = founder.founds(&format!("--listen 4001 --advertise {advertised}:4001"));
+    let (mut new, invitation) = creator.founds(&format!("--listen 4001 --advertise {advertised}:4001"));
     takes_part(&joiner, &invitation, &mut new);
 }
 
 #[test]
-fn two_homes_meet_through_somebody_whom_everybody_can_dial() {
+fn two_peers_behind_nat_meet_through_a_public_peer() {
     let Some(internet) = Internet::permitted() else { return };
     let public = internet.line(Families::V4).unwrap();
     let entry = Person::at(&public.end);
@@ -55,27 +55,27 @@ fn two_homes_meet_through_somebody_whom_everybody_can_dial() {
 
     let homes = [(); 2].map(|()| internet.home(Ports::Kept, Families::V4).unwrap());
     let hosts = homes.each_ref().map(|home| home.host().unwrap());
-    let [founder, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));
-    let (mut new, invitation) = founder.founds(&format!("--bootstrap {at}"));
+    let [creator, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));
+    let (mut new, invitation) = creator.founds(&format!("--bootstrap {at}"));
     takes_part(&joiner, &invitation, &mut new);
 }
 
 /// Runs a test with two users behind symmetric NAT, and an invitation from the first.
-fn behind_awkward_routers(internet: &Internet, test: impl FnOnce([&Person; 2], &Person, &mut Running, &str)) {
+fn behind_symmetric_nat(internet: &Internet, test: impl FnOnce([&Person; 2], &Person, &mut Running, &str)) {
     let public = internet.line(Families::V4).unwrap();
     let entry = Person::at(&public.end);
     let _entry = entry.leads_others("");
     let homes = [(); 2].map(|()| internet.home(Ports::Changed, Families::V4).unwrap());
     let hosts = homes.each_ref().map(|home| home.host().unwrap());
-    let [founder, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));
-    let (mut new, invitation) = founder.founds(&format!("--bootstrap {}", public.ipv4().unwrap()));
-    test([&founder, &joiner], &entry, &mut new, &invitation);
+    let [creator, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));
+    let (mut new, invitation) = creator.founds(&format!("--bootstrap {}", public.ipv4().unwrap()));
+    test([&creator, &joiner], &entry, &mut new, &invitation);
 }
 
 #[test]
-fn whoever_is_behind_an_awkward_router_like_the_founder_is_told_what_helps() {
+fn a_joiner_gets_advice_when_both_peers_are_behind_symmetric_nat() {
     let Some(internet) = Internet::permitted() else { return };
-    behind_awkward_routers(&internet, |[_, joiner], _, _, invitation| {
+    behind_symmetric_nat(&internet, |[_, joiner], _, _, invitation| {
         let refused = joiner.asks(&format!("join {invitation}"));
         assert_eq!(refused.code, Some(1), "{refused:?}");
         assert!(refused.stderr.contains("text.txt") && refused.stderr.contains("--advertise"), "{refused:?}");
@@ -85,14 +85,14 @@ fn whoever_is_behind_an_awkward_router_like_the_founder_is_told_what_helps() {
 }
 
 #[test]
-fn a_member_whom_both_reach_makes_up_for_awkward_routers() {
+fn a_member_that_both_can_reach_makes_up_for_symmetric_nat() {
     let Some(internet) = Internet::permitted() else { return };
-    behind_awkward_routers(&internet, |[founder, joiner], third, new, invitation| {
+    behind_symmetric_nat(&internet, |[creator, joiner], third, new, invitation| {
         let _third = takes_part(third, invitation, new);
         // The third peer becomes a relay once a non-member has dialled it; wait for that block by block.
         let invitation = loop {
             new.event("block");
-            let text = founder.asks("invite").object()["invitation"].as_str().unwrap().to_owned();
+            let text = creator.asks("invite").object()["invitation"].as_str().unwrap().to_owned();
             let Invitation { addresses, .. } = Invitation::from_text(&text).unwrap();
             let relay = |address: &String| {
                 let (before, _) = address.split_once("/p2p-circuit")?;
@@ -111,8 +111,8 @@ fn a_member_whom_both_reach_makes_up_for_awkward_routers() {
 fn two_hosts_at_home_find_each_other_there() {
     let Some(internet) = Internet::permitted() else { return };
     let home = internet.home(Ports::Kept, Families::Both).unwrap();
-    let [founder, joiner] = [(); 2].map(|()| Person::at(&home.host().unwrap().inside));
-    let (mut new, invitation) = founder.founds("");
+    let [creator, joiner] = [(); 2].map(|()| Person::at(&home.host().unwrap().inside));
+    let (mut new, invitation) = creator.founds("");
     takes_part(&joiner, &invitation, &mut new);
 }
 
@@ -121,18 +121,18 @@ fn ipv6_is_enough() {
     let Some(internet) = Internet::permitted() else { return };
     for families in [Families::V6, Families::Both] {
         let lines = [families, Families::V6].map(|families| internet.line(families).unwrap());
-        let [founder, joiner] = lines.each_ref().map(|line| Person::at(&line.end));
-        let (mut new, invitation) = founder.founds("");
+        let [creator, joiner] = lines.each_ref().map(|line| Person::at(&line.end));
+        let (mut new, invitation) = creator.founds("");
         takes_part(&joiner, &invitation, &mut new);
     }
 }
 
 #[test]
-fn a_new_invitation_brings_a_member_back_to_a_founder_that_moved() {
+fn a_new_invitation_brings_a_member_back_to_a_creator_that_moved() {
     let Some(internet) = Internet::permitted() else { return };
     let mut lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
-    let [founder, member] = lines.each_ref().map(|line| Person::at(&line.end));
-    let (mut new, invitation) = founder.founds("");
+    let [creator, member] = lines.each_ref().map(|line| Person::at(&line.end));
+    let (mut new, invitation) = creator.founds("");
     let mut join = takes_part(&member, &invitation, &mut new);
     for running in [&mut join, &mut new] {
         running.signal(libc::SIGINT);
@@ -140,9 +140,9 @@ fn a_new_invitation_brings_a_member_back_to_a_founder_that_moved() {
     }
     lines.iter_mut().for_each(|line| line.renumber().unwrap());
 
-    let mut again = founder.starts("run");
+    let mut again = creator.starts("run");
     again.event("block");
-    let invitation = founder.asks("invite").object()["invitation"].as_str().unwrap().to_owned();
+    let invitation = creator.asks("invite").object()["invitation"].as_str().unwrap().to_owned();
     let _back = member.joins(&invitation);
     again.until("a block that counts both again", counts(2));
 }
@@ -151,11 +151,11 @@ fn a_new_invitation_brings_a_member_back_to_a_founder_that_moved() {
 fn a_member_is_back_after_its_cable_was_out() {
     let Some(internet) = Internet::permitted() else { return };
     let lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
-    let [founder, member] = lines.each_ref().map(|line| Person::at(&line.end));
-    let (mut new, invitation) = founder.founds("");
+    let [creator, member] = lines.each_ref().map(|line| Person::at(&line.end));
+    let (mut new, invitation) = creator.founds("");
     let _join = takes_part(&member, &invitation, &mut new);
     lines[1].pull().unwrap();
-    let alone = await_alone(&founder, &mut new);
+    let alone = await_alone(&creator, &mut new);
     lines[1].plug().unwrap();
     new.until("a later block that counts both", |line| {
         counts(2)(line) && line["height"].as_u64().unwrap() > alone
@@ -167,22 +167,22 @@ fn members_that_hang_are_dropped() {
     let Some(internet) = Internet::permitted() else { return };
     let hanging = ["tcp/4001", "udp/4001/quic-v1"].map(|transport| {
         let lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
-        let [founder, member] = lines.each_ref().map(|line| Person::at(&line.end));
-        let (mut new, invitation) = founder.founds(&format!("--listen /ip4/0.0.0.0/{transport}"));
+        let [creator, member] = lines.each_ref().map(|line| Person::at(&line.end));
+        let (mut new, invitation) = creator.founds(&format!("--listen /ip4/0.0.0.0/{transport}"));
         let join = takes_part(&member, &invitation, &mut new);
         join.signal(libc::SIGSTOP);
-        (lines, founder, new, join)
+        (lines, creator, new, join)
     });
-    for (_, founder, mut new, _join) in hanging {
-        await_alone(&founder, &mut new);
+    for (_, creator, mut new, _join) in hanging {
+        await_alone(&creator, &mut new);
     }
 }
 
 /// Waits block by block until the creator has no connections, and returns the height.
 #[track_caller]
-fn await_alone(founder: &Person, new: &mut Running) -> u64 {
+fn await_alone(creator: &Person, new: &mut Running) -> u64 {
     loop {
-        let status = founder.asks("status").object();
+        let status = creator.asks("status").object();
         if status["connected"] == 0 {
             return status["height"].as_u64().unwrap();
         }

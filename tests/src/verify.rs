@@ -37,9 +37,9 @@ fn all_states_are_recomputed(dir: &Path, summary: &Value) {
     let said = run(["verify", "--replay", "--json", text(dir)]).done();
     let verified: Vec<Value> = said.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(verified.len(), 2);
-    for (peer, told) in verified.iter().zip(summary["peers"].as_array().unwrap()) {
+    for (peer, reported) in verified.iter().zip(summary["peers"].as_array().unwrap()) {
         assert_eq!((&peer["event"], &peer["replayed_from"]), (&"verified".into(), &0.into()));
-        assert_eq!((&peer["digest"], &peer["height"]), (&told["digest"], &summary["heights"]));
+        assert_eq!((&peer["digest"], &peer["height"]), (&reported["digest"], &summary["heights"]));
         assert_eq!((&peer["problems"], &peer["first"]), (&0.into(), &1.into()));
     }
     let said = run(["verify", text(&dir.join("peer-0"))]).done();

@@ -13,9 +13,9 @@ use super::two_machines::{counts, takes_part};
 fn found(dir: &Path, data: &Path, period: &str) -> (Running, String) {
     let words = ["new", "plays", "--period", period, "--listen", "127.0.0.1:0", "--threads", "1"];
     let folders = ["--model", SMALL, "--least-step", "100000", "--dir", text(dir), "--data", text(data)];
-    let mut founder = Running::start(words.into_iter().chain(folders));
-    let invitation = founder.event("founded")["invitation"].as_str().unwrap().to_owned();
-    (founder, invitation)
+    let mut creator = Running::start(words.into_iter().chain(folders));
+    let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();
+    (creator, invitation)
 }
 
 fn join(dir: &Path, invitation: &str, more: &[&str]) -> Running {
@@ -30,10 +30,10 @@ fn waits_for(peer: &mut Running, matter: &str) -> Value {
 }
 
 #[test]
-fn a_members_invitation_says_that_it_lets_nobody_train() {
+fn a_members_invitation_says_that_it_does_not_allow_training() {
     let (folder, data) = folder_with_text();
     let [founding, member, guest] = ["founder", "member", "guest"].map(|name| folder.path().join(name));
-    let (founder, invitation) = found(&founding, &data, "2");
+    let (creator, invitation) = found(&founding, &data, "2");
     let key = run(["identity", "--dir", text(&founding)]).done();
     let invited = run(["invite", "--json", "--dir", text(&founding)]).object();
     assert_eq!(invited["lets_train"], true);
@@ -52,17 +52,17 @@ fn a_members_invitation_says_that_it_lets_nobody_train() {
     member_runs.signal(libc::SIGTERM);
     assert_eq!(member_runs.wait(), Some(0));
     join(&member, &invitation, &["--follow"]).event("removed");
-    drop(founder);
+    drop(creator);
 }
 
 #[test]
-fn a_slow_line_follows_and_a_download_tells_how_far_it_is() {
+fn a_peer_on_a_slow_link_follows_and_a_download_reports_its_progress() {
     let (folder, _) = folder_with_text();
     let data = folder.path().join("long.txt");
     // Six seconds at that rate.
     std::fs::write(&data, &driftless_compute::TINY_SHAKESPEARE[..600_000]).unwrap();
     // No block during the test, since following it on that link would take long.
-    let (founder, invitation) = found(&folder.path().join("founder"), &data, "100");
+    let (creator, invitation) = found(&folder.path().join("founder"), &data, "100");
     let dir = folder.path().join("slow");
     let mut slow = join(&dir, &invitation, &["--down", "800kbit"]);
     let fetching = slow.event("fetching");
@@ -75,15 +75,15 @@ fn a_slow_line_follows_and_a_download_tells_how_far_it_is() {
     let what = wait["what"].as_str().unwrap();
     assert!(what.contains("--down 800kbit") && what.contains("1Mbit"), "{wait}");
     assert_eq!(slow.events("joined").count(), 0);
-    drop(founder);
+    drop(creator);
 }
 
 #[test]
-fn whoever_runs_a_copy_of_a_folder_is_told_so_and_the_other_goes_on() {
+fn a_copy_of_a_running_folder_is_detected_and_the_other_continues() {
     let Some(internet) = Internet::permitted() else { return };
     let lines = [(); 3].map(|()| internet.line(Families::V4).unwrap());
-    let [founder, member, second] = lines.each_ref().map(|line| Person::at(&line.end));
-    let (mut new, invitation) = founder.founds("");
+    let [creator, member, second] = lines.each_ref().map(|line| Person::at(&line.end));
+    let (mut new, invitation) = creator.founds("");
     let mut join = takes_part(&member, &invitation, &mut new);
     join.signal(libc::SIGINT);
     assert_eq!(join.wait(), Some(0));
@@ -91,10 +91,10 @@ fn whoever_runs_a_copy_of_a_folder_is_told_so_and_the_other_goes_on() {
     let original = member.starts("run");
     new.until("a block that counts both", counts(2));
     let mut twins = [original, second.starts("run")];
-    let is_told = |line: &Value| line["event"] == "paused" && line["wait"]["matter"] == "twin";
-    let told = (0..300).find_map(|turn| twins[turn % 2].within(Duration::from_secs(1), is_told));
-    assert_eq!(told.expect("one of the two detects the copy")["wait"]["mends_itself"], false);
-    let height = founder.height();
+    let is_twin = |line: &Value| line["event"] == "paused" && line["wait"]["matter"] == "twin";
+    let reported = (0..300).find_map(|turn| twins[turn % 2].within(Duration::from_secs(1), is_twin));
+    assert_eq!(reported.expect("one of the two detects the copy")["wait"]["mends_itself"], false);
+    let height = creator.height();
     new.until("a later block that counts both", |line| {
         counts(2)(line) && line["height"].as_u64().unwrap() > height
     });

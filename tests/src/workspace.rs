@@ -179,7 +179,7 @@ fn split<'a>(text: &'a str, operator: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn known_holes_are_not_in_the_lock_file_and_worlds_are_single() {
+fn the_lock_file_has_no_known_vulnerabilities_and_no_incompatible_duplicates() {
     let mut versions: BTreeMap<String, Vec<(u64, u64, u64)>> = BTreeMap::new();
     let metadata = metadata();
     let resolved: BTreeSet<_> = metadata.resolve.nodes.iter().map(|node| &node.id).collect();
@@ -220,7 +220,7 @@ fn code_in(member: &str, folder: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn a_room_of_the_protocol_uses_only_those_below_it() {
+fn a_layer_of_the_protocol_uses_only_those_below_it() {
     for (floor, room) in ROOMS.iter().enumerate() {
         for (file, code) in code_of(room) {
             for path in code.replace("pub use crate::released", "").split("crate::").skip(1) {

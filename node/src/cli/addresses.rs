@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn entry_points_have_names_or_numbers() {
+    fn bootstrap_nodes_are_given_by_name_or_ip_address() {
         let read = |text: &str| -> Vec<String> {
             entrance(text).unwrap().iter().map(Multiaddr::to_string).collect()
         };

@@ -10,7 +10,7 @@ use super::streams;
 
 /// Signals within this interval count as one, because programs such as `timeout` signal both the process and
 /// its group.
-const ONE_WISH: Duration = Duration::from_millis(200);
+const DEBOUNCE: Duration = Duration::from_millis(200);
 /// How long a process that is shutting down waits for a reader to take its last output.
 const LAST_OUTPUT: Duration = Duration::from_secs(3);
 
@@ -59,7 +59,7 @@ impl Signals {
                 Some(()) = async { self.hangup.as_mut()?.recv().await } => {}
             }
             let now = Instant::now();
-            if self.last.replace(now).is_none_or(|last| now - last > ONE_WISH) {
+            if self.last.replace(now).is_none_or(|last| now - last > DEBOUNCE) {
                 return;
             }
         }

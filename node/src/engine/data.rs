@@ -23,8 +23,8 @@ pub fn data_for(
     }
     match (tokenizer, shape.text()) {
         (Some(path), Some(text)) => {
-            let goes_on = charter.manifest.origin.companions().is_some();
-            let tokenizer = load_tokenizer(path, goes_on, |text| tracing::info!("{text}"))?;
+            let is_pretrained = charter.manifest.origin.companions().is_some();
+            let tokenizer = load_tokenizer(path, is_pretrained, |text| tracing::info!("{text}"))?;
             Ok(Corpus::tokenised(files, &tokenizer, cache, text.context, seed)?.into())
         }
         _ => Data::open(files, &shape, seed),
@@ -42,26 +42,26 @@ pub fn open_table(paths: &[PathBuf], schema: &Schema, seed: [u8; 32]) -> Result<
 }
 
 /// The interval between progress reports while a file is tokenized.
-const TOLD_EVERY: Duration = Duration::from_secs(5);
+const REPORT_EVERY: Duration = Duration::from_secs(5);
 
-/// Loads a session's tokenizer, which reports its progress and each file's token count to `tell`. If the session `goes_on`
+/// Loads a session's tokenizer, which reports its progress and each file's token count to `report`. If the session `is_pretrained`
 /// from a pretrained model, the pieces of a text are joined as they were for that model.
 pub fn load_tokenizer(
     path: &Path,
-    goes_on: bool,
-    tell: impl Fn(&str) + Send + Sync + 'static,
+    is_pretrained: bool,
+    report: impl Fn(&str) + Send + Sync + 'static,
 ) -> Result<Tokenizer, DataError> {
     let tokenizer = Tokenizer::load(path)?;
-    let tokenizer = if goes_on { tokenizer.joining() } else { tokenizer };
-    let told = Mutex::new(Instant::now());
+    let tokenizer = if is_pretrained { tokenizer.joining() } else { tokenizer };
+    let reported = Mutex::new(Instant::now());
     Ok(tokenizer.telling(move |Progress { path, read, bytes, tokens }| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = reported.lock().unwrap_or_else(PoisonError::into_inner);
         if read == bytes {
-            tell(&format!("{name} has {tokens} tokens"));
-        } else if told.elapsed() >= TOLD_EVERY {
-            *told = Instant::now();
-            tell(&format!("reading {name}: {}%, {tokens} tokens so far", 100 * read / bytes));
+            report(&format!("{name} has {tokens} tokens"));
+        } else if reported.elapsed() >= REPORT_EVERY {
+            *reported = Instant::now();
+            report(&format!("reading {name}: {}%, {tokens} tokens so far", 100 * read / bytes));
         }
     }))
 }

@@ -33,7 +33,7 @@ impl FromStr for Device {
             None if text == "auto" => Ok(Device::Auto),
             None if text == "cpu" => Ok(Device::Cpu),
             None if text == "gpu" => Ok(Device::Gpu(AdapterChoice::Best)),
-            Some(("gpu", card)) if !card.is_empty() => match card.parse() {
+            Some(("gpu", gpu)) if !gpu.is_empty() => match gpu.parse() {
                 Ok(choice) => Ok(Device::Gpu(choice)),
                 Err(never) => match never {},
             },
@@ -146,7 +146,7 @@ impl Compute {
     /// # Errors
     /// The device does not exist or cannot train this model.
     pub fn engine(&self, shape: Shape, options: EngineOptions) -> Result<Engine, EngineError> {
-        let on_card = |adapter: &AdapterChoice| {
+        let on_gpu = |adapter: &AdapterChoice| {
             let share = f32::from(self.gpu_share.0) / 100.0;
             let on =
                 GpuOptions { adapter: adapter.clone(), share, f16: self.gpu_f16, tiles: self.tiles.clone() };
@@ -155,13 +155,13 @@ impl Compute {
         match &self.device {
             Device::Cpu => {}
             Device::Gpu(adapter) => {
-                let engine = on_card(adapter)?;
+                let engine = on_gpu(adapter)?;
                 say(&engine);
                 return Ok(engine.into());
             }
             // Steps of tabular models often take microseconds on the CPU, so a GPU is used only on request.
             Device::Auto if shape.text().is_none() || !GpuEngine::trains(&shape) => {}
-            Device::Auto => match real_card().map(|card| on_card(&AdapterChoice::Number(card.number))) {
+            Device::Auto => match hardware_gpu().map(|gpu| on_gpu(&AdapterChoice::Number(gpu.number))) {
                 None => tracing::info!("no GPU was found; training on the CPU"),
                 Some(Err(error)) => tracing::warn!("{error}; training on the CPU instead"),
                 Some(Ok(engine)) => {
@@ -175,8 +175,8 @@ impl Compute {
 }
 
 /// The first GPU that is not a software renderer.
-fn real_card() -> Option<Adapter> {
-    if !may_have_cards() {
+fn hardware_gpu() -> Option<Adapter> {
+    if !may_have_gpu() {
         return None;
     }
     adapters().into_iter().find(|adapter| !adapter.software)
@@ -184,7 +184,7 @@ fn real_card() -> Option<Adapter> {
 
 /// Whether the system has a GPU device file. Without one, probing drivers wastes a second, and some of them
 /// complain about the missing display.
-fn may_have_cards() -> bool {
+fn may_have_gpu() -> bool {
     let devices = ["/dev/dri", "/dev/nvidiactl", "/dev/dxg"];
     !cfg!(target_os = "linux") || devices.iter().any(|device| Path::new(device).exists())
 }

@@ -32,14 +32,14 @@ mod tests {
     /// A GPU sums in a different order and may round divisions differently, so one value in a thousand may
     /// get the neighbouring code. Codecs that need neither operation give identical bytes.
     #[test]
-    fn cards_encode_as_the_codecs_do() {
+    fn gpu_kernels_encode_as_the_codecs_do() {
         let shape = GptShape { layers: 1, heads: 3, width: 36, context: 17, vocabulary: 101 };
         let options = EngineOptions { threads: 1, batch: 1, optimizer: Optimizer::AdamW(AdamW::default()) };
         let mut engine = Engine::from(GpuEngine::new(shape, options, &GpuOptions::default()).unwrap());
         let all = engine.parameter_count();
         let theta: Vec<f32> = (0..all).map(noise(1)).collect();
         engine.write(0..all, &theta);
-        let Engine::Gpu(card) = engine else { unreachable!() };
+        let Engine::Gpu(gpu) = engine else { unreachable!() };
 
         let ranges = [5_000..all, 0..1_235];
         let theta = [&theta[ranges[0].clone()], &theta[ranges[1].clone()]].concat();
@@ -53,7 +53,7 @@ mod tests {
 
         let uniform = (2..=8).map(|bits| Codec::Uniform { bits });
         for codec in uniform.chain([Codec::E3M0, Codec::Statistical]) {
-            let encoded = card.encode(&ranges, &outer, of(codec, 0x0123_4567_89ab_cdef).unwrap()).unwrap();
+            let encoded = gpu.encode(&ranges, &outer, of(codec, 0x0123_4567_89ab_cdef).unwrap()).unwrap();
             let mut expected = Vec::new();
             codec.encode(&delta, 0x0123_4567_89ab_cdef, &mut expected).unwrap();
             if codec == Codec::E3M0 {
@@ -71,7 +71,7 @@ mod tests {
             for broken in [f32::NAN, f32::INFINITY, f32::NEG_INFINITY] {
                 let mut outer = outer.clone();
                 outer[3_000] = broken;
-                let encoded = card.encode(&ranges, &outer, of(codec, 0).unwrap()).unwrap();
+                let encoded = gpu.encode(&ranges, &outer, of(codec, 0).unwrap()).unwrap();
                 assert!(codec.check(&encoded, outer.len()).is_err(), "{codec:?} of {broken}");
             }
         }

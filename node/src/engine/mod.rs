@@ -80,7 +80,7 @@ pub struct TrainerEngine {
     trainer: Trainer,
     compute: Compute,
     /// The GPU was lost, and no step has succeeded since.
-    card_stopped: bool,
+    gpu_lost: bool,
     schedule: Schedule,
     /// The next sample of private data, which has no leases.
     own: u64,
@@ -143,7 +143,7 @@ impl TrainerEngine {
         Ok(TrainerEngine {
             trainer: Trainer::new(engine, data)?,
             compute: compute.clone(),
-            card_stopped: false,
+            gpu_lost: false,
             schedule,
             own: 0,
             watched: Vec::new(),
@@ -221,7 +221,7 @@ impl TrainerEngine {
     /// Converts a step's result. After a successful step, a lost GPU may be retried again.
     fn worked<T>(&mut self, done: Result<T, EngineError>) -> Result<T, EngineFailure> {
         let done = done.map_err(|error| self.failed(error))?;
-        self.card_stopped = false;
+        self.gpu_lost = false;
         Ok(done)
     }
 
@@ -250,7 +250,7 @@ impl TrainerEngine {
                     Err(error) => return EngineFailure::Other(error.to_string()),
                 }
                 // A GPU that is lost twice without a successful step in between would keep failing.
-                if !std::mem::replace(&mut self.card_stopped, true)
+                if !std::mem::replace(&mut self.gpu_lost, true)
                     && let Ok(engine) = self.compute.engine(shape, options)
                 {
                     self.trainer.set_engine(engine);
@@ -304,19 +304,19 @@ mod tests {
 
     /// A GPU must generate exactly the perturbation that the other peers reconstruct.
     #[test]
-    fn cards_make_the_directions_of_the_protocol() {
+    fn gpus_generate_the_perturbations_of_the_protocol() {
         let model = Shape::from(GptShape { layers: 1, heads: 1, width: 12, context: 5, vocabulary: 7 });
         let options = EngineOptions { threads: 1, batch: 1, optimizer: Optimizer::None };
-        let mut card = GpuEngine::new(model, options, &GpuOptions::default()).unwrap();
+        let mut gpu = GpuEngine::new(model, options, &GpuOptions::default()).unwrap();
         let opening = Opening { base: Hash([1; 32]), ordinal: 2, counted: 3, budget: 4, tokens: 5, drawn: 6 };
         for from in [Directions::Rademacher, Directions::Gaussian] {
             let mut direction = Direction::new(from, &opening, 7, PeerKey::default(), 8);
             let (key, normal) = (direction.key(), from == Directions::Gaussian);
             let all = 0..model.parameter_count();
             let by = driftless_compute::Perturbation { key, normal, size: 1e-3 };
-            card.perturb(&by).unwrap();
+            gpu.perturb(&by).unwrap();
             let (mut found, mut expected) = (vec![0.0; all.end], vec![0.0; all.end]);
-            card.read(all, &mut found).unwrap();
+            gpu.read(all, &mut found).unwrap();
             direction.add(1e-3, &mut expected);
             assert_eq!(found, expected, "{from:?}");
         }

@@ -30,7 +30,7 @@ impl worker::Engine for TrainerEngine {
             TrainError::Step { error, .. } => self.failed(error),
             other => EngineFailure::Other(other.to_string()),
         })?;
-        self.card_stopped = false;
+        self.gpu_lost = false;
         Ok(report.losses)
     }
 

@@ -35,17 +35,17 @@ impl Predictor {
 
     /// Computes metrics on rows whose labels are in the engine's encoding.
     pub fn judge(&mut self, features: &[f32], labels: &[u32]) -> Result<Quality, EngineError> {
-        let told = self.tell(features)?;
-        Ok(self.quality(&told, labels))
+        let predicted = self.tell(features)?;
+        Ok(self.quality(&predicted, labels))
     }
 
     /// Computes metrics from predictions and labels.
-    pub fn quality(&self, told: &[f32], labels: &[u32]) -> Quality {
+    pub fn quality(&self, predicted: &[f32], labels: &[u32]) -> Quality {
         match &self.schema.label.holds {
-            Target::Classes(names) => Quality::Classes(Classes::of(names, told, labels)),
+            Target::Classes(names) => Quality::Classes(Classes::of(names, predicted, labels)),
             Target::Value(scale) => {
                 let truth: Vec<f32> = labels.iter().map(|bits| scale.undo(f32::from_bits(*bits))).collect();
-                Quality::Values(Values::of(told, &truth))
+                Quality::Values(Values::of(predicted, &truth))
             }
         }
     }

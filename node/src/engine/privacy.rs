@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn what_left_is_remembered_and_nothing_leaves_beyond_the_budget() {
+    fn releases_are_recorded_and_none_exceeds_the_budget() {
         let folder = tempfile::tempdir().unwrap();
         let compass = manifest(MethodName::FedCompass);
         let promise = |terms, fresh| Privacy::promise(folder.path(), terms, &compass, fresh);
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_is_clipped_and_its_noise_is_as_wide_as_was_promised() {
+    fn an_update_is_clipped_and_its_noise_has_the_configured_variance() {
         let folder = tempfile::tempdir().unwrap();
         let terms = Terms { noise: 0.5, clip: 2.0, budget: 1e6, delta: 1e-5 };
         let mut privacy =

@@ -65,9 +65,9 @@ impl Classes {
         let share = |part: u64, all: u64| (all > 0).then(|| part as f64 / all as f64);
         let class = |(at, name): (usize, &String)| {
             let rows = confusion[at].iter().sum();
-            let told = confusion.iter().map(|row: &Vec<u64>| row[at]).sum();
+            let predicted = confusion.iter().map(|row: &Vec<u64>| row[at]).sum();
             let right = confusion[at][at];
-            Class { name: name.clone(), rows, recall: share(right, rows), precision: share(right, told) }
+            Class { name: name.clone(), rows, recall: share(right, rows), precision: share(right, predicted) }
         };
         let classes: Vec<Class> = names.iter().enumerate().map(class).collect();
         let right: u64 = (0..count).map(|at| confusion[at][at]).sum();
@@ -114,17 +114,21 @@ fn auc(class: usize, count: usize, probabilities: &[f32], labels: &[u32]) -> Opt
 
 impl Values {
     /// Computes the metrics from predicted and true values.
-    pub fn of(told: &[f32], truth: &[f32]) -> Values {
+    pub fn of(predicted: &[f32], truth: &[f32]) -> Values {
         let count = truth.len().max(1) as f64;
         let mean = truth.iter().map(|value| f64::from(*value)).sum::<f64>() / count;
         let sum = |of: &dyn Fn(f64, f64) -> f64| -> f64 {
-            told.iter().zip(truth).map(|(told, truth)| of(f64::from(*told), f64::from(*truth))).sum()
+            predicted
+                .iter()
+                .zip(truth)
+                .map(|(predicted, truth)| of(f64::from(*predicted), f64::from(*truth)))
+                .sum()
         };
-        let squares = sum(&|told, truth| (told - truth).powi(2));
+        let squares = sum(&|predicted, truth| (predicted - truth).powi(2));
         Values {
             r2: 1.0 - squares / sum(&|_, truth| (truth - mean).powi(2)),
             rmse: (squares / count).sqrt(),
-            mae: sum(&|told, truth| (told - truth).abs()) / count,
+            mae: sum(&|predicted, truth| (predicted - truth).abs()) / count,
         }
     }
 }
@@ -147,10 +151,10 @@ impl Quality {
                     format!("accuracy {accuracy:.1}%, balanced accuracy {balanced:.1}%{auc}"),
                     format!("{:width$}    rows  recall  precision  predicted as", "class"),
                 ];
-                lines.extend(found.classes.iter().zip(&found.confusion).map(|(class, told)| {
-                    let told = told.iter().map(|count| format!("{count:>5}")).collect::<String>();
+                lines.extend(found.classes.iter().zip(&found.confusion).map(|(class, predicted)| {
+                    let predicted = predicted.iter().map(|count| format!("{count:>5}")).collect::<String>();
                     let (recall, precision) = (share(class.recall), share(class.precision));
-                    format!("{:width$}  {:>6}  {recall}     {precision} {told}", class.name, class.rows)
+                    format!("{:width$}  {:>6}  {recall}     {precision} {predicted}", class.name, class.rows)
                 }));
                 lines
             }

@@ -77,13 +77,13 @@ impl Overrides {
     fn with_optimizer(&self, preset: Preset) -> Result<Preset, TermsError> {
         let follows = self.combine.and_then(Combine::follows);
         let unused = |option, reason| Err(TermsError::Unused { option, reason });
-        let of_houses = self.method.is_some_and(MethodName::is_for_silos);
+        let is_federated = self.method.is_some_and(MethodName::is_for_silos);
         let has_own_rates = follows.is_some_and(Follows::has_own_rates);
         match self.proximal {
-            _ if follows.is_some() && !of_houses => {
+            _ if follows.is_some() && !is_federated => {
                 unused("--aggregation fedhyper", "requires --method fedavg or fedcompass")
             }
-            Some(_) if !of_houses => unused("--proximal", "requires --method fedavg or fedcompass"),
+            Some(_) if !is_federated => unused("--proximal", "requires --method fedavg or fedcompass"),
             Some(_) if has_own_rates => {
                 unused("--proximal", "cannot be combined with FedHyper's per-step learning rates")
             }

@@ -40,9 +40,9 @@ pub fn preset(mut preset: Preset) -> Preset {
 
 /// Applies the creator's overrides, ignoring the method's learning rates for training from scratch. Muon's
 /// steps are as large as AdamW's at the same learning rate, so both use one value.
-pub fn apply(wished: Overrides, preset: Preset) -> Result<Preset, TermsError> {
-    let rate = wished.learning_rate.unwrap_or(preset.training.learning_rate);
-    let mut preset = wished.apply(preset)?;
+pub fn apply(requested: Overrides, preset: Preset) -> Result<Preset, TermsError> {
+    let rate = requested.learning_rate.unwrap_or(preset.training.learning_rate);
+    let mut preset = requested.apply(preset)?;
     preset.training.learning_rate = rate;
     if let Optimizer::Muon { learning_rate } = &mut preset.training.optimizer {
         *learning_rate = rate;

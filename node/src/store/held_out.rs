@@ -38,26 +38,28 @@ pub fn all(folder: &SessionFolder) -> BTreeMap<PeerKey, Figures> {
 ///
 /// # Errors
 /// The file cannot be written.
-pub fn keep(folder: &SessionFolder, member: PeerKey, figures: Figures) -> Result<(), StoreError> {
+pub fn keep(folder: &SessionFolder, member: PeerKey, metrics: Figures) -> Result<(), StoreError> {
     let mut known = all(folder);
-    known.insert(member, figures);
+    known.insert(member, metrics);
     folder.put(FILE, &serde_json::to_vec(&known).unwrap_or_default())
 }
 
 /// Summarizes all sites in one sentence: the mean, and the worst site.
 pub fn sum<'a>(all: impl Iterator<Item = (&'a PeerKey, &'a Figures)>) -> Option<String> {
     let all: Vec<(&PeerKey, &Figures)> = all.collect();
-    let (house, worst) = all.iter().min_by(|one, other| one.1.good().total_cmp(&other.1.good()))?;
-    let told = |share: f64| format!("accuracy {:.1}%", 100.0 * share);
-    let accuracies: Option<Vec<f64>> = all.iter().map(|(_, figures)| figures.accuracy).collect();
+    let (site, worst) = all.iter().min_by(|one, other| one.1.good().total_cmp(&other.1.good()))?;
+    let with_accuracy = |share: f64| format!("accuracy {:.1}%", 100.0 * share);
+    let accuracies: Option<Vec<f64>> = all.iter().map(|(_, metrics)| metrics.accuracy).collect();
     let (mean, worst) = match (accuracies, worst.accuracy) {
-        (Some(shares), Some(worst)) => (told(shares.iter().sum::<f64>() / shares.len() as f64), told(worst)),
+        (Some(shares), Some(worst)) => {
+            (with_accuracy(shares.iter().sum::<f64>() / shares.len() as f64), with_accuracy(worst))
+        }
         _ => {
-            let losses: f64 = all.iter().map(|(_, figures)| figures.loss).sum();
+            let losses: f64 = all.iter().map(|(_, metrics)| metrics.loss).sum();
             (format!("loss {:.3}", losses / all.len() as f64), format!("{:.3}", worst.loss))
         }
     };
-    Some(format!("Validation: mean {mean} across {} sites, worst for {} ({worst})", all.len(), house.short()))
+    Some(format!("Validation: mean {mean} across {} sites, worst for {} ({worst})", all.len(), site.short()))
 }
 
 #[cfg(test)]
@@ -65,13 +67,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_word_of_each_house_stays_and_the_worst_is_named() {
+    fn the_latest_metrics_of_each_site_are_kept_and_the_worst_is_named() {
         let folder = tempfile::tempdir().unwrap();
         let folder = SessionFolder::at(folder.path());
         assert_eq!(sum(all(&folder).iter()), None);
-        let told = |accuracy: f64| Figures { height: 7, loss: 0.5, accuracy: Some(accuracy) };
-        for (house, accuracy) in [(1, 0.2), (2, 0.7), (1, 0.9)] {
-            keep(&folder, PeerKey([house; 32]), told(accuracy)).unwrap();
+        let with_accuracy = |accuracy: f64| Figures { height: 7, loss: 0.5, accuracy: Some(accuracy) };
+        for (site, accuracy) in [(1, 0.2), (2, 0.7), (1, 0.9)] {
+            keep(&folder, PeerKey([site; 32]), with_accuracy(accuracy)).unwrap();
         }
         let text = "Validation: mean accuracy 80.0% across 2 sites, worst for 02020202 (accuracy 70.0%)";
         assert_eq!(sum(all(&folder).iter()).unwrap(), text);

@@ -48,8 +48,8 @@ impl StoreThread {
     /// Moves the store to its thread.
     pub fn start(store: SessionStore, sweep: Sweep) -> std::io::Result<StoreThread> {
         let (jobs, receiver) = mpsc::channel(QUEUE);
-        let (told, trouble) = watch::channel(None);
-        let writer = Writer { store, sweep, jobs: receiver, trouble: told, failed: None };
+        let (reported, trouble) = watch::channel(None);
+        let writer = Writer { store, sweep, jobs: receiver, trouble: reported, failed: None };
         let thread = std::thread::Builder::new().name("store".into()).spawn(move || writer.run())?;
         Ok(StoreThread { jobs: Some(jobs), trouble, thread: Some(thread) })
     }
@@ -173,7 +173,7 @@ impl Writer {
         loop {
             match write(&mut self.store) {
                 Err(error) if error.is_full() && !self.jobs.is_closed() => {
-                    self.tell(Some(error.to_string()));
+                    self.set_trouble(Some(error.to_string()));
                     if attempts.is_multiple_of(SWEPT_AGAIN) {
                         self.sweep();
                     }
@@ -181,17 +181,17 @@ impl Writer {
                     std::thread::sleep(DISK_AGAIN);
                 }
                 written => {
-                    self.tell(None);
+                    self.set_trouble(None);
                     return written;
                 }
             }
         }
     }
 
-    fn tell(&self, trouble: Option<String>) {
-        self.trouble.send_if_modified(|told| {
-            let changed = told.is_some() != trouble.is_some();
-            *told = trouble;
+    fn set_trouble(&self, trouble: Option<String>) {
+        self.trouble.send_if_modified(|reported| {
+            let changed = reported.is_some() != trouble.is_some();
+            *reported = trouble;
             changed
         });
     }

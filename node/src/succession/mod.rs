@@ -22,7 +22,7 @@ use driftless_protocol::model::Model;
 
 use crate::founding::FoundingFiles;
 use crate::founding::terms::{
-    Founding, Overrides, TermsError, clip_for, draw_seed, list_file, refuse_strangers, rules_for,
+    Founding, Overrides, TermsError, clip_for, draw_seed, list_file, refuse_open_median, rules_for,
 };
 use crate::offline::{Offline, OfflineError};
 use crate::store::SessionFolder;
@@ -127,8 +127,11 @@ pub enum SuccessionError {
 }
 
 /// The newest state of a session's folder, after everything in the folder was verified.
-pub fn read_parent(folder: &SessionFolder, told: &mut dyn FnMut(Step)) -> Result<Offline, SuccessionError> {
-    let verified = verify(folder, false, told)?;
+pub fn read_parent(
+    folder: &SessionFolder,
+    on_progress: &mut dyn FnMut(Step),
+) -> Result<Offline, SuccessionError> {
+    let verified = verify(folder, false, on_progress)?;
     let count = verified.problems.len();
     if let Some(problem) = verified.problems.into_iter().next() {
         return Err(SuccessionError::Damaged { problem: Box::new(problem), count });
@@ -141,71 +144,71 @@ pub fn read_parent(folder: &SessionFolder, told: &mut dyn FnMut(Step)) -> Result
 }
 
 /// Builds and signs the manifest of a session that continues from `parent`.
-pub fn found_on(parent: &Offline, wishes: &Wishes, founder: &Signer) -> Result<Founding, SuccessionError> {
+pub fn found_on(parent: &Offline, options: &Wishes, creator: &Signer) -> Result<Founding, SuccessionError> {
     let session = parent.charter.session;
     let terms = &parent.charter.manifest;
-    if wishes.model.is_some_and(|model| model != terms.model) {
+    if options.model.is_some_and(|model| model != terms.model) {
         return Err(SuccessionError::OtherModel(session));
     }
     let follows = |combine: Combine| combine.follows().is_some();
-    if wishes.combine.is_some_and(|combine| follows(combine) != follows(terms.combine)) {
+    if options.combine.is_some_and(|combine| follows(combine) != follows(terms.combine)) {
         let reason = "cannot switch FedHyper on or off when continuing from another session";
         return Err(TermsError::Unused { option: "--aggregation", reason }.into());
     }
-    let files = files_of(parent, wishes)?;
+    let files = files_of(parent, options)?;
     let origin = Parent::of(session, &parent.state, draw_seed()?);
-    let Preset { method, training, .. } = wishes.overrides.apply(Preset {
+    let Preset { method, training, .. } = options.overrides.apply(Preset {
         model: terms.model,
         method: terms.method.clone(),
         training: terms.training.clone(),
     })?;
-    let clip = terms.clip.or(clip_for(&wishes.committee, wishes.admission, &method));
+    let clip = terms.clip.or(clip_for(&options.committee, options.admission, &method));
     let manifest = Manifest {
-        name: wishes.name.clone(),
+        name: options.name.clone(),
         method,
         training,
-        committee: wishes.committee.clone(),
-        admission: wishes.admission,
-        combine: wishes.combine.unwrap_or(terms.combine),
-        pacing: wishes.pacing.unwrap_or(terms.pacing),
-        stop_at: stop_at(session, terms, wishes, origin.tokens)?,
+        committee: options.committee.clone(),
+        admission: options.admission,
+        combine: options.combine.unwrap_or(terms.combine),
+        pacing: options.pacing.unwrap_or(terms.pacing),
+        stop_at: stop_at(session, terms, options, origin.tokens)?,
         clip,
         origin: Origin::Session(origin)
             .with_files(terms.origin.companions().cloned(), terms.origin.base().cloned()),
         ..terms.clone()
     };
-    refuse_strangers(&manifest)?;
+    refuse_open_median(&manifest)?;
     let manifest = Manifest { rules: rules_for(&manifest), ..manifest };
     let control = Charter::new(manifest.clone())?.genesis_control();
     let genesis = State { control: control.into(), ..parent.state.clone().without_estimates() }.digest();
-    Ok(Founding { manifest: SignedManifest::seal(Manifest { genesis, ..manifest }, founder)?, files })
+    Ok(Founding { manifest: SignedManifest::seal(Manifest { genesis, ..manifest }, creator)?, files })
 }
 
 /// The new session's token limit: the given one, or the parent's.
 fn stop_at(
     session: Hash,
     terms: &Manifest,
-    wishes: &Wishes,
+    options: &Wishes,
     tokens: u64,
 ) -> Result<Option<u64>, SuccessionError> {
-    match (wishes.stop_at, terms.stop_at) {
+    match (options.stop_at, terms.stop_at) {
         (Some(stop_at), _) if stop_at <= tokens => Err(SuccessionError::TooSoon { session, tokens, stop_at }),
         (None, Some(stop_at)) if stop_at <= tokens => Err(SuccessionError::Over { session, tokens, stop_at }),
-        (told, before) => Ok(told.or(before)),
+        (given, before) => Ok(given.or(before)),
     }
 }
 
 /// The parent's files, from its folder or from the given paths.
-fn files_of(parent: &Offline, wishes: &Wishes) -> Result<FoundingFiles, SuccessionError> {
+fn files_of(parent: &Offline, options: &Wishes) -> Result<FoundingFiles, SuccessionError> {
     let session = parent.charter.session;
     let terms = &parent.charter.manifest;
     let data = match terms.data.held() {
-        _ if wishes.data.is_empty() => parent.texts()?,
-        Held::ByAll { files, .. } if are(files, &wishes.data)? => wishes.data.clone(),
+        _ if options.data.is_empty() => parent.texts()?,
+        Held::ByAll { files, .. } if are(files, &options.data)? => options.data.clone(),
         Held::ByAll { .. } => return Err(SuccessionError::OtherData(session)),
-        Held::ByEach { .. } => wishes.data.clone(),
+        Held::ByEach { .. } => options.data.clone(),
     };
-    let tokenizer = match &wishes.tokenizer {
+    let tokenizer = match &options.tokenizer {
         None => parent.tokenizer(),
         Some(path) if are(terms.tokenizer.as_slice(), std::slice::from_ref(path))? => Some(path.clone()),
         Some(_) => return Err(SuccessionError::OtherTokenizer(session)),

@@ -15,8 +15,8 @@ use crate::verify::FoundedOn;
 use crate::verify::tests::Run;
 
 /// Options with only a name and a dataset.
-fn wishes() -> Wishes {
-    let key = founder().key();
+fn options() -> Wishes {
+    let key = creator().key();
     Wishes {
         name: "again".into(),
         model: None,
@@ -31,7 +31,7 @@ fn wishes() -> Wishes {
     }
 }
 
-fn founder() -> Signer {
+fn creator() -> Signer {
     Signer::from_seed([9; 32])
 }
 
@@ -39,8 +39,8 @@ fn parent_of(run: &Run) -> Result<Offline, SuccessionError> {
     read_parent(&run.folder(), &mut |_| {})
 }
 
-fn found(run: &Run, wishes: &Wishes) -> Result<Founding, SuccessionError> {
-    found_on(&parent_of(run)?, wishes, &founder())
+fn found(run: &Run, options: &Wishes) -> Result<Founding, SuccessionError> {
+    found_on(&parent_of(run)?, options, &creator())
 }
 
 /// The new session's folder, beside its parent's unless `dir` differs.
@@ -57,14 +57,14 @@ fn keep(founding: &Founding, dir: &Path) -> SessionFolder {
 }
 
 #[test]
-fn the_arrays_are_the_parents_bit_for_bit_and_the_control_page_begins_anew() {
+fn the_arrays_are_the_parents_bit_for_bit_and_the_control_page_is_reset() {
     // The last two of five heights are after the snapshot.
     let mut run = Run::of(3);
     let (last, state) = (run.last(), run.state.clone());
     run.snapshot(last, state);
-    run.go_on();
-    run.go_on();
-    let founding = found(&run, &wishes()).unwrap();
+    run.add_block();
+    run.add_block();
+    let founding = found(&run, &options()).unwrap();
     let manifest = founding.manifest.manifest();
     assert_ne!(founding.manifest.id(), run.charter.session);
     assert_eq!(manifest.origin.parent().unwrap().session, run.charter.session);
@@ -84,33 +84,36 @@ fn the_arrays_are_the_parents_bit_for_bit_and_the_control_page_begins_anew() {
     assert!(genesis.arrays[1].iter().any(|array| array.to_vec().iter().any(|value| *value != 0.0)));
     let (control, before) = (&genesis.control, &run.state.control);
     assert_eq!((control.height, control.generation, &control.closed), (0, 0, &vec![0, 0]));
-    assert_eq!((control.seats.as_slice(), control.members.len()), (&[founder().key()][..], 1));
-    assert_eq!(control.members[0].key, founder().key());
+    assert_eq!((control.seats.as_slice(), control.members.len()), (&[creator().key()][..], 1));
+    assert_eq!(control.members[0].key, creator().key());
     assert_eq!((control.counted_tokens, control.pool.next), (before.counted_tokens, before.pool.next));
     assert!(before.counted_tokens > 0);
 }
 
 #[test]
-fn terms_are_the_parents_but_for_what_is_said() {
+fn the_configuration_is_inherited_unless_overridden() {
     let run = Run::of(2);
     let before = &run.charter.manifest;
-    let founding = found(&run, &wishes()).unwrap();
+    let founding = found(&run, &options()).unwrap();
     let manifest = founding.manifest.manifest();
     assert_eq!((manifest.model, &manifest.method), (before.model, &before.method));
     assert_eq!((&manifest.training, &manifest.data), (&before.training, &before.data));
     assert_eq!((manifest.seed, manifest.stop_at), (before.seed, None));
     let overrides = Overrides { period: Some(3), budget_tokens: Some(1000), ..Overrides::default() };
     let stop_at = Some(1 << 20);
-    let founding = found(&run, &Wishes { overrides, stop_at, ..wishes() }).unwrap();
+    let founding = found(&run, &Wishes { overrides, stop_at, ..options() }).unwrap();
     let manifest = founding.manifest.manifest();
     assert_eq!((manifest.method.period(), manifest.training.budget_tokens), (3, 1000));
     assert_eq!((manifest.stop_at, manifest.training.learning_rate), (stop_at, before.training.learning_rate));
-    assert_ne!(found(&run, &wishes()).unwrap().manifest.id(), found(&run, &wishes()).unwrap().manifest.id());
+    assert_ne!(
+        found(&run, &options()).unwrap().manifest.id(),
+        found(&run, &options()).unwrap().manifest.id()
+    );
 }
 
 /// These methods have no clipping, which other open sessions apply to updates.
 #[test]
-fn sessions_of_one_byte_per_sample_are_gone_on_from() {
+fn sessions_of_one_byte_per_sample_can_be_continued() {
     let run = Run::of(2);
     let mut parent = parent_of(&run).unwrap();
     let method = Manifest::preset("gpt:tiny").unwrap().with_method(MethodName::Spsa).method;
@@ -118,7 +121,7 @@ fn sessions_of_one_byte_per_sample_are_gone_on_from() {
     let control = ControlPage { height: 1, ..charter.genesis_control() };
     parent.state = State { control: control.into(), ..charter.genesis_state() };
     parent.charter = Arc::new(charter);
-    let founding = found_on(&parent, &wishes(), &founder()).unwrap();
+    let founding = found_on(&parent, &options(), &creator()).unwrap();
     assert_eq!(founding.manifest.manifest().clip, None);
 }
 
@@ -126,32 +129,32 @@ fn sessions_of_one_byte_per_sample_are_gone_on_from() {
 fn what_contradicts_the_parent_is_refused() {
     let run = Run::of(2);
     let counted = run.state.control.counted_tokens;
-    let refuse = |wishes: Wishes, word: &str| {
-        let error = found(&run, &wishes).unwrap_err().to_string();
+    let refuse = |options: Wishes, word: &str| {
+        let error = found(&run, &options).unwrap_err().to_string();
         assert!(error.contains(word), "{error}");
     };
-    refuse(Wishes { model: Some(Model::named("gpt:tiny").unwrap()), ..wishes() }, "--model");
+    refuse(Wishes { model: Some(Model::named("gpt:tiny").unwrap()), ..options() }, "--model");
     let file = run.dir.path().join("tokenizer.json");
     fs::write(&file, "{}").unwrap();
-    refuse(Wishes { tokenizer: Some(file), ..wishes() }, "--tokenizer");
-    refuse(Wishes { stop_at: Some(counted), ..wishes() }, "--stop-at");
-    found(&run, &Wishes { stop_at: Some(counted + 1), model: Some(run.charter.manifest.model), ..wishes() })
+    refuse(Wishes { tokenizer: Some(file), ..options() }, "--tokenizer");
+    refuse(Wishes { stop_at: Some(counted), ..options() }, "--stop-at");
+    found(&run, &Wishes { stop_at: Some(counted + 1), model: Some(run.charter.manifest.model), ..options() })
         .unwrap();
     // The parent's dataset is private, so it is not in the folder.
-    refuse(Wishes { data: Vec::new(), ..wishes() }, "private");
+    refuse(Wishes { data: Vec::new(), ..options() }, "private");
 }
 
 #[test]
-fn nothing_is_founded_on_a_session_without_a_block() {
-    assert!(matches!(found(&Run::of(0), &wishes()), Err(SuccessionError::Nothing(_))));
+fn a_session_without_a_block_cannot_be_continued() {
+    assert!(matches!(found(&Run::of(0), &options()), Err(SuccessionError::Nothing(_))));
 }
 
 #[test]
-fn nothing_is_founded_on_a_damaged_folder() {
+fn a_damaged_folder_cannot_be_continued() {
     let mut run = Run::of(3);
     let (last, state) = (run.last(), run.state.clone());
     run.snapshot(last, state);
-    run.go_on();
+    run.add_block();
     let folder = run.folder();
     for place in [folder.chain(), folder.pages(), folder.blobs()] {
         for entry in fs::read_dir(place).unwrap() {
@@ -160,20 +163,20 @@ fn nothing_is_founded_on_a_damaged_folder() {
             let mut damaged = whole.clone();
             damaged[whole.len() / 2] ^= 1;
             fs::write(&path, &damaged).unwrap();
-            let error = found(&run, &wishes()).unwrap_err();
+            let error = found(&run, &options()).unwrap_err();
             assert!(matches!(error, SuccessionError::Damaged { .. }), "{}: {error}", path.display());
             fs::write(&path, &whole).unwrap();
         }
     }
-    found(&run, &wishes()).unwrap();
+    found(&run, &options()).unwrap();
     fs::write(folder.manifest_path(), b"DLMF").unwrap();
-    assert!(matches!(found(&run, &wishes()), Err(SuccessionError::Offline(_))));
+    assert!(matches!(found(&run, &options()), Err(SuccessionError::Offline(_))));
 }
 
 #[test]
 fn verify_says_where_a_session_comes_from_and_looks_it_up_beside_it() {
     let run = Run::of(4);
-    let founding = found(&run, &wishes()).unwrap();
+    let founding = found(&run, &options()).unwrap();
     let verified = |dir: &Path| verify(&keep(&founding, dir), true, &mut |_| {}).unwrap();
     let elsewhere = tempfile::tempdir().unwrap();
     let [far, near] = [elsewhere.path(), run.dir.path()].map(verified);
@@ -187,7 +190,7 @@ fn verify_says_where_a_session_comes_from_and_looks_it_up_beside_it() {
 #[test]
 fn verify_finds_a_manifest_that_says_of_its_parent_what_was_never_certified() {
     let run = Run::of(4);
-    let terms = found(&run, &wishes()).unwrap();
+    let terms = found(&run, &options()).unwrap();
     let lies: [fn(&mut Parent, &Run); 3] = [
         |parent, _| parent.tokens += 1,
         |parent, _| parent.height = 3,
@@ -202,7 +205,7 @@ fn verify_finds_a_manifest_that_says_of_its_parent_what_was_never_certified() {
         let mut parent = manifest.origin.parent().unwrap().clone();
         lie(&mut parent, &run);
         manifest.origin = Origin::Session(parent);
-        let manifest = SignedManifest::seal(manifest, &founder()).unwrap();
+        let manifest = SignedManifest::seal(manifest, &creator()).unwrap();
         let folder = keep(&Founding { manifest, files: FoundingFiles::default() }, run.dir.path());
         let verified = verify(&folder, false, &mut |_| {}).unwrap();
         assert_eq!(verified.problems.len(), 1, "{:?}", verified.problems);

@@ -33,7 +33,7 @@ pub(super) fn check(
     folder: &SessionFolder,
     charter: &Charter,
     verified: &mut Verified,
-    told: &mut dyn FnMut(Step),
+    on_progress: &mut dyn FnMut(Step),
 ) -> Result<(), OfflineError> {
     check_snapshots(folder, charter, verified)?;
     let mut files = Vec::new();
@@ -47,7 +47,7 @@ pub(super) fn check(
             verified.problem(problem);
         }
         done += length;
-        told(Step::Bytes(done, all));
+        on_progress(Step::Bytes(done, all));
     }
     verified.bytes = done;
     Ok(())

@@ -164,14 +164,14 @@ fn printable(text: &str) -> String {
 pub fn verify(
     folder: &SessionFolder,
     replay: bool,
-    told: &mut dyn FnMut(Step),
+    on_progress: &mut dyn FnMut(Step),
 ) -> Result<Verified, OfflineError> {
     let charter = charter_of(folder)?;
     let mut tries = 0;
     loop {
         tries += 1;
         let before = snapshot_heights(folder)?;
-        let verified = verify_once(folder, &charter, replay, told)?;
+        let verified = verify_once(folder, &charter, replay, on_progress)?;
         // A running node replaced what was being read: begin again with what is there now.
         if verified.problems.is_empty() || tries >= TRIES || snapshot_heights(folder)? == before {
             return Ok(verified);
@@ -191,7 +191,7 @@ fn verify_once(
     folder: &SessionFolder,
     charter: &Arc<Charter>,
     replay: bool,
-    told: &mut dyn FnMut(Step),
+    on_progress: &mut dyn FnMut(Step),
 ) -> Result<Verified, OfflineError> {
     let mut verified = Verified {
         session: charter.session,
@@ -213,16 +213,16 @@ fn verify_once(
         (verified.height, verified.digest) = (block.height, block.digest);
         verified.hashes.insert(block.height, followed.read.hash);
         verified.contributions += block.counted().count() as u64;
-        told(Step::Block(block.height));
+        on_progress(Step::Block(block.height));
     })?;
     verified.problems = problems;
     if let Ok(committees) = read_committees(folder, charter) {
         verified.voters = committees.last().to_vec();
     }
     parent::check(folder, charter, &mut verified)?;
-    files::check(folder, charter, &mut verified, told)?;
+    files::check(folder, charter, &mut verified, on_progress)?;
     if replay {
-        replay::replay(folder, charter, &mut verified, told)?;
+        replay::replay(folder, charter, &mut verified, on_progress)?;
     }
     Ok(verified)
 }

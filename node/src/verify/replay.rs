@@ -18,7 +18,7 @@ pub(super) fn replay(
     folder: &SessionFolder,
     charter: &Arc<Charter>,
     verified: &mut Verified,
-    told: &mut dyn FnMut(Step),
+    on_progress: &mut dyn FnMut(Step),
 ) -> Result<(), OfflineError> {
     let Some((from, mut state, mut head)) = begin(folder, charter, verified)? else { return Ok(()) };
     verified.replayed_from = Some(from);
@@ -41,7 +41,7 @@ pub(super) fn replay(
             }
         }
         // A running node may have added blocks since the chain was checked.
-        told(Step::State(block.height - from, verified.height.saturating_sub(from)));
+        on_progress(Step::State(block.height - from, verified.height.saturating_sub(from)));
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ use crate::store::{Folder, Options, SessionFolder, SessionStore};
 /// A sole-voter run, stored as a node would store it.
 pub(crate) struct Run {
     pub(crate) dir: tempfile::TempDir,
-    pub(crate) steward: Signer,
+    pub(crate) voter: Signer,
     pub(crate) charter: Arc<Charter>,
     store: SessionStore,
     pub(crate) state: State,
@@ -36,39 +36,39 @@ pub(crate) struct Run {
 impl Run {
     fn new() -> Run {
         let dir = tempfile::tempdir().unwrap();
-        let steward = Signer::from_seed([1; 32]);
+        let voter = Signer::from_seed([1; 32]);
         let mut preset = Manifest::preset("gpt:tiny").unwrap();
         preset.model = Model::Gpt(GptShape { layers: 2, heads: 1, width: 4, context: 8, vocabulary: 256 });
         let Method::StreamingDiLoCo(method) = &mut preset.method else { unreachable!() };
         method.fragments = 2;
         let data = Data::Private { max_tokens_per_slot: 1 << 20 };
-        let manifest = preset.manifest(Committee::Steward { key: steward.key() }, data);
+        let manifest = preset.manifest(Committee::Steward { key: voter.key() }, data);
         let manifest = Manifest { name: "verified".into(), ..manifest };
         let genesis = Charter::new(manifest.clone()).unwrap().genesis_state().digest();
         let manifest = Manifest { genesis, ..manifest };
         let charter = Arc::new(Charter::new(manifest.clone()).unwrap());
-        let signed = SignedManifest::seal(manifest, &steward).unwrap();
+        let signed = SignedManifest::seal(manifest, &voter).unwrap();
         let folder = Folder::create(dir.path()).unwrap();
         let store = SessionStore::create(&folder, &signed, &charter, Options::default()).unwrap();
         let (state, head) = (charter.genesis_state(), charter.session);
-        Run { dir, steward, charter, store, state, head }
+        Run { dir, voter, charter, store, state, head }
     }
 
     /// A run of this many blocks.
     pub(crate) fn of(heights: Height) -> Run {
         let mut run = Run::new();
-        (0..heights).for_each(|_| run.go_on());
+        (0..heights).for_each(|_| run.add_block());
         run
     }
 
-    pub(crate) fn go_on(&mut self) {
+    pub(crate) fn add_block(&mut self) {
         let closing = self.closing();
         let (block, next) = self.block(vec![Item::Close(closing)]);
         self.keep(block, next);
     }
 
     fn keep(&mut self, block: Block, next: State) {
-        let certified = certify(&self.steward, self.charter.session, block);
+        let certified = certify(&self.voter, self.charter.session, block);
         self.head = certified.block.hash();
         self.state = next;
         self.store.persist(&Record::Block(certified), true).unwrap();
@@ -86,7 +86,7 @@ impl Run {
         let work = Work { steps: 1, tokens: 8, ..Work::default() };
         let base = self.state.base(&self.charter.manifest.method, slot).digest();
         let announcement = Announcement { slot, base, payload: Payload::Blob { root, length }, work };
-        let signed = self.steward.seal(Domain::Announcement, scope(self.charter.session), announcement);
+        let signed = self.voter.seal(Domain::Announcement, scope(self.charter.session), announcement);
         let Announcement { payload, work, .. } = signed.content;
         Closing { slot, counted: vec![Counted { member: 0, payload, work, signature: signed.signature }] }
     }
@@ -142,7 +142,7 @@ fn what_is_right_has_no_problem() {
     let mut run = Run::of(6);
     let (last, state) = (run.last(), run.state.clone());
     run.snapshot(last, state);
-    run.go_on();
+    run.add_block();
     let verified = run.verified(true);
     assert_eq!(verified.problems, []);
     assert_eq!((verified.session, verified.height), (run.charter.session, 7));
@@ -151,13 +151,13 @@ fn what_is_right_has_no_problem() {
 }
 
 #[test]
-fn a_block_that_somebody_else_signed_is_found() {
+fn a_block_signed_by_another_key_is_found() {
     let mut run = Run::of(3);
     let (block, next) = run.block(Vec::new());
     let forged = certify(&Signer::from_seed([2; 32]), run.charter.session, block);
     run.store.persist(&Record::Block(forged.clone()), true).unwrap();
     (run.state, run.head) = (next, forged.block.hash());
-    run.go_on();
+    run.add_block();
     let problem = run.problem(false);
     assert_eq!(problem.height, Some(4));
     assert!(problem.reason.contains("quorum"), "{problem}");
@@ -249,16 +249,16 @@ fn a_forged_snapshot_beyond_the_chain_is_found_and_not_computed_from() {
 /// A joiner's chain begins at a snapshot; that one is deleted when two newer ones are there.
 #[test]
 fn the_folder_of_a_late_joiner_has_no_problem() {
-    let mut founder = Run::of(2);
+    let mut creator = Run::of(2);
     let mut joiner = Run::new();
-    (joiner.state, joiner.head) = (founder.state.clone(), founder.head);
-    joiner.snapshot(founder.last(), founder.state.clone());
+    (joiner.state, joiner.head) = (creator.state.clone(), creator.head);
+    joiner.snapshot(creator.last(), creator.state.clone());
     for _ in 0..3 {
         for _ in 0..2 {
-            founder.go_on();
-            joiner.go_on();
+            creator.add_block();
+            joiner.add_block();
         }
-        joiner.snapshot(founder.last(), founder.state.clone());
+        joiner.snapshot(creator.last(), creator.state.clone());
     }
     assert_eq!(crate::store::snapshot_heights(&joiner.folder()).unwrap(), [6, 8]);
     let verified = joiner.verified(true);
@@ -269,7 +269,7 @@ fn the_folder_of_a_late_joiner_has_no_problem() {
 }
 
 #[test]
-fn names_and_files_that_do_not_belong_there_are_told_without_harm() {
+fn unexpected_names_and_files_are_reported_safely() {
     use std::ffi::OsStr;
     use std::os::unix::ffi::OsStrExt;
     let run = Run::of(2);

@@ -109,7 +109,7 @@ pub struct Peer<'a> {
     store: Option<SessionStore>,
     known: Known,
     /// `known`, and what is not durable yet.
-    told: Known,
+    submitted: Known,
     moments: Vec<Known>,
     wal: BTreeMap<Height, Vec<WalRecord>>,
     kills: u64,
@@ -126,7 +126,7 @@ impl<'a> Peer<'a> {
             recorder,
             rng,
             store: None,
-            told: known.clone(),
+            submitted: known.clone(),
             known,
             moments: Vec::new(),
             wal: BTreeMap::new(),
@@ -170,23 +170,23 @@ impl<'a> Peer<'a> {
     }
 
     fn record(&mut self) -> Record {
-        let next = self.told.height + 1;
+        let next = self.submitted.height + 1;
         match self.rng.random_range(0..22) {
             20 => Record::Bar(Some(self.session.bar())),
-            21 => Record::Offer(offer_of(self.session.snapshot(self.told.height + 4))),
+            21 => Record::Offer(offer_of(self.session.snapshot(self.submitted.height + 4))),
             0..3 => {
                 let slot = slot_of(next + self.rng.random_range(0..3));
                 let bytes = blob(slot);
                 Record::Blob { root: Hash::of(&bytes), bytes }
             }
             3..6 => Record::Signed(self.session.signed(slot_of(next + self.rng.random_range(0..3)))),
-            6..12 => Record::Wal(self.session.wal(next, self.told.wal)),
+            6..12 => Record::Wal(self.session.wal(next, self.submitted.wal)),
             12..16 => Record::Block(self.session.block(next).clone()),
             16..18 => {
                 let ahead = if self.rng.random_range(0..6) == 0 { 4 } else { 0 };
-                Record::Snapshot(self.session.snapshot(self.told.height + ahead))
+                Record::Snapshot(self.session.snapshot(self.submitted.height + ahead))
             }
-            _ => Record::Checkpoint(checkpoint(self.told.checkpoint.map_or(0, |number| number + 1))),
+            _ => Record::Checkpoint(checkpoint(self.submitted.checkpoint.map_or(0, |number| number + 1))),
         }
     }
 
@@ -194,7 +194,7 @@ impl<'a> Peer<'a> {
     fn persist(&mut self, record: Record, sync: bool) {
         if let Record::Wal(wal) = &record {
             let logged = self.wal.entry(wal.height()).or_default();
-            logged.truncate(self.told.wal);
+            logged.truncate(self.submitted.wal);
             logged.push(wal.clone());
         }
         loop {
@@ -209,30 +209,30 @@ impl<'a> Peer<'a> {
                 Err(error) => panic!("{record:?}: {error}"),
             }
         }
-        self.told.learn(&record);
+        self.submitted.learn(&record);
         if let Record::Blob { root, .. } = &record {
-            self.told.blobs.extend(self.slot_of_blob(root));
+            self.submitted.blobs.extend(self.slot_of_blob(root));
         }
         match record {
-            _ if sync => self.known = self.told.clone(),
+            _ if sync => self.known = self.submitted.clone(),
             Record::Wal(_) | Record::Signed(_) => {}
-            Record::Blob { .. } => self.known.blobs = self.told.blobs.clone(),
+            Record::Blob { .. } => self.known.blobs = self.submitted.blobs.clone(),
             record => self.known.learn(&record),
         }
         self.note();
     }
 
     fn slot_of_blob(&self, root: &Hash) -> Option<Slot> {
-        let next = self.told.height + 1;
+        let next = self.submitted.height + 1;
         (next..next + 4).map(slot_of).find(|slot| Hash::of(&blob(*slot)) == *root)
     }
 
     /// Deletes unneeded blobs.
     fn tidy(&mut self) {
-        let told = &self.told;
-        let unneeded = |slot: &Slot| !told.needs(*slot);
-        let gone: BTreeSet<Slot> = told.blobs.iter().copied().filter(unneeded).collect();
-        self.told.blobs.retain(|slot| !gone.contains(slot));
+        let submitted = &self.submitted;
+        let unneeded = |slot: &Slot| !submitted.needs(*slot);
+        let gone: BTreeSet<Slot> = submitted.blobs.iter().copied().filter(unneeded).collect();
+        self.submitted.blobs.retain(|slot| !gone.contains(slot));
         self.known.blobs.retain(|slot| !gone.contains(slot));
         self.note();
         let store = self.store.as_ref().expect("the store is open");
@@ -257,7 +257,7 @@ impl<'a> Peer<'a> {
         }
         match closed {
             Ok(()) => {
-                self.known = self.told.clone();
+                self.known = self.submitted.clone();
                 self.note();
             }
             Err(error) => assert!(error.is_full(), "closing: {error}"),
@@ -292,12 +292,12 @@ impl<'a> Peer<'a> {
             }
         };
         let store = self.store.as_ref().expect("the store is open");
-        let found = known_of(store, &recovered, &self.told);
+        let found = known_of(store, &recovered, &self.submitted);
         if let Some(lost) = self.known.lost_in(&found) {
             panic!("after {} kills: {lost}", self.kills);
         }
         self.wal.insert(found.height + 1, recovered.wal);
-        (self.known, self.told) = (found.clone(), found);
+        (self.known, self.submitted) = (found.clone(), found);
         self.note();
     }
 }

@@ -97,16 +97,16 @@ fn session(arguments: &Arguments, method: &str, seed: u64) -> Result<Outcome, Fa
         format!("--threads 1 --least-step {}", step as u64)
     };
     let Arguments { tokens, options, .. } = arguments;
-    let mut founder = people[0].starts(&format!(
+    let mut creator = people[0].starts(&format!(
         "new digits --data mine.csv --label label --private --method {method} --model mlp:64 --batch 16 --start-with {CLIENTS} \
          --tokens {tokens} --stop-at {tokens} --keep-history {options} {}",
         pace(0)
     ));
-    let invitation = founder.event("founded")["invitation"].as_str().unwrap_or_default().to_owned();
+    let invitation = creator.event("founded")["invitation"].as_str().unwrap_or_default().to_owned();
     let join =
         |silo: usize| people[silo].starts(&format!("join {invitation} --data mine.csv {}", pace(silo)));
     let mut others: Vec<Running> = (1..CLIENTS).map(join).collect();
-    founder.event("block");
+    creator.event("block");
     let (begun, over) = (Instant::now(), AtomicBool::new(false));
     std::thread::scope(|scope| {
         let judge = scope.spawn(|| {
@@ -119,17 +119,17 @@ fn session(arguments: &Arguments, method: &str, seed: u64) -> Result<Outcome, Fa
         });
         for kill in 1..=arguments.kills {
             let after = tokens * kill / (arguments.kills + 1);
-            founder.until("half of it", |line| line["tokens"].as_u64() >= Some(after));
-            founder.signal(libc::SIGKILL);
-            founder.wait();
-            founder = people[0].starts(&format!("run {}", pace(0)));
+            creator.until("half of it", |line| line["tokens"].as_u64() >= Some(after));
+            creator.signal(libc::SIGKILL);
+            creator.wait();
+            creator = people[0].starts(&format!("run {}", pace(0)));
         }
         if arguments.changes {
-            founder.until("half of it", |line| line["tokens"].as_u64() >= Some(tokens / 2));
+            creator.until("half of it", |line| line["tokens"].as_u64() >= Some(tokens / 2));
             people[CLIENTS - 1].asks("leave --yes").done();
             others.push(join(CLIENTS));
         }
-        founder.wait();
+        creator.wait();
         over.store(true, Ordering::Relaxed);
         let reached = judge.join().map_err(|_| Failure::setup("the accuracy cannot be read"))?;
         for other in &mut others {
@@ -141,10 +141,10 @@ fn session(arguments: &Arguments, method: &str, seed: u64) -> Result<Outcome, Fa
 }
 
 /// Accuracy on the test set. `None` while the session's folder is being created or written.
-fn accuracy(founder: &Person) -> Option<f64> {
-    let told = founder.asks("eval digits --data test.csv --threads 1");
-    let told: Value = serde_json::from_str(&told.stdout).ok()?;
-    told["quality"]["accuracy"].as_f64()
+fn accuracy(creator: &Person) -> Option<f64> {
+    let result = creator.asks("eval digits --data test.csv --threads 1");
+    let result: Value = serde_json::from_str(&result.stdout).ok()?;
+    result["quality"]["accuracy"].as_f64()
 }
 
 /// Each site's rows, and the test set.

@@ -25,10 +25,10 @@ fn hear(socket: &UdpSocket, word: &str) -> SocketAddr {
 }
 
 #[test]
-fn a_router_translates_and_drops_what_nobody_asked_for() {
+fn a_router_translates_and_drops_unsolicited_packets() {
     let Some(internet) = Internet::permitted() else { return };
-    let [asked, stranger] = [(); 2].map(|()| internet.line(Families::V4).unwrap());
-    let [public, other] = [&asked, &stranger].map(|line| listener(&line.end, "0.0.0.0"));
+    let [asked, unrelated] = [(); 2].map(|()| internet.line(Families::V4).unwrap());
+    let [public, other] = [&asked, &unrelated].map(|line| listener(&line.end, "0.0.0.0"));
     for ports in [Ports::Kept, Ports::Changed] {
         let home = internet.home(ports, Families::V4).unwrap();
         let host = home.host().unwrap();

@@ -40,8 +40,8 @@ pub fn routers(internet: &Internet, pace: &str) -> Time {
     Ok(joins(people, pace, &format!("--bootstrap {}", public.addresses()[0])))
 }
 
-fn joins([founder, joiner]: [Person; 2], pace: &str, options: &str) -> Option<Duration> {
-    let (mut new, invitation) = founder.founds_at(pace, options);
+fn joins([creator, joiner]: [Person; 2], pace: &str, options: &str) -> Option<Duration> {
+    let (mut new, invitation) = creator.founds_at(pace, options);
     let _join = joiner.joins(&invitation);
     time_until(&mut new, 0, 2)
 }
@@ -49,13 +49,13 @@ fn joins([founder, joiner]: [Person; 2], pace: &str, options: &str) -> Option<Du
 /// Measures how soon a member is counted again after a minute offline.
 pub fn cable(internet: &Internet, pace: &str) -> Time {
     let lines = [internet.line(Families::V4)?, internet.line(Families::V4)?];
-    let [founder, member] = lines.each_ref().map(|line| Person::at(&line.end));
-    let (mut new, invitation) = founder.founds_at(pace, "");
+    let [creator, member] = lines.each_ref().map(|line| Person::at(&line.end));
+    let (mut new, invitation) = creator.founds_at(pace, "");
     let _join = member.joins(&invitation);
     time_until(&mut new, 0, 2);
     lines[1].pull()?;
     sleep(Duration::from_secs(60));
-    let height = founder.height();
+    let height = creator.height();
     lines[1].plug()?;
     Ok(time_until(&mut new, height + 1, 2))
 }

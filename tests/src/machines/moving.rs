@@ -15,7 +15,7 @@ const UNDER_WAY: u64 = 4;
 struct Session {
     homes: Vec<Home>,
     people: Vec<Person>,
-    founder: Running,
+    creator: Running,
     _others: Vec<Running>,
 }
 
@@ -27,18 +27,18 @@ impl Session {
         let homes = homes.into_iter().collect::<Result<Vec<Home>, Failure>>()?;
         let at = |home: &Home| Ok(Person::at(&home.host()?.inside));
         let people = homes.iter().map(at).collect::<Result<Vec<Person>, Failure>>()?;
-        let (founder, invitation) =
+        let (creator, invitation) =
             people[0].founds_at(pace, &format!("--bootstrap {}", public.addresses()[0]));
         let members = people[1..].iter().map(|member| member.joins(&invitation));
         let _others = std::iter::once(entry).chain(members).collect();
-        let mut session = Session { homes, people, founder, _others };
+        let mut session = Session { homes, people, creator, _others };
         session.time_until_whole(0);
         Ok(session)
     }
 
     /// How long it takes until all are counted again.
     fn time_until_whole(&mut self, height: u64) -> Option<Duration> {
-        time_until(&mut self.founder, height, self.people.len() as u64)
+        time_until(&mut self.creator, height, self.people.len() as u64)
     }
 
     fn moves(&mut self, who: impl IntoIterator<Item = usize>) -> Result<Option<Duration>, Failure> {

@@ -88,7 +88,7 @@ fn identity(seed: u64, peer: usize, folder: &Folder) -> Result<Signer, Failure> 
 
 /// The manifest; its seed is derived from the run's seed.
 pub fn manifest(wanted: &Wanted, signers: &[Signer]) -> Result<Founding, Failure> {
-    let founder = signers.first().ok_or_else(|| Failure::setup("a session has peers"))?;
+    let creator = signers.first().ok_or_else(|| Failure::setup("a session has peers"))?;
     let mut keys: Vec<_> = signers.iter().map(Signer::key).collect();
     keys.sort_unstable();
     let terms = Terms {
@@ -99,15 +99,15 @@ pub fn manifest(wanted: &Wanted, signers: &[Signer]) -> Result<Founding, Failure
         tokenizer: None,
         parameters: None,
         committee: Committee::Named { keys, quorum: QuorumRule::TwoThirds },
-        admission: Admission::Invitation { issuer: founder.key() },
+        admission: Admission::Invitation { issuer: creator.key() },
         combine: Combine::Mean,
         stop_at: None,
         deadline: wanted.deadline,
     };
-    let drawn = terms::found(&terms, founder).map_err(Failure::setup)?;
+    let generated = terms::found(&terms, creator).map_err(Failure::setup)?;
     let manifest =
-        Manifest { seed: Random::key(wanted.seed, "manifest"), ..drawn.manifest.manifest().clone() };
-    terms::complete(manifest, None, drawn.files, founder).map_err(Failure::setup)
+        Manifest { seed: Random::key(wanted.seed, "manifest"), ..generated.manifest.manifest().clone() };
+    terms::complete(manifest, None, generated.files, creator).map_err(Failure::setup)
 }
 
 /// The invitation to store in the folder of `peer`.
@@ -119,7 +119,7 @@ fn invitation(
     peer: usize,
 ) -> Result<String, Failure> {
     let session: Hash = charter.session;
-    let founder = signers.first().ok_or_else(|| Failure::setup("a session has peers"))?;
+    let creator = signers.first().ok_or_else(|| Failure::setup("a session has peers"))?;
     // Not all addresses may fit. Each peer lists those after it, so that one of any two knows the other.
     let turn = signers.iter().zip(homes).enumerate().cycle().skip(peer + 1);
     let others = turn.take(signers.len() - 1);
@@ -132,7 +132,7 @@ fn invitation(
         })
     };
     let addresses = others.map(address).collect::<Result<_, Failure>>()?;
-    let ticket = Some(Ticket::issue(founder, session, 0));
+    let ticket = Some(Ticket::issue(creator, session, 0));
     let seats = charter.founding_seats();
     let invitation = Invitation { session, height: 0, block: session, seats, addresses, ticket };
     invitation.shortened().to_text().map_err(Failure::setup)

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn heights_are_told_and_each_has_one_digest() {
+    fn heights_are_tracked_and_each_has_one_digest() {
         let mut transcript = Transcript::new(2);
         transcript.take(0, &block(1, "a")).unwrap();
         transcript.take(0, &block(2, "b")).unwrap();
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn warnings_that_break_a_promise_are_known() {
+    fn warnings_that_violate_an_invariant_are_recognized() {
         let mut transcript = Transcript::new(2);
         transcript.take(0, &warning("blob 12 could not be read")).unwrap();
         assert!(transcript.take(0, &warning("ab equivocated: it signed two")).is_err());

@@ -46,20 +46,20 @@ fn main() -> ExitCode {
                 return ExitCode::FAILURE;
             }
         };
-        let mut figures = Vec::new();
+        let mut scores = Vec::new();
         for split in 0..arguments.splits {
-            figures.push(session(&arguments, &name, &Split::new(&content, split), split));
-            eprintln!("{name}, split {split}: {:.4}", figures[split as usize]);
+            scores.push(session(&arguments, &name, &Split::new(&content, split), split));
+            eprintln!("{name}, split {split}: {:.4}", scores[split as usize]);
         }
-        let mean = figures.iter().sum::<f64>() / figures.len().max(1) as f64;
-        println!("{name}: {mean:.4}, the mean of {} splits", figures.len());
+        let mean = scores.iter().sum::<f64>() / scores.len().max(1) as f64;
+        println!("{name}: {mean:.4}, the mean of {} splits", scores.len());
     }
     ExitCode::SUCCESS
 }
 
 /// One table, split among the sites.
 struct Split {
-    houses: [String; 3],
+    sites: [String; 3],
     train: String,
     test: String,
 }
@@ -84,11 +84,11 @@ impl Split {
         sorted.sort_by(|a, b| first(a).total_cmp(&first(b)));
         let third = sorted[..share(train.len(), THIRD)].to_vec();
         let others: Vec<&str> = train.iter().filter(|row| !third.contains(row)).copied().collect();
-        let (second, founder) = others.split_at(share(train.len(), SECOND));
+        let (second, creator) = others.split_at(share(train.len(), SECOND));
         let table = |rows: &[&str]| [&[header], rows].concat().join("\n") + "\n";
-        let turned = |line: &str| line.split(',').rev().collect::<Vec<_>>().join(",") + "\n";
-        let second = table(second).lines().map(turned).collect();
-        Split { houses: [table(founder), second, table(&third)], train: table(train), test: table(test) }
+        let reversed = |line: &str| line.split(',').rev().collect::<Vec<_>>().join(",") + "\n";
+        let second = table(second).lines().map(reversed).collect();
+        Split { sites: [table(creator), second, table(&third)], train: table(train), test: table(test) }
     }
 }
 
@@ -105,12 +105,12 @@ fn session(arguments: &Arguments, name: &str, split: &Split, number: u64) -> f64
         put(keep.join(format!("{name}-{number}-test.csv")), &split.test);
     }
     let test = put(folder.path().join("test.csv"), &split.test);
-    let tables = split.houses.each_ref().map(|rows| rows.as_str());
-    let places = [0, 1, 2].map(|house| folder.path().join(house.to_string()));
-    let files = [0, 1, 2].map(|house| put(folder.path().join(format!("{house}.csv")), tables[house]));
-    let node = |house: usize| {
-        let place: &Path = &places[house];
-        ["--data", text(&files[house]), "--dir", text(place), "--listen", "127.0.0.1:0", "--threads", "1"]
+    let tables = split.sites.each_ref().map(|rows| rows.as_str());
+    let places = [0, 1, 2].map(|site| folder.path().join(site.to_string()));
+    let files = [0, 1, 2].map(|site| put(folder.path().join(format!("{site}.csv")), tables[site]));
+    let node = |site: usize| {
+        let place: &Path = &places[site];
+        ["--data", text(&files[site]), "--dir", text(place), "--listen", "127.0.0.1:0", "--threads", "1"]
     };
     let tokens = arguments.tokens.to_string();
     let terms = [
@@ -126,11 +126,11 @@ fn session(arguments: &Arguments, name: &str, split: &Split, number: u64) -> f64
     ];
     let found =
         ["new", "houses"].into_iter().chain(terms).chain(arguments.options.split_whitespace()).chain(node(0));
-    let mut founder = Running::start(found);
-    let invitation = founder.event("founded")["invitation"].as_str().expect("an invitation").to_owned();
-    let join = |house| Running::start(["join", &invitation].into_iter().chain(node(house)));
+    let mut creator = Running::start(found);
+    let invitation = creator.event("founded")["invitation"].as_str().expect("an invitation").to_owned();
+    let join = |site| Running::start(["join", &invitation].into_iter().chain(node(site)));
     let mut others = [join(1), join(2)];
-    founder.wait();
+    creator.wait();
     for other in &mut others {
         other.wait();
     }

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_waited_for_is_told_from_what_is_trained() {
+    fn waiting_is_distinguished_from_training() {
         for smoothing in [false, true] {
             let measured = measure(&lines(smoothing), 2, 5).unwrap();
             assert_eq!(measured.periods, [10.0; 5]);

@@ -121,7 +121,7 @@ fn engine(options: &BenchArguments, output: Output) -> Result<(), CommandError> 
     let batch = options.batch.unwrap_or(preset.training.batch as usize);
     match &options.device {
         Device::Cpu => {}
-        Device::Gpu(adapter) => return card(options, shape, batch, adapter, output),
+        Device::Gpu(adapter) => return gpu(options, shape, batch, adapter, output),
         Device::Auto => {
             let text = "bench needs a specific device: use --device cpu, gpu or gpu:NAME";
             return Err(CommandError::Usage(text.into()));
@@ -157,7 +157,7 @@ fn engine(options: &BenchArguments, output: Output) -> Result<(), CommandError> 
 }
 
 /// Benchmarks training steps on a GPU, and each kernel separately.
-fn card(
+fn gpu(
     options: &BenchArguments,
     shape: Shape,
     batch: usize,
@@ -186,11 +186,11 @@ fn card(
         "kernels": kernels.collect::<Vec<_>>(),
         "losses": report.losses.iter().take(20).collect::<Vec<_>>(),
     });
-    output.result(&object, || card_text(&report));
+    output.result(&object, || gpu_text(&report));
     Ok(())
 }
 
-fn card_text(report: &GpuBenchReport) -> String {
+fn gpu_text(report: &GpuBenchReport) -> String {
     let mut text = format!(
         "{}\n{:.0} tokens per second, {:.2} of peak matrix multiplication throughput ({:.1} GFLOP/s); \
          memory bandwidth {:.1} GB/s\n{} dispatches per step, {:.1} us of overhead each, submitted in {:.2} \

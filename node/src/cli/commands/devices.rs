@@ -8,15 +8,15 @@ use crate::cli::output::Output;
 
 /// Lists the GPUs, fastest kind first.
 pub(crate) fn run(output: Output) -> Result<(), CommandError> {
-    let cards = adapters();
-    for card in &cards {
+    let gpus = adapters();
+    for gpu in &gpus {
         let object = json!({
-            "event": "device", "number": card.number, "name": card.name, "backend": card.backend,
-            "software": card.software,
+            "event": "device", "number": gpu.number, "name": gpu.name, "backend": gpu.backend,
+            "software": gpu.software,
         });
-        output.result(&object, || card.to_string());
+        output.result(&object, || gpu.to_string());
     }
-    if cards.is_empty() {
+    if gpus.is_empty() {
         output.note("no GPU was found; sessions will train on the CPU");
     }
     Ok(())

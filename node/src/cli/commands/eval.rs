@@ -86,10 +86,10 @@ pub(crate) fn run(options: &EvalArguments, dir: &Path, output: Output) -> Result
     if let Some(quality) = &quality {
         object["quality"] = json!(quality);
     }
-    let told = accuracy.map(|share| format!(", accuracy {:.2}%", 100.0 * share)).unwrap_or_default();
+    let accuracy_text = accuracy.map(|share| format!(", accuracy {:.2}%", 100.0 * share)).unwrap_or_default();
     output.result(&object, || {
         format!(
-            "validation loss {loss:.4} nats per {unit}{told} at height {height}, state {}",
+            "validation loss {loss:.4} nats per {unit}{accuracy_text} at height {height}, state {}",
             digest.short()
         )
     });
@@ -122,8 +122,8 @@ fn read_others(offline: &Offline, options: &EvalArguments, output: Output) -> Re
         Ok::<f64, CommandError>(evaluate(&mut engine.into(), &data, options.windows)?.loss)
     };
     let loss = loss_of(&offline.state)?;
-    let goes_on = manifest.origin != Origin::Seed && manifest.origin.parent().is_none();
-    let before = (goes_on && height > 0).then(|| loss_of(&offline.beginning()?)).transpose()?;
+    let is_pretrained = manifest.origin != Origin::Seed && manifest.origin.parent().is_none();
+    let before = (is_pretrained && height > 0).then(|| loss_of(&offline.beginning()?)).transpose()?;
     let unit = if manifest.tokenizer.is_some() { "token" } else { "byte" };
     let object = json!({
         "event": "evaluated", "height": height, "digest": digest, "loss": loss, "loss_before": before, "windows": windows,
@@ -144,14 +144,15 @@ fn judge(offline: &Offline, options: &EvalArguments, output: Output) -> Result<(
             "the files given with --data contain no rows to evaluate on".into(),
         ));
     }
-    let told = predictor.tell(&rows.features)?;
-    let quality = predictor.quality(&told, &rows.labels);
+    let predicted = predictor.tell(&rows.features)?;
+    let quality = predictor.quality(&predicted, &rows.labels);
     let (height, digest) = (offline.state.control.height, offline.state.digest());
     let count = rows.labels.len();
     if let Some(path) = &options.page {
         let about = format!("Evaluated on {count} rows at height {height}, state {}", digest.short());
         let (schema, name) = (predictor.schema(), offline.charter.manifest.name.as_str());
-        let judged = Judged { name, about, schema, told: &told, labels: &rows.labels, quality: &quality };
+        let judged =
+            Judged { name, about, schema, told: &predicted, labels: &rows.labels, quality: &quality };
         files::write(path, page(&judged), &files::session_inputs(&offline.folder).and(&options.data))?;
     }
     let object = json!({ "event": "evaluated", "height": height, "digest": digest, "rows": count, "quality": quality });

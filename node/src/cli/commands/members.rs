@@ -56,11 +56,11 @@ impl Row<'_> {
             Some(silo) => cells.extend(silos::cells(silo)),
             None => cells.extend([self.joined.to_string(), self.counted.to_string()]),
         }
-        let told = |figures: &Figures| match figures.accuracy {
+        let reported = |metrics: &Figures| match metrics.accuracy {
             Some(share) => format!("{:.1}%", 100.0 * share),
-            None => format!("loss {:.3}", figures.loss),
+            None => format!("loss {:.3}", metrics.loss),
         };
-        cells.push(self.held_out.map(told).unwrap_or_default());
+        cells.push(self.held_out.map(reported).unwrap_or_default());
         cells.push(match (self.voter, self.silo) {
             (false, _) => String::new(),
             (true, Some(_)) => "coordinates".into(),
@@ -76,7 +76,7 @@ pub(crate) fn run(options: &MembersArguments, dir: &Path, output: Output) -> Res
     let Offline { charter, state, folder, .. } = Offline::load(folder)?;
     let federated = charter.manifest.method.fedcompass().is_some();
     let silos = if federated { silos::silos(&folder, &charter)? } else { Default::default() };
-    let told = held_out::all(&folder);
+    let reported = held_out::all(&folder);
     let members = &state.control.members;
     let rows = members.iter().map(|member| Row {
         event: "member",
@@ -85,7 +85,7 @@ pub(crate) fn run(options: &MembersArguments, dir: &Path, output: Output) -> Res
         voter: state.control.seat_of(&member.key).is_some(),
         counted: member.counted,
         silo: silos.get(&member.key),
-        held_out: told.get(&member.key),
+        held_out: reported.get(&member.key),
     });
     let rows: Vec<Row<'_>> = rows.collect();
 
@@ -93,7 +93,7 @@ pub(crate) fn run(options: &MembersArguments, dir: &Path, output: Output) -> Res
     let head: Vec<&str> = ["member"].iter().chain(known).chain(&["held out", ""]).copied().collect();
     output.text(&columns(&head));
     rows.iter().for_each(|row| output.result(row, || columns(row.cells())));
-    let sum = held_out::sum(told.iter().filter(|(key, _)| state.control.index_of(key).is_some()));
+    let sum = held_out::sum(reported.iter().filter(|(key, _)| state.control.index_of(key).is_some()));
     sum.iter().for_each(|sum| output.text(sum));
     if let Some(path) = &options.page {
         let cells: Vec<Vec<String>> = rows.iter().map(Row::cells).collect();

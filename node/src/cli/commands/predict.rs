@@ -82,11 +82,11 @@ struct Group {
 
 impl Group {
     fn tell(&mut self) -> Result<(), CommandError> {
-        let told = self.predictor.tell(&self.features)?;
+        let predictions = self.predictor.tell(&self.features)?;
         let holds = &self.predictor.schema().label.holds;
-        let mut told = told.chunks(self.predictor.schema().outputs());
+        let mut predictions = predictions.chunks(self.predictor.schema().outputs());
         for (mut row, whole) in self.rows.drain(..) {
-            let given = if whole { told.next().unwrap_or_default() } else { &[] };
+            let given = if whole { predictions.next().unwrap_or_default() } else { &[] };
             match holds {
                 Target::Classes(names) if whole => row.push(names[likeliest(given)].clone()),
                 _ => {}

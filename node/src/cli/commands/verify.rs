@@ -93,7 +93,7 @@ fn peers_of(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
 /// Runs a verification while showing its progress.
 pub(crate) fn with_progress<T>(output: Output, work: impl FnOnce(&mut dyn FnMut(Step)) -> T) -> T {
     let mut progress = Progress::new(output, None);
-    let mut told = |step: Step| match step {
+    let mut on_progress = |step: Step| match step {
         Step::Block(height) => progress.set(height, None, format!("block {height}")),
         Step::Bytes(done, all) => {
             progress.set(done, Some(all), format!("{} of {} hashed", bytes(done), bytes(all)));
@@ -102,13 +102,13 @@ pub(crate) fn with_progress<T>(output: Output, work: impl FnOnce(&mut dyn FnMut(
             progress.set(done, Some(all), format!("{done} of {all} states recomputed"));
         }
     };
-    let result = work(&mut told);
+    let result = work(&mut on_progress);
     progress.clear();
     result
 }
 
 fn verify_one(folder: &SessionFolder, replay: bool, output: Output) -> Result<Verified, CommandError> {
-    let verified = with_progress(output, |told| verify(folder, replay, told))?;
+    let verified = with_progress(output, |on_progress| verify(folder, replay, on_progress))?;
     for problem in &verified.problems {
         output.object(&json!({
             "event": "problem",

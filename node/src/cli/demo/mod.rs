@@ -174,7 +174,7 @@ pub async fn run(
     let dirs: Vec<PathBuf> = stage.children.iter().map(|child| child.dir.clone()).collect();
     let table = Table::new(output, stage.facts);
     let totals = Processes::new(stage, table, output, signals).run().await?;
-    let summary = Summary::of(&totals, &dirs, &told_of_silos(&totals, &dirs)?);
+    let summary = Summary::of(&totals, &dirs, &site_statistics(&totals, &dirs)?);
     if !totals.facts.silos && losses_differ(&totals) {
         output.note(
             "warning: peers computed different validation losses for the same state; the first is shown",
@@ -256,7 +256,7 @@ pub(crate) fn plan(options: &DemoArguments, output: Output) -> Result<Plan, Comm
         deadline: deadline_for(Some(method), DeadlineBounds { minimum: shortest, maximum: longest }),
         threads: options.threads.unwrap_or_else(|| (cores() / peers).max(1)),
         devices: match &options.device[..] {
-            [card @ Device::Gpu(_)] => vec![Device::Cpu, card.clone()],
+            [gpu @ Device::Gpu(_)] => vec![Device::Cpu, gpu.clone()],
             devices => devices.to_vec(),
         },
         arguments: vec!["--keep-history".into()],
@@ -316,7 +316,7 @@ fn first_words(dir: &Path) -> Result<String, CommandError> {
 }
 
 /// Reads the per-site statistics from the first peer's chain.
-fn told_of_silos(totals: &Totals, dirs: &[PathBuf]) -> Result<BTreeMap<PeerKey, Silo>, CommandError> {
+fn site_statistics(totals: &Totals, dirs: &[PathBuf]) -> Result<BTreeMap<PeerKey, Silo>, CommandError> {
     let Some(dir) = dirs.first().filter(|_| totals.facts.silos) else { return Ok(BTreeMap::new()) };
     let folder = offline::find(dir, None)?;
     let charter = verify::charter_of(&folder)?;

@@ -68,7 +68,7 @@ pub struct Processes {
     output: Output,
     signals: Signals,
     begun: Instant,
-    happenings: mpsc::Receiver<(usize, Said)>,
+    events: mpsc::Receiver<(usize, Said)>,
     sender: mpsc::Sender<(usize, Said)>,
     stopping: Option<Stopping>,
     /// When the remaining processes are stopped or killed.
@@ -87,7 +87,7 @@ impl Processes {
             progressed: false,
             quick_deaths: 0,
         };
-        let (sender, happenings) = mpsc::channel(QUEUE);
+        let (sender, events) = mpsc::channel(QUEUE);
         Processes {
             processes: stage.children.into_iter().map(process).collect(),
             invitation: stage.invitation,
@@ -97,7 +97,7 @@ impl Processes {
             output,
             signals,
             begun: Instant::now(),
-            happenings,
+            events,
             sender,
             stopping: None,
             deadline: None,
@@ -114,7 +114,7 @@ impl Processes {
         while self.processes.iter().any(|process| process.child.is_some()) {
             let deadline = self.deadline;
             tokio::select! {
-                Some((index, said)) = self.happenings.recv() => self.take(index, said)?,
+                Some((index, said)) = self.events.recv() => self.take(index, said)?,
                 _ = tick.tick() => self.table.draw(&self.totals),
                 () = self.signals.next() => self.interrupted()?,
                 () = sleep_until(deadline) => self.late(),

@@ -74,12 +74,12 @@ pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
     let signers = dirs.iter().map(|dir| Folder::create(dir)?.identity_or_new());
     let signers = signers.collect::<Result<Vec<Signer>, _>>()?;
     let data = data(plan, dir)?;
-    let founder =
+    let creator =
         signers.first().ok_or_else(|| CommandError::Usage("a demo needs at least 1 peer".into()))?;
     let mut seats: Vec<_> = signers.iter().take(MAX_SEATS).map(Signer::key).collect();
     seats.sort_unstable();
     let committee = match plan.silos {
-        true => Committee::Steward { key: founder.key() },
+        true => Committee::Steward { key: creator.key() },
         false => Committee::Named { keys: seats.clone(), quorum: QuorumRule::TwoThirds },
     };
     let seats = committee.founding_seats();
@@ -91,23 +91,23 @@ pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
         tokenizer: None,
         parameters: None,
         committee,
-        admission: Admission::Invitation { issuer: founder.key() },
+        admission: Admission::Invitation { issuer: creator.key() },
         combine: Combine::Mean,
         stop_at: Some(plan.stop_at),
         deadline: plan.deadline,
     };
     let (founding, parts) = if plan.silos {
         let private = Data::Private { max_tokens_per_slot: MOST_TOKENS };
-        let founding = terms::found_on(&terms, private, terms::draw_seed()?, founder)?;
+        let founding = terms::found_on(&terms, private, terms::draw_seed()?, creator)?;
         (founding, silos::parts(plan, &data, dir)?.into_iter().map(|part| vec![part]).collect())
     } else {
-        (terms::found(&terms, founder)?, vec![data; plan.peers])
+        (terms::found(&terms, creator)?, vec![data; plan.peers])
     };
     let session = founding.manifest.id();
     let manifest = dir.join("manifest");
     let inputs = Inputs::new(&plan.data);
     files::write(&manifest, founding.manifest.to_bytes(), &inputs)?;
-    let ticket = Some(Ticket::issue(founder, session, 0));
+    let ticket = Some(Ticket::issue(creator, session, 0));
     let invitation = Invitation { session, height: 0, block: session, seats, addresses: Vec::new(), ticket };
     let invitation_path = dir.join("invitation");
     files::write(&invitation_path, invitation.to_text()?, &inputs)?;

@@ -121,11 +121,11 @@ impl Summary {
         });
         let seconds = duration(std::time::Duration::from_secs_f64(self.seconds));
         let loss = self.validation_loss.map_or("not evaluated".into(), |loss| format!("{loss:.3}"));
-        let told = self.accuracy.map(|share| format!(", accuracy {:.1}%,", 100.0 * share));
+        let accuracy_text = self.accuracy.map(|share| format!(", accuracy {:.1}%,", 100.0 * share));
         let (unit, tokens) = if self.rows { ("row", "rows") } else { ("byte", "tokens") };
-        let (told, counted) = (told.unwrap_or_default(), self.tokens);
+        let (accuracy_text, counted) = (accuracy_text.unwrap_or_default(), self.tokens);
         lines.push(format!(
-            "Validation loss {loss} nats per {unit}{told} after {counted} {tokens} in {seconds}."
+            "Validation loss {loss} nats per {unit}{accuracy_text} after {counted} {tokens} in {seconds}."
         ));
         let sent: u64 =
             self.peers.iter().map(|peer| peer.bytes_sent).sum::<u64>() / self.peers.len().max(1) as u64;
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn who_missed_a_block_is_not_called_identical() {
+    fn a_peer_that_missed_a_block_is_not_called_identical() {
         let mut totals = Totals::new(facts(2));
         totals.take(0, &block(1, b"a", 1), NOW);
         totals.take(0, &block(2, b"b", 1), NOW);

@@ -94,28 +94,28 @@ impl Opening {
 
 impl Foreground {
     /// Records whether the user already knows why this peer only follows.
-    pub fn told_to_follow(&mut self, told: bool) {
-        self.follows = told;
+    pub fn told_to_follow(&mut self, reported: bool) {
+        self.follows = reported;
     }
 
-    /// Awaits a step that precedes the session, unless the user interrupts. `told` carries its progress.
+    /// Awaits a step that precedes the session, unless the user interrupts. `updates` carries its progress.
     pub async fn before<T>(
         &mut self,
-        told: watch::Receiver<Opening>,
+        updates: watch::Receiver<Opening>,
         what: impl Future<Output = T>,
     ) -> Result<T, CommandError> {
-        self.meanwhile(told, true, what).await
+        self.meanwhile(updates, true, what).await
     }
 
     /// Awaits a future while serving the local socket and the other sessions.
     pub(super) async fn meanwhile<T>(
         &mut self,
-        mut told: watch::Receiver<Opening>,
+        mut updates: watch::Receiver<Opening>,
         stops: bool,
         what: impl Future<Output = T>,
     ) -> Result<T, CommandError> {
         tokio::pin!(what);
-        self.opening = Some(told.borrow_and_update().clone());
+        self.opening = Some(updates.borrow_and_update().clone());
         let mut progress = None;
         let outcome = loop {
             tokio::select! {
@@ -123,8 +123,8 @@ impl Foreground {
                 () = self.signals.next(), if stops => break Err(CommandError::Failed("stopped".into())),
                 Some(request) = self.requests.recv() => self.serve(request).await,
                 Some(news) = self.inbox.recv() => self.take(news),
-                Ok(()) = told.changed() => {
-                    let opening = told.borrow_and_update().clone();
+                Ok(()) = updates.changed() => {
+                    let opening = updates.borrow_and_update().clone();
                     self.show(&opening, &mut progress);
                     self.opening = Some(opening);
                 }

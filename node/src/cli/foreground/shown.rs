@@ -11,7 +11,7 @@ use crate::session::wait::{Matter, Wait};
 /// action are reported, together with their end.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
-    told: Option<Matter>,
+    reported: Option<Matter>,
     /// Whether the user already knows why this peer only follows.
     follows: bool,
 }
@@ -19,28 +19,28 @@ pub(super) struct Waits {
 impl Waits {
     /// Starts with nothing reported, except possibly why this peer only follows.
     pub fn new(follows: bool) -> Waits {
-        Waits { told: None, follows }
+        Waits { reported: None, follows }
     }
 
     /// The message to print, if any, given the current wait (`None` while training).
     pub fn news(&mut self, wait: Option<&Wait>) -> Option<String> {
         let matter = wait.map(|wait| wait.matter);
-        if matter == self.told && matter.is_some() {
+        if matter == self.reported && matter.is_some() {
             return None;
         }
         let follows = matter.is_some_and(Matter::only_follows);
         let patience = matter.and_then(Matter::patience).filter(|_| !(follows && self.follows));
         match (wait, patience) {
             (Some(wait), Some(_)) if follows => {
-                (self.told, self.follows) = (None, true);
+                (self.reported, self.follows) = (None, true);
                 Some(wait.text())
             }
             (Some(wait), Some(patience)) => (wait.seconds >= patience.as_secs()).then(|| {
-                self.told = matter;
+                self.reported = matter;
                 format!("training is waiting: {}", wait.text())
             }),
             // A normal state ends the wait that was reported.
-            _ => self.told.take().map(|_| match follows {
+            _ => self.reported.take().map(|_| match follows {
                 true => "the session has resumed".into(),
                 false => "training has resumed".into(),
             }),
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_person_is_told_of_what_lasts_once_and_of_its_end() {
+    fn a_long_wait_is_reported_once_and_so_is_its_end() {
         let mut waits = Waits::default();
         let mut news = |matter, seconds| waits.news(Some(&wait(matter, seconds)));
         assert_eq!(news(Matter::Connecting, 9), None);
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn who_only_follows_is_told_that_the_session_goes_on() {
+    fn a_follower_reports_that_the_session_has_resumed() {
         let mut waits = Waits::default();
         assert!(waits.news(Some(&wait(Matter::Voters, 4))).is_some());
         assert_eq!(waits.news(Some(&wait(Matter::Follows, 0))).unwrap(), "the session has resumed");

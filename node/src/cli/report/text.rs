@@ -47,8 +47,11 @@ impl Report {
                 format!("block {height}: {counted} counted, {tokens} tokens so far, state {digest}{end}")
             }
             Report::Evaluated { height, loss, accuracy } => {
-                let told = accuracy.map(|share| format!(", accuracy {:.1}%", 100.0 * share));
-                format!("validation loss at height {height}: {loss:.4} nats{}", told.unwrap_or_default())
+                let accuracy_text = accuracy.map(|share| format!(", accuracy {:.1}%", 100.0 * share));
+                format!(
+                    "validation loss at height {height}: {loss:.4} nats{}",
+                    accuracy_text.unwrap_or_default()
+                )
             }
             Report::Seats { height, seats, seated } => {
                 let own = if *seated { "this peer is one of them" } else { "this peer is not one of them" };

@@ -4,7 +4,7 @@ use super::{NetworkArguments, Settings, resolve, typed};
 use crate::bandwidth::Rate;
 
 #[test]
-fn what_is_written_is_read_and_gives_way_to_what_was_said_before() {
+fn stored_settings_are_read_back_and_arguments_override_them() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("options.toml");
     assert_eq!(Settings::read(&path).unwrap(), Settings::default());
@@ -51,7 +51,7 @@ fn arguments_beat_the_file() {
 }
 
 #[test]
-fn what_is_not_there_yet_is_refused() {
+fn unimplemented_options_are_refused() {
     let refused = |arguments: NetworkArguments| {
         let settings = typed(&arguments);
         settings.and_then(|typed| resolve("/nowhere".into(), typed)).unwrap_err().to_string()

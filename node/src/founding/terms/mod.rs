@@ -148,15 +148,15 @@ pub fn draw_seed() -> Result<[u8; 32], TermsError> {
 }
 
 /// Builds a manifest from `terms` and signs it.
-pub fn found(terms: &Terms, founder: &Signer) -> Result<Founding, TermsError> {
+pub fn found(terms: &Terms, creator: &Signer) -> Result<Founding, TermsError> {
     let seed = draw_seed()?;
     let data = list_data(&terms.data, terms.tokenizer.as_deref(), &terms.preset.model, seed)?;
-    found_on(terms, data, seed, founder)
+    found_on(terms, data, seed, creator)
 }
 
 /// The same with a data section that is known already.
-pub fn found_on(terms: &Terms, data: Data, seed: [u8; 32], founder: &Signer) -> Result<Founding, TermsError> {
-    found_with(terms, data, FoundingFiles::default(), seed, founder)
+pub fn found_on(terms: &Terms, data: Data, seed: [u8; 32], creator: &Signer) -> Result<Founding, TermsError> {
+    found_with(terms, data, FoundingFiles::default(), seed, creator)
 }
 
 /// The same with the files of a pretrained model.
@@ -165,7 +165,7 @@ pub fn found_with(
     data: Data,
     files: FoundingFiles,
     seed: [u8; 32],
-    founder: &Signer,
+    creator: &Signer,
 ) -> Result<Founding, TermsError> {
     let tokenizer = terms.tokenizer.as_deref().map(list_file).transpose()?;
     let manifest = Manifest {
@@ -180,11 +180,11 @@ pub fn found_with(
         pacing: terms.pacing,
         ..terms.preset.clone().manifest(terms.committee.clone(), data)
     };
-    refuse_strangers(&manifest)?;
+    refuse_open_median(&manifest)?;
     let manifest = Manifest { rules: rules_for(&manifest), max_lag: manifest.usual_max_lag(), ..manifest };
     let (data, tokenizer) = (terms.data.clone(), terms.tokenizer.clone());
     let files = FoundingFiles { data, tokenizer, ..files };
-    complete(manifest, terms.parameters.as_deref(), files, founder)
+    complete(manifest, terms.parameters.as_deref(), files, creator)
 }
 
 /// The manifest's rules version. Sessions meant only for members need the rules that close them to
@@ -197,7 +197,7 @@ pub(crate) fn rules_for(manifest: &Manifest) -> u32 {
 }
 
 /// Rejects a median or trimmed mean in an open session, where a Sybil attack could control it.
-pub(crate) fn refuse_strangers(manifest: &Manifest) -> Result<(), TermsError> {
+pub(crate) fn refuse_open_median(manifest: &Manifest) -> Result<(), TermsError> {
     let counts_heads = matches!(manifest.combine, Combine::Median | Combine::TrimmedMean { .. });
     match counts_heads && manifest.admission == Admission::Open {
         true => Err(TermsError::Unused {
@@ -212,10 +212,10 @@ pub(crate) fn refuse_strangers(manifest: &Manifest) -> Result<(), TermsError> {
 /// Clips updates unless the members are named and therefore trusted, so that one update cannot ruin the
 /// model. One-byte methods clip by themselves, and the norm of a masked update is unknown.
 pub(crate) fn clip_for(committee: &Committee, admission: Admission, method: &Method) -> Option<Clip> {
-    let strangers = !matches!(committee, Committee::Named { .. }) || admission == Admission::Open;
+    let untrusted = !matches!(committee, Committee::Named { .. }) || admission == Admission::Open;
     let masked = method.codec() == Some(Codec::Masked);
     let clipped = method.one_byte().is_none() && method.fedcompass().is_none() && !masked;
-    (strangers && clipped).then_some(Clip { factor: 2.0 })
+    (untrusted && clipped).then_some(Clip { factor: 2.0 })
 }
 
 /// Fills in the genesis digest (and an imported model's pages) and signs.
@@ -223,7 +223,7 @@ pub fn complete(
     mut manifest: Manifest,
     imported: Option<&[f32]>,
     mut files: FoundingFiles,
-    founder: &Signer,
+    creator: &Signer,
 ) -> Result<Founding, TermsError> {
     let companions = files.companions.as_deref().map(list_file).transpose()?;
     let base = files.base.as_deref().map(list_file).transpose()?;
@@ -245,7 +245,7 @@ pub fn complete(
         }
     };
     manifest.genesis = state.digest();
-    Ok(Founding { manifest: SignedManifest::seal(manifest, founder)?, files })
+    Ok(Founding { manifest: SignedManifest::seal(manifest, creator)?, files })
 }
 
 /// The number of tokens that `slots` closed slots count, all streams together.
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_founding_names_its_files_and_its_genesis() {
+    fn a_new_manifest_names_its_files_and_its_genesis() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("text.txt");
         std::fs::write(&path, "some text ".repeat(500)).unwrap();

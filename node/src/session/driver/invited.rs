@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_of_blocks_leads_from_the_first_to_the_last() {
+    fn a_run_of_linked_blocks_leads_from_the_first_to_the_last() {
         let blocks = chain(1, 5..=9);
         let mut line = Line::new(5);
         assert!(line.follow(&blocks[..2], 8));

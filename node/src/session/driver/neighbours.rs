@@ -21,7 +21,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(30);
 const DIAL_AGAIN: Duration = Duration::from_secs(20);
 const ADDRESSES: usize = 2;
 /// Addresses shared per peer.
-const TOLD: usize = 4;
+const SHARED_ADDRESSES: usize = 4;
 
 /// Returns the listen addresses of connected peers.
 pub(crate) type Neighbours = Arc<dyn Fn() -> Vec<(PeerKey, Vec<Multiaddr>)> + Send + Sync>;
@@ -87,7 +87,7 @@ pub(super) fn introduce(
         .filter(|(peer, addresses)| peer != asker && members.knows(peer) && !addresses.is_empty());
     let introduction = |(peer, addresses): (PeerKey, Vec<Multiaddr>)| Introduction {
         peer,
-        addresses: addresses.iter().take(TOLD).map(Multiaddr::to_string).collect(),
+        addresses: addresses.iter().take(SHARED_ADDRESSES).map(Multiaddr::to_string).collect(),
     };
     let mut introductions: Vec<Introduction> = others.map(introduction).collect();
     introductions.sort_by_key(|one| (!voters.contains(&one.peer), one.peer));

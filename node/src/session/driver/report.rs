@@ -76,9 +76,9 @@ pub(super) struct Reporter {
     warning: Option<String>,
     disk: Option<String>,
     scene: Scene,
-    /// The current obstacle to training and its start time; `told` is the last one reported.
+    /// The current obstacle to training and its start time; `reported` is the last one reported.
     obstacle: Option<(Obstacle, Time)>,
-    told: Option<Matter>,
+    reported: Option<Matter>,
     last: Option<Instant>,
     stale: bool,
 }
@@ -100,7 +100,7 @@ impl Reporter {
             disk: None,
             scene,
             obstacle: None,
-            told: None,
+            reported: None,
             last: None,
             stale: true,
         }
@@ -132,7 +132,7 @@ impl Driver {
         let matter = self.present_wait().map(|wait| wait.matter);
         // The wait's duration changes even without events.
         self.reporter.stale |= matter.is_some();
-        if matter.is_some() && matter != self.reporter.told {
+        if matter.is_some() && matter != self.reporter.reported {
             let waiting = match self.session.status().waiting {
                 Waiting::No => Waiting::Turn,
                 waiting => waiting,
@@ -165,7 +165,7 @@ impl Driver {
     /// Forwards an event. Frequent events are dropped if the queue is full; the others wait.
     pub(super) async fn report(&mut self, event: Event) {
         self.reporter.stale = true;
-        let lasting = self.reporter.told.is_some_and(Matter::outlasts_work);
+        let lasting = self.reporter.reported.is_some_and(Matter::outlasts_work);
         if event == Event::Waiting(Waiting::No) && lasting && self.present_wait().is_some() {
             return;
         }
@@ -182,8 +182,8 @@ impl Driver {
                 self.reporter.speed = 0;
             }
             Event::HeldOut { member, height, loss, accuracy } => {
-                let figures = Figures { height: *height, loss: *loss, accuracy: *accuracy };
-                if let Err(error) = held_out::keep(&self.parts.folder, *member, figures) {
+                let metrics = Figures { height: *height, loss: *loss, accuracy: *accuracy };
+                if let Err(error) = held_out::keep(&self.parts.folder, *member, metrics) {
                     tracing::warn!("cannot save a site's validation metrics: {error}");
                 }
             }
@@ -201,7 +201,7 @@ impl Driver {
             _ => None,
         };
         if let Event::Waiting(_) = event {
-            self.reporter.told = wait.as_ref().map(|wait| wait.matter);
+            self.reporter.reported = wait.as_ref().map(|wait| wait.matter);
         }
         if let Event::Joined { .. } = event {
             // A reader of this event may immediately request something that needs membership.

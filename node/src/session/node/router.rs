@@ -137,14 +137,14 @@ impl Router {
                     connected.send_modify(|all| {
                         all.insert(peer, seen);
                     });
-                    self.tell_all(|| NetEvent::Connected { peer, seen }).await;
+                    self.broadcast(|| NetEvent::Connected { peer, seen }).await;
                 }
                 ControlEvent::Restarted { peer, address, dialled, at } => {
                     let seen = Seen { address: ip_of(&address), dialled };
                     connected.send_modify(|all| {
                         all.insert(peer, seen);
                     });
-                    self.tell_all(|| NetEvent::Restarted { peer, seen, at }).await;
+                    self.broadcast(|| NetEvent::Restarted { peer, seen, at }).await;
                 }
                 ControlEvent::Disconnected { peer } => {
                     connected.send_modify(|all| {
@@ -153,7 +153,7 @@ impl Router {
                     self.listening.lock().unwrap_or_else(PoisonError::into_inner).remove(&peer);
                     self.observed.lock().unwrap_or_else(PoisonError::into_inner).remove(&peer);
                     self.dialled.lock().unwrap_or_else(PoisonError::into_inner).remove(&peer);
-                    self.tell_all(|| NetEvent::Disconnected { peer }).await;
+                    self.broadcast(|| NetEvent::Disconnected { peer }).await;
                 }
                 ControlEvent::DialFailed { addresses, reason, .. } => {
                     let mut tried = self.tried.lock().unwrap_or_else(PoisonError::into_inner);
@@ -179,7 +179,7 @@ impl Router {
         route.is_some_and(|route| route.try_send(event).is_ok())
     }
 
-    async fn tell_all(&self, event: impl Fn() -> NetEvent) {
+    async fn broadcast(&self, event: impl Fn() -> NetEvent) {
         let routes: Vec<mpsc::Sender<NetEvent>> = self.lock().values().cloned().collect();
         for route in routes {
             let _ = route.send(event()).await;

@@ -139,7 +139,7 @@ async fn four_nodes_train_a_text_and_end_with_the_same_bits() {
 
 /// A private session whose only member is its creator.
 struct Ward {
-    founder: Peer,
+    creator: Peer,
     signer: Signer,
     manifest: SignedManifest,
     session: Hash,
@@ -162,21 +162,21 @@ async fn found_ward(folder: &Path) -> Ward {
     };
     let genesis = Charter::new(manifest.clone()).unwrap().genesis_state().digest();
     let manifest = SignedManifest::seal(Manifest { genesis, ..manifest }, &signer).unwrap();
-    let founder = start(dir).await;
+    let creator = start(dir).await;
     let files = FoundingFiles { data: vec![text], ..FoundingFiles::default() };
-    let session = founder.node.found(&manifest, &files).unwrap();
-    let running = founder.node.open(session, options(Vec::new())).await.unwrap();
-    Ward { founder, signer, manifest, session, running }
+    let session = creator.node.found(&manifest, &files).unwrap();
+    let running = creator.node.open(session, options(Vec::new())).await.unwrap();
+    Ward { creator, signer, manifest, session, running }
 }
 
 /// A connected peer that was not invited.
-async fn stranger_to(ward: &Ward, folder: &Path) -> Peer {
-    let stranger = start(folder.join("stranger")).await;
+async fn non_member_of(ward: &Ward, folder: &Path) -> Peer {
+    let non_member = start(folder.join("stranger")).await;
     let key = ward.signer.key();
-    stranger.node.inner.control.dial(ward.founder.address.clone(), Some(key));
-    let mut connected = stranger.node.inner.router.connected();
+    non_member.node.inner.control.dial(ward.creator.address.clone(), Some(key));
+    let mut connected = non_member.node.inner.router.connected();
     connected.wait_for(|peers| peers.contains_key(&key)).await.unwrap();
-    stranger
+    non_member
 }
 
 /// Gossip travels through non-members, so it is encrypted, and the key changes after each revocation.
@@ -184,9 +184,9 @@ async fn stranger_to(ward: &Ward, folder: &Path) -> Peer {
 async fn only_members_understand_the_gossip_of_a_closed_session() {
     let folder = tempfile::tempdir().unwrap();
     let mut ward = found_ward(folder.path()).await;
-    let stranger = stranger_to(&ward, folder.path()).await;
-    let mut events = stranger.node.inner.router.attach(ward.session).await;
-    stranger.node.inner.control.join_session(ward.session).await;
+    let non_member = non_member_of(&ward, folder.path()).await;
+    let mut events = non_member.node.inner.router.attach(ward.session).await;
+    non_member.node.inner.control.join_session(ward.session).await;
     let mut hear = async || loop {
         if let NetEvent::Message { bytes, gossip: Some(_), .. } = events.recv().await.unwrap() {
             return bytes;
@@ -208,17 +208,17 @@ async fn only_members_understand_the_gossip_of_a_closed_session() {
         assert!(certified.block.height <= last, "a peer with only the manifest can decrypt later blocks");
     }
     drop(ward.running);
-    stranger.node.shutdown().await;
-    ward.founder.node.shutdown().await;
+    non_member.node.shutdown().await;
+    ward.creator.node.shutdown().await;
 }
 
 /// A private session refuses every request of an uninvited peer, on both planes, and keeps running.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closed_session_answers_those_alone_who_were_invited() {
+async fn a_closed_session_answers_only_invited_peers() {
     let folder = tempfile::tempdir().unwrap();
     let ward = found_ward(folder.path()).await;
-    let stranger = stranger_to(&ward, folder.path()).await;
-    let Ward { founder, signer, manifest, session, mut running } = ward;
+    let non_member = non_member_of(&ward, folder.path()).await;
+    let Ward { creator, signer, manifest, session, mut running } = ward;
     let key = signer.key();
     let blob = loop {
         let event = running.events.recv().await.unwrap();
@@ -228,13 +228,13 @@ async fn a_closed_session_answers_those_alone_who_were_invited() {
     };
 
     let ask = async |question: &Message| {
-        let reply = stranger.node.inner.control.request(session, key, question.to_bytes()).await.unwrap();
+        let reply = non_member.node.inner.control.request(session, key, question.to_bytes()).await.unwrap();
         Message::from_reply_bytes(&reply).unwrap()
     };
-    let own = stranger.node.key();
+    let own = non_member.node.key();
     let [mine, anothers] =
         [own, PeerKey([7; 32])].map(|joiner| Ticket::issue(&signer, session, 1).admit(session, joiner));
-    let forged = Ticket::issue(stranger.node.signer(), session, 1).admit(session, own);
+    let forged = Ticket::issue(non_member.node.signer(), session, 1).admit(session, own);
     let bound = Ticket::issue_to(Guest::Key(PeerKey([7; 32])), &signer, session, 2).admit(session, own);
     let revoked = Ticket::issue(&signer, session, 3);
     assert!(running.control().revoke(revoked.key()).await);
@@ -257,10 +257,10 @@ async fn a_closed_session_answers_those_alone_who_were_invited() {
     }
     let store = Arc::new(BlobStore::open(folder.path().join("blobs")).unwrap());
     let hooks = Hooks { welcome: Arc::new(|_| Welcome::No), accept: Arc::new(|_, _, _| false) };
-    let seed = stranger.node.inner.seed;
+    let seed = non_member.node.inner.seed;
     let (plane, _events) =
         DataPlane::bind("127.0.0.1:0".parse().unwrap(), seed, store, Caps::default(), hooks).unwrap();
-    let ports = founder.node.inner.data_ports.taken().borrow().clone();
+    let ports = creator.node.inner.data_ports.taken().borrow().clone();
     let addresses = ports.into_iter().map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect();
     let source = Source { peer: key, addresses };
     assert!(
@@ -274,6 +274,6 @@ async fn a_closed_session_answers_those_alone_who_were_invited() {
     assert!(running.events.recv().await.is_some(), "the session continues");
     plane.close().await;
     drop(running);
-    stranger.node.shutdown().await;
-    founder.node.shutdown().await;
+    non_member.node.shutdown().await;
+    creator.node.shutdown().await;
 }

@@ -17,7 +17,7 @@ use super::fixture::flip;
 use crate::store::{Folder, Options, SessionStore, StoreError, newest_snapshot};
 
 #[test]
-fn an_identity_is_drawn_once_and_kept_private() {
+fn an_identity_is_generated_once_and_kept_private() {
     let dir = tempfile::tempdir().unwrap();
     let folder = Folder::create(dir.path().join("a/b")).unwrap();
     assert!(folder.identity().unwrap().is_none());
@@ -114,11 +114,11 @@ fn a_long_path_gets_a_socket_in_the_temporary_folder() {
 }
 
 fn manifest(name: &str) -> (SignedManifest, Charter) {
-    let founder = Signer::from_seed([1; 32]);
+    let creator = Signer::from_seed([1; 32]);
     let mut preset = Manifest::preset("gpt:tiny").unwrap();
     let Method::StreamingDiLoCo(method) = &mut preset.method else { unreachable!() };
     method.codec = Codec::E3M0;
-    let committee = Committee::Steward { key: founder.key() };
+    let committee = Committee::Steward { key: creator.key() };
     let data = Data::Private { max_tokens_per_slot: 1 << 20 };
     let manifest = Manifest {
         name: name.into(),
@@ -128,7 +128,7 @@ fn manifest(name: &str) -> (SignedManifest, Charter) {
         ..preset.manifest(committee, data)
     };
     let charter = Charter::new(manifest.clone()).unwrap();
-    (SignedManifest::seal(manifest, &founder).unwrap(), charter)
+    (SignedManifest::seal(manifest, &creator).unwrap(), charter)
 }
 
 #[test]

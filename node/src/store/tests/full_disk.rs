@@ -116,7 +116,7 @@ fn fill(disk: &SmallDisk, leave: u64) -> std::path::PathBuf {
 }
 
 #[test]
-fn on_a_disk_that_is_really_full_nothing_is_lost_and_it_goes_on_when_there_is_space() {
+fn on_a_really_full_disk_nothing_is_lost_and_writing_resumes_when_there_is_space() {
     let Some(disk) = SmallDisk::mount(16 << 20) else {
         println!("skipped: this process may not mount a tmpfs");
         return;

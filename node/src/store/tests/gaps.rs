@@ -7,7 +7,7 @@ use crate::store::chain::ChainReader;
 use crate::store::{SessionFolder, StoreError, Warning};
 
 #[test]
-fn a_snapshot_ahead_of_the_chain_is_where_it_goes_on() {
+fn the_chain_continues_from_a_snapshot_that_is_ahead_of_it() {
     let dir = tempfile::tempdir().unwrap();
     let (mut store, _) = open(dir.path()).unwrap();
     chain(2).into_iter().for_each(|block| store.persist(&Record::Block(block), true).unwrap());

@@ -103,7 +103,7 @@ fn records_persisted_without_sync_wait_for_the_next_that_asks() {
 }
 
 #[test]
-fn two_snapshots_and_two_checkpoints_are_kept_and_pages_nobody_names_go() {
+fn two_snapshots_and_two_checkpoints_are_kept_and_unreferenced_pages_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let (mut store, _) = open(dir.path()).unwrap();
     for height in 0..=4 {
@@ -169,7 +169,7 @@ fn the_same_block_again_is_no_news_and_another_is_refused() {
 }
 
 #[test]
-fn a_deleted_database_is_started_anew_with_a_warning() {
+fn a_deleted_database_is_recreated_with_a_warning() {
     let dir = tempfile::tempdir().unwrap();
     let (mut store, _) = open(dir.path()).unwrap();
     fill(&mut store);

@@ -14,7 +14,7 @@ fn seating(height: Height) -> CertifiedBlock {
 }
 
 #[test]
-fn they_are_kept_in_order_and_told_after_a_height() {
+fn voter_changes_are_kept_in_order_and_listed_by_height() {
     let dir = tempfile::tempdir().unwrap();
     let (mut store, _) = open(dir.path()).unwrap();
     store.persist(&Record::Seatings(vec![seating(30), seating(7), block(8)]), true).unwrap();

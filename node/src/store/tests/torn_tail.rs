@@ -77,7 +77,7 @@ fn a_torn_record_that_was_relied_on_is_damage() {
 }
 
 #[test]
-fn a_store_that_died_while_appending_goes_on() {
+fn a_store_that_died_while_appending_recovers() {
     let dir = tempfile::tempdir().unwrap();
     let running = dir.path().join("running");
     let (mut store, _) = open(&running).unwrap();

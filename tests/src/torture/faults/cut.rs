@@ -13,12 +13,12 @@ pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     let took = stage
         .processes
         .until("both halves say that they have no quorum", |transcript| transcript.say_no_quorum(&all))?;
-    stage.nobody_decides(fault.lasts, "during a network partition")?;
+    stage.expect_no_block(fault.lasts, "during a network partition")?;
     stage.at_most_one_more(before, "during a network partition")?;
     if let Some(network) = &stage.network {
         network.heal()?;
     }
-    stage.all_go_on(&format!(
+    stage.expect_all_progress(&format!(
         "both halves reported no quorum after {:.1} s; all peers continue",
         took.as_secs_f64()
     ))

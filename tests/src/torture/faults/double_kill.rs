@@ -12,10 +12,10 @@ pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     let took = stage
         .processes
         .until("the others say that they have no quorum", |transcript| transcript.say_no_quorum(&others))?;
-    stage.nobody_decides(fault.lasts, "without a quorum")?;
+    stage.expect_no_block(fault.lasts, "without a quorum")?;
     stage.at_most_one_more(before, "without a quorum")?;
     fault.targets.iter().try_for_each(|peer| stage.processes.start(*peer))?;
-    stage.all_go_on(&format!(
+    stage.expect_all_progress(&format!(
         "the others reported no quorum after {:.1} s; all peers continue",
         took.as_secs_f64()
     ))

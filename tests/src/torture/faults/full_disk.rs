@@ -24,7 +24,7 @@ pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     refused?;
     targets.iter().try_for_each(|peer| says_so(stage, *peer))?;
     if targets.len() < too_many(stage.processes.everybody().len()) {
-        stage.others_go_on(targets)?;
+        stage.expect_others_progress(targets)?;
         stage.processes.pass(fault.lasts)?;
     } else {
         // The height under way may still be decided with votes that were sent before.
@@ -37,7 +37,7 @@ pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     };
     let before = announcements(&stage.processes.transcript);
     fillers.into_iter().try_for_each(Filler::remove)?;
-    stage.all_go_on(&format!(
+    stage.expect_all_progress(&format!(
         "the full disk was reported after {:.1} s; all peers continue",
         took.as_secs_f64()
     ))?;

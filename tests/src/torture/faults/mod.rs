@@ -31,7 +31,7 @@ pub fn inject(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
 impl Stage<'_> {
     /// The peers that a fault left alone decide without the others. One height may have been
     /// decided with the votes that the others sent before; the second was not.
-    fn others_go_on(&mut self, without: &[usize]) -> Result<Duration, Failure> {
+    fn expect_others_progress(&mut self, without: &[usize]) -> Result<Duration, Failure> {
         let others = self.processes.all_but(without);
         let goal = self.processes.transcript.highest() + 2;
         self.processes.until(&format!("the others continue without {without:?}"), |transcript| {
@@ -40,7 +40,7 @@ impl Stage<'_> {
     }
 
     /// Checks that no block is decided for this long.
-    fn nobody_decides(&mut self, span: Duration, why: &str) -> Result<(), Failure> {
+    fn expect_no_block(&mut self, span: Duration, why: &str) -> Result<(), Failure> {
         let before = self.processes.transcript.highest();
         self.processes.pass(span)?;
         match self.processes.transcript.highest() {
@@ -70,7 +70,7 @@ impl Stage<'_> {
     }
 
     /// Waits until all peers have applied two new blocks.
-    fn all_go_on(&mut self, how: &str) -> Result<(), Failure> {
+    fn expect_all_progress(&mut self, how: &str) -> Result<(), Failure> {
         let all = self.processes.everybody();
         let (begun, goal) = (Instant::now(), self.processes.transcript.highest() + 2);
         self.processes.until("all peers continue", |transcript| transcript.are_at(&all, goal))?;

@@ -31,7 +31,7 @@ pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     stage.processes.start(peer)?;
     stage.processes.until("the copy finds out", |transcript| transcript.peers[peer].barred.is_some())?;
     stage.processes.until("it follows", |transcript| transcript.are_at(&[peer], goal))?;
-    stage.others_go_on(&[peer])?;
+    stage.expect_others_progress(&[peer])?;
     let of = &stage.processes.transcript.peers[peer];
     let reason = of.barred.clone().unwrap_or_default();
     stage.report.barred();

@@ -9,7 +9,7 @@ use crate::torture::Stage;
 pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     let begun = Instant::now();
     fault.targets.iter().try_for_each(|peer| stage.processes.signal(*peer, libc::SIGSTOP))?;
-    let took = stage.others_go_on(&fault.targets)?;
+    let took = stage.expect_others_progress(&fault.targets)?;
     stage.processes.pass(fault.lasts.saturating_sub(begun.elapsed()))?;
     fault.targets.iter().try_for_each(|peer| stage.processes.signal(*peer, libc::SIGCONT))?;
     let stood = begun.elapsed().as_secs_f64();

@@ -88,8 +88,8 @@ fn build(
             .map_err(|error| CommandError::Usage(error.to_string()))?,
     };
     let is_tuned = beginning.is_some();
-    let wished = Overrides { method: Some(method(options, &preset.model)), ..overrides(options) };
-    let mut preset = if is_tuned { tuning::apply(wished, preset)? } else { wished.apply(preset)? };
+    let requested = Overrides { method: Some(method(options, &preset.model)), ..overrides(options) };
+    let mut preset = if is_tuned { tuning::apply(requested, preset)? } else { requested.apply(preset)? };
     if let (None, Method::Ef21(_)) = (options.gamma, &preset.method)
         && let Some(gamma) = step_size::of_data(&preset, &options.data).map_err(terms::TermsError::from)?
     {
@@ -262,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn committees_are_read_or_refused_in_words() {
+    fn committees_are_parsed_or_rejected_with_a_message() {
         let own = Signer::from_seed([1; 32]).key();
         for name in ["sole-voter", "steward"] {
             assert_eq!(committee(name, own).unwrap(), Committee::Steward { key: own });

@@ -130,7 +130,7 @@ pub(super) fn found(
         return Err(CommandError::Usage(reason));
     }
     let model = options.model.as_deref().map(Model::named).transpose();
-    let wishes = Wishes {
+    let requested = Wishes {
         name: options.name.clone(),
         model: model.map_err(|error| CommandError::Usage(error.to_string()))?,
         data: options.data.clone(),
@@ -142,14 +142,14 @@ pub(super) fn found(
         pacing: pacing(options),
         stop_at: options.stop_at,
     };
-    let parent = with_progress(output, |told| succession::read_parent(parent, told))?;
+    let parent = with_progress(output, |on_progress| succession::read_parent(parent, on_progress))?;
     if parent.missing > 0 {
         output.note(&format!(
             "note: the last {} blocks are ignored because their contributions are not stored in the folder",
             parent.missing
         ));
     }
-    let founding = succession::found_on(&parent, &wishes, signer)?;
+    let founding = succession::found_on(&parent, &requested, signer)?;
     warn_of_budget(founding.manifest.manifest(), output);
     Ok(founding)
 }

@@ -53,7 +53,7 @@ pub(super) fn found(
     };
     // What is typed goes before what the file was printed for.
     let mut manifest = Manifest { name: options.name.clone(), ..manifest };
-    check_founder(&manifest, signer).map_err(|reason| wrong(&reason))?;
+    check_creator(&manifest, signer).map_err(|reason| wrong(&reason))?;
     let described = manifest.model.row().is_some() && tables::are_described(&options.data, Some("mlp"));
     if described && (without_data || matches!(manifest.data, Data::Private { .. })) {
         let private = !without_data || options.table.private;
@@ -141,14 +141,15 @@ fn check_data(manifest: &Manifest, options: &NewArguments) -> Result<(), Command
 }
 
 /// A manifest that was printed under another key would wait for that one.
-fn check_founder(manifest: &Manifest, signer: &Signer) -> Result<(), String> {
-    let (Committee::Elected { founder } | Committee::Steward { key: founder }) = &manifest.committee else {
+fn check_creator(manifest: &Manifest, signer: &Signer) -> Result<(), String> {
+    let (Committee::Elected { founder: creator } | Committee::Steward { key: creator }) = &manifest.committee
+    else {
         return Ok(());
     };
-    match *founder == signer.key() {
+    match *creator == signer.key() {
         true => Ok(()),
         false => Err(format!(
-            "the manifest names {founder} as its only voter, but this folder's key is {}, so no block could \
+            "the manifest names {creator} as its only voter, but this folder's key is {}, so no block could \
              be certified. Remove `committee` and `admission` from the file, or create the session in the \
              folder that holds that key",
             signer.key()

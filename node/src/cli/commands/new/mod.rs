@@ -172,8 +172,8 @@ pub struct NewArguments {
 pub(crate) async fn run(options: &NewArguments, dir: PathBuf, output: Output) -> Result<(), CommandError> {
     let options = &NewArguments { data: driftless_compute::with_labels(&options.data), ..masked(options)? };
     // A founder that loses its seat wants it back.
-    let founder = Settings { stand: Some(true), ..Settings::default() };
-    let typed = settings::typed(&options.network)?.or(founder);
+    let defaults = Settings { stand: Some(true), ..Settings::default() };
+    let typed = settings::typed(&options.network)?.or(defaults);
     let config = settings::resolve(dir, typed.clone())?;
     if options.print_manifest {
         let folder = Folder::create(&config.node.dir)?;

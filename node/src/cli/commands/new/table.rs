@@ -139,21 +139,21 @@ fn schema(
         return read_schema(path);
     }
     let describe = if private { Described::without_rare_values } else { describe };
-    let described = describe(&options.data, &wishes(options, wanted))?;
-    tell(&described, output);
+    let described = describe(&options.data, &schema_options(options, wanted))?;
+    print_schema(&described, output);
     Ok(described.schema)
 }
 
 /// Whether each site has its own rows, or all share these files.
 fn rows(options: &NewArguments, private: bool, samples: u64) -> Result<Rows, CommandError> {
     match private {
-        true => Ok(Rows::Houses(houses(&options.table, samples))),
+        true => Ok(Rows::Houses(site_settings(&options.table, samples))),
         false => Ok(Rows::Shared { files: terms::list_files(&options.data)?, samples_per_epoch: samples }),
     }
 }
 
 /// The options for schema inference.
-fn wishes(options: &NewArguments, wanted: &Wanted) -> Wishes {
+fn schema_options(options: &NewArguments, wanted: &Wanted) -> Wishes {
     let gaps = match options.table.gaps {
         None | Some(GapsName::Refuse) => Gaps::Refused,
         Some(GapsName::Fill) => Gaps::Filled,
@@ -170,7 +170,7 @@ fn wishes(options: &NewArguments, wanted: &Wanted) -> Wishes {
 }
 
 /// The site weighting and start condition, from the options and the creator's row count.
-fn houses(options: &TableArguments, rows: u64) -> Houses {
+fn site_settings(options: &TableArguments, rows: u64) -> Houses {
     let at_most = u32::try_from(rows.saturating_mul(MOST_TIMES)).unwrap_or(u32::MAX);
     let weight = if options.equal { Weight::Equal } else { Weight::Rows { at_most } };
     Houses { weight, start_with: options.start_with.unwrap_or(1) }
@@ -189,7 +189,7 @@ fn read_schema(path: &Path) -> Result<Schema, CommandError> {
 }
 
 /// Prints the schema, which every member will see.
-fn tell(described: &Described, output: Output) {
+fn print_schema(described: &Described, output: Output) {
     output.note(&format!(
         "{} rows. The following goes into the session's manifest, which every peer that joins receives:",
         described.rows

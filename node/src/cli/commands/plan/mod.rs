@@ -137,7 +137,7 @@ pub(crate) fn run(options: &PlanArguments, output: Output) -> Result<(), Command
     planned.iter().for_each(|planned| output.object(&object(planned, &around)));
     output.text(&text(options, &planned, &around));
     if let Some(noise) = options.dp {
-        tell_privacy(noise, output)?;
+        print_privacy(noise, output)?;
     }
     let fitting: Vec<&Planned> = planned.iter().filter(|planned| planned.misfits.is_empty()).collect();
     let named: Vec<(&str, &Plan)> =
@@ -154,7 +154,7 @@ pub(crate) fn run(options: &PlanArguments, output: Output) -> Result<(), Command
 }
 
 /// Prints epsilon after 10, 100 and 1000 updates with this noise multiplier.
-fn tell_privacy(noise: f64, output: Output) -> Result<(), CommandError> {
+fn print_privacy(noise: f64, output: Output) -> Result<(), CommandError> {
     let terms = Terms { noise, clip: 1.0, budget: 1.0, delta: 1e-5 };
     terms.check().map_err(|error| CommandError::Usage(error.to_string()))?;
     for updates in [10, 100, 1000] {

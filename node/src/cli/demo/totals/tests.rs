@@ -46,7 +46,7 @@ fn what_the_disk_cost_is_counted_from_the_first_announcement_to_the_last_block()
 }
 
 #[test]
-fn a_height_is_agreed_when_everybody_reported_one_digest() {
+fn a_height_is_agreed_when_all_peers_reported_one_digest() {
     let mut totals = Totals::new(facts(2));
     assert_eq!(totals.take(0, &block(1, b"a", 1), NOW), None);
     assert_eq!(totals.take(1, &block(1, b"a", 1), NOW), Some(1));

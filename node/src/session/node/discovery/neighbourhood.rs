@@ -25,9 +25,9 @@ impl Neighbourhood {
     /// it is in this machine's subnet.
     pub(crate) fn has(&self, address: IpAddr) -> bool {
         let reach = reach_of(address);
-        let of_teller = || self.teller.is_some_and(|teller| reach_of(teller) >= reach);
+        let of_advertiser = || self.teller.is_some_and(|teller| reach_of(teller) >= reach);
         let own = || reach == Reach::Network && self.own.iter().any(|own| network(*own) == network(address));
-        reach == Reach::World || of_teller() || own()
+        reach == Reach::World || of_advertiser() || own()
     }
 
     /// Keeps the addresses that may be dialled. DNS names are always kept.

@@ -29,7 +29,7 @@ const NAMED: usize = 4;
 pub struct Scene {
     name: String,
     me: PeerKey,
-    founder: Option<PeerKey>,
+    creator: Option<PeerKey>,
     /// Whether the creator can reset the committee.
     resets: bool,
     /// Whether members can be revoked.
@@ -42,15 +42,15 @@ impl Scene {
     /// The context for peer `me` with these bandwidth limits in the session of `charter`.
     pub fn new(charter: &Charter, me: PeerKey, caps: Caps) -> Scene {
         let manifest = &charter.manifest;
-        let (founder, resets) = match &manifest.committee {
-            Committee::Elected { founder } => (Some(*founder), true),
+        let (creator, resets) = match &manifest.committee {
+            Committee::Elected { founder: creator } => (Some(*creator), true),
             Committee::Steward { key } => (Some(*key), false),
             Committee::Named { .. } => (charter.token_issuer(), false),
         };
         // An initial voter delays no other peer, or was already warned by the plan.
         let founded = charter.founding_seats().contains(&me);
         let slow = SlowLine::of(manifest, caps).filter(|_| !founded);
-        Scene { name: manifest.name.clone(), me, founder, resets, closed: charter.is_closed(), slow }
+        Scene { name: manifest.name.clone(), me, creator, resets, closed: charter.is_closed(), slow }
     }
 
     /// Before joining: why this peer will only follow although it wants to train, and the remedy.
@@ -79,8 +79,8 @@ impl Scene {
 
     /// A peer's name in messages.
     fn who(&self, key: &PeerKey) -> String {
-        match self.founder {
-            Some(founder) if founder == *key => format!("the creator ({})", key.short()),
+        match self.creator {
+            Some(creator) if creator == *key => format!("the creator ({})", key.short()),
             _ => key.short(),
         }
     }
@@ -277,7 +277,7 @@ impl Scene {
     /// Advice for when these voters are missing and the quorum tolerates only `spare` absences.
     fn advice_without(&self, missing: &[PeerKey], spare: usize, connected: usize) -> Vec<String> {
         let name = quoted(&self.name);
-        let founder = self.founder.filter(|founder| missing.contains(founder));
+        let creator = self.creator.filter(|creator| missing.contains(creator));
         let back = match missing {
             [one] => format!("{} is back", self.who(one)),
             all => match all.len().saturating_sub(spare) {
@@ -289,15 +289,15 @@ impl Scene {
         if connected == 0 {
             advice.push("no other peer of this session answers: is this machine online?".into());
         }
-        if founder.is_some() {
+        if creator.is_some() {
             advice.push(
                 "if the creator's address has changed, ask for a new invitation (`driftless invite`), stop \
                  this program and `driftless join` with the new invitation"
                     .into(),
             );
         }
-        let remedy = match founder {
-            _ if self.resets && self.founder == Some(self.me) => {
+        let remedy = match creator {
+            _ if self.resets && self.creator == Some(self.me) => {
                 format!("`driftless reset {name} --yes` makes the reachable peers the new voters")
             }
             None if self.resets => {

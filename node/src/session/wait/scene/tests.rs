@@ -1,6 +1,6 @@
 use super::*;
 
-const FOUNDER: PeerKey = PeerKey([1; 32]);
+const CREATOR: PeerKey = PeerKey([1; 32]);
 
 fn key(number: u8) -> PeerKey {
     PeerKey([number; 32])
@@ -15,7 +15,7 @@ fn scene(me: u8) -> Scene {
     Scene {
         name: "plays".into(),
         me: key(me),
-        founder: Some(FOUNDER),
+        creator: Some(CREATOR),
         resets: true,
         closed: false,
         slow: None,
@@ -44,9 +44,9 @@ fn the_first_seconds_of_connecting_are_no_trouble() {
 }
 
 #[test]
-fn a_member_without_its_founder_learns_what_to_do() {
+fn a_member_gets_advice_when_the_creator_is_offline() {
     let wait = scene(2).explain(&absence(&[(1, Some(70))], 1, 1), at(95), at(130), 0, true);
-    assert_eq!((wait.seconds, wait.mends_itself, wait.missing.as_slice()), (35, true, [FOUNDER].as_slice()));
+    assert_eq!((wait.seconds, wait.mends_itself, wait.missing.as_slice()), (35, true, [CREATOR].as_slice()));
     assert!(wait.what.contains("for 1 min 00 s"), "{}", wait.what);
     let words = ["resumes automatically", "online", "new invitation", "new plays-2 --from plays"];
     for (line, word) in wait.advice.iter().zip(words) {
@@ -56,7 +56,7 @@ fn a_member_without_its_founder_learns_what_to_do() {
 }
 
 #[test]
-fn a_founder_without_a_quorum_can_reset_it_and_others_can_ask_for_that() {
+fn without_a_quorum_the_advice_is_a_reset_by_the_creator() {
     let two = absence(&[(3, Some(10)), (4, None)], 4, 3);
     let wait = scene(1).explain(&two, at(40), at(50), 1, true);
     assert_eq!(
@@ -77,18 +77,18 @@ fn a_founder_without_a_quorum_can_reset_it_and_others_can_ask_for_that() {
 }
 
 #[test]
-fn who_waits_for_a_turn_is_told_which() {
+fn each_kind_of_turn_has_its_own_explanation() {
     let said = |obstacle| scene(2).explain(&obstacle, at(0), at(70), 3, true);
     let matters = [Obstacle::Admission, Obstacle::Draw, Obstacle::Lease, Obstacle::Convicted]
         .map(|obstacle| said(obstacle).matter);
     assert_eq!(matters, [Matter::Admission, Matter::Draw, Matter::Lease, Matter::ShownOut]);
-    let uninvited = said(Obstacle::Uninvited { issuer: FOUNDER });
+    let uninvited = said(Obstacle::Uninvited { issuer: CREATOR });
     assert!(uninvited.what.contains("not from the creator (01010101)"), "{}", uninvited.what);
     assert!(!uninvited.mends_itself && uninvited.matter.only_follows());
 }
 
 #[test]
-fn whoever_hears_a_session_and_gets_nothing_learns_that_a_router_is_in_the_way() {
+fn a_peer_that_gets_messages_but_no_files_is_advised_about_nat() {
     let behind = Obstacle::Behind { height: 0, target: 11, pages: None };
     assert_eq!(scene(2).explain(&behind, at(0), at(19), 1, false).matter, Matter::Behind);
     assert_eq!(scene(2).explain(&behind, at(0), at(70), 1, true).matter, Matter::Behind);
