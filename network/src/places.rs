@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_leaves_half_of_the_places_to_others() {
+    fn one_address_leaves_half_of_the_permits_to_others() {
         let places = Places::new(16);
         let mut held = Vec::new();
         let mut take = |text| {
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_waits_is_seen_and_gets_the_next_place() {
+    async fn a_waiting_peer_is_noticed_and_gets_the_next_permit() {
         let places = Places::new(1);
         let (here, elsewhere) = (origin("5.1.1.1"), origin("5.1.1.2"));
         let place = places.take(here).unwrap();
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn members_and_strangers_take_no_places_of_each_other() {
+    fn members_and_non_members_have_separate_permits() {
         let from = |text| Guest::Stranger(origin(text));
         let full = [Guest::Member; 4].into_iter().chain([from("5.1.1.1")]);
         for guest in [Guest::Member, from("5.1.1.2")] {

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn one_transfer_has_the_slower_of_both_lines() {
+    fn one_transfer_runs_at_the_slower_of_both_links() {
         let mut flows = Flows::new(vec![line(100, 100), line(1_000, 1_000)]);
         flows.begin(Time(0), route(0, 1), 50, 'a');
         flows.begin(Time(0), Route { path: Some(20), ..route(1, 0) }, 50, 'b');

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crowd_is_connected_through_six_each_and_all_know_the_voters() {
+    fn a_large_mesh_is_connected_through_six_each_and_all_know_the_voters() {
         let seats: Vec<bool> = (0..500).map(|peer| peer < 16).collect();
         let topology = Topology::new(7, &seats);
         let mesh = |peer| topology.mesh(peer).unwrap();

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_fetch_makes_a_push_give_way_and_nothing_stays_behind() {
+    async fn a_fetch_makes_a_push_yield_and_no_claim_is_leaked() {
         let claims = Arc::new(Claims::new(Duration::from_millis(1)));
         let root = Hash([1; 32]);
         let push = claims.try_claim(root).unwrap();

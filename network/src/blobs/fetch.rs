@@ -29,13 +29,13 @@ const DEPTH: usize = 2;
 /// first.
 const SILENT: Duration = Duration::from_secs(2);
 /// The interval at which a source's speed is checked. If it is slow, an idle source takes over.
-const JUDGED: Duration = Duration::from_secs(10);
+const SPEED_CHECK: Duration = Duration::from_secs(10);
 /// Bytes per second below which a source is slow in any case.
 const SLOW: u64 = 16 << 10;
-/// A source that stays below this many bytes per second for [`PATIENCE`] consecutive checks has failed,
+/// A source that stays below this many bytes per second for [`CRAWL_CHECKS`] consecutive checks has failed,
 /// even if there is no other. A trickle of bytes must not occupy a fetch for days.
 const CRAWL: u64 = 512;
-const PATIENCE: u32 = 3;
+const CRAWL_CHECKS: u32 = 3;
 
 /// Statistics of a successful fetch.
 #[derive(Debug, Default)]
@@ -264,7 +264,7 @@ impl Job {
     async fn piece(&self, source: usize, piece: Range<u64>) -> Ended {
         let _unfinished = PutBack { job: self, piece: piece.clone() };
         let answered = AtomicBool::new(false);
-        let fetching = self.fetch_gaps(source, piece, &answered);
+        let fetching = self.fetch_missing(source, piece, &answered);
         tokio::pin!(fetching);
         let mut crawled = 0;
         let mut judged_after = SILENT;
@@ -280,20 +280,20 @@ impl Job {
                     if silent && self.schedule().has_spare() {
                         return Ended::Slow;
                     }
-                    judged_after = JUDGED;
+                    judged_after = SPEED_CHECK;
                 }
                 Err(_) if self.is_slow(source, before) && self.schedule().has_spare() => return Ended::Slow,
                 Err(_) => {
                     crawled = if self.rate(source, before) < self.floor(CRAWL) { crawled + 1 } else { 0 };
-                    if crawled == PATIENCE {
-                        return Ended::Failed(SourceError::Stalled(JUDGED * PATIENCE));
+                    if crawled == CRAWL_CHECKS {
+                        return Ended::Failed(SourceError::Stalled(SPEED_CHECK * CRAWL_CHECKS));
                     }
                 }
             }
         }
     }
 
-    async fn fetch_gaps(
+    async fn fetch_missing(
         &self,
         source: usize,
         piece: Range<u64>,
@@ -313,7 +313,7 @@ impl Job {
         Ok(())
     }
 
-    /// Whether a source that had delivered `before` bytes [`JUDGED`] ago is slow: relative to the best
+    /// Whether a source that had delivered `before` bytes [`SPEED_CHECK`] ago is slow: relative to the best
     /// one, or in absolute terms. Our own cap must not look like a slow source.
     fn is_slow(&self, source: usize, before: u64) -> bool {
         let seconds = self.begun.elapsed().as_secs().max(1);
@@ -321,9 +321,9 @@ impl Job {
         self.rate(source, before) < self.floor(self.least_rate).max(best.unwrap_or(0) / 16)
     }
 
-    /// Bytes per second of a source that had delivered `before` bytes [`JUDGED`] ago.
+    /// Bytes per second of a source that had delivered `before` bytes [`SPEED_CHECK`] ago.
     fn rate(&self, source: usize, before: u64) -> u64 {
-        (self.received[source].load(Ordering::Relaxed) - before) / JUDGED.as_secs()
+        (self.received[source].load(Ordering::Relaxed) - before) / SPEED_CHECK.as_secs()
     }
 
     /// A minimum bandwidth, lowered if our own limit leaves each source less.

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_source_is_asked_again_only_when_nobody_else_works() {
+    fn a_slow_source_is_asked_again_only_when_no_other_works() {
         let mut schedule = Schedule::new(vec![0..1], 2);
         let (slow, piece) = schedule.start(0).unwrap();
         assert!(schedule.has_spare());

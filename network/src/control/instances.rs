@@ -41,7 +41,7 @@ pub(crate) enum Introduced {
     /// They all lead to one process.
     Alone,
     /// Some lead to a process that has been replaced.
-    InItsPlace,
+    Replaced,
     /// This one leads to a process that has to wait for its turn.
     TooEarly,
 }
@@ -131,7 +131,7 @@ impl Instances {
         if turn.present != present {
             turn.pass_to(&present, now);
         }
-        Introduced::InItsPlace
+        Introduced::Replaced
     }
 
     /// A connection is gone. If it was the last one with processes of the past and there is one with
@@ -173,7 +173,7 @@ mod tests {
         assert_eq!(instances.introduced(id(1), "a 1", start), Introduced::Alone);
         assert_eq!(instances.introduced(id(2), "a 1", start), Introduced::Alone);
         assert_eq!(instances.introduced(id(3), "a 3", start), Introduced::Alone, "another peer");
-        assert_eq!(instances.introduced(id(4), "a 2", start), Introduced::InItsPlace);
+        assert_eq!(instances.introduced(id(4), "a 2", start), Introduced::Replaced);
         assert_eq!(instances.closed(id(1)), None);
         assert_eq!(instances.closed(id(2)).unwrap(), opened(1, 4, start));
         assert_eq!(instances.closed(id(4)), None, "an ordinary end");
@@ -187,7 +187,7 @@ mod tests {
             instances.opened(id(number), opened(1, number as u16, start));
         }
         assert_eq!(instances.introduced(id(2), "a 2", start), Introduced::Alone);
-        assert_eq!(instances.introduced(id(1), "a 1", start), Introduced::InItsPlace);
+        assert_eq!(instances.introduced(id(1), "a 1", start), Introduced::Replaced);
         assert_eq!(instances.closed(id(1)).unwrap(), opened(1, 2, start), "the third said nothing yet");
     }
 
@@ -199,25 +199,25 @@ mod tests {
             connections += 1;
             instances.opened(id(connections), opened(1, connections as u16, start));
             let found = instances.introduced(id(connections), agent, start + Duration::from_secs(seconds));
-            if found == Introduced::InItsPlace {
+            if found == Introduced::Replaced {
                 // All are closed.
                 (1..=connections).for_each(|number| drop(instances.closed(id(number))));
             }
             found
         };
         assert_eq!(comes("one", 0), Introduced::Alone);
-        assert_eq!(comes("two", 20), Introduced::InItsPlace);
+        assert_eq!(comes("two", 20), Introduced::Replaced);
         assert_eq!(comes("one", 21), Introduced::TooEarly, "though it is the first to be back");
         assert_eq!(comes("two", 22), Introduced::Alone);
         assert_eq!(comes("one", 34), Introduced::TooEarly);
-        assert_eq!(comes("one", 35), Introduced::InItsPlace);
+        assert_eq!(comes("one", 35), Introduced::Replaced);
         assert_eq!(comes("two", 36), Introduced::TooEarly);
         assert_eq!(comes("one", 37), Introduced::Alone);
-        assert_eq!(comes("three", 38), Introduced::InItsPlace, "whoever was never replaced was just started");
+        assert_eq!(comes("three", 38), Introduced::Replaced, "whoever was never replaced was just started");
     }
 
     #[test]
-    fn every_process_has_a_word_of_its_own() {
+    fn every_process_has_its_own_instance_id() {
         let (one, other) = (with_instance("driftless/1"), with_instance("driftless/1"));
         assert_ne!(one, other);
         assert!(one.starts_with("driftless/1 ") && one.len() == 28, "{one}");

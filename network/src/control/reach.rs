@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_tell_how_far_they_reach() {
+    fn addresses_are_classified_by_their_reach() {
         let of = |text: &str| Reach::of(&text.parse().unwrap());
         for near in ["/ip4/127.0.0.1/tcp/1", "/ip6/::1/tcp/1", "/ip6/fe80::1/tcp/1"] {
             assert_eq!(of(near), Reach::Machine, "{near}");

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_was_never_met_shows_that_everybody_can_dial() {
+    fn only_an_unsolicited_connection_proves_public_dialability() {
         let mut relays = Relays::default();
         let [first, again, through_relay] = [1, 2, 3].map(ConnectionId::new_unchecked);
         relays.connected(PeerKey([1; 32]), first, true);

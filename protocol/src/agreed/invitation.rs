@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_joiner_publishes_admits_nobody_else() {
+    fn what_a_joiner_publishes_admits_no_other_key() {
         let (session, founder) = (Hash::of(b"session"), Signer::from_seed([1; 32]));
         let [joiner, thief] = [2, 3].map(|n| Signer::from_seed([n; 32]).key());
         let ticket = Ticket::issue(&founder, session, 0);
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_committee_fits_and_addresses_give_way() {
+    fn a_full_committee_fits_and_addresses_are_dropped() {
         let full = Invitation {
             seats: (0..16).map(|n| PeerKey([n; 32])).collect(),
             addresses: (0..8).map(|n| format!("/dns/{n}{}/tcp/1", "x".repeat(90))).collect(),

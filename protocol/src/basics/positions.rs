@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_ranges_are_told() {
+    fn hostile_ranges_are_detected() {
         assert!(positions(&[(4, 4), (0, 3)]).are_distinct());
         assert!(!positions(&[(4, 4), (0, 5)]).are_distinct());
         assert!(!positions(&[(u64::MAX, 1)]).are_distinct());

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_left_out_is_sent_later_and_decays() {
+    fn the_residual_is_sent_later_and_decays() {
         let mut residual = Residual::new(2);
         assert_eq!(encode(&mut residual, 0.5, &[4.0, 3.0], top_1(2)), [4.0, 0.0]);
         residual.counted();

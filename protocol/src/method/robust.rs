@@ -209,7 +209,7 @@ mod tests {
         /// A minority cannot move the median outside the range of the others' values, nor can the
         /// trimmed fraction move a trimmed mean. The order of contributions does not matter.
         #[test]
-        fn a_few_liars_stay_within_what_the_others_sent(
+        fn a_byzantine_minority_stays_within_what_the_others_sent(
             honest in prop::collection::vec(prop::collection::vec(-1e3f32..1e3, 300), 5),
             lies in prop::collection::vec(prop::collection::vec(-1e15f32..1e15, 300), 2),
             turn in 0usize..7,

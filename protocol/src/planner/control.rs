@@ -23,7 +23,7 @@ pub(super) const RESENT_AFTER: f64 = 1.0;
 
 /// Bytes of the messages of one slot.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(super) struct Said {
+pub(super) struct SlotMessages {
     announcement: f64,
     proposal: f64,
     vote: f64,
@@ -43,13 +43,13 @@ struct Steps {
 
 /// Bytes of messages that one peer sends and receives for a slot, on average.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
-pub(super) struct Words {
+pub(super) struct MessageBytes {
     pub sent: f64,
     pub received: f64,
 }
 
 /// The messages of a slot to which `drawn` contribute.
-pub(super) fn said(manifest: &Manifest, peers: &Peers, drawn: u32) -> Said {
+pub(super) fn messages(manifest: &Manifest, peers: &Peers, drawn: u32) -> SlotMessages {
     let elected = matches!(manifest.committee, Committee::Elected { .. });
     let present = if elected { peers.voters.saturating_sub(1) } else { 0 };
     let (payload, work) = contribution(manifest);
@@ -65,7 +65,7 @@ pub(super) fn said(manifest: &Manifest, peers: &Peers, drawn: u32) -> Said {
     let proposal = Proposal { height: HEIGHT, attempt: 0, valid_attempt: None, block: HASH };
     let announcement = Announcement { slot: SLOT, base: HASH, payload, work };
     let length = |message: Message| message.to_bytes().len() as f64;
-    Said {
+    SlotMessages {
         announcement: length(Message::Announce { announcement: signed(announcement), mirrors, relay: false }),
         proposal: length(Message::Propose { proposal: signed(proposal), block: block.clone() }),
         vote: length(Message::Vote(signed(vote))),
@@ -80,9 +80,9 @@ pub(super) fn said(manifest: &Manifest, peers: &Peers, drawn: u32) -> Said {
     }
 }
 
-impl Said {
+impl SlotMessages {
     /// What each role sends and receives; `again` if announcements are sent twice.
-    pub fn bytes(&self, peers: &Peers, again: bool) -> ByRole<Words> {
+    pub fn bytes(&self, peers: &Peers, again: bool) -> ByRole<MessageBytes> {
         let [contributors, voters, all] = [peers.contributors, peers.voters, peers.count()].map(f64::from);
         let share = self.drawn / contributors;
         let announcement = if again { 2.0 * self.announcement } else { self.announcement };
@@ -92,8 +92,8 @@ impl Said {
             (self.steps.unwrap_or(Steps { count: 0.0, samples: 0.0, list: 0.0 }), 1.0 / voters);
         // One voter is the sequencer: it receives the others' samples and sends each a list.
         let (samples, list) = (steps.count * steps.samples, steps.count * steps.list);
-        let words = |role: Role| match role {
-            Role::Voter => Words {
+        let message_bytes = |role: Role| match role {
+            Role::Voter => MessageBytes {
                 sent: share * (1.0 - lists) * samples
                     + lists * list * (self.drawn - share)
                     + share * announcement * others
@@ -106,11 +106,11 @@ impl Said {
                     + (self.proposal + self.block) * others / voters,
             },
             Role::Contributor => {
-                Words { sent: share * (announcement * voters + samples), received: self.block + share * list }
+                MessageBytes { sent: share * (announcement * voters + samples), received: self.block + share * list }
             }
-            Role::Follower => Words { sent: 0.0, received: self.block },
+            Role::Follower => MessageBytes { sent: 0.0, received: self.block },
         };
-        ByRole::new(words)
+        ByRole::new(message_bytes)
     }
 
     /// A block with its certificate, as the chain holds it.

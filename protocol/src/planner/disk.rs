@@ -66,7 +66,7 @@ pub(super) fn disk(
     Disk {
         snapshots: (snapshot * (kept + 1.0)) as u64,
         blobs: (contributions * heights) as u64,
-        chain: (control::said(manifest, &around.peers, drawn).block() * slots) as u64,
+        chain: (control::messages(manifest, &around.peers, drawn).block() * slots) as u64,
         checkpoints: match role {
             _ if method.one_byte().is_some() => 0,
             Role::Contributor | Role::Voter => CHECKPOINTS * n * (12 + residual),

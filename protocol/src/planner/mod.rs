@@ -227,22 +227,22 @@ pub fn plan(manifest: &Manifest, around: &Circumstances) -> Plan {
         Some(_) => deliveries::deliveries_beside_lists(&around.peers, drawn),
         None => deliveries::deliveries(&around.peers, drawn),
     };
-    let said = control::said(manifest, &around.peers, drawn);
-    let once = pace::pace(manifest, around, steps, &blobs, &deliveries, &said.bytes(&around.peers, false));
+    let messages = control::messages(manifest, &around.peers, drawn);
+    let once = pace::pace(manifest, around, steps, &blobs, &deliveries, &messages.bytes(&around.peers, false));
     let again = once.exchange > control::RESENT_AFTER;
-    let said = said.bytes(&around.peers, again);
+    let messages = messages.bytes(&around.peers, again);
     let steps = stretched(manifest, steps, once.exchange * around.steps_per_second);
     let tokens = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
     let round = f64::from(steps) * tokens * f64::from(drawn);
     let slots = around.tokens as f64 / round * blobs.len() as f64;
-    let pace = pace::pace(manifest, around, steps, &blobs, &deliveries, &said);
+    let pace = pace::pace(manifest, around, steps, &blobs, &deliveries, &messages);
     let roles = ByRole::new(|role| {
-        let (blob, words) = (deliveries.per_peer.of(role), said.of(role));
+        let (blob, message_bytes) = (deliveries.per_peer.of(role), messages.of(role));
         let bytes = Bytes {
             blobs_sent: blob.sent * mean,
             blobs_received: blob.received * mean,
-            control_sent: words.sent,
-            control_received: words.received,
+            control_sent: message_bytes.sent,
+            control_received: message_bytes.received,
         };
         let memory = memory(manifest, drawn, around.threads);
         let disk = disk::disk(manifest, around, role, slots, &pace, drawn, &blobs);

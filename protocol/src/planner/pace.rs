@@ -6,7 +6,7 @@
 //! `driftless-sim table streaming-diloco-4` does for the paper's methods; the utilization is the
 //! fraction of the time spent training. The CPU time for candidate states and encoding is not counted.
 
-use super::control::Words;
+use super::control::MessageBytes;
 use super::deliveries::Deliveries;
 use super::{ByRole, Circumstances, Line, Role};
 use crate::agreed::manifest::Manifest;
@@ -92,16 +92,16 @@ pub(super) fn pace(
     steps: u32,
     blobs: &[u64],
     deliveries: &Deliveries,
-    words: &ByRole<Words>,
+    message_bytes: &ByRole<MessageBytes>,
 ) -> Pace {
     let exchanges: Vec<Exchange> =
-        blobs.iter().map(|blob| exchange(around, *blob as f64 * ON_A_LINE, deliveries, words)).collect();
+        blobs.iter().map(|blob| exchange(around, *blob as f64 * ON_A_LINE, deliveries, message_bytes)).collect();
     let largest = exchanges.iter().copied().max_by(|a, b| a.whole.total_cmp(&b.whole));
     let largest = largest.unwrap_or(Exchange { line: 0.0, transfer: 0.0, whole: 0.0 });
     let step = 1.0 / around.steps_per_second;
     let mut method = manifest.method.clone();
     method.set_period(steps);
-    let stride = stride(manifest, around, words, step, steps);
+    let stride = stride(manifest, around, message_bytes, step, steps);
     let utilization = play(&method, stride, &exchanges) * step / stride;
     let drawn = around.peers.contributors.min(u32::from(manifest.max_contributors));
     let per_step = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
@@ -119,11 +119,11 @@ pub(super) fn pace(
 
 /// Seconds between two steps. With a one-byte method, a peer waits for each step's list once it is too
 /// far ahead.
-fn stride(manifest: &Manifest, around: &Circumstances, words: &ByRole<Words>, step: f64, steps: u32) -> f64 {
+fn stride(manifest: &Manifest, around: &Circumstances, message_bytes: &ByRole<MessageBytes>, step: f64, steps: u32) -> f64 {
     let Some(method) = manifest.method.one_byte().filter(|_| around.peers.count() > 1) else { return step };
     let line = Role::ALL.into_iter().filter(|role| around.peers.with_role(*role) > 0).map(|role| {
-        let (said, line) = (words.of(role), around.lines.of(role));
-        (through(said.sent, line.up)).max(through(said.received, line.down)) / f64::from(steps)
+        let (messages, line) = (message_bytes.of(role), around.lines.of(role));
+        (through(messages.sent, line.up)).max(through(messages.received, line.down)) / f64::from(steps)
     });
     // A list waits for the voters that audit other members' samples.
     let others = around.peers.contributors.min(u32::from(manifest.max_contributors)).saturating_sub(1);
@@ -140,7 +140,7 @@ fn through(bytes: f64, rate: Rate) -> f64 {
 }
 
 /// An exchange of blobs of so many bytes. Followers are not waited for.
-fn exchange(around: &Circumstances, blob: f64, deliveries: &Deliveries, words: &ByRole<Words>) -> Exchange {
+fn exchange(around: &Circumstances, blob: f64, deliveries: &Deliveries, message_bytes: &ByRole<MessageBytes>) -> Exchange {
     let peers = &around.peers;
     let present = [Role::Voter, Role::Contributor].into_iter().filter(|role| peers.with_role(*role) > 0);
     let roles: Vec<Role> = present.collect();
@@ -148,9 +148,9 @@ fn exchange(around: &Circumstances, blob: f64, deliveries: &Deliveries, words: &
         roles.iter().map(|role| time(*role, *around.lines.of(*role))).fold(0.0, f64::max)
     };
     let line = slowest(&|role, line| {
-        let (one, said) = (deliveries.per_peer.of(role), words.of(role));
-        let up = through(one.sent * blob + said.sent, line.up);
-        up.max(through(one.received * blob + said.received, line.down))
+        let (one, messages) = (deliveries.per_peer.of(role), message_bytes.of(role));
+        let up = through(one.sent * blob + messages.sent, line.up);
+        up.max(through(one.received * blob + messages.received, line.down))
     });
     // First the transfers that voters need: the pushes, and the fetches from mirrors.
     let first = slowest(&|role, line| {
@@ -195,7 +195,7 @@ fn play(method: &Method, step_time: f64, exchanges: &[Exchange]) -> f64 {
     let mut turns: Vec<(u64, u16, u32)> =
         turns.map(|(stream, ordinal)| (schedule.due(stream, ordinal), stream, ordinal)).collect();
     turns.sort_unstable();
-    let (mut now, mut step, mut line_is_free) = (0.0_f64, 0_u64, 0.0_f64);
+    let (mut now, mut step, mut link_is_free) = (0.0_f64, 0_u64, 0.0_f64);
     let mut flights: Vec<Flight> = Vec::new();
     let mut counted_from = None;
     for (due, stream, ordinal) in turns {
@@ -217,8 +217,8 @@ fn play(method: &Method, step_time: f64, exchanges: &[Exchange]) -> f64 {
         for closed in flights.extract_if(.., |flight| !open(flight)) {
             now = now.max(closed.ready);
         }
-        let begun = now.max(line_is_free);
-        line_is_free = begun + exchanges[stream].line;
+        let begun = now.max(link_is_free);
+        link_is_free = begun + exchanges[stream].line;
         let ready = begun + exchanges[stream].whole;
         flights.push(Flight { stream, ordinal, limit: due + cover, ready });
     }

@@ -51,7 +51,7 @@ fn a_planned_session_is_a_valid_one_whatever_the_method() {
 }
 
 #[test]
-fn lines_without_limits_leave_training_alone_and_slow_ones_take_their_time() {
+fn unlimited_links_do_not_delay_training_and_slow_ones_do() {
     for name in MethodName::general().filter(|name| !name.is_fine_tuning()) {
         let manifest = manifest("gpt:small", name);
         let still = Circumstances { latency: Span::ZERO, ..unlimited(8) };
@@ -121,7 +121,7 @@ fn more_steps_and_fewer_bits_are_quicker() {
 }
 
 #[test]
-fn who_is_not_drawn_does_not_count() {
+fn members_that_are_not_selected_do_not_count() {
     let manifest = Manifest { max_contributors: 10, ..manifest("gpt:tiny", MethodName::MuLoCo) };
     let peers = Peers { contributors: 40, voters: 16, followers: 0 };
     let plan = plan(&manifest, &around(peers, Rate::UNLIMITED, Rate::UNLIMITED));
@@ -191,7 +191,7 @@ fn with_one_method_only_fewer_may_fit() {
 }
 
 #[test]
-fn a_line_slower_than_the_manifest_admits_is_refused() {
+fn a_link_below_the_minimum_bandwidth_is_refused() {
     let manifest = manifest("gpt:tiny", MethodName::MuLoCo);
     let around = around(Peers::all_voting(4), Rate::bytes_per_second(100_000), Rate::UNLIMITED);
     let found = misfits(&manifest, &around, Limits::default(), &plan(&manifest, &around));
@@ -228,7 +228,7 @@ fn a_method_without_a_measured_loss_comes_last() {
 }
 
 #[test]
-fn nobody_sends_in_a_session_of_one() {
+fn nothing_is_sent_in_a_session_of_one() {
     let manifest = manifest("gpt:tiny", MethodName::MuLoCo);
     let Plan { roles, pace, .. } = plan(&manifest, &unlimited(1));
     assert_eq!((roles.voter.bytes.blobs_sent, roles.voter.bytes.blobs_received), (0.0, 0.0));

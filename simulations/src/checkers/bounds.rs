@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_than_the_bound_and_a_second_order_are_seen() {
+    fn an_exceeded_bound_and_a_second_command_are_detected() {
         let held = |length| Holding { name: "votes of a seat", length, bound: 3 };
         assert_eq!(within(held(3)), Ok(()));
         assert_eq!(within(held(4)), Err("votes of a seat: 4 entries, but the bound is 3".into()));

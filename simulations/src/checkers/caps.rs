@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_carries_what_it_can_in_every_window() {
+    fn a_link_stays_within_its_bandwidth_in_every_window() {
         let mut caps = Caps::default();
         let line = (0, Way::Up);
         // Two share 100 bytes a second for 2 s.

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_comes_back_has_what_it_wrote_unless_its_folder_is_older() {
+    fn a_restarted_peer_has_what_it_wrote_unless_its_folder_is_older() {
         let mut clock = Clock::default();
         clock.wrote(KEY, 7);
         assert!(clock.begins(KEY, 6).unwrap_err().contains("wrote height 7"));
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_goes_on_and_one_slot_at_a_time() {
+    fn a_chain_advances_one_slot_at_a_time() {
         let charter = Charter::new(Setup::small(1, 4).sealed_manifest()).unwrap();
         let genesis = charter.genesis_control();
         let mut before = ControlPage { height: 4, counted_tokens: 10, generation: 1, ..genesis.clone() };

@@ -54,7 +54,7 @@ impl Members {
         let keys = |page: &ControlPage| page.members.iter().map(|member| member.key).collect::<BTreeSet<_>>();
         let (old, new) = (keys(before), keys(after));
         for key in old.difference(&new) {
-            if !silent.contains(key) && !block.items.iter().any(|item| shows_out(item, scope, key)) {
+            if !silent.contains(key) && !block.items.iter().any(|item| removes(item, scope, key)) {
                 return Err(format!("{} was removed without a reason", key.short()));
             }
         }
@@ -100,7 +100,7 @@ fn join(item: &Item) -> Option<&Signed<Join>> {
 }
 
 /// Whether an item ends this member's membership: its farewell, or evidence against it.
-fn shows_out(item: &Item, scope: Scope, key: &PeerKey) -> bool {
+fn removes(item: &Item, scope: Scope, key: &PeerKey) -> bool {
     match item {
         Item::Leave(leave) => leave.by == *key && leave.holds(Domain::Leave, scope),
         Item::Convict(evidence) => accused(evidence) == *key,

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quiet_world_has_the_heartbeat_and_three_attempts() {
+    fn without_faults_the_bound_is_the_heartbeat_and_three_attempts() {
         let mut progress = Progress::new(TERMS, 1);
         progress.decided(at(100), 1);
         // 20 + (5 + 8 + 11) + 4 + 10 + 1.6.

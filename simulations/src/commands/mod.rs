@@ -55,6 +55,6 @@ fn output_failed(error: &std::io::Error) -> ! {
 }
 
 /// The number of simulations to run in parallel: one per CPU core unless specified.
-fn threads(wished: Option<usize>) -> usize {
-    wished.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, Into::into))
+fn threads(requested: Option<usize>) -> usize {
+    requested.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, Into::into))
 }

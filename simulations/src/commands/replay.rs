@@ -36,7 +36,7 @@ pub enum Moment {
 }
 
 /// The interval between progress lines.
-const TELL: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Replays the session and prints the result.
 ///
@@ -53,7 +53,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let options = Options { threads, at_once, certificates };
     let (begun, mut told) = (Instant::now(), Instant::now());
     let report = replay(&folder, options, &mut |progress| {
-        if told.elapsed() >= TELL {
+        if told.elapsed() >= PROGRESS_INTERVAL {
             told = Instant::now();
             eprintln!("{}", line(progress, begun));
         }

@@ -66,7 +66,7 @@ pub enum Plot {
 }
 
 /// The interval between progress lines.
-const TELL: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A simulation that is ready to run, with its time limit and name.
 struct Prepared {
@@ -93,7 +93,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let mut world = plan.world().map_err(|error| CommandError::Usage(error.to_string()))?;
     let (begun, mut told) = (Instant::now(), Instant::now());
     let over = live(&mut world, plan, *limit, &mut |world, tokens| {
-        if told.elapsed() >= TELL {
+        if told.elapsed() >= PROGRESS_INTERVAL {
             told = Instant::now();
             eprintln!("{}", progress(world, tokens, begun));
         }

@@ -12,7 +12,7 @@ use super::{End, History, Stay, median, time_of};
 
 /// Fields of a manifest that a scenario says in its own way, or that belong to the real session alone: its
 /// files, its keys, and digests of what follows from these.
-const NOT_TERMS: [&str; 7] = ["name", "genesis", "origin", "tokenizer", "committee", "admission", "stop_at"];
+const OMITTED_FIELDS: [&str; 7] = ["name", "genesis", "origin", "tokenizer", "committee", "admission", "stop_at"];
 /// The step time assumed if no peer measured one.
 const UNKNOWN_STEP: Span = Span::millis(100);
 
@@ -24,7 +24,7 @@ pub(super) fn write(charter: &Charter, history: &History) -> String {
     text.push('\n');
     // A simulation is open to all peers.
     let open = Manifest { rules: charter.manifest.needed_rules(), ..charter.manifest.clone() };
-    text.push_str(&terms(&open));
+    text.push_str(&session_table(&open));
     let usual = median(history.stays.iter().filter_map(Stay::speed).collect());
     for (index, stay) in history.stays.iter().enumerate() {
         let _ = peer(&mut text, index, stay, usual);
@@ -93,11 +93,11 @@ fn named(model: &Model) -> Option<&'static str> {
 }
 
 /// The manifest's configuration as the `[session]` table of a scenario.
-fn terms(manifest: &Manifest) -> String {
+fn session_table(manifest: &Manifest) -> String {
     // A manifest that was signed is one that can be written.
     let text = manifest.to_toml().unwrap_or_default();
     let mut table: toml::Table = toml::from_str(&text).unwrap_or_default();
-    NOT_TERMS.iter().for_each(|field| drop(table.remove(*field)));
+    OMITTED_FIELDS.iter().for_each(|field| drop(table.remove(*field)));
     if named(&manifest.model).is_some() {
         table.remove("model");
     }

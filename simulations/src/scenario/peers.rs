@@ -120,7 +120,7 @@ fn one_minute() -> Span {
 }
 
 /// The lowest bandwidth, in bytes per second: one kilobit.
-const SLOWEST_LINE: u64 = 125;
+const SLOWEST_LINK: u64 = 125;
 /// Clocks of computers are better than this, in millionths.
 const MAX_DRIFT: u32 = 500;
 
@@ -155,7 +155,7 @@ impl PeersForm {
             return Err(wrong(&field("step"), "must be above zero and at most a day"));
         }
         for (name, rate) in [("up", &self.up), ("down", &self.down)] {
-            if rate.limit().is_some_and(|limit| limit < SLOWEST_LINE) {
+            if rate.limit().is_some_and(|limit| limit < SLOWEST_LINK) {
                 return Err(wrong(&field(name), "must be at least 1kbit"));
             }
         }

@@ -14,7 +14,7 @@ use crate::peer::SetupError;
 use crate::world::{Violation, World};
 
 /// This long after the last fault, barred peers are allowed to sign again.
-const TOLD: Span = Span::seconds(12);
+const UNBAR_AFTER: Span = Span::seconds(12);
 /// The liveness bound on the whole simulation. The longest sessions have 500 heights, over links of less
 /// than a kilobyte per second.
 const END: Time = Time(Span::seconds(1_200).0);
@@ -87,7 +87,7 @@ fn live(draw: &Draw) -> Result<Hash, Finding> {
     for wish in &draw.wishes {
         world.command(wish.at, wish.peer, wish.command);
     }
-    world.run_until(draw.faults_end() + TOLD, |_| false).map_err(violated)?;
+    world.run_until(draw.faults_end() + UNBAR_AFTER, |_| false).map_err(violated)?;
     for peer in 0..draw.setup.peers.len() {
         world.command(world.now(), peer, Command::VoteAgain);
     }

@@ -39,7 +39,7 @@ pub(super) fn volunteers(seed: u64) -> Option<Draw> {
     setup.manifest.deadline = DeadlineBounds { minimum: Span::seconds(2), maximum: Span::seconds(600) };
     let steps = method(&mut random, &mut setup);
     let slot = step.times(steps.into());
-    lines(&mut random, &mut setup, slot);
+    adsl_links(&mut random, &mut setup, slot);
     setup.manifest.stop_at = Some(8 * u64::from(steps) * setup.peers.len() as u64 * SLOTS);
     nights(&mut random, &mut setup, slot.times(SLOTS));
     if setup.manifest.method.one_byte().is_some() && random.chance(500) {
@@ -78,7 +78,7 @@ fn method(random: &mut Random, setup: &mut Setup) -> u32 {
 
 /// ADSL links, which upload an exchange in half to twice a slot's time (unless that is tiny) and
 /// download 16 times as fast. One may be far below the session's minimum bandwidth.
-fn lines(random: &mut Random, setup: &mut Setup, slot: Span) {
+fn adsl_links(random: &mut Random, setup: &mut Setup, slot: Span) {
     let lengths = setup.manifest.layout().fragments;
     let blobs: u64 = lengths.iter().map(|one| setup.manifest.method.usual_bytes(one.len as usize)).sum();
     let exchange = Span(slot.0 / 2 * [1, 2, 4][random.below(3) as usize]);

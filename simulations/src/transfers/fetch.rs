@@ -11,7 +11,7 @@ use crate::world::World;
 /// After this long a fetch without any source fails.
 const NO_SOURCE: Span = Span::millis(50);
 /// After this long `network` first judges a source's rate.
-const JUDGED: Span = Span::seconds(12);
+const SPEED_CHECK: Span = Span::seconds(12);
 
 impl World {
     /// From the first source that has it; a blob that is here already is simply here.
@@ -32,11 +32,11 @@ impl World {
                 .schedule(self.now + NO_SOURCE, Happening::Input { peer, life, input: Box::new(input) });
         };
         self.transfer(Transfer { from, to: peer, life, root, push: None }, self.nominal_length(length));
-        if self.is_thin(from)
-            && sources.iter().filter_map(|key| self.index(key)).any(|other| !self.is_thin(other))
+        if self.is_slow(from)
+            && sources.iter().filter_map(|key| self.index(key)).any(|other| !self.is_slow(other))
         {
             self.schedule(
-                self.now + JUDGED,
+                self.now + SPEED_CHECK,
                 Happening::Slow { peer, life, root, length, sources: sources.to_vec() },
             );
         }
@@ -56,8 +56,8 @@ impl World {
             .transfers
             .flows
             .iter()
-            .any(|carried| is_it(&carried.transfer) && self.is_thin(carried.transfer.from));
-        sources.retain(|key| self.holder(peer, key, &root).is_some_and(|from| !self.is_thin(from)));
+            .any(|carried| is_it(&carried.transfer) && self.is_slow(carried.transfer.from));
+        sources.retain(|key| self.holder(peer, key, &root).is_some_and(|from| !self.is_slow(from)));
         if crawls && !sources.is_empty() {
             self.transfers.awaited.remove(&(peer, self.peers[peer].life, root));
             self.stop(is_it);
@@ -72,7 +72,7 @@ impl World {
         (met && self.peers[index].disk.blob(root).is_some()).then_some(index)
     }
 
-    fn is_thin(&self, peer: usize) -> bool {
+    fn is_slow(&self, peer: usize) -> bool {
         self.peers[peer]
             .setup
             .access

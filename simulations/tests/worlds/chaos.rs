@@ -37,7 +37,7 @@ fn a_seed_replays_its_chaos() {
 /// Voters must not wait until the deadline for a peer that they saw disconnect. When it is back, it must
 /// fall into phase with the others, or they would wait for it at every slot.
 #[test]
-fn one_failure_holds_nobody_up() {
+fn one_failure_stalls_no_other_peer() {
     let mut setup = Cell { peers: 8, failures: None }.setup(TERMS);
     setup.faults.push((at(410_000), Fault::Crash { peer: 3, outputs: 0, down: Some(Span::seconds(20)) }));
     let mut world = World::new(setup).unwrap();
@@ -90,7 +90,7 @@ fn after_an_outage_all_contribute_at_the_same_time_again() {
 
 /// Its turn would cost the 3 s in which a proposal may come, and the one in which more votes may.
 #[test]
-fn nobody_waits_for_the_proposal_of_a_voter_that_is_gone() {
+fn the_proposal_of_a_voter_that_is_gone_is_not_waited_for() {
     let world = with_outage(&[0], 1_000);
     for pair in world.decided().windows(2).filter(|pair| pair[0].at > at(140_000)) {
         assert!(pair[1].at.since(pair[0].at) < Span::seconds(15 + 3), "{pair:?}");
@@ -98,7 +98,7 @@ fn nobody_waits_for_the_proposal_of_a_voter_that_is_gone() {
 }
 
 #[test]
-fn in_a_crowd_turns_last_and_everybody_has_some() {
+fn in_a_large_session_turns_last_and_every_member_gets_some() {
     let mut setup = Cell { peers: 16, failures: None }.setup_of(TERMS, MethodName::TernLoCo);
     setup.peers[1..].iter_mut().for_each(|peer| peer.seat = false);
     setup.manifest.max_contributors = 4;

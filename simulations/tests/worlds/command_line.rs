@@ -94,7 +94,7 @@ fn no_command_overwrites_its_input() {
 }
 
 #[test]
-fn a_sweep_goes_on_with_the_runs_that_are_missing() {
+fn a_sweep_resumes_with_the_runs_that_are_missing() {
     let folder = tempfile::tempdir().unwrap();
     let partition = scenario("partition.toml");
     let sweep = || {

@@ -24,7 +24,7 @@ fn ends_with(world: &mut World, peer: usize, ending: Ending) {
 }
 
 #[test]
-fn a_paused_peer_follows_and_votes_and_trains_again_when_told_to() {
+fn a_paused_peer_follows_and_votes_and_trains_again_when_resumed() {
     let mut setup = Setup::small(1, 4);
     setup.manifest.stop_at = Some(8 * 6 * 4 * 20);
     let mut world = world(setup);

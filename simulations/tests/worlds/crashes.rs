@@ -59,7 +59,7 @@ fn a_single_voter_comes_back_too() {
 
 /// The peer resumes from its checkpoint, and its uncounted work is counted.
 #[test]
-fn a_restarted_peer_goes_on_from_its_checkpoint() {
+fn a_restarted_peer_resumes_from_its_checkpoint() {
     let mut setup = Setup::small(8, 4);
     setup.manifest.stop_at = Some(8 * 6 * 4 * 20);
     setup.peers[3].options.checkpoint_every = 1;
@@ -83,7 +83,7 @@ fn one_of_four_may_stay_away() {
 
 /// Also a peer that has nothing to train on before the next block.
 #[test]
-fn whoever_is_left_without_a_quorum_says_so() {
+fn peers_left_without_a_quorum_report_it() {
     for seed in 0..16 {
         let mut setup = Setup::small(seed, 4);
         let gone = at(4_000 + 53 * seed);

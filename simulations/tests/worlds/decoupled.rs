@@ -62,7 +62,7 @@ fn the_counted_tokens_are_the_sum_of_speeds() {
 
 /// The others continue unaffected, and the frozen peer's earlier work is counted afterwards.
 #[test]
-fn a_peer_that_freezes_for_an_hour_holds_up_nobody_and_its_work_is_counted() {
+fn a_peer_that_freezes_for_an_hour_stalls_no_other_and_its_work_is_counted() {
     // A slot takes ten minutes: in an hour it misses six, and may miss eight. One step takes it the hour.
     let steps = [20_000; 8];
     let heights = |frozen: bool| {

@@ -20,7 +20,7 @@ fn co2_learns_digits_and_numbers_outside_its_law_do_not() {
 }
 
 #[test]
-fn what_is_left_out_is_missed_and_error_feedback_brings_it_back() {
+fn sparsification_costs_accuracy_and_error_feedback_recovers_it() {
     let (without, _) = cell("sparse-no-feedback", 12);
     for name in ["ef14", "sparse-loco"] {
         let (found, expected) = cell(name, 12);

@@ -68,7 +68,7 @@ fn a_joiner_takes_a_snapshot_with_all_estimates_and_is_counted() {
 /// A first contribution is seven times as long as later ones. If slots closed before it arrived, a
 /// joiner would be removed and rejoin forever, while all others waited for it.
 #[test]
-fn a_joiner_on_a_slow_line_is_counted_though_its_first_contribution_is_long() {
+fn a_joiner_on_a_slow_link_is_counted_though_its_first_contribution_is_long() {
     for seed in 0..4 {
         let mut setup = setup(seed, 4, 60);
         setup.link = Link { latency: Span::millis(50), bandwidth: Some(3_000), ..Link::default() };
@@ -85,7 +85,7 @@ fn a_joiner_on_a_slow_line_is_counted_though_its_first_contribution_is_long() {
 }
 
 #[test]
-fn whoever_leaves_takes_its_estimate_along() {
+fn the_estimate_of_a_member_that_leaves_is_dropped() {
     for seed in 0..4 {
         let mut setup = setup(seed, 4, 30);
         setup.peers.push(PeerSetup::contributor());
@@ -110,7 +110,7 @@ fn complete_of(world: &mut World, limit: u64) {
 
 /// Eight selected slots without a contribution.
 #[test]
-fn whoever_falls_silent_is_forgotten_and_comes_back_with_a_whole_gradient() {
+fn a_silent_member_is_removed_and_comes_back_with_a_whole_gradient() {
     for seed in 0..3 {
         let mut setup = setup(seed, 4, 80);
         setup.peers.push(PeerSetup::contributor());
@@ -132,7 +132,7 @@ fn whoever_falls_silent_is_forgotten_and_comes_back_with_a_whole_gradient() {
 /// A member whose gradients are always void before they are complete sends its partial work before it
 /// would be removed.
 #[test]
-fn whoever_is_too_slow_for_whole_gradients_sends_a_part_now_and_then() {
+fn a_member_too_slow_for_whole_gradients_sends_a_part_now_and_then() {
     let mut setup = setup(2, 4, 40);
     let mut slow = PeerSetup::contributor();
     slow.step = slow.step.times(12);

@@ -9,7 +9,7 @@ use driftless_sim::{PeerSetup, Setup, World};
 use crate::support::{at, told, until, world};
 
 /// A creator and this many candidates, in a session without an end.
-fn founded(seed: u64, candidates: usize) -> Setup {
+fn created(seed: u64, candidates: usize) -> Setup {
     let mut setup = Setup::small(seed, 1);
     setup.elected = true;
     setup.manifest.stop_at = None;
@@ -19,7 +19,7 @@ fn founded(seed: u64, candidates: usize) -> Setup {
 
 /// Such a simulation once it has this many seats.
 fn grown(seed: u64, candidates: usize, seats: usize) -> World {
-    let mut world = world(founded(seed, candidates));
+    let mut world = world(created(seed, candidates));
     assert!(until(&mut world, 300_000, |world| sitting(world) == seats), "{} seats", sitting(&world));
     world
 }
@@ -55,8 +55,8 @@ fn vanish(world: &mut World, peers: &[usize]) {
 }
 
 #[test]
-fn a_founder_alone_becomes_four_and_then_sixteen() {
-    let mut world = world(founded(1, 17));
+fn a_committee_of_one_grows_to_four_and_then_to_sixteen() {
+    let mut world = world(created(1, 17));
     let mut sizes = vec![1];
     until(&mut world, 300_000, |world| {
         if sizes.last() != Some(&sitting(world)) {
@@ -74,7 +74,7 @@ fn a_founder_alone_becomes_four_and_then_sixteen() {
 #[test]
 fn voters_that_vanish_lose_their_seats_and_a_candidate_takes_one() {
     let mut world = world({
-        let mut setup = founded(2, 6);
+        let mut setup = created(2, 6);
         // Comes later, and is a candidate once the others sit.
         setup.peers.push(PeerSetup { start: at(60_000), ..PeerSetup::candidate() });
         setup
@@ -91,7 +91,7 @@ fn voters_that_vanish_lose_their_seats_and_a_candidate_takes_one() {
 
 #[test]
 fn a_voter_that_leaves_is_replaced_in_the_block_that_it_waits_for() {
-    let mut setup = founded(3, 3);
+    let mut setup = created(3, 3);
     setup.peers.push(PeerSetup { start: at(20_000), ..PeerSetup::candidate() });
     // Not more than four seats: the fifth qualifies when one of them leaves.
     let mut world = world(setup);
@@ -157,7 +157,7 @@ fn six_of_sixteen_pause_the_session_and_a_reset_brings_it_back() {
 }
 
 #[test]
-fn the_founder_replaces_voters_that_greet_and_never_vote() {
+fn the_creator_replaces_voters_that_greet_and_never_vote() {
     let mut world = grown(8, 3, 4);
     let [one, other, third] = voters(&world, 3)[..] else { panic!("four sit") };
     for peer in [one, other] {
@@ -210,7 +210,7 @@ fn a_peer_that_holds_a_higher_certificate_stops_a_reset() {
 
 #[test]
 fn a_late_joiner_is_led_to_the_seats_of_a_snapshot() {
-    let mut setup = founded(7, 6);
+    let mut setup = created(7, 6);
     setup.manifest.snapshot_every = 4;
     let mut late = PeerSetup { start: at(90_000), ..PeerSetup::candidate() };
     late.options.keep_history = false;
@@ -232,7 +232,7 @@ fn a_late_joiner_is_led_to_the_seats_of_a_snapshot() {
 }
 
 #[test]
-fn a_power_cut_of_everybody_loses_no_seat() {
+fn a_power_cut_of_all_peers_loses_no_seat() {
     for seed in 8..11 {
         let mut world = grown(seed, 6, 7);
         let seats = world.certified().control.seats.clone();
@@ -249,7 +249,7 @@ fn a_power_cut_of_everybody_loses_no_seat() {
 #[test]
 fn the_same_seed_elects_the_same_voters() {
     let trace = |_| {
-        let mut world = world(founded(12, 5));
+        let mut world = world(created(12, 5));
         world.run_until(Time(Span::seconds(60).0), |_| false).unwrap();
         (world.trace(), world.certified().control.seats.clone())
     };

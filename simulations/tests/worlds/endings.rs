@@ -9,7 +9,7 @@ use driftless_sim::{PeerSetup, Setup};
 use crate::support::{at, closings, complete, told, world};
 
 #[test]
-fn four_peers_in_a_quiet_world_reach_the_end_with_one_digest() {
+fn four_peers_without_faults_reach_the_end_with_one_digest() {
     let mut world = world(Setup::small(1, 4));
     complete(&mut world, 60);
     // Ten slots of 4 x 6 steps, with every peer counted in each.
@@ -21,7 +21,7 @@ fn four_peers_in_a_quiet_world_reach_the_end_with_one_digest() {
 
 /// Peers reach the last block milliseconds apart; who is last heard of the others' ends before its own.
 #[test]
-fn nobody_waits_for_those_who_ended_before() {
+fn no_peer_waits_for_those_that_ended_before() {
     for seed in 0..10 {
         let mut setup = Setup::small(seed, 4);
         setup.link = Link { latency: Span::millis(10), jitter: Span::millis(20), ..Link::default() };
@@ -40,7 +40,7 @@ fn nobody_waits_for_those_who_ended_before() {
 
 /// Its link needs a minute for what it missed.
 #[test]
-fn nobody_goes_while_one_in_reach_gets_nearer_to_the_last_block() {
+fn no_peer_exits_while_a_reachable_one_is_catching_up_to_the_last_block() {
     let mut setup = Setup::small(1, 4);
     setup.manifest.slowest_link = 500;
     let access = Access { up: None, down: Some(500) };

@@ -39,7 +39,7 @@ fn training_that_stopped_itself_begins_again_from_the_outer_parameters() {
 /// No user action is needed: uncounted work is lost, and training resumes from the outer parameters. The
 /// lost GPU's parameters are NaN, so any use of them would show.
 #[test]
-fn a_graphics_card_that_stops_costs_the_work_that_was_not_counted() {
+fn a_lost_gpu_costs_the_work_that_was_not_counted() {
     let mut setup = Setup::small(3, 4);
     setup.manifest.stop_at = Some(8 * 6 * 4 * 20);
     setup.peers[2].engine = breaking(EngineFailure::Lost("the card stopped".into()));

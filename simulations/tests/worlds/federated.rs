@@ -15,19 +15,19 @@ use driftless_sim::{PeerSetup, Setup, World};
 use crate::support::{at, complete, report, told, until, world};
 
 /// A coordinator that trains as well, and sites that take 1 to 8 times as long for a step.
-fn setup(seed: u64, silos: u64, rounds: u64) -> Setup {
+fn setup(seed: u64, sites: u64, rounds: u64) -> Setup {
     let mut setup = Setup::small(seed, 1);
     setup.manifest.method = Method::FedCompass(FedCompass::of(20, Codec::F32));
     setup.manifest.data = Data::Private { max_tokens_per_slot: 1 << 20 };
     setup.manifest.rules = setup.manifest.needed_rules();
     setup.manifest.stop_at = Some(8 * 20 * rounds);
-    let silo = |index: u64| PeerSetup {
-        step: Span::millis(50 + 350 * index / silos.max(1)),
+    let site = |index: u64| PeerSetup {
+        step: Span::millis(50 + 350 * index / sites.max(1)),
         jitter: 50,
         start: at(100 * index),
         ..PeerSetup::contributor()
     };
-    setup.peers.extend((1..=silos).map(silo));
+    setup.peers.extend((1..=sites).map(site));
     setup
 }
 
@@ -49,7 +49,7 @@ fn merged_once(world: &World) -> usize {
 }
 
 #[test]
-fn silos_of_different_speed_are_counted_together_and_nothing_is_lost() {
+fn sites_of_different_speed_are_counted_together_and_nothing_is_lost() {
     for seed in 0..4 {
         let mut world = world(setup(seed, 4, 12));
         complete(&mut world, 600);
@@ -69,7 +69,7 @@ fn silos_of_different_speed_are_counted_together_and_nothing_is_lost() {
 
 /// It is killed at any moment. Updates that arrived are kept, and the others are delivered again.
 #[test]
-fn a_coordinator_that_is_killed_goes_on_where_it_was() {
+fn a_coordinator_that_is_killed_resumes_where_it_was() {
     for seed in 0..8 {
         let mut setup = setup(seed, 4, 12);
         setup.faults = vec![
@@ -89,7 +89,7 @@ fn a_coordinator_that_is_killed_goes_on_where_it_was() {
 }
 
 #[test]
-fn silos_come_go_and_are_cut_off_in_the_middle() {
+fn sites_come_go_and_are_cut_off_in_the_middle() {
     for seed in 0..4 {
         let mut setup = setup(seed, 4, 20);
         setup.manifest.snapshot_every = 4;

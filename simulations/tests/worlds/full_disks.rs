@@ -19,7 +19,7 @@ fn traces(world: &World, peer: usize) -> (u64, usize) {
 }
 
 #[test]
-fn a_full_disk_silences_its_peer_and_holds_up_nobody_else() {
+fn a_full_disk_silences_its_peer_and_stalls_no_other() {
     let mut setup = Setup::small(1, 4);
     full(&mut setup, 3);
     let mut world = world(setup);
@@ -37,7 +37,7 @@ fn a_full_disk_silences_its_peer_and_holds_up_nobody_else() {
 
 /// It decides nothing that it cannot write, and resumes by itself.
 #[test]
-fn a_steward_whose_disk_is_full_pauses_its_session() {
+fn a_sole_voter_whose_disk_is_full_pauses_its_session() {
     let mut setup = Setup::small(2, 1);
     setup.peers.push(PeerSetup::contributor());
     full(&mut setup, 0);

@@ -57,7 +57,7 @@ fn audit(world: &World) -> (u64, f64) {
 }
 
 #[test]
-fn in_a_quiet_world_all_but_the_steps_that_merges_throw_away_arrive() {
+fn without_faults_all_but_the_steps_that_merges_throw_away_arrive() {
     let mut world = world(on_a_slope(1));
     complete(&mut world, 120);
     let (claimed, found) = audit(&world);

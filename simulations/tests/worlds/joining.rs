@@ -82,7 +82,7 @@ fn a_follower_applies_every_block_and_is_no_member() {
 }
 
 #[test]
-fn a_steward_decides_alone_what_three_contributors_did() {
+fn a_sole_voter_decides_what_three_contributors_did() {
     for seed in 0..4 {
         let mut setup = Setup::small(seed, 1);
         setup.manifest.stop_at = Some(8 * 6 * 4 * 8);
@@ -137,7 +137,7 @@ fn a_laggard_whose_blobs_are_forgotten_takes_a_snapshot() {
 /// A joiner fetches the pages of a snapshot from several peers, each once, also if its power goes in
 /// the middle.
 #[test]
-fn a_joiner_cut_off_in_the_middle_of_a_snapshot_goes_on_with_it() {
+fn a_joiner_cut_off_in_the_middle_of_a_snapshot_resumes_it() {
     for seed in 0..8 {
         let start = 5_300 + 100 * seed;
         let mut setup = with_a_late_joiner(seed, start, 4);

@@ -10,7 +10,7 @@ use driftless_sim::{Lie, PeerSetup, Setup, World};
 use crate::support::{at, told, until, world};
 
 #[test]
-fn an_equivocating_announcer_is_convicted_and_the_session_goes_on() {
+fn an_equivocating_announcer_is_banned_and_the_session_continues() {
     for seed in 0..4 {
         let mut setup = Setup::small(seed, 4);
         setup.peers.push(PeerSetup { lie: Some(Lie::Equivocates), ..PeerSetup::contributor() });
@@ -30,7 +30,7 @@ fn an_equivocating_announcer_is_convicted_and_the_session_goes_on() {
 
 /// A follower repeatedly claims that its chain is 2^64 blocks long.
 #[test]
-fn a_boaster_keeps_nobody_from_joining() {
+fn a_false_head_keeps_no_peer_from_joining() {
     for seed in 0..4 {
         let mut setup = Setup::small(seed, 4);
         setup.manifest.stop_at = Some(8 * 6 * 4 * 20);
@@ -45,7 +45,7 @@ fn a_boaster_keeps_nobody_from_joining() {
 
 /// Nor a boasting voter from taking part again after a restart.
 #[test]
-fn a_boasting_voter_silences_nobody_who_comes_back() {
+fn a_voters_false_head_silences_no_restarted_peer() {
     for seed in 0..4 {
         let mut setup = Setup::small(seed, 4);
         setup.peers[0].lie = Some(Lie::Boasts);

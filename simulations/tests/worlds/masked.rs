@@ -44,7 +44,7 @@ fn until_gathered(world: &mut World, sites: usize) {
 }
 
 #[test]
-fn whoever_goes_loses_its_own_update_only() {
+fn a_site_that_drops_out_loses_only_its_own_update() {
     for (seed, rules) in (0..4).zip(BOTH_RULES.into_iter().cycle()) {
         let mut world = world(setup(rules, seed, 12));
         until_gathered(&mut world, 5);
@@ -164,7 +164,7 @@ fn a_restart_in_a_round_of_three_costs_that_round_and_no_timeout() {
 
 /// Those of the search in which three houses stay that neither lie nor miscompute, and whose lines are not made for updates of an eighth the size.
 #[test]
-fn random_worlds_come_to_their_end_under_masks() {
+fn random_simulations_finish_with_secure_aggregation() {
     let mut tried = 0;
     for seed in 0..400 {
         let mut draw = Draw::streaming(seed);

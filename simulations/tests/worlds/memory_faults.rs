@@ -43,7 +43,7 @@ fn a_peer_whose_state_is_wrong_rebuilds_it_names_the_page_and_comes_to_the_end()
 
 /// Wrong states are not certified, however many there are: each is wrong in its own way.
 #[test]
-fn three_of_four_with_wrong_bits_pause_and_go_on() {
+fn three_of_four_with_wrong_bits_pause_and_resume() {
     let mut setup = Setup::small(5, 4);
     setup.faults = (0..3).map(|peer| (at(2_000), Fault::Flip { peer, seed: peer as u64 })).collect();
     complete(&mut world(setup), 240);

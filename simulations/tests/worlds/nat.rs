@@ -33,14 +33,14 @@ fn two_that_are_reached_through_a_relay_exchange_no_blob_and_are_counted_all_the
 }
 
 #[test]
-fn two_behind_a_nat_punch_a_hole_and_whoever_is_dialable_is_a_source_for_everybody() {
+fn two_behind_a_nat_punch_a_hole_and_dialable_peers_are_sources_for_all() {
     for reach in [[Reach::BehindNat; 2], [Reach::Dialable, Reach::RelayOnly], [Reach::Dialable; 2]] {
         assert!(between(&ended(1, reach)) > 0, "{reach:?}");
     }
 }
 
 #[test]
-fn a_candidate_that_nobody_can_dial_takes_no_seat() {
+fn an_undialable_candidate_takes_no_seat() {
     let mut setup = Setup::small(1, 1);
     setup.elected = true;
     setup.manifest.stop_at = None;
@@ -56,7 +56,7 @@ fn a_candidate_that_nobody_can_dial_takes_no_seat() {
 }
 
 #[test]
-fn a_seat_that_nobody_can_dial_is_no_world() {
+fn a_setup_with_an_undialable_voter_is_refused() {
     let mut setup = Setup::small(1, 4);
     setup.peers[1].reach = Reach::BehindNat;
     let refused = World::new(setup).err().map(|error| error.to_string());

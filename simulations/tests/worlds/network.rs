@@ -48,7 +48,7 @@ fn messages_that_arrive_twice_count_nothing_twice() {
 
 /// Two peers that dial each other at once close one of the connections, although neither was away.
 #[test]
-fn a_connection_that_ends_before_a_word_was_said_leaves_nobody_out() {
+fn a_connection_that_ends_before_its_first_message_excludes_no_peer() {
     // Peers know each other after 10 ms, and hear each other after 210.
     let counted_if_parted = |millis: u64| {
         let mut setup = Setup::small(5, 4);
@@ -76,7 +76,7 @@ fn slow_links_carry_a_session() {
 
 /// Two mirrors and two other voters share the same uplink, and faults cut them off.
 #[test]
-fn home_lines_carry_a_session() {
+fn home_links_carry_a_session() {
     for seed in 0..6 {
         let mut setup = Setup::small(seed, 4);
         for peer in &mut setup.peers {
@@ -120,7 +120,7 @@ fn partitions_that_come_and_go_with_loss_and_jitter_do_no_harm() {
 /// A contribution of 400 bytes goes to two others for each of two fragments, at 800 bytes a second, while they fetch
 /// what they missed; a step takes 60 ms. Compute alone would give it a second for a slot.
 #[test]
-fn whoever_uploads_more_slowly_than_it_trains_is_counted_all_the_same() {
+fn a_peer_that_uploads_more_slowly_than_it_trains_is_still_counted() {
     for seed in 0..4 {
         let mut setup = Setup::small(seed, 1);
         setup.manifest.stop_at = Some(8 * 6 * 40);

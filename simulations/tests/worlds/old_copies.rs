@@ -58,7 +58,7 @@ fn a_voter_from_an_older_copy_finds_out_and_signs_nothing() {
 }
 
 #[test]
-fn a_barred_voter_follows_and_takes_part_again_when_it_is_told() {
+fn a_barred_voter_follows_and_takes_part_again_when_its_user_allows() {
     let mut world = with_an_old_copy(1, 2, 2_000, 5_000);
     assert!(until(&mut world, 30_000, |world| barred(world, 2)), "{}", report(&world));
     let counted = |world: &World| {
@@ -80,7 +80,7 @@ fn a_barred_voter_follows_and_takes_part_again_when_it_is_told() {
 
 /// Nothing can be decided without it, so it takes what it said from the one who heard it.
 #[test]
-fn where_every_voter_is_needed_a_barred_one_goes_on_from_what_it_said() {
+fn where_every_voter_is_needed_a_barred_one_resumes_from_what_it_signed() {
     for seed in 0..40 {
         let mut setup = Setup::small(seed, 2);
         // It is in the middle of a height more often than not.
@@ -112,7 +112,7 @@ fn a_bar_outlives_a_restart() {
 }
 
 #[test]
-fn whoever_only_contributes_leaves_out_the_open_slots_and_goes_on_by_itself() {
+fn a_non_voter_skips_the_open_slots_and_resumes_by_itself() {
     for seed in 0..12 {
         let restored = 4_000 + 91 * seed;
         let mut world = with_an_old_copy(seed, 4, restored - 300 * seed - 500, restored);
@@ -128,7 +128,7 @@ fn whoever_only_contributes_leaves_out_the_open_slots_and_goes_on_by_itself() {
 
 /// A sole voter needs no other peer to decide, but must still listen first.
 #[test]
-fn a_steward_from_an_older_copy_does_not_fork_its_session() {
+fn a_sole_voter_from_an_older_copy_does_not_fork_its_session() {
     for seed in 0..12 {
         let mut setup = Setup::small(seed, 1);
         setup.manifest.stop_at = None;
@@ -171,7 +171,7 @@ fn a_contributor_with_an_empty_folder_does_not_sign_again_what_it_announced() {
 /// All voters have just restarted. They inform each other from their logs, including recent statements
 /// of the running height. The checkers would detect any equivocation.
 #[test]
-fn all_voters_that_come_back_at_once_tell_each_other_what_they_said() {
+fn voters_that_all_restart_at_once_learn_from_each_other_what_they_signed() {
     for seed in 0..60 {
         let restored = 4_000 + 17 * seed;
         let mut setup = old_copy(seed, 2, restored - 150 - 10 * (seed % 12), restored);
@@ -192,7 +192,7 @@ fn all_voters_that_come_back_at_once_tell_each_other_what_they_said() {
 /// The only one that heard what it said listens itself, and keeps what it hears. (The checkers see what
 /// is said twice.)
 #[test]
-fn whoever_listens_remembers_what_another_said_meanwhile() {
+fn a_listening_voter_remembers_what_another_signed_meanwhile() {
     for seed in 0..12 {
         let mut setup = Setup::small(seed, 5);
         setup.manifest.stop_at = Some(8 * 6 * 5 * 20);
@@ -234,7 +234,7 @@ fn a_majority_that_did_not_see_what_another_decided_decides_nothing_else() {
 
 /// One of four is gone for good and one was restored, so its vote is needed for the running height.
 #[test]
-fn a_barred_voter_without_which_nothing_is_decided_is_heard_again_once_it_is_told() {
+fn a_barred_voter_that_the_quorum_needs_votes_again_once_its_user_allows() {
     for seed in 0..12 {
         let mut world = with_an_old_copy(seed, 2, 2_500, 4_000 + 77 * seed);
         world.inject(at(3_900), Fault::Crash { peer: 1, outputs: 0, down: None });
@@ -253,7 +253,7 @@ fn a_barred_voter_without_which_nothing_is_decided_is_heard_again_once_it_is_tol
 /// While it replays its disk, a peer does not yet know all that it signed. No message may convince it
 /// that its folder is old.
 #[test]
-fn what_it_said_long_ago_bars_nobody_who_just_replays_its_disk() {
+fn its_own_old_statements_do_not_bar_a_peer_that_replays_its_disk() {
     for seed in 0..4 {
         let mut setup = Setup::small(seed, 4);
         setup.manifest.snapshot_every = 1_000;
@@ -280,7 +280,7 @@ fn what_it_said_long_ago_bars_nobody_who_just_replays_its_disk() {
 
 /// Only voters are asked, so a non-member's answer is ignored even if it has genuine statements.
 #[test]
-fn statements_that_nobody_asked_for_are_not_looked_at() {
+fn unrequested_statements_are_ignored() {
     let mut setup = Setup::small(1, 4);
     setup.peers.push(PeerSetup::follower());
     let signer = setup.signers().swap_remove(2);

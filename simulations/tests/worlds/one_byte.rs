@@ -43,7 +43,7 @@ fn steps(world: &World) -> Vec<Vec<u32>> {
 }
 
 #[test]
-fn every_sample_of_a_quiet_world_is_listed_and_nobody_fetches_a_blob() {
+fn without_faults_every_sample_is_listed_and_no_blob_is_fetched() {
     for seed in 0..6 {
         let mut world = world(setup(seed, 4, 5));
         complete(&mut world, 60);
@@ -111,7 +111,7 @@ fn slow_and_lossy_links_cost_samples_and_nothing_else() {
 
 /// The sequencer of a batch disappears in the middle of it, and the next voter takes over.
 #[test]
-fn a_batch_goes_on_when_its_orderer_is_gone() {
+fn a_batch_continues_when_its_sequencer_is_gone() {
     for seed in 0..4 {
         let mut setup = setup(seed, 4, 6);
         for peer in 0..4 {

@@ -74,7 +74,7 @@ fn without_latency_strict_never_waits() {
 
 /// The configuration of the learning table with the stand-in engine: no peer misses a slot.
 #[test]
-fn at_the_learning_tables_terms_everybody_is_counted_in_every_slot() {
+fn with_the_learning_tables_settings_all_are_counted_in_every_slot() {
     let mut setup = Setup::real(1, 4, "gpt:tiny", 1_536_000).unwrap();
     let small = Setup::small(1, 4);
     setup.manifest.model = small.manifest.model;
@@ -132,7 +132,7 @@ fn counts_after_a_power_cut(overrun: Overrun, seed: u64, crash: u64) -> (Vec<usi
 /// Peers that are out of phase must not block each other slot after slot, with those that announced on
 /// one stream waiting for those that announced on the other.
 #[test]
-fn after_a_power_cut_everybody_is_counted_again() {
+fn after_a_power_cut_all_are_counted_again() {
     for overrun in [Overrun::Strict, Overrun::Slot] {
         // All over a slot of stream 0 and one of stream 1.
         for seed in 0..12 {

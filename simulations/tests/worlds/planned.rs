@@ -181,7 +181,7 @@ fn and_where_voters_are_elected() {
 
 /// A world of voters whose blobs are as long as `gpt:gpt2`'s, over links that carry a period's in so
 /// many seconds; and the share of the time in which they are planned to train.
-fn on_lines(mut setup: Setup, seconds: f64) -> (World, f64) {
+fn on_links(mut setup: Setup, seconds: f64) -> (World, f64) {
     let peers = Peers::all_voting(setup.peers.len() as u32);
     let large = Model::named("gpt:gpt2").unwrap();
     let terms = Manifest { model: large, ..setup.sealed_manifest() };
@@ -212,7 +212,7 @@ fn on_lines(mut setup: Setup, seconds: f64) -> (World, f64) {
 /// steps' time: planned, and measured.
 fn trained(setup: Setup, share: f64) -> (f64, f64) {
     // 12 steps of 0.1 s.
-    let (mut world, planned) = on_lines(setup, share * 1.2);
+    let (mut world, planned) = on_links(setup, share * 1.2);
     let sum = |world: &World| world.peers().iter().map(|peer| peer.trained().0).sum::<u64>() as f64;
     assert!(until(&mut world, 3_600_000, |world| world.decided().len() >= BEFORE), "{}", report(&world));
     let before = (world.now().0 as f64, sum(&world));
@@ -272,9 +272,9 @@ fn volunteers_on_adsl_train_as_much_of_the_time_as_was_planned() {
 
 /// With many peers most copies are fetched after the announcements, which takes far longer than those did.
 #[test]
-fn whoever_announced_is_counted_however_long_the_blobs_take() {
+fn a_member_that_announced_is_counted_however_long_the_blobs_take() {
     for name in [MethodName::StreamingDiLoCo, MethodName::SparseLoCo, MethodName::Co2] {
-        let (mut world, _) = on_lines(setup(name, Peers::all_voting(8)), 4.8);
+        let (mut world, _) = on_links(setup(name, Peers::all_voting(8)), 4.8);
         assert!(until(&mut world, 3_600_000, |world| world.decided().len() >= 40), "{}", report(&world));
         let counted: Vec<usize> = closings(&world).iter().map(|closing| closing.counted.len()).collect();
         println!("{name}: {counted:?}");
@@ -294,7 +294,7 @@ fn who_was_late_once_is_not_late_again() {
         setup.method().period = 45;
         setup.peers.iter_mut().for_each(|peer| peer.step = Span::millis(760));
         setup.manifest.deadline.maximum = Span::seconds(600);
-        let (mut world, _) = on_lines(setup, 80.0);
+        let (mut world, _) = on_links(setup, 80.0);
         let closed = |world: &World| {
             let closed = world.decided().iter().filter(|decided| !decided.closed.is_empty());
             closed.map(|decided| decided.at).collect::<Vec<_>>()

@@ -31,7 +31,7 @@ fn writes_keep_to_what_a_user_allows() {
 
 /// One of four voters is off for good. The others continue within the bound, and not far below it.
 #[test]
-fn whoever_is_left_goes_on_within_the_bound() {
+fn the_remaining_voters_continue_within_the_bound() {
     let mut setup = Setup::small(5, 4);
     setup.faults.push((at(3_000), Fault::Crash { peer: 1, outputs: 0, down: None }));
     let mut world = world(setup);

@@ -8,7 +8,7 @@ use driftless_sim::search::{Draw, Finding, search, shrink, try_out};
 use crate::support::at;
 
 #[test]
-fn three_hundred_random_worlds_keep_every_promise_and_come_to_their_end() {
+fn three_hundred_random_simulations_keep_every_invariant_and_finish() {
     let found = search(0..300, 2, &|_| {});
     assert!(found.is_none(), "{found:?}");
 }
@@ -17,7 +17,7 @@ fn three_hundred_random_worlds_keep_every_promise_and_come_to_their_end() {
 /// repeat the statements reported back to it (65438); newcomers among three or fewer selected members
 /// (15295); a deadline that excludes half of the members at every slot (66917).
 #[test]
-fn worlds_that_once_came_to_a_stop_come_to_their_end() {
+fn regression_seeds_finish() {
     for seed in [52_132, 55_144, 65_438, 15_295, 66_917] {
         assert_eq!(try_out(&Draw::streaming(seed)), Ok(()), "seed {seed}");
     }
@@ -26,7 +26,7 @@ fn worlds_that_once_came_to_a_stop_come_to_their_end() {
 /// A peer must switch away from a source with a twentieth of the minimum bandwidth. Otherwise slots take
 /// minutes (1117), and a voter still lacks the last block when the others exit (2184).
 #[test]
-fn nobody_waits_for_a_thin_line_where_others_have_the_blob() {
+fn no_peer_waits_for_a_slow_link_where_others_have_the_blob() {
     for seed in [1_117, 2_184] {
         assert_eq!(try_out(&Draw::new(seed)), Ok(()), "seed {seed}");
     }
@@ -34,7 +34,7 @@ fn nobody_waits_for_a_thin_line_where_others_have_the_blob() {
 
 /// Each optional feature occurs in a tenth to a quarter of the simulations.
 #[test]
-fn whatever_can_go_wrong_goes_wrong_in_some_worlds() {
+fn every_kind_of_fault_occurs_in_some_simulations() {
     let draws: Vec<Draw> = (0..1000).map(Draw::streaming).collect();
     let share = |of: &dyn Fn(&Draw) -> bool| draws.iter().filter(|draw| of(draw)).count();
     let faulty =

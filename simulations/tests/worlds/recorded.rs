@@ -79,7 +79,7 @@ fn where_more_than_the_chain_decides_it_says_so() {
 }
 
 #[test]
-fn a_recorded_session_has_its_terms_peers_and_times_and_runs() {
+fn a_recorded_session_has_its_configuration_peers_and_times_and_runs() {
     let mut setup = Setup::small(8, 4);
     setup.manifest.stop_at = Some(8 * 6 * 4 * 20);
     setup.manifest.training.budget_tokens = 8 * 6 * 4 * 20;
@@ -117,7 +117,7 @@ fn a_recorded_session_has_its_terms_peers_and_times_and_runs() {
 }
 
 #[test]
-fn a_folder_that_is_no_session_is_told_apart_from_a_damaged_one() {
+fn a_folder_without_a_session_is_distinguished_from_a_damaged_one() {
     let folder = tempfile::tempdir().unwrap();
     let read = || SessionFolder::read(folder.path());
     assert!(matches!(read(), Err(FolderError::NoSession(_))));

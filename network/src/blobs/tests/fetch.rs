@@ -66,7 +66,7 @@ async fn a_large_blob_comes_from_several_sources_at_once() {
 /// A source with a twentieth of the session's minimum of 2 MB/s is faster than any fixed floor, but must
 /// still be replaced.
 #[tokio::test]
-async fn a_source_far_below_the_admitted_lines_makes_room_for_the_next() {
+async fn a_source_far_below_the_minimum_bandwidth_is_replaced() {
     let caps = Caps { up: Rate::bytes_per_second(100_000), ..Caps::default() };
     let (thin, good, client) = (Peer::capped(1, open_hooks(), caps), Peer::new(2), Peer::new(3));
     let bytes = noise(5_000_000, 1);
@@ -247,7 +247,7 @@ fn an_unfinished_download_is_proven_again_when_it_is_resumed() {
 }
 
 #[tokio::test]
-async fn whoever_moved_is_connected_before_the_dial_of_its_old_address_ends() {
+async fn a_moved_peer_is_connected_before_the_dial_of_its_old_address_ends() {
     let (one, other) = (Peer::new(1), Peer::new(2));
     let silent = UdpSocket::bind(SocketAddr::from(LOOPBACK)).unwrap();
     let before = Source { addresses: vec![silent.local_addr().unwrap()], ..other.source() };

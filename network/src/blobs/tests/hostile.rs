@@ -20,7 +20,7 @@ fn only_failure(result: Result<crate::blobs::Fetched, FetchError>) -> SourceErro
 }
 
 #[tokio::test]
-async fn a_source_that_sends_a_wrong_byte_is_named_and_the_fetch_goes_on() {
+async fn a_source_that_sends_a_wrong_byte_is_named_and_the_fetch_continues() {
     let (server, client) = (Peer::new(1), Peer::new(2));
     let bytes = noise(20 * GROUP as usize, 1);
     let root = server.store.insert(&bytes).unwrap();
@@ -43,7 +43,7 @@ async fn a_source_that_sends_a_wrong_byte_is_named_and_the_fetch_goes_on() {
 }
 
 #[tokio::test]
-async fn a_source_that_says_nothing_makes_room_before_it_is_judged() {
+async fn a_silent_source_is_replaced_before_its_speed_is_checked() {
     let (server, client) = (Peer::new(1), Peer::new(2));
     let data = noise(100_000, 3);
     let root = server.store.insert(&data).unwrap();
@@ -129,7 +129,7 @@ async fn hostile_headers_are_answered_and_cost_nothing() {
 }
 
 #[tokio::test]
-async fn somebody_else_at_the_address_is_refused() {
+async fn a_different_peer_at_the_address_is_refused() {
     let (server, client) = (Peer::new(1), Peer::new(2));
     let root = server.store.insert(b"hello").unwrap();
     let mut source = server.source();
@@ -153,7 +153,7 @@ async fn a_peer_that_is_not_admitted_is_refused() {
 }
 
 #[tokio::test]
-async fn strangers_busy_with_their_share_do_not_keep_members_waiting() {
+async fn non_members_at_their_limit_do_not_keep_members_waiting() {
     let mut hooks = open_hooks();
     let member = Peer::new(3);
     let known = member.plane.key();
@@ -178,7 +178,7 @@ fn somewhere(last: u8) -> Origin {
 }
 
 #[tokio::test]
-async fn a_stranger_that_takes_nothing_leaves_its_place_to_whoever_waits() {
+async fn a_non_member_that_reads_nothing_loses_its_permit_to_a_waiting_peer() {
     let ((reader, source), (writer, _)) = (liar::endpoint(8), liar::endpoint(9));
     let reading = tokio::spawn(async move {
         let connection = reader.accept().await.unwrap().await.unwrap();

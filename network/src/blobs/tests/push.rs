@@ -40,7 +40,7 @@ async fn a_blob_that_we_lack_is_not_pushed() {
 }
 
 #[tokio::test]
-async fn a_peer_that_nobody_can_dial_is_served_over_its_own_connection() {
+async fn an_undialable_peer_is_served_over_its_own_connection() {
     let (hidden, open) = (Peer::new(1), Peer::new(2));
     let unknown = Source { peer: hidden.plane.key(), addresses: vec![] };
     let root = hidden.store.insert(b"from behind").unwrap();
@@ -58,7 +58,7 @@ async fn a_peer_that_nobody_can_dial_is_served_over_its_own_connection() {
 }
 
 #[tokio::test]
-async fn a_push_of_wrong_bytes_is_dropped_and_told() {
+async fn a_push_of_wrong_bytes_is_dropped_and_reported() {
     let mut to = Peer::new(1);
     let (endpoint, _) = liar::endpoint(8);
     let connection = liar::dial(&endpoint, 8, &to.source()).await;

@@ -124,7 +124,7 @@ fn a_relay_is_asked_again_while_other_addresses_are_dialled() {
 }
 
 #[test]
-fn an_address_where_somebody_else_answers_does_not_keep_the_others_from_being_tried() {
+fn an_address_with_the_wrong_peer_does_not_keep_the_others_from_being_tried() {
     let mut book = Book::new(SMALL, GRACE);
     book.keep(LARGE, [address(1), address(2)].concat(), 9, at(0));
     book.take_due(at(0));

@@ -268,7 +268,7 @@ impl Task {
         let Some(peer) = key_of(&peer_id) else { return };
         match self.instances.introduced(connection_id, &info.agent_version, Instant::now()) {
             Introduced::Alone => {}
-            Introduced::InItsPlace => {
+            Introduced::Replaced => {
                 // Gossipsub tells its topics on a peer's first connection only: beside those with the last process, the present
                 // one would never hear them.
                 tracing::info!(peer = %peer_id, "the peer restarted: reconnecting");

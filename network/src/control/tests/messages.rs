@@ -56,7 +56,7 @@ async fn what_cannot_be_sent_is_refused_at_once() {
 }
 
 #[tokio::test]
-async fn four_peers_send_everybody_a_message() {
+async fn four_peers_send_each_other_a_message() {
     let mut nodes = mesh(4).await;
     let keys: Vec<PeerKey> = nodes.iter().map(Node::key).collect();
     for node in &nodes {
@@ -79,7 +79,7 @@ async fn four_peers_send_everybody_a_message() {
 }
 
 #[tokio::test]
-async fn gossip_reaches_everybody_once() {
+async fn gossip_reaches_every_peer_once() {
     let mut nodes = mesh(4).await;
     nodes[0].control.publish(session(), b"block 1".to_vec());
     nodes[0].control.publish(session(), b"block 2".to_vec());

@@ -35,7 +35,7 @@ async fn fail_to_connect(from: &mut Node, to: &Node) {
 }
 
 #[tokio::test]
-async fn silent_connections_from_one_address_keep_nobody_else_out() {
+async fn silent_connections_from_one_address_lock_no_other_peer_out() {
     let (mut a, mut b) = (Node::start(1).await, Node::start(2).await);
     let address = super::chaos::socket_of(&b.tcp()).parse().unwrap();
     let mut silent = Vec::new();
@@ -65,7 +65,7 @@ async fn another_program_may_have_the_port_at_another_address() {
 }
 
 #[tokio::test]
-async fn strangers_of_one_address_leave_places_to_members_and_to_others() {
+async fn non_members_of_one_address_leave_capacity_to_members_and_to_others() {
     let mut member = Node::start(1).await;
     let mut b = knowing(2, member.key(), |limits| limits.established_incoming = 8).await;
     let (mut first, mut second) = (Node::start(3).await, Node::start(4).await);
@@ -83,7 +83,7 @@ async fn strangers_of_one_address_leave_places_to_members_and_to_others() {
 }
 
 #[tokio::test]
-async fn questions_of_strangers_wait_for_each_other_and_not_members_for_them() {
+async fn requests_of_non_members_queue_without_delaying_members() {
     let (mut member, mut first, mut second) =
         (Node::start(1).await, Node::start(3).await, Node::start(4).await);
     let mut b = knowing(2, member.key(), |limits| limits.serving = 1).await;

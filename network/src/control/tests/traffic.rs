@@ -95,7 +95,7 @@ async fn requests(a: &Node, b: &mut Node, relay: &Relay) -> (u64, u64) {
 }
 
 #[tokio::test]
-async fn a_vote_costs_little_and_the_counters_tell_what_crossed_the_wire() {
+async fn a_vote_costs_little_and_the_counters_match_what_crossed_the_wire() {
     let (mut a, mut b) = (Node::start(1).await, Node::start(2).await);
     let relay = Relay::before(quic_socket(&b)).await;
     connect(&mut a, &mut b, relay.address.clone()).await;

@@ -54,9 +54,9 @@ pub(crate) fn seat_again(control: &mut ControlPage, key: &PeerKey) {
 /// enough proposers that at least one is honest.
 pub fn silent_seats(control: &ControlPage) -> impl Iterator<Item = usize> + '_ {
     let seats = control.seats.len();
-    let liars = seats.saturating_sub(1) / 3;
+    let byzantine = seats.saturating_sub(1) / 3;
     let is_silent = move |attendance: &Attendance| {
-        usize::from(attendance.missed) >= seats && attendance.by.count_ones() as usize > liars
+        usize::from(attendance.missed) >= seats && attendance.by.count_ones() as usize > byzantine
     };
     control.attendance.iter().enumerate().filter(move |(_, held)| is_silent(held)).map(|(seat, _)| seat)
 }

@@ -43,7 +43,7 @@ fn absent(control: &mut ControlPage, gone: &[u8], blocks: usize, proposers: usiz
 }
 
 #[test]
-fn a_founder_alone_becomes_four_in_one_block_and_sixteen_one_by_one() {
+fn a_committee_of_one_grows_to_four_in_one_block_and_to_sixteen_one_by_one() {
     let mut control = page(1, 3);
     assert!(!turn_seats(&mut control), "two candidates are not three");
     let mut control = page(1, 30);

@@ -86,9 +86,9 @@ impl Manifest {
             )?;
         }
         if self.method.fedcompass().is_some() {
-            let steward = matches!(self.committee, Committee::Steward { .. });
+            let sole_voter = matches!(self.committee, Committee::Steward { .. });
             need(
-                steward,
+                sole_voter,
                 "committee",
                 "several voters",
                 "a sole voter (`steward`) with fedcompass, which times all clients by one clock",
@@ -320,9 +320,9 @@ fn check_parent(parent: &Parent, stop_at: Option<u64>) -> Result<(), ManifestErr
     let position = parent.position <= MAX_COUNT;
     need(position, "origin.session.position", parent.position, "at most 2^60")?;
     need(parent.tokens <= MAX_COUNT, "origin.session.tokens", parent.tokens, "at most 2^60")?;
-    let goes_on = stop_at.is_none_or(|stop_at| stop_at > parent.tokens);
+    let continues = stop_at.is_none_or(|stop_at| stop_at > parent.tokens);
     let beyond = "more than the tokens already trained in the session that this one resumes from";
-    need(goes_on, "stop_at", stop_at.unwrap_or_default(), beyond)
+    need(continues, "stop_at", stop_at.unwrap_or_default(), beyond)
 }
 
 fn check_training(training: &Training) -> Result<(), ManifestError> {

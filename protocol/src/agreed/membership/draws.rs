@@ -45,7 +45,7 @@ impl ControlPage {
     pub fn drawn(&self, ordinal: u32, head: Hash, maximum: usize) -> Vec<PeerKey> {
         match self.draws.iter().find(|draw| draw.ordinal == ordinal) {
             Some(Draw { members: Some(keys), .. }) => keys.clone(),
-            Some(Draw { members: None, .. }) => draw_members(&self.members, head, maximum),
+            Some(Draw { members: None, .. }) => select_members(&self.members, head, maximum),
             None => Vec::new(),
         }
     }
@@ -54,7 +54,7 @@ impl ControlPage {
     pub(crate) fn settle_draws(&mut self, parent: Hash, maximum: usize) {
         for draw in &mut self.draws {
             if draw.members.is_none() {
-                draw.members = Some(draw_members(&self.members, parent, maximum));
+                draw.members = Some(select_members(&self.members, parent, maximum));
             }
         }
     }
@@ -64,7 +64,7 @@ impl ControlPage {
     /// is counted while it is fresh.
     pub(crate) fn extend_turns(&mut self, counted: &[PeerKey], parent: Hash, maximum: usize) {
         if let Some(draw) = self.draws.last_mut().filter(|_| self.members.len() > maximum) {
-            draw.members = Some(draw_after(counted, &self.members, parent, maximum));
+            draw.members = Some(select_after(counted, &self.members, parent, maximum));
         }
     }
 }
@@ -73,12 +73,12 @@ impl ControlPage {
 /// rest. A fractional quarter is rounded at random, so that newcomers are sometimes selected even if few
 /// members are. The selection is a uniform ChaCha8 shuffle keyed by the hash of the block that opened
 /// the slot.
-fn draw_members(members: &[Member], seed: Hash, maximum: usize) -> Vec<PeerKey> {
-    draw_after(&[], members, seed, maximum)
+fn select_members(members: &[Member], seed: Hash, maximum: usize) -> Vec<PeerKey> {
+    select_after(&[], members, seed, maximum)
 }
 
 /// The same, but each of `counted` (ascending) has priority with probability 3/4.
-fn draw_after(counted: &[PeerKey], members: &[Member], seed: Hash, maximum: usize) -> Vec<PeerKey> {
+fn select_after(counted: &[PeerKey], members: &[Member], seed: Hash, maximum: usize) -> Vec<PeerKey> {
     if members.len() <= maximum {
         return members.iter().map(|member| member.key).collect();
     }

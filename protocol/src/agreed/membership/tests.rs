@@ -50,7 +50,7 @@ fn leases_never_overlap_and_nothing_is_lost() {
 }
 
 #[test]
-fn a_member_that_is_never_counted_leaves_after_eight_drawn_slots_and_its_lease_returns() {
+fn a_member_that_is_never_counted_leaves_after_eight_selected_slots_and_its_lease_returns() {
     let mut control = page(2);
     for _ in 0..7 {
         close(&mut control, &[(key(0), 1)]);
@@ -77,7 +77,7 @@ fn silence_on_one_stream_is_silence() {
 }
 
 #[test]
-fn an_unused_lease_expires_after_max_lag_slots_and_goes_to_somebody_first() {
+fn an_unused_lease_expires_after_max_lag_slots_and_is_leased_out_first() {
     let mut control = page(2);
     let first = control.member(&key(1)).unwrap().leases[0];
     for _ in 0..RULES.max_lag - 1 {
@@ -102,7 +102,7 @@ fn returned_ranges_that_touch_become_one() {
 
 /// A member whose lease has only fragments smaller than a batch could never contribute again.
 #[test]
-fn crumbs_that_came_back_are_given_to_nobody() {
+fn returned_ranges_smaller_than_a_batch_are_not_leased() {
     let rules = LeaseRules { batch: 4, ..RULES };
     let mut pool = Pool { next: 100, returned: (0..40).map(|n| (10 * n, 1)).collect() };
     pool.returned.push((500, 4));
@@ -112,7 +112,7 @@ fn crumbs_that_came_back_are_given_to_nobody() {
 }
 
 #[test]
-fn draws_are_bounded_deterministic_and_give_newcomers_a_quarter() {
+fn selections_are_bounded_deterministic_and_give_newcomers_a_quarter() {
     let mut control = page(200);
     control.members.iter_mut().take(100).for_each(|member| member.counted = NEWCOMER_SLOTS);
     let drawn = control.drawn(0, Hash::of(b"a"), 64);
@@ -127,7 +127,7 @@ fn draws_are_bounded_deterministic_and_give_newcomers_a_quarter() {
 }
 
 #[test]
-fn whoever_left_and_came_back_has_no_place_in_what_was_open_then() {
+fn a_member_that_rejoined_is_not_selected_for_the_slots_open_when_it_left() {
     let mut control = page(3);
     control.settle_draws(Hash::of(b"a"), 64);
     control.dismiss(&key(1));
@@ -141,7 +141,7 @@ fn whoever_left_and_came_back_has_no_place_in_what_was_open_then() {
 
 /// A quarter of one, two or three positions rounds to none, so newcomers would stay newcomers forever.
 #[test]
-fn where_few_are_drawn_newcomers_have_a_quarter_of_the_places_in_the_long_run() {
+fn where_few_are_selected_newcomers_get_a_quarter_on_average() {
     let mut control = page(9);
     control.members.iter_mut().take(4).for_each(|member| member.counted = NEWCOMER_SLOTS);
     for places in [1, 2, 3] {

@@ -21,7 +21,7 @@ use crate::model::{GptShape, Model};
 /// A member that one stream's closing removes was selected for the other stream's slot, and is counted
 /// there.
 #[test]
-fn a_member_that_one_closing_shows_out_is_counted_by_the_next() {
+fn a_member_that_one_closing_removes_is_counted_by_the_next() {
     let signers = [1, 2].map(|n| Signer::from_seed([n; 32]));
     let mut keys = signers.each_ref().map(Signer::key).to_vec();
     keys.sort_unstable();
@@ -135,7 +135,7 @@ fn a_first_gradient_is_whole_is_kept_and_is_looked_after() {
 /// A site with 164 training rows weighs 164 times as much as a site with one, and tokens are counted per
 /// round.
 #[test]
-fn houses_weigh_by_their_rows_and_begin_together() {
+fn sites_are_weighted_by_their_rows_and_begin_together() {
     let signers = [1, 2].map(|n| Signer::from_seed([n; 32]));
     let mut keys = signers.each_ref().map(Signer::key).to_vec();
     keys.sort_unstable();
@@ -189,7 +189,7 @@ fn houses_weigh_by_their_rows_and_begin_together() {
 
 /// A single-use ticket admits one key, also repeatedly. A revoked ticket admits none.
 #[test]
-fn an_issuer_lets_in_whom_it_meant_and_shows_out_again() {
+fn an_issuer_admits_the_intended_keys_and_revokes_them() {
     let [founder, ward, lab] = [1, 2, 3].map(|n| Signer::from_seed([n; 32]));
     let preset = Manifest::preset("mlp:4-4-2").unwrap();
     let committee = Committee::Steward { key: founder.key() };
@@ -243,10 +243,10 @@ fn an_issuer_lets_in_whom_it_meant_and_shows_out_again() {
     assert_eq!(follow(&genesis, join(&ward, &lab_only, &genesis)), Err(foreign));
     assert!(follow(&genesis, join(&lab, &lab_only, &genesis)).is_ok());
 
-    let shown_out = follow(&again, revoke(&founder, ward.key())).unwrap();
-    assert_eq!(shown_out.index_of(&ward.key()), None);
+    let removed = follow(&again, revoke(&founder, ward.key())).unwrap();
+    assert_eq!(removed.index_of(&ward.key()), None);
     assert_eq!(
-        follow(&shown_out, join(&ward, &anybody, &shown_out)),
+        follow(&removed, join(&ward, &anybody, &removed)),
         Err("the key is banned: it was revoked or signed conflicting messages")
     );
     let withdrawn = follow(&again, revoke(&founder, anybody.key())).unwrap();

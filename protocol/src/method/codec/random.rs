@@ -43,7 +43,7 @@ impl RandK {
         }
         out.reserve(self.encoded_len(values.len()) as usize);
         out.extend_from_slice(&key.to_le_bytes());
-        self.for_each_place(key, values.len(), |index| out.extend_from_slice(&values[index].to_le_bytes()));
+        self.for_each_index(key, values.len(), |index| out.extend_from_slice(&values[index].to_le_bytes()));
         Ok(())
     }
 
@@ -56,14 +56,14 @@ impl RandK {
     pub(super) fn for_each_kept(&self, bytes: &[u8], values: usize, mut visit: impl FnMut(usize, f32)) {
         let Some((key, kept)) = bytes.split_first_chunk::<KEY>() else { return };
         let mut kept = kept.as_chunks::<4>().0.iter();
-        self.for_each_place(u64::from_le_bytes(*key), values, |index| {
+        self.for_each_index(u64::from_le_bytes(*key), values, |index| {
             if let Some(value) = kept.next() {
                 visit(index, f32::from_le_bytes(*value));
             }
         });
     }
 
-    fn for_each_place(&self, key: u64, values: usize, mut visit: impl FnMut(usize)) {
+    fn for_each_index(&self, key: u64, values: usize, mut visit: impl FnMut(usize)) {
         let of = self.of.max(1) as usize;
         for (chunk, start) in (0..values).step_by(of).enumerate() {
             let size = of.min(values - start);

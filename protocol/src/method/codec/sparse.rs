@@ -47,7 +47,7 @@ impl TopK {
     }
 
     /// Bits per index.
-    fn place_bits(&self) -> u32 {
+    fn index_bits(&self) -> u32 {
         if self.whole { 32 } else { self.of.next_power_of_two().trailing_zeros() }
     }
 
@@ -57,7 +57,7 @@ impl TopK {
 
     fn chunk_len(&self, values: usize) -> usize {
         let kept = self.kept(values);
-        bits::packed_len(kept, self.place_bits()) + self.values_len(kept)
+        bits::packed_len(kept, self.index_bits()) + self.values_len(kept)
     }
 
     pub(super) fn encoded_len(&self, values: usize) -> u64 {
@@ -83,7 +83,7 @@ impl TopK {
                 places.resize(count, [0; 4]);
                 kept.resize(count, [0; 4]);
                 let finite = largest.choose(chunk, &mut places, &mut kept);
-                bits::pack(&places, self.place_bits(), out);
+                bits::pack(&places, self.index_bits(), out);
                 match self.statistical {
                     true => encode_statistical(&kept, out),
                     false => out.extend_from_slice(kept.as_flattened()),
@@ -113,13 +113,13 @@ impl TopK {
     fn check_chunk(&self, part: &Part<'_>) -> Result<(), CodecError> {
         let kept = self.kept(part.size);
         let mut last = None;
-        for place in bits::unpack(part.places, self.place_bits(), kept) {
+        for place in bits::unpack(part.places, self.index_bits(), kept) {
             if last.is_some_and(|last| place <= last) || place as usize >= part.size {
                 return Err(CodecError::Places { chunk: part.index });
             }
             last = Some(place);
         }
-        if !bits::padding_is_zero(part.places, self.place_bits(), kept) {
+        if !bits::padding_is_zero(part.places, self.index_bits(), kept) {
             return Err(CodecError::Padding);
         }
         match self.statistical {
@@ -132,7 +132,7 @@ impl TopK {
     pub(super) fn for_each_kept(&self, bytes: &[u8], values: usize, mut visit: impl FnMut(usize, f32)) {
         let mut buffer = [0.0; statistical::CHUNK];
         self.for_each_chunk(bytes, values, |part| {
-            let mut places = bits::unpack(part.places, self.place_bits(), self.kept(part.size));
+            let mut places = bits::unpack(part.places, self.index_bits(), self.kept(part.size));
             let mut left = self.kept(part.size);
             let step = if self.statistical { statistical::CHUNK_BYTES } else { 4 * statistical::CHUNK };
             for bytes in part.values.chunks(step) {
@@ -153,7 +153,7 @@ impl TopK {
         let chunk = self.chunk(values);
         for (index, start) in (0..values).step_by(chunk).enumerate() {
             let size = chunk.min(values - start);
-            let places = bits::packed_len(self.kept(size), self.place_bits());
+            let places = bits::packed_len(self.kept(size), self.index_bits());
             let Some((part, rest)) = bytes.split_at_checked(self.chunk_len(size)) else { return };
             let (places, values) = part.split_at(places);
             visit(Part { index, start, size, places, values });

@@ -178,7 +178,7 @@ fn a_client_that_slows_down_for_ever_still_moves_the_parameters() {
 }
 
 #[test]
-fn nobody_waits_for_a_client_that_is_gone() {
+fn a_client_that_is_gone_is_not_waited_for() {
     let mut world = World::new(rules(100, 20, 1.2), "ab");
     world.arrive(10.0, 'a', 0.0);
     world.arrive(11.0, 'b', 0.0);

@@ -66,7 +66,7 @@ fn error_of(counted: &[usize], telling: &[usize], lies: Option<usize>) -> Option
 }
 
 #[test]
-fn the_sum_is_the_plain_mean_whoever_is_gone() {
+fn the_sum_is_the_plain_mean_despite_dropouts() {
     // A step of the codec is 2^-24; of rounded values the mean is half a step off at most.
     let most = 1.0 / f64::from(1 << 25);
     assert!(error_of(&[0, 1, 2, 3, 4], &[0, 1, 2, 3, 4], None).unwrap() <= most);
@@ -77,7 +77,7 @@ fn the_sum_is_the_plain_mean_whoever_is_gone() {
 }
 
 #[test]
-fn nothing_is_known_before_most_houses_tell_and_a_lie_is_left_out() {
+fn unmasking_needs_a_majority_of_shares_and_ignores_a_false_one() {
     assert_eq!(error_of(&[0, 1, 2, 3, 4], &[1, 4], None), None);
     assert_eq!(error_of(&[0, 1, 2, 3, 4], &[1, 2, 4], Some(2)), None);
     assert!(error_of(&[0, 1, 2, 3, 4], &[0, 1, 2, 4], Some(2)).is_some());
@@ -92,7 +92,7 @@ fn chi_square(bytes: &[u8]) -> f64 {
 }
 
 #[test]
-fn one_contribution_is_noise_to_everybody_else() {
+fn a_masked_contribution_looks_random_to_all_other_sites() {
     let houses = houses(3);
     let keys = keys(&houses);
     let mut plain = Vec::new();

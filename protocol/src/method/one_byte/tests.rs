@@ -14,7 +14,7 @@ fn numbers(estimator: Estimator) -> OneByte {
 }
 
 #[test]
-fn every_byte_round_trips_and_larger_bytes_say_more() {
+fn every_byte_round_trips_and_larger_bytes_encode_larger_values() {
     for byte in 0..=255u8 {
         assert_eq!(byte::encode(f64::from(byte::decode(byte))), byte);
     }
@@ -166,14 +166,14 @@ fn a_step_of_fewer_than_half_moves_nothing_and_half_do_not_say_how_large_the_oth
 }
 
 #[test]
-fn a_step_of_nobody_moves_nothing() {
+fn an_empty_step_moves_nothing() {
     let mut theta = vec![0.25f32; 100];
     numbers(Estimator::Spsa).step(&mut theta, &opening(), 0, 0, &[]);
     assert_eq!(theta, vec![0.25; 100]);
 }
 
 #[test]
-fn slopes_are_estimated_as_the_papers_do() {
+fn derivatives_are_estimated_as_in_the_papers() {
     // Along sample s the loss is 2 + s x + x^2.
     let loss = |sample: u16, by: f32| Ok::<f32, ()>(2.0 + f32::from(sample) * by + by * by);
     let found = Estimator::Spsa.measure(4, 0.5, loss).unwrap();

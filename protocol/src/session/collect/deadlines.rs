@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn announcing_at_the_last_moment_does_not_draw_the_deadline_up_for_ever() {
+    fn announcing_at_the_last_moment_does_not_raise_the_deadline_forever() {
         let mut deadlines = estimator();
         for _ in 0..200 {
             let last_moment = deadlines.deadline(Some(Span::seconds(10)));

@@ -23,7 +23,7 @@ use crate::session::readiness::Readiness;
 /// it first.
 const LAST_CALL: Span = Span::seconds(10);
 /// Precommits of earlier generations that are remembered.
-const MAX_SAID: usize = 16;
+const MAX_PRECOMMITS: usize = 16;
 
 /// What a voter remembers of resets.
 #[derive(Debug, Default)]
@@ -37,7 +37,7 @@ pub(in crate::session) struct Resets {
 
 impl Resets {
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "precommits before resets", self.said.len(), MAX_SAID);
+        tell(to, "precommits before resets", self.said.len(), MAX_PRECOMMITS);
     }
 }
 
@@ -59,7 +59,7 @@ impl Decide {
         let seats = seats.len();
         let said = self.voting.consensus.own_precommit().map(|vote| vote.content.clone());
         self.resets.said.extend(said.filter(|vote| !self.resets.said.contains(vote)));
-        let gone = self.resets.said.len().saturating_sub(MAX_SAID);
+        let gone = self.resets.said.len().saturating_sub(MAX_PRECOMMITS);
         self.resets.said.drain(..gone);
         cx.reset = Some(reset);
         self.resets.since = now;

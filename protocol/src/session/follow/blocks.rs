@@ -12,7 +12,7 @@ use crate::session::event::Event;
 use crate::session::message::{BlockReply, Message};
 
 /// The number of neighbours that each beacon goes to, besides the other voters.
-const TOLD: usize = 16;
+const BEACON_FANOUT: usize = 16;
 /// The interval at which peers announce their head.
 const BEACON: Span = Span::seconds(10);
 /// A vote on the head's own height that comes this long after the head was applied is a repeated one.
@@ -63,7 +63,7 @@ impl Follow {
             true => u64::MAX,
             false => u64::from(cx.charter.manifest.snapshot_every),
         };
-        if let Some(ask) = self.next_question(now, cx, longest) {
+        if let Some(ask) = self.next_request(now, cx, longest) {
             let (height, target) = (cx.height(), self.catch_up.target());
             if target > height + 1 {
                 cx.event(Event::CatchingUp { height, target });
@@ -76,7 +76,7 @@ impl Follow {
         }
     }
 
-    fn next_question(&mut self, now: Time, cx: &Context, longest: u64) -> Option<Ask> {
+    fn next_request(&mut self, now: Time, cx: &Context, longest: u64) -> Option<Ask> {
         loop {
             match self.catch_up.ask(now, cx.height(), longest) {
                 // Its head was handled after it disconnected.
@@ -116,7 +116,7 @@ impl Follow {
         let voters = if cx.is_voter() { cx.other_voters() } else { Vec::new() };
         let others: Vec<PeerKey> = cx.connected.iter().filter(|key| !voters.contains(key)).copied().collect();
         let turn = self.beacon_turn.min(others.len());
-        let told: Vec<PeerKey> = others.iter().skip(turn).take(TOLD).copied().collect();
+        let told: Vec<PeerKey> = others.iter().skip(turn).take(BEACON_FANOUT).copied().collect();
         self.beacon_turn = if turn + told.len() < others.len() { turn + told.len() } else { 0 };
         Some(voters.into_iter().chain(told).collect())
     }

@@ -12,7 +12,7 @@ use crate::session::event::Output;
 use crate::session::message::Message;
 
 /// By this time, gossip has come back from the publisher's neighbours.
-const IN_VAIN: Span = Span::seconds(1);
+const ECHO_TIMEOUT: Span = Span::seconds(1);
 
 /// Whose turn it is to spread a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +98,7 @@ impl Spreading {
     pub fn spread(&mut self, now: Time, cx: &mut Context, turn: Turn, certified: CertifiedBlock) {
         match turn {
             Turn::First => self.publish_block(cx, certified),
-            Turn::Next => self.due = Some((now + IN_VAIN, certified)),
+            Turn::Next => self.due = Some((now + ECHO_TIMEOUT, certified)),
         }
     }
 

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_kept_is_told() {
+    fn a_budget_that_cannot_be_met_is_reported() {
         let (bytes, told) = days_of_gpt2(4, Span::seconds(8));
         assert!(bytes > WRITES_PER_DAY * DAYS && told, "{bytes}");
     }

@@ -33,14 +33,14 @@ pub(in crate::session) struct Doubts {
 impl Doubts {
     /// Distrusts a member for the next batches if it failed an audit at certified parameters, or under
     /// two different sequencers.
-    fn found(&mut self, member: PeerKey, certain: bool, orderer: Option<PeerKey>, ordinal: u32) {
+    fn found(&mut self, member: PeerKey, certain: bool, sequencer: Option<PeerKey>, ordinal: u32) {
         let until = ordinal.saturating_add(DISTRUST);
-        let other = self.suspected.get(&member).is_some_and(|(before, _)| *before != orderer);
+        let other = self.suspected.get(&member).is_some_and(|(before, _)| *before != sequencer);
         if self.distrusted.len() < MAX_MEMBERS && (certain || other) {
             self.distrusted.insert(member, until);
         }
         if self.suspected.len() < MAX_MEMBERS {
-            self.suspected.entry(member).or_insert((orderer, until));
+            self.suspected.entry(member).or_insert((sequencer, until));
         }
     }
 
@@ -69,8 +69,8 @@ impl Stepping {
     ) {
         slots.dispute(slot, member, reason, true);
         if let Some(batch) = open_batch.filter(|batch| signed && batch.slot == slot) {
-            let (certain, orderer) = (batch.is_certain(step), self.orderer(cx, batch));
-            self.doubts.found(member, certain, orderer, slot.ordinal);
+            let (certain, sequencer) = (batch.is_certain(step), self.sequencer(cx, batch));
+            self.doubts.found(member, certain, sequencer, slot.ordinal);
         }
     }
 
@@ -83,8 +83,8 @@ impl Stepping {
     }
 
     /// Records the sequencer of the latest list.
-    pub fn note_orderer(&mut self, training: &mut Training, orderer: PeerKey) {
-        if self.lists_by.replace(orderer).is_some_and(|before| before != orderer) {
+    pub fn note_sequencer(&mut self, training: &mut Training, sequencer: PeerKey) {
+        if self.lists_by.replace(sequencer).is_some_and(|before| before != sequencer) {
             training.batch_mut().into_iter().for_each(Batch::orderer_changed);
         }
     }
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_orderer_alone_makes_nobody_distrusted_and_nothing_is_remembered_for_ever() {
+    fn one_sequencer_alone_cannot_cause_distrust_and_distrust_expires() {
         let [member, one, other] = [1, 2, 3].map(|byte| PeerKey([byte; 32]));
         let mut doubts = Doubts::default();
         for ordinal in 0..3 {

@@ -2,7 +2,7 @@
 //! back.
 
 use super::batch::{Batch, List};
-use super::{Stepping, TELL_AGAIN, UNSOUND};
+use super::{Stepping, ANSWER_INTERVAL, UNSOUND};
 use crate::agreed::block::Slot;
 use crate::basics::identity::PeerKey;
 use crate::basics::time::Time;
@@ -50,7 +50,7 @@ impl Stepping {
     /// Sends this peer's unlisted samples to the sequencer.
     pub fn send_samples(&mut self, now: Time, cx: &mut Context, open_batch: Option<&Batch>) {
         let Some(batch) = open_batch else { return };
-        let (orderer, orders) = (self.orderer(cx, batch), self.orders(now, cx, batch));
+        let (sequencer, orders) = (self.sequencer(cx, batch), self.orders(now, cx, batch));
         let due = |step: u32| match self.sent {
             Some((last, at)) => step > last || now >= at + self.send_again(),
             None => true,
@@ -73,9 +73,9 @@ impl Stepping {
                 .into_iter()
                 .for_each(|place| self.take_samples(now, open_batch, step, place, bytes.clone()));
         }
-        if let (Some(step), Some(orderer)) = (last, orderer) {
+        if let (Some(step), Some(sequencer)) = (last, sequencer) {
             self.sent = Some((step, now));
-            outgoing.into_iter().for_each(|message| cx.send(vec![orderer], message));
+            outgoing.into_iter().for_each(|message| cx.send(vec![sequencer], message));
         }
     }
 
@@ -90,17 +90,17 @@ impl Stepping {
         (slot, step, List { listed, bytes }): (Slot, u32, List),
     ) {
         let Some(batch) = training.batch().filter(|batch| batch.slot == slot) else { return };
-        if self.orderer(cx, batch) != Some(from) && self.asked != Some(from) {
+        if self.sequencer(cx, batch) != Some(from) && self.asked != Some(from) {
             return;
         }
         let Some(batch) = training.batch_mut() else { return };
         if batch.push(step, listed, bytes) {
             let next = batch.listed();
-            self.note_orderer(training, from);
+            self.note_sequencer(training, from);
             self.note_list(now, cx, training.batch(), slots, next);
         } else if step > batch.listed() {
             // A list is missing, so ask the sequencer soon.
-            self.sent.take_if(|(_, at)| now >= *at + TELL_AGAIN);
+            self.sent.take_if(|(_, at)| now >= *at + ANSWER_INTERVAL);
         }
     }
 }

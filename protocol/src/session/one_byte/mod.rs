@@ -31,11 +31,11 @@ use auditing::{Doubts, begin_audits};
 use batch::Batch;
 
 /// The largest number of lists in one answer.
-const TOLD: u32 = 64;
+const LISTS_PER_ANSWER: u32 = 64;
 /// Samples wait for the other members' for this multiple of the recent step time.
-const PATIENCE: u64 = 4;
+const WAIT_FACTOR: u64 = 4;
 /// The shortest interval between two answers to one member.
-const TELL_AGAIN: Span = Span::millis(250);
+const ANSWER_INTERVAL: Span = Span::millis(250);
 /// Unlisted samples are resent after the recent step time, but no sooner than this.
 const SEND_AGAIN: Span = Span::millis(500);
 /// The longest interval at which unlisted samples are resent.
@@ -69,7 +69,7 @@ pub(super) struct Stepping {
     /// Since when the first samples of the next step have waited.
     since: Option<Time>,
     /// When each member that asked for lists was last answered, by its index.
-    told: BTreeMap<usize, Time>,
+    answered: BTreeMap<usize, Time>,
     /// The peer that this sequencer asked for the lists that it lacks.
     asked: Option<PeerKey>,
     /// A bitmap of the members that were omitted from a list and have sent nothing since.
@@ -103,7 +103,7 @@ impl Stepping {
 
     pub fn holdings(&self, method: Option<&OneByte>, drawn: usize, to: Tell<'_>) {
         self.doubts.holdings(to);
-        tell(to, "members notified of lists", self.told.len(), drawn);
+        tell(to, "members notified of lists", self.answered.len(), drawn);
         let ahead = |method: &OneByte| drawn * (method.staleness + 1) as usize;
         let most = method.map_or(0, ahead);
         tell(to, "samples that are not listed", self.waiting.len(), most);
@@ -137,7 +137,7 @@ impl Stepping {
     }
 
     fn patience(&self, step: u32) -> Span {
-        let some = self.step_time.map_or(LONGEST, |time| time.times(PATIENCE).clamp(SHORTEST, LONGEST));
+        let some = self.step_time.map_or(LONGEST, |time| time.times(WAIT_FACTOR).clamp(SHORTEST, LONGEST));
         if step == 0 { some + OPENING } else { some }
     }
 
@@ -146,7 +146,7 @@ impl Stepping {
     }
 
     fn stalled_after(&self) -> Span {
-        self.step_time.map_or(STALLED, |time| time.times(2 * PATIENCE).clamp(STALLED, STALLED_MOST))
+        self.step_time.map_or(STALLED, |time| time.times(2 * WAIT_FACTOR).clamp(STALLED, STALLED_MOST))
     }
 
     /// Begins the batch of the open slot, where the method has batches.
@@ -203,12 +203,12 @@ impl Stepping {
 
     /// A peer connected. If it is the sequencer, it may have missed this peer's samples.
     pub fn sends_again(&mut self, cx: &Context, open_batch: Option<&Batch>, peer: &PeerKey) {
-        let orders = open_batch.is_some_and(|batch| self.orderer(cx, batch) == Some(*peer));
+        let orders = open_batch.is_some_and(|batch| self.sequencer(cx, batch) == Some(*peer));
         self.sent.take_if(|_| orders);
     }
 
     /// The batch's sequencer, as far as this peer knows.
-    fn orderer(&self, cx: &Context, batch: &Batch) -> Option<PeerKey> {
+    fn sequencer(&self, cx: &Context, batch: &Batch) -> Option<PeerKey> {
         let voters = cx.voters();
         let first = batch.slot.ordinal as usize % voters.len().max(1);
         let turns = voters.iter().cycle().skip(first).take(voters.len());
@@ -223,7 +223,7 @@ impl Stepping {
         let apart = batch.drawn().binary_search(&cx.me).is_err();
         let last = self.progress.unwrap_or(self.opened);
         let asked = apart && now >= last + self.stalled_after();
-        cx.is_voter() && (asked || self.orderer(cx, batch) == Some(cx.me))
+        cx.is_voter() && (asked || self.sequencer(cx, batch) == Some(cx.me))
     }
 
     /// Everything about the batch that has become possible, or due.

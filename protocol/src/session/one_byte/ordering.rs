@@ -2,7 +2,7 @@
 //! members.
 
 use super::batch::{Batch, List};
-use super::{PATIENCE, Stepping, TELL_AGAIN, TOLD};
+use super::{WAIT_FACTOR, Stepping, ANSWER_INTERVAL, LISTS_PER_ANSWER};
 use crate::agreed::block::Slot;
 use crate::basics::identity::PeerKey;
 use crate::basics::time::Time;
@@ -49,10 +49,10 @@ impl Stepping {
         }
         if step < batch.listed() {
             // It does not know these lists: it is slow, or was away.
-            if self.told.get(&place).is_some_and(|last| now < *last + TELL_AGAIN) {
+            if self.answered.get(&place).is_some_and(|last| now < *last + ANSWER_INTERVAL) {
                 return;
             }
-            let end = batch.listed().min(step.saturating_add(TOLD));
+            let end = batch.listed().min(step.saturating_add(LISTS_PER_ANSWER));
             let lists = (step..end).filter_map(|step| Some((step, batch.list(step, None)?)));
             let message = |(step, list): (u32, List)| Message::List {
                 slot,
@@ -61,7 +61,7 @@ impl Stepping {
                 bytes: list.bytes,
             };
             let messages: Vec<Message> = lists.map(message).collect();
-            self.told.insert(place, now);
+            self.answered.insert(place, now);
             messages.into_iter().for_each(|message| cx.send(vec![from], message));
             return;
         }
@@ -83,7 +83,7 @@ impl Stepping {
         let (here, patience) = (self.samples_here(batch.listed()), self.patience(batch.listed()));
         // A step with fewer than half of the members is skipped, so wait longer. The wait is still
         // bounded, or absent members would never be dropped.
-        let patience = if 2 * here < batch.drawn().len() { patience.times(PATIENCE) } else { patience };
+        let patience = if 2 * here < batch.drawn().len() { patience.times(WAIT_FACTOR) } else { patience };
         self.since.filter(|_| here > 0).map(|since| since + patience)
     }
 
@@ -121,7 +121,7 @@ impl Stepping {
             return;
         }
         let drawn = batch.drawn().to_vec();
-        self.note_orderer(training, cx.me);
+        self.note_sequencer(training, cx.me);
         let mut messages = Vec::new();
         let voters = cx.voters().iter().filter(|key| drawn.binary_search(key).is_err());
         let receivers: Vec<PeerKey> = drawn.iter().chain(voters).copied().collect();

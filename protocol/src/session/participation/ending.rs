@@ -23,11 +23,11 @@ const SERVE: Span = Span::seconds(20);
 const SERVE_MOST: Span = Span::seconds(600);
 /// How long a completed session waits for the other sites' validation metrics after one more of them has
 /// the last block.
-const FIGURES: Span = Span::seconds(5);
+const METRICS_WAIT: Span = Span::seconds(5);
 /// How long a request to leave waits for its block.
-const FAREWELL: Span = Span::seconds(10);
+const LEAVE_TIMEOUT: Span = Span::seconds(10);
 /// The interval at which a request to leave is resent.
-const FAREWELL_AGAIN: Span = Span::seconds(1);
+const LEAVE_RESEND: Span = Span::seconds(1);
 
 /// How this session is ending.
 #[derive(Debug)]
@@ -119,7 +119,7 @@ impl Participation {
         match &self.ending {
             Some(Ending::Complete(complete)) => {
                 let [all, those_in_reach] = serves_until(cx, complete);
-                [complete.grown + FIGURES, all, those_in_reach].into_iter().filter(|at| *at > done_at).min()
+                [complete.grown + METRICS_WAIT, all, those_in_reach].into_iter().filter(|at| *at > done_at).min()
             }
             Some(Ending::Leave { again, .. }) => Some(*again),
             _ => None,
@@ -138,7 +138,7 @@ impl Participation {
             None | Some(Ending::Over) => {}
             Some(Ending::Complete(complete)) => {
                 let done = contribute.orders.evaluated && contribute.orders.saved;
-                let heard = now >= complete.grown + FIGURES || contribute.figures.has_heard_figures(cx);
+                let heard = now >= complete.grown + METRICS_WAIT || contribute.figures.has_heard_figures(cx);
                 if done && heard && !contribute.orders.is_working() && has_served(now, cx, complete) {
                     self.finish_with(cx, Outcome::Complete);
                 }
@@ -150,10 +150,10 @@ impl Participation {
                 }
             }
             Some(Ending::Leave { since, again }) => {
-                if !cx.is_member() || now >= *since + FAREWELL {
+                if !cx.is_member() || now >= *since + LEAVE_TIMEOUT {
                     self.finish_with(cx, Outcome::Left);
                 } else if now >= *again {
-                    self.ending = Some(Ending::Leave { since: *since, again: now + FAREWELL_AGAIN });
+                    self.ending = Some(Ending::Leave { since: *since, again: now + LEAVE_RESEND });
                     return true;
                 }
             }

@@ -81,7 +81,7 @@ impl Participation {
 
     /// Declares or withdraws this peer's candidacy.
     pub fn ask_for_seat(&mut self, now: Time, cx: &mut Context, readiness: Readiness, pending: &mut Pending) {
-        let Some(stands) = self.wants_to_say(cx, readiness).filter(|_| now >= self.next_stand) else {
+        let Some(stands) = self.pending_candidacy(cx, readiness).filter(|_| now >= self.next_stand) else {
             return;
         };
         self.next_stand = now + STAND_AGAIN;
@@ -94,7 +94,7 @@ impl Participation {
 
     /// This peer's candidacy, if the chain does not reflect it yet. A voter does not ask for another
     /// seat.
-    fn wants_to_say(&self, cx: &Context, readiness: Readiness) -> Option<bool> {
+    fn pending_candidacy(&self, cx: &Context, readiness: Readiness) -> Option<bool> {
         let stands = cx.options.stand.filter(|stands| !(*stands && cx.is_voter()))?;
         let member = cx.state.control.member(&cx.me)?;
         let may = readiness.may_sign() && self.ending.is_none() && readiness.knows_itself();
@@ -106,7 +106,7 @@ impl Participation {
     pub fn timeouts(&self, cx: &Context, readiness: Readiness) -> [Option<Time>; 2] {
         let join =
             (self.wants_to_join(cx, readiness) || self.wants_out(cx, readiness)).then_some(self.next_join);
-        [join, self.wants_to_say(cx, readiness).map(|_| self.next_stand)]
+        [join, self.pending_candidacy(cx, readiness).map(|_| self.next_stand)]
     }
 }
 

@@ -21,7 +21,7 @@ use crate::session::message::{Message, Statements};
 
 /// A peer that claims a longer chain and shows none of it for this long is not believed. A group small
 /// enough to be all Byzantine is not waited for any longer, whatever others show.
-const PATIENCE: Span = Span::seconds(30);
+const CLAIM_TIMEOUT: Span = Span::seconds(30);
 
 /// After this long, enough voters to form a quorum with this peer suffice, whatever others decided
 /// before. With a majority quorum or a sole voter, the others may be gone for good.
@@ -77,7 +77,7 @@ impl Listening {
 
     pub fn timeouts(&self) -> [Time; 5] {
         let since = |span| self.since + span;
-        [since(COURTESY), since(LONG), since(PATIENCE), self.progress + PATIENCE, self.ask_again]
+        [since(COURTESY), since(LONG), since(CLAIM_TIMEOUT), self.progress + CLAIM_TIMEOUT, self.ask_again]
     }
 
     /// Whether the answers suffice to sign at the height after `head`.
@@ -90,8 +90,8 @@ impl Listening {
         let long = now >= self.since + LONG;
         let enough = knowing >= if long { needs.least } else { needs.wanted };
         let ahead = self.heard.values().filter(|heard| **heard > head).count();
-        let shown = if ahead > needs.liars { self.progress } else { self.since };
-        let claimed = ahead > 0 && now < shown + PATIENCE;
+        let shown = if ahead > needs.byzantine { self.progress } else { self.since };
+        let claimed = ahead > 0 && now < shown + CLAIM_TIMEOUT;
         (enough || self.safe_at.is_some_and(|safe| head >= safe)) && !claimed
     }
 }
@@ -102,7 +102,7 @@ struct Needs {
     /// The number that suffices after a long wait.
     least: usize,
     /// The number of voters that may be Byzantine.
-    liars: usize,
+    byzantine: usize,
 }
 
 impl Restart {
@@ -209,14 +209,14 @@ fn needs(cx: &Context) -> Needs {
     let seats = cx.voters().len();
     let quorum = cx.charter.quorum(seats);
     if !cx.is_voter() {
-        return Needs { wanted: 1, least: 1, liars: seats - quorum };
+        return Needs { wanted: 1, least: 1, byzantine: seats - quorum };
     }
     if decides_alone(cx) {
         let anybody = control.members.iter().any(|member| member.key != cx.me);
-        return Needs { wanted: anybody.into(), least: 0, liars: usize::MAX };
+        return Needs { wanted: anybody.into(), least: 0, byzantine: usize::MAX };
     }
     let meets_every_quorum = seats - quorum + 1;
-    Needs { wanted: meets_every_quorum.max(quorum - 1), least: quorum - 1, liars: seats - quorum }
+    Needs { wanted: meets_every_quorum.max(quorum - 1), least: quorum - 1, byzantine: seats - quorum }
 }
 
 /// A sole voter asks the members instead.

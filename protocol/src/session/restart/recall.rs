@@ -51,7 +51,7 @@ pub(in crate::session) struct Recall {
     /// Contributions are made to later slots than this ordinal's.
     contribute_after: Option<u32>,
     /// Slots after this one opened after this process began signing.
-    speaks_after: Option<u32>,
+    signs_after: Option<u32>,
     /// Another process signs with this key now.
     pub twin: bool,
     /// The latest slot for which this peer saw an own contribution that is not in this folder.
@@ -69,7 +69,7 @@ impl Recall {
 
     /// Whether a slot opened after this process began signing.
     pub(super) fn knows_all_of(&self, ordinal: u32) -> bool {
-        self.speaks_after.is_some_and(|last| ordinal > last)
+        self.signs_after.is_some_and(|last| ordinal > last)
     }
 
     /// The chain advanced.
@@ -140,7 +140,7 @@ impl Restart {
             self.pass_over_open_slots(cx, contribute);
         }
         let open = last_open(cx).max(self.recall.met_slot);
-        self.recall.speaks_after = open.map(|last| last.saturating_add(BEYOND as u32));
+        self.recall.signs_after = open.map(|last| last.saturating_add(BEYOND as u32));
         if self.recall.returning {
             self.recall.vote_from = cx.height() + 1 + BEYOND;
             self.recall.late = Some(now + NEEDED);

@@ -104,7 +104,7 @@ fn weights_are_at_most_twice_the_median() {
 }
 
 #[test]
-fn whoever_is_counted_twice_or_was_not_drawn_or_was_convicted_is_seen() {
+fn counting_a_member_twice_or_an_unselected_or_banned_one_is_detected() {
     assert!(verdict(|counted| counted[1].member = 0).unwrap_err().contains("twice"));
     let (influence, mut before, block, after, aggregations) = step();
     let keys: Vec<PeerKey> = before.members.iter().map(|member| member.key).collect();

@@ -39,7 +39,7 @@ impl Choice {
 }
 
 /// The interval between progress lines.
-const TELL: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The rows of these names; all if none is given.
 ///
@@ -94,7 +94,7 @@ pub(super) fn run_all<C: Copy + Sync, O: Send>(
         }
         drop(sender);
         loop {
-            match results.recv_timeout(TELL) {
+            match results.recv_timeout(PROGRESS_INTERVAL) {
                 Ok((at, Ok(outcome))) => drop(done.insert(at, outcome)),
                 // Dropping the receiver ends the other threads after their present run.
                 Ok((_, Err(error))) => return Err(CommandError::Failed(error)),

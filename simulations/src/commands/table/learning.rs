@@ -41,14 +41,14 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let progress = Progress::new(arguments.tokens * (rows.len() * choice.seeds.len()) as u64);
     let losses = cells::run_all(&rows, choice, &progress, |row, seed| {
         let outcome = row.run(terms, seed, &progress).map_err(|error| format!("{}: {error}", row.name))?;
-        tell_cell(arguments, row, seed, outcome);
+        report_cell(arguments, row, seed, outcome);
         Ok(outcome.loss)
     })?;
     print(arguments, &losses);
     Ok(())
 }
 
-fn tell_cell(arguments: &Arguments, row: &Row, seed: u64, outcome: Outcome) {
+fn report_cell(arguments: &Arguments, row: &Row, seed: u64, outcome: Outcome) {
     let Outcome { loss, tokens, .. } = outcome;
     eprintln!("{} seed {seed}: {loss:.3} nats per byte after {tokens} counted tokens", row.name);
     if arguments.choice.json {

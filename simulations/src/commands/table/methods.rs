@@ -67,7 +67,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let figure = arguments.figure.as_deref().map(figure).transpose()?;
     let results = cells::run_all(&cells, &arguments.choice, &progress, |(row, rate), seed| {
         run_cell(arguments, (row, rate), seed, known.as_ref(), &progress)
-            .inspect(|outcome| tell_cell(arguments, row, rate, seed, *outcome))
+            .inspect(|outcome| report_cell(arguments, row, rate, seed, *outcome))
             .map_err(|error| format!("{}: {error}", row.name))
     })?;
     print(arguments, &rows, &results, figure)
@@ -100,7 +100,7 @@ fn run_cell(
     Ok(outcome)
 }
 
-fn tell_cell(arguments: &Arguments, row: &Row, rate: f32, seed: u64, outcome: Outcome) {
+fn report_cell(arguments: &Arguments, row: &Row, rate: f32, seed: u64, outcome: Outcome) {
     let (loss, tokens) = (outcome.loss, outcome.tokens);
     eprintln!(
         "{} at learning rate {rate}, seed {seed}: {loss:.3} nats per byte after {tokens} tokens",

@@ -72,9 +72,9 @@ impl Draw {
         terms(&mut random, &mut setup);
         links(&mut random, &mut setup);
         random_faults(&mut random, &mut setup);
-        lines(&mut setup);
-        a_liar(&mut setup);
-        a_broken_processor(&mut setup);
+        slow_links(&mut setup);
+        a_byzantine_peer(&mut setup);
+        a_faulty_cpu(&mut setup);
         setup.manifest.stop_at = Some(8 * 6 * setup.peers.len() as u64 * 12);
         let mut wishes = wishes(&mut random, &setup);
         elections(&mut setup, &mut wishes);
@@ -215,7 +215,7 @@ fn random_faults(random: &mut Random, setup: &mut Setup) {
 }
 
 /// Peers may have slow home links, on which an update of 1.6 kB takes up to two seconds to upload.
-fn lines(setup: &mut Setup) {
+fn slow_links(setup: &mut Setup) {
     let mut random = Random::new(setup.seed, "lines");
     if random.chance(200) {
         for peer in &mut setup.peers {
@@ -284,7 +284,7 @@ fn growing(setup: &Setup, at: Time) -> Time {
 }
 
 /// A peer without a seat may be Byzantine.
-fn a_liar(setup: &mut Setup) {
+fn a_byzantine_peer(setup: &mut Setup) {
     let mut random = Random::new(setup.seed, "liars");
     let kinds = [Lie::Equivocates, Lie::StaleBase, Lie::Certifies];
     let lie = kinds[random.below(kinds.len() as u64) as usize];
@@ -295,7 +295,7 @@ fn a_liar(setup: &mut Setup) {
 }
 
 /// A peer that the others can do without may compute wrongly from some moment on, and halts then.
-fn a_broken_processor(setup: &mut Setup) {
+fn a_faulty_cpu(setup: &mut Setup) {
     let mut random = Random::new(setup.seed, "processors");
     let peer = random.below(setup.peers.len() as u64) as usize;
     let from = Time(random.below(FAULTS.0));

@@ -45,7 +45,7 @@ fn adapters_need_their_model_and_nothing_else_has_one() {
 }
 
 #[test]
-fn a_parent_gives_its_position_and_tokens_and_the_rest_begins_anew() {
+fn position_and_tokens_are_inherited_from_a_parent_and_the_rest_starts_afresh() {
     let charter = Charter::new(founded()).unwrap();
     let control = charter.genesis_control();
     let begun = Charter::new(sample()).unwrap().genesis_control();
@@ -75,7 +75,7 @@ fn the_pages_of_a_parent_become_the_genesis_arrays_bit_for_bit() {
 
 /// The parent's gradient estimates are part of its digest, but are not inherited.
 #[test]
-fn of_a_parent_of_ef21_the_arrays_go_on_and_the_estimates_do_not() {
+fn an_ef21_parents_arrays_are_inherited_and_its_estimates_are_not() {
     let terms = |origin| {
         let preset = Manifest::preset("gpt:tiny").unwrap().with_method(MethodName::Ef21);
         Manifest { origin, method: preset.method, combine: Combine::Mean, ..sample() }

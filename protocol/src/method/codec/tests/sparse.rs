@@ -7,7 +7,7 @@ fn codec(name: &str) -> Codec {
 }
 
 #[test]
-fn golden_bytes_of_places_and_values() {
+fn golden_bytes_of_indices_and_values() {
     let values = [0.0, 5.0, 0.0, -7.0, 1.0, 0.0, 0.0, 2.0];
     // Indices 1 and 3 in 3 bits each, then 5 and -7.
     let bytes = [0b011_001, 0, 0, 0xa0, 0x40, 0, 0, 0xe0, 0xc0];
@@ -44,7 +44,7 @@ fn of_equal_magnitudes_the_first_are_kept() {
 }
 
 #[test]
-fn places_that_no_encoder_writes_are_refused() {
+fn indices_that_no_encoder_writes_are_refused() {
     let top = codec("top-2/8");
     let refused = |places: u8| {
         let mut out = [3.0; 8];
@@ -64,7 +64,7 @@ fn places_that_no_encoder_writes_are_refused() {
 
 /// Contract: every index is kept equally often, and the kept values are exact.
 #[test]
-fn rand_k_keeps_every_place_as_often() {
+fn rand_k_keeps_every_index_equally_often() {
     let random = codec("rand-3/16");
     let values: Vec<f32> = (1..=40).map(|value| value as f32).collect();
     let rounds = 20_000u64;

@@ -1,6 +1,6 @@
 //! Assigns each client a number of steps such that it finishes together with a group.
 
-use super::{Group, PATIENCE, ROUNDING, Schedule};
+use super::{Group, TIMEOUT_FACTOR, ROUNDING, Schedule};
 use crate::basics::identity::PeerKey;
 use crate::method::fedcompass::Rules;
 
@@ -23,7 +23,7 @@ impl Schedule {
         let version = self.version;
         if let Some(client) = self.client_mut(&key) {
             (client.steps, client.start, client.base, client.group) = (steps, now, version, Some(group));
-            client.patience = latest + PATIENCE * f64::from(steps) * pace * rules.latest;
+            client.patience = latest + TIMEOUT_FACTOR * f64::from(steps) * pace * rules.latest;
         }
     }
 

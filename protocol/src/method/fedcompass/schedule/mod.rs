@@ -22,10 +22,10 @@ const ROUNDING: f64 = 1e-9;
 /// The lower bound on a step time, in seconds.
 const FASTEST: f64 = 1e-9;
 /// A client times out when it is late by this multiple of its expected training time.
-const PATIENCE: f64 = 3.0;
+const TIMEOUT_FACTOR: f64 = 3.0;
 /// A client of unknown speed times out after this multiple of the slowest client's time for the largest
 /// number of steps.
-const FIRST_PATIENCE: f64 = 8.0;
+const FIRST_TIMEOUT_FACTOR: f64 = 8.0;
 
 /// The coordinator's view of all clients. No number in it is NaN.
 #[derive(Clone, PartialEq, Debug, Default, Encode, Decode)]
@@ -283,7 +283,7 @@ impl Schedule {
     /// The first client that has been silent for too long at `now`.
     pub fn silent(&self, rules: &Rules, now: f64) -> Option<PeerKey> {
         let slowest = self.clients.iter().map(|client| client.pace).fold(0.0, f64::max);
-        let first = FIRST_PATIENCE * f64::from(rules.most_steps) * slowest;
+        let first = FIRST_TIMEOUT_FACTOR * f64::from(rules.most_steps) * slowest;
         let silent = |client: &&Client| {
             let until = match client.pace {
                 0.0 if slowest == 0.0 => f64::MAX,

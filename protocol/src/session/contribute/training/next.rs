@@ -151,7 +151,7 @@ impl Training {
     fn due_stream(&self, state: &State) -> Option<usize> {
         let is_due = |index: &usize| {
             let stream = &self.streams[*index];
-            stream.due <= self.step && stream.steps > 0 && !self.is_undrawn(*index, state)
+            stream.due <= self.step && stream.steps > 0 && !self.is_unselected(*index, state)
         };
         let first = |index: &usize| (self.open_slot(*index, state).is_none(), self.turn(*index, state));
         (0..self.streams.len()).filter(is_due).min_by_key(first)

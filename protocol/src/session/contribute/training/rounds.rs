@@ -30,7 +30,7 @@ impl Training {
     }
 
     /// Whether other members are selected for a stream's open slots and this peer is not.
-    pub(super) fn is_undrawn(&self, index: usize, state: &State) -> bool {
+    pub(super) fn is_unselected(&self, index: usize, state: &State) -> bool {
         let next = state.control.closed[index];
         let mut open = next..next.saturating_add(self.charter.manifest.method.window());
         self.open_slot(index, state).is_none()

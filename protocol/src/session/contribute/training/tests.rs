@@ -92,7 +92,7 @@ fn streams_are_contributed_to_in_turn_and_strict_waits_tau_steps_later() {
 }
 
 #[test]
-fn a_jump_forgets_what_was_left_out_and_lost_work_does_not() {
+fn a_jump_clears_the_residual_and_lost_work_does_not() {
     let mut peer = Peer::new();
     let forgets = |peer: &mut Peer| match peer.training.next(&peer.state) {
         Next::Work(Work::Reset { forget, .. }) => forget,
@@ -106,7 +106,7 @@ fn a_jump_forgets_what_was_left_out_and_lost_work_does_not() {
 }
 
 #[test]
-fn whoever_waits_for_a_certificate_contributes_to_earlier_slots_first() {
+fn a_peer_that_waits_for_a_certificate_contributes_to_earlier_slots_first() {
     let mut peer = Peer::new();
     peer.training.streams[0].due = 100;
     assert_eq!(peer.goes_on(), Did::Contributed(slot(1, 0), 6));
@@ -154,7 +154,7 @@ fn without_samples_to_train_on_the_work_at_hand_is_contributed() {
 }
 
 #[test]
-fn only_slots_that_a_peer_is_drawn_for_are_contributed_to() {
+fn a_peer_contributes_only_to_slots_that_it_is_selected_for() {
     let mut peer = Peer::new();
     let [me, other] = keys();
     peer.training.set_draws(&[(0, vec![other]), (0, vec![other])]);
@@ -183,7 +183,7 @@ fn a_last_contribution_that_comes_earlier_is_still_the_last() {
 }
 
 #[test]
-fn peers_fall_into_step_with_whoever_announced_at_the_same_time() {
+fn peers_fall_into_phase_with_those_that_announced_at_the_same_time() {
     let mut peer = Peer::new();
     peer.training.streams[1].due = 100;
     assert_eq!(peer.goes_on(), Did::Contributed(slot(0, 0), 4));
@@ -196,7 +196,7 @@ fn peers_fall_into_step_with_whoever_announced_at_the_same_time() {
 /// A peer that comes back in the middle of a period must not train four full steps, or the others wait
 /// for it at every later slot.
 #[test]
-fn whoever_comes_back_contributes_when_the_others_do() {
+fn a_returning_peer_contributes_when_the_others_do() {
     let mut peer = Peer::new();
     peer.training.start_over(&peer.state.clone());
     assert_eq!((peer.training.streams[0].due, peer.training.streams[1].due), (4, 6));
@@ -212,7 +212,7 @@ fn whoever_comes_back_contributes_when_the_others_do() {
 }
 
 #[test]
-fn a_session_founded_on_another_goes_on_where_its_learning_rate_and_its_samples_stood() {
+fn a_resumed_session_continues_its_parents_learning_rate_and_sample_order() {
     let mut before = Peer::new();
     let terms = manifest();
     before.state.control.height = 9;
@@ -376,7 +376,7 @@ fn work_at_a_round_that_closed_is_carried_to_the_next() {
 }
 
 #[test]
-fn what_was_signed_before_a_restart_is_trained_on_by_nobody_else_and_not_put_back() {
+fn work_signed_before_a_restart_is_neither_repeated_nor_put_back() {
     let mut rounds = Rounds::new();
     assert_eq!(rounds.goes_on(), Did::Contributed(slot(0, 0), 4));
     let work = rounds.peer.training.streams[0].in_flight[0].work.clone();

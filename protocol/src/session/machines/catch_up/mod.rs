@@ -20,10 +20,10 @@ const GOSSIP: Span = Span::millis(500);
 /// Peers whose heads are kept.
 const MAX_HEADS: usize = 2 * MAX_MEMBERS;
 /// An unanswered request is sent to another peer after this long.
-const PATIENCE: Span = Span::seconds(3);
+const REQUEST_TIMEOUT: Span = Span::seconds(3);
 /// A peer that was asked this often without a useful answer is no longer believed to be ahead. If it is
 /// the only one, that takes half a minute.
-const IN_VAIN: u32 = 10;
+const MAX_USELESS_REQUESTS: u32 = 10;
 /// Failed fetches of pages after which a snapshot is given up: its holders forgot it.
 const MAX_FAILURES: u32 = 16;
 
@@ -75,14 +75,14 @@ struct Known {
     /// It forwarded a block of this height, so it is worth asking.
     passed_on: Height,
     /// The head that it announced.
-    told: Height,
+    announced: Height,
     /// Requests since its last useful answer, or since this peer caught up with it.
-    in_vain: u32,
+    useless_requests: u32,
 }
 
 impl Known {
     fn height(&self) -> Height {
-        self.passed_on.max(self.told)
+        self.passed_on.max(self.announced)
     }
 }
 
@@ -99,8 +99,8 @@ impl CatchUp {
     /// Records a peer's announced head. Returns whether it has advanced.
     pub fn told_head(&mut self, peer: PeerKey, height: Height) -> bool {
         let Some(known) = self.head_of(peer) else { return false };
-        let news = height > known.told;
-        known.told = known.told.max(height);
+        let news = height > known.announced;
+        known.announced = known.announced.max(height);
         self.highest = self.highest.max(height);
         news
     }
@@ -133,7 +133,7 @@ impl CatchUp {
 
     /// The peers that claim to be at `height` or beyond.
     pub fn who_has(&self, height: Height) -> impl Iterator<Item = PeerKey> {
-        self.heads.iter().filter(move |(_, head)| head.told >= height).map(|(peer, _)| *peer)
+        self.heads.iter().filter(move |(_, head)| head.announced >= height).map(|(peer, _)| *peer)
     }
 
     /// A peer went away.
@@ -177,7 +177,7 @@ impl CatchUp {
 
     /// The same, if only some peers are listened to.
     pub fn credible_to(&self, is_heard: impl Fn(&PeerKey) -> bool) -> Height {
-        let heard = self.heads.iter().filter(|(peer, known)| known.in_vain < IN_VAIN && is_heard(peer));
+        let heard = self.heads.iter().filter(|(peer, known)| known.useless_requests < MAX_USELESS_REQUESTS && is_heard(peer));
         heard.map(|(_, known)| known.height()).max().unwrap_or(0)
     }
 
@@ -205,7 +205,7 @@ impl CatchUp {
     pub fn advanced(&mut self, head: Height) {
         (self.blocks_only, self.blobs_gone) = (false, false);
         self.expected = None;
-        self.heads.values_mut().filter(|known| known.height() <= head).for_each(|known| known.in_vain = 0);
+        self.heads.values_mut().filter(|known| known.height() <= head).for_each(|known| known.useless_requests = 0);
         self.walked.take_if(|sitting| sitting.since <= head);
         // A repair goes back.
         self.queued.retain(|height, _| *height > head && *height <= head + MAX_QUEUED as u64);
@@ -221,7 +221,7 @@ impl CatchUp {
     pub fn answered_blocks(&mut self, from: PeerKey) {
         let asked = |(ask, _): &mut (Ask, Time)| matches!(ask, Ask::Blocks { of, .. } if *of == from);
         self.asked.take_if(asked);
-        self.heads.entry(from).and_modify(|known| known.in_vain = 0);
+        self.heads.entry(from).and_modify(|known| known.useless_requests = 0);
     }
 
     /// Whether `from` was asked for a snapshot, and answers now. One snapshot at a time.
@@ -272,7 +272,7 @@ impl CatchUp {
             .collect();
         let (of, height) = *ahead.get(self.turn % ahead.len().max(1))?;
         self.turn = self.turn.wrapping_add(1);
-        self.heads.entry(of).and_modify(|known| known.in_vain += 1);
+        self.heads.entry(of).and_modify(|known| known.useless_requests += 1);
         let gap = height - head;
         let far = (gap > longest || self.blobs_gone) && !self.blocks_only;
         let ask = match far || self.snapshots_only {
@@ -307,7 +307,7 @@ impl CatchUp {
 
     /// When what is waited for should have come: the answer to the present question, or the next block.
     pub fn next_timeout(&self) -> Option<Time> {
-        self.asked.map(|(_, at)| at + PATIENCE).or(self.expected)
+        self.asked.map(|(_, at)| at + REQUEST_TIMEOUT).or(self.expected)
     }
 
     /// Takes up a snapshot that was checked, with the number of values of each page. Returns the pages to fetch.

@@ -82,12 +82,12 @@ impl Steps {
                     vec![1.0; ranges.len()]
                 }
             };
-            self.draw_back(engine, ranges, *progress, &factors)?;
+            self.pull_back(engine, ranges, *progress, &factors)?;
         }
         Ok(losses)
     }
 
-    fn draw_back(
+    fn pull_back(
         &self,
         engine: &mut impl Engine,
         ranges: &[Vec<Range<usize>>],

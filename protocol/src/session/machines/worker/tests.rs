@@ -163,7 +163,7 @@ fn with_a_residual() -> Peer {
 }
 
 #[test]
-fn what_was_left_out_is_sent_once_it_is_counted_that_the_rest_was() {
+fn the_residual_is_sent_once_its_contribution_is_counted() {
     let mut peer = with_a_residual();
     peer.work(1.0, 1.0);
     assert_eq!(peer.sends(), [0.0, 4.0]);
@@ -355,7 +355,7 @@ fn a_gradient_is_sent_against_what_is_known_of_it_and_momentum_moves_when_it_is_
 
 /// Each step takes `rate mu` = 1/4 of the way back.
 #[test]
-fn fedprox_draws_steps_back_to_where_the_round_began() {
+fn fedprox_pulls_steps_back_to_where_the_round_began() {
     let Manifest { training, .. } = charter(Method::FedCompass(FedCompass::of(4, Codec::F32))).manifest;
     let training = Training { optimizer: Optimizer::FedProx { mu: 0.5 }, ..training };
     let method = Method::FedCompass(FedCompass::of(4, Codec::F32));
@@ -373,7 +373,7 @@ fn fedprox_draws_steps_back_to_where_the_round_began() {
 }
 
 #[test]
-fn tern_loco_keeps_a_share_of_what_was_left_out_and_all_steps_since() {
+fn tern_loco_keeps_a_fraction_of_the_residual_and_all_steps_since() {
     let method =
         TernLoCo { fragments: 1, period: 4, eta: 1.0, gamma: 0.5, beta: 0.25, codec: CODEC, overrun: 3 };
     let mut peer = Peer::of(Method::TernLoCo(method));

@@ -53,7 +53,7 @@ fn contradicting_votes_are_evidence_at_most_three_times_per_seat() {
 }
 
 #[test]
-fn statements_of_another_session_generation_height_or_stranger_are_dropped() {
+fn statements_of_another_session_generation_height_or_non_voter_are_dropped() {
     let mut solo = Solo::new(4, 3);
     let vote = Vote { height: 1, attempt: 0, step: Step::Prevote, block: None };
     let foreign =

@@ -56,7 +56,7 @@ fn a_silent_proposer_costs_one_attempt() {
 }
 
 #[test]
-fn an_equivocator_is_found_out_in_every_run_and_nobody_else() {
+fn the_equivocator_and_no_other_voter_is_detected_in_every_run() {
     for network in runs(100, 6, 4, TwoThirds, &Faults { equivocator: Some(2), ..Faults::default() }) {
         assert!(!network.evidence_steps().is_empty());
         assert!(network.convicts_only(2));

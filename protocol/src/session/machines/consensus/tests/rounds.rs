@@ -293,7 +293,7 @@ fn a_block_that_is_ready_late_serves_our_next_turn_and_none_is_proposed_twice() 
 }
 
 #[test]
-fn a_value_nobody_asked_for_is_ignored() {
+fn an_unrequested_value_is_ignored() {
     let mut solo = Solo::new(4, 3);
     solo.consensus.value_ready(solo.now, 1, 0, solo.block(b"early"));
     solo.consensus.enter(solo.now);
