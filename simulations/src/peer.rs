@@ -1,4 +1,4 @@
-//! One simulated peer: its session, its engine, its disk, and what it told.
+//! One simulated peer: its session, engine, disk and event log.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::network::Reach;
 use crate::random::Random;
 use crate::setup::PeerSetup;
 
-/// Why a world could not be set up.
+/// Why a simulation could not be set up.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("cannot start the simulation: {0}")]
 pub struct SetupError(pub String);
@@ -40,7 +40,7 @@ pub struct Traffic {
     pub blobs_received: u64,
 }
 
-/// A peer of a world.
+/// A simulated peer.
 pub struct Peer {
     /// What it started from.
     pub setup: PeerSetup,
@@ -50,8 +50,8 @@ pub struct Peer {
     pub(crate) disk: Disk,
     /// Chooses a bit of the state that changes at the next start.
     pub(crate) flip: Option<u64>,
-    /// Whether its memory was not what it had written, or what it computes is wrong: nobody else computes
-    /// for it.
+    /// Whether it has had a memory fault or computes wrongly. It does not share computed states with
+    /// other peers.
     pub(crate) odd: bool,
     /// Whether what it computes is wrong.
     pub(crate) miscomputes: bool,
@@ -60,7 +60,7 @@ pub struct Peer {
     /// The barrier at which its driver waits for space, and what came since.
     pub(crate) held: Option<Output>,
     pub(crate) waiting: VecDeque<Happening>,
-    /// What its user wished while it was off.
+    /// The commands that its user gave while it was off.
     pub(crate) wishes: Vec<Command>,
     /// Whether its disk cannot be read while it runs.
     pub(crate) unreadable: bool,
@@ -72,11 +72,11 @@ pub struct Peer {
     pub(crate) worker: Option<Worker<SimEngine>>,
     /// Counts restarts: what was under way for an earlier life is void.
     pub(crate) life: u32,
-    /// Peers it was told to be connected to, with the life that it met them in.
+    /// The peers that it believes are connected, each with its restart count at the time of connecting.
     pub(crate) met: BTreeMap<usize, u32>,
     /// Gossip that it heard lately.
     pub(crate) heard: Heard,
-    /// Things that it was told, and orders that its engine has, in this life.
+    /// The number of inputs that it has handled since it started.
     pub(crate) told: u32,
     pub(crate) orders: u32,
     /// The control page of the state that was checked last.
@@ -95,7 +95,7 @@ pub struct Peer {
     pub(crate) traffic: Traffic,
     /// Virtual time of all inner steps.
     pub(crate) trained: Span,
-    /// When it went on, and off.
+    /// When it was switched on and off.
     pub(crate) switched: Vec<(Time, bool)>,
     ending: Option<Ending>,
     events: Vec<(Time, Event)>,
@@ -105,7 +105,7 @@ pub struct Peer {
 impl Peer {
     pub(crate) fn new(mut setup: PeerSetup, signer: Signer) -> Peer {
         if setup.reach != Reach::Dialable {
-            // As in `node`: a peer stands once another dialled it.
+            // As in `node`, a peer becomes a candidate once another has dialled it.
             setup.options.stand.take_if(|stands| *stands);
         }
         Peer {
@@ -174,7 +174,7 @@ impl Peer {
         Ok(())
     }
 
-    /// The power goes.
+    /// Cuts its power.
     pub(crate) fn crash(&mut self, now: Time, random: &mut Random) {
         match self.full {
             Some(_) => self.disk.crash_full(),
@@ -202,7 +202,7 @@ impl Peer {
         self.stop(now);
     }
 
-    /// Whoever stopped may be switched on again.
+    /// Allows a stopped peer to be switched on again.
     pub(crate) fn reopen(&mut self) {
         self.ending = None;
     }
@@ -226,7 +226,7 @@ impl Peer {
         self.events.push((now, event));
     }
 
-    /// How long an order takes in virtual time.
+    /// The duration of an engine command in virtual time.
     pub(crate) fn duration(&self, now: Time, work: &Work, random: &mut Random) -> Span {
         let factor = self.slow.filter(|(_, until)| now < *until).map_or(1, |(factor, _)| factor);
         let step = self.setup.step.times(factor.into());
@@ -271,7 +271,7 @@ impl Peer {
         self.ending
     }
 
-    /// Where it stands, in a word.
+    /// Its status, in a word.
     #[must_use]
     pub fn standing(&self) -> &'static str {
         match self.ending {
@@ -283,7 +283,7 @@ impl Peer {
         }
     }
 
-    /// What it told, in order.
+    /// Its events, in order.
     #[must_use]
     pub fn events(&self) -> &[(Time, Event)] {
         &self.events
@@ -325,7 +325,7 @@ impl Peer {
         self.crashes
     }
 
-    /// The validation loss that it told last.
+    /// The last validation loss that it reported.
     #[must_use]
     pub fn validation_loss(&self) -> Option<f64> {
         self.events.iter().rev().find_map(|(_, event)| match event {
@@ -334,7 +334,7 @@ impl Peer {
         })
     }
 
-    /// The share of the validation rows whose class was told then.
+    /// The last validation accuracy that it reported.
     #[must_use]
     pub fn accuracy(&self) -> Option<f64> {
         self.events.iter().rev().find_map(|(_, event)| match event {

@@ -1,4 +1,5 @@
-//! The endpoint: one UDP socket, one identity, both directions.
+//! The data plane's QUIC endpoint, which serves and requests blobs over one UDP socket with one
+//! identity.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,7 +30,7 @@ use crate::places::{Guest, Origin, Places, has_place};
 
 /// Events that wait for the driver; a push waits with its last answer when they are full.
 const EVENTS: usize = 256;
-/// How long a fetch lets a push of the same blob go on, at least.
+/// The minimum time for which a fetch lets a push of the same blob continue.
 const GRACE: Duration = Duration::from_secs(3);
 /// Slices being served, pushes being received and fetches in progress at a time.
 const SERVING: usize = 64;
@@ -53,25 +54,25 @@ pub enum BindError {
     Identity(#[from] IdentityError),
 }
 
-/// What the plane asks its owner. Called on async threads: must not block.
+/// Callbacks to the plane's owner. They run on async threads and must not block.
 #[derive(Clone)]
 pub struct Hooks {
-    /// How welcome a peer is that dialed us or asks for something.
+    /// The access level of a peer that connects or makes a request.
     pub welcome: Arc<dyn Fn(PeerKey) -> Welcome + Send + Sync>,
     /// Whether to take a pushed blob: who, its root, its length in bytes. It is never asked about
     /// blobs that are here already.
     pub accept: Arc<dyn Fn(PeerKey, Hash, u64) -> bool + Send + Sync>,
 }
 
-/// How welcome a peer is.
+/// A peer's access level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Welcome {
-    /// Not at all: its connection is closed.
+    /// No access: its connection is closed.
     No,
-    /// Like anybody: strangers share a quarter as many connections and uploads as members have, and no address
-    /// more than half of them. Joiners are strangers.
+    /// A non-member, such as a joiner. Non-members share a quarter as many connections and uploads as
+    /// members have, and no address gets more than half of those.
     Stranger,
-    /// It belongs here.
+    /// A member of the session.
     Member,
 }
 
@@ -114,9 +115,9 @@ pub(super) struct Inner {
     pub(super) uplink: Arc<Uplink>,
     pub(super) downlink: Arc<Downlink>,
     pub(super) serving: Semaphore,
-    /// The same for strangers.
+    /// The same limit for non-members.
     pub(super) strangers: Arc<Places>,
-    /// The slowest link that the session admits, in bytes per second; 0 if that is not known.
+    /// The session's minimum bandwidth in bytes per second; 0 if it is not known.
     pub(super) slowest_link: AtomicU64,
     pub(super) receiving: Semaphore,
     pub(super) fetching: Semaphore,
@@ -159,9 +160,9 @@ impl DataSocket {
 }
 
 impl DataPlane {
-    /// Listens on `listen` (port 0 takes a free one) with the identity of `seed`, serving `store`.
-    /// Must be called inside a tokio runtime. Events come through the returned bounded channel, which
-    /// has to be drained (or dropped, if nobody cares).
+    /// Listens on `listen` (port 0 takes a free one) with the identity of `seed`, serving `store`. Must
+    /// be called inside a tokio runtime. Events come through the returned bounded channel, which has to
+    /// be drained (or dropped, if the events are not needed).
     pub fn bind(
         listen: SocketAddr,
         seed: [u8; 32],
@@ -261,13 +262,14 @@ impl DataPlane {
         self.set_priorities(priorities);
     }
 
-    /// Tells the priorities of contributions: the earliest leave and come first, pages leave last.
+    /// Sets the priorities of contributions. The earliest are uploaded and downloaded first, and pages
+    /// are uploaded last.
     pub fn set_priorities(&self, priorities: Priorities) {
         self.inner.uplink.order(priorities);
     }
 
-    /// Tells the slowest link that the session admits: whoever takes less than its share of one gives way to
-    /// others.
+    /// Sets the session's minimum bandwidth. A non-member that downloads more slowly than its share of
+    /// it must yield to others.
     pub fn admit_links(&self, bytes_per_second: u64) {
         self.inner.slowest_link.store(bytes_per_second, Ordering::Relaxed);
     }
@@ -301,7 +303,7 @@ impl DataPlane {
         self.inner.peers.close_before(peer, at);
     }
 
-    /// Closes all connections in order and waits (at most a second) until the others were told.
+    /// Closes all connections in order and waits (at most a second) until the others were notified.
     pub async fn close(&self) {
         self.inner.endpoint.close(VarInt::from_u32(CLOSE_DONE), b"");
         let _ = tokio::time::timeout(Duration::from_secs(1), self.inner.endpoint.wait_idle()).await;
@@ -319,7 +321,7 @@ impl Inner {
     /// A connection to `source`, cached or dialed.
     pub(super) async fn connect(self: &Arc<Self>, source: &Source) -> Result<Connection, SourceError> {
         if source.peer == self.key {
-            return Err(SourceError::Unreachable("that is this peer itself".to_owned()));
+            return Err(SourceError::Unreachable("the target is this peer itself".to_owned()));
         }
         let (endpoint, pair, tunnels) = (&self.endpoint, &self.pair, &self.tunnels);
         let dialer = Dialer { endpoint, pair, caps: self.caps, tunnels, has_udp: self.has_udp };
@@ -339,13 +341,13 @@ impl Inner {
             && has_place(peers::MAX_CONNECTIONS, taken, guest(peer, connection))
     }
 
-    /// Bytes per second that a stranger has to take where others wait: what is left of the slowest link if all
-    /// places are taken on it.
+    /// The bytes per second that a non-member must download while others wait: the minimum bandwidth
+    /// divided among all permits.
     pub(super) fn least_speed(&self) -> u64 {
         self.slowest_link.load(Ordering::Relaxed) / STRANGERS as u64
     }
 
-    /// Remembers a connection and serves what its peer asks on it, whoever dialed.
+    /// Registers a connection and serves its peer's requests, whichever side dialed.
     pub(super) fn adopt(self: &Arc<Self>, peer: PeerKey, connection: Connection) {
         if self.peers.add(&peer, connection.clone()) {
             if is_tunnel(connection.remote_address()) {

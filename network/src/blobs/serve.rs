@@ -1,4 +1,4 @@
-//! What others ask of us: slices of our blobs, and to take theirs.
+//! Serves other peers' requests: downloads of our blobs, and pushes of theirs.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -21,7 +21,7 @@ use super::uplink::Kind;
 use super::wire::{GET, GET_BODY, Get, PUSH, PUSH_BODY, Push, Reply, STOP_CANCELLED};
 use crate::places::Place;
 
-/// A stranger's request waits this long for a place: less than the other side waits for an answer.
+/// How long a non-member's request waits for a permit. This is less than the other side's timeout.
 const WAIT: Duration = Duration::from_secs(10);
 
 /// Serves one connection until it ends. QUIC bounds the streams that are open at a time.
@@ -82,7 +82,7 @@ async fn reply(send: &mut SendStream, reply: Reply) -> Result<(), SourceError> {
     say(send, &[reply as u8]).await
 }
 
-/// Whoever takes not even this keeps its place for a moment only.
+/// Writes a short reply with a timeout, so that a peer that does not read cannot keep its permit.
 async fn say(send: &mut SendStream, bytes: &[u8]) -> Result<(), SourceError> {
     match timeout(STALL, send.write_all(bytes)).await {
         Ok(written) => written.map_err(write_error),
@@ -130,7 +130,7 @@ async fn answer_get(
     send_slice(send, Arc::new(blob), get.groups, &upload, pace).await
 }
 
-/// A place among those that are served at a time.
+/// A permit for one of the concurrent uploads.
 enum Share<'a> {
     Member(SemaphorePermit<'a>),
     Stranger(Place),
@@ -174,7 +174,7 @@ async fn answer_push(
     drop(claim);
     match received {
         Ok(()) => {
-            // Whoever owns the plane may not care about events any more.
+            // The plane's owner may have dropped the event channel.
             let _ = inner.events.send(BlobEvent::Received { root, from: peer }).await;
             reply(send, Reply::Stored).await
         }

@@ -38,7 +38,7 @@ fn send_unit(up: &Limiter) -> u64 {
     (up.burst() / 2).max(DATAGRAM)
 }
 
-/// What passed through one socket, and what may.
+/// A socket's byte counters and bandwidth limits.
 #[derive(Debug)]
 pub struct Traffic {
     sent: AtomicU64,

@@ -20,9 +20,9 @@ use crate::bandwidth::Caps;
 /// The protocol and its version.
 pub(crate) const ALPN: &[u8] = b"driftless-data/2";
 
-/// A silent connection lives this long: whoever moved is dialled again the sooner.
+/// The idle timeout. It is short, so that a peer that moved is dialled again soon.
 const IDLE: Duration = Duration::from_secs(10);
-/// The dialing side says something this often.
+/// The interval of the dialing side's keep-alives.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
 /// Streams that a peer may have open at a time.
 pub(crate) const MAX_STREAMS: u32 = 16;
@@ -125,7 +125,7 @@ pub(crate) fn server(
 }
 
 /// The endpoint's own settings. Its reset key follows from the seed, so that a restarted process can
-/// tell peers at once that their old connection is dead.
+/// signal to peers at once that their old connection is dead.
 pub(crate) fn endpoint(seed: &[u8; 32]) -> Result<quinn::EndpointConfig, IdentityError> {
     let reset_key = ResetKey(blake3::derive_key("driftless data plane reset key", seed));
     let mut config = quinn::EndpointConfig::new(Arc::new(reset_key));

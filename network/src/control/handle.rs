@@ -29,10 +29,11 @@ pub(crate) struct Shared {
     pub(crate) members: Arc<Members>,
     pub(crate) switchboard: Arc<Switchboard>,
     pub(crate) listening: RwLock<Vec<Multiaddr>>,
-    /// Peers to keep (with addresses) or to forget that the task has not seen yet.
+    /// Pending requests to keep a peer (with addresses) or to forget it, which the task has not seen
+    /// yet.
     pub(crate) wishes: Mutex<BTreeMap<PeerKey, Option<Vec<Multiaddr>>>>,
     pub(crate) wished: Notify,
-    /// Whether anybody dialled this peer since it started.
+    /// Whether any peer has dialled this one since it started.
     pub(crate) dialled: AtomicBool,
     pub(crate) dropped: DropCounters,
     pub(crate) limits: Limits,
@@ -47,7 +48,7 @@ pub(crate) struct DropCounters {
     pub(crate) over_rate: AtomicU64,
 }
 
-/// What had to give way so far.
+/// Counts of what was dropped under load.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Dropped {
     /// Commands that found their channel full.
@@ -115,7 +116,8 @@ impl Control {
         self.ask(|done| Command::Join { session, done }).await.unwrap_or(false)
     }
 
-    /// Tells who is in a session until it is left: they have places that no stranger can take.
+    /// Registers a session's membership test until the session is left. Members have reserved capacity
+    /// that non-members cannot use.
     pub fn recognise(&self, session: Hash, belongs: Belongs) {
         self.shared.members.recognise(session, belongs);
     }
@@ -137,7 +139,7 @@ impl Control {
         outbox.push(frame(session, &bytes))
     }
 
-    /// Publishes a message on a session's topic, joined or not. Nobody hears it while no connected
+    /// Publishes a message on a session's topic, joined or not. It reaches no peer while no connected
     /// peer is subscribed.
     pub fn publish(&self, session: Hash, bytes: Vec<u8>) {
         self.command(Command::Publish { session, bytes });
@@ -165,7 +167,7 @@ impl Control {
         self.wish(peer, None);
     }
 
-    /// Whether anybody dialled this peer since it started: then others can, too.
+    /// Whether any peer has dialled this one since it started, which shows that it is dialable.
     pub fn was_dialled(&self) -> bool {
         self.shared.dialled.load(Ordering::Relaxed)
     }
@@ -175,13 +177,13 @@ impl Control {
         self.command(Command::Disconnect { peer });
     }
 
-    /// From now on this peer serves everybody, since everybody can dial it: it passes on messages, and tells others
-    /// whether they can be dialled.
+    /// Declares this peer publicly dialable. From now on it acts as a relay and as an AutoNAT server for
+    /// all peers.
     pub fn serve_all(&self) {
         self.command(Command::ServeAll);
     }
 
-    /// Others reach this peer at `address`, since a router leads them here.
+    /// Declares that others reach this peer at `address`, through a router's port mapping.
     pub fn reached_at(&self, address: Multiaddr) {
         self.command(Command::Reached { address });
     }
@@ -213,7 +215,7 @@ impl Control {
         self.shared.meter.read()
     }
 
-    /// What had to give way since the start.
+    /// Counts of what was dropped under load since the start.
     pub fn dropped(&self) -> Dropped {
         let counters = &self.shared.dropped;
         Dropped {

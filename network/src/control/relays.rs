@@ -1,5 +1,5 @@
-//! Relays: whoever cannot be dialled is reached through a peer that can, until both ends have opened their
-//! routers for each other. Only messages pass there: blobs have a plane of their own.
+//! Circuit relays: a peer behind a NAT is reached through a dialable peer until hole punching gives a
+//! direct connection. Only control messages are relayed, never blobs.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::num::NonZeroU32;
@@ -24,10 +24,10 @@ pub const RELAYS: usize = 3;
 /// Peers that are remembered as met.
 const MET: usize = 4096;
 
-/// Passes on messages for others, once it is known that this peer can be dialled.
+/// Relays messages for other peers, once this peer is known to be dialable.
 ///
-/// libp2p's own behaviour tells every connection of a change, and panics at those that are relayed themselves: it
-/// is not told of them.
+/// libp2p's own behaviour notifies every connection of a change and panics on those that are themselves
+/// relayed, so these are hidden from it.
 pub(crate) struct Server(relay::Behaviour);
 
 impl Server {
@@ -92,7 +92,7 @@ impl NetworkBehaviour for Server {
     }
 }
 
-/// A place at a relay.
+/// A reservation at a relay.
 #[derive(Debug)]
 struct Reserved {
     relay: PeerId,
@@ -104,11 +104,11 @@ struct Reserved {
 #[derive(Debug, Default)]
 pub(crate) struct Relays {
     used: HashMap<ListenerId, Reserved>,
-    /// Everybody can dial this peer.
+    /// Whether this peer is publicly dialable.
     pub(crate) public: bool,
-    /// Who was connected before: a router lets those in to whom something went out.
+    /// Peers that were connected before. A NAT admits traffic from a peer that it has sent to.
     met: BTreeSet<PeerKey>,
-    /// Connections that somebody opened who was never met.
+    /// Incoming connections from peers that were never connected before.
     unasked: HashSet<ConnectionId>,
 }
 

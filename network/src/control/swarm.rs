@@ -52,7 +52,7 @@ pub(crate) struct Behaviour {
     /// Passes on what others have for each other, where this peer can be dialled.
     pub(crate) relay: relays::Server,
     pub(crate) relay_client: relay::client::Behaviour,
-    /// Makes direct connections of relayed ones.
+    /// Hole punching, which upgrades relayed connections to direct ones.
     pub(crate) punch: dcutr::Behaviour,
     /// Finds out whether others can dial this peer.
     pub(crate) check: autonat::v2::client::Behaviour,
@@ -234,7 +234,7 @@ fn connection_bounds(limits: &Limits) -> ConnectionLimits {
 
 /// Messages carry our own signatures, so gossipsub adds none and names them by their hash.
 ///
-/// Up to six peers are one full mesh, made as soon as they subscribe: a message reaches everybody in
+/// Up to six peers are one full mesh, made as soon as they subscribe: a message reaches all of them in
 /// one hop and no lists of what was seen travel. In larger sessions each peer passes on to six.
 fn gossip(limits: &Limits) -> Result<Gossip, ControlError> {
     let setup = |reason: String| ControlError::Setup { part: "gossipsub", reason };
@@ -254,7 +254,7 @@ fn gossip(limits: &Limits) -> Result<Gossip, ControlError> {
         // A restarted peer must get back into a small mesh at once.
         .prune_backoff(Duration::from_secs(10))
         .unsubscribe_backoff(Duration::from_secs(2))
-        // Telling neighbours "I have it" costs 60 bytes and may save a block.
+        // An IDONTWANT message to the neighbours costs 60 bytes and may save a block.
         .idontwant_message_size_threshold(512)
         .duplicate_cache_time(Duration::from_secs(120))
         .connection_handler_queue_len(64)

@@ -1,4 +1,5 @@
-//! A session's constitution: the manifest and everything that follows from it alone.
+//! The charter: a validated manifest together with everything derived from it, such as the session id,
+//! the layout and the genesis state.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ use crate::model::layout::Layout;
 pub struct Charter {
     /// The manifest.
     pub manifest: Manifest,
-    /// Its hash: the session's name, and the parent of block 1.
+    /// Its hash: the session id, and the parent of block 1.
     pub session: Hash,
     /// How the model's tensors lie in fragments.
     pub layout: Layout,
@@ -43,7 +44,7 @@ impl Charter {
 
     /// The genesis state of a session that starts from random parameters.
     ///
-    /// Its digest is the manifest's `genesis` once the founder filled that in.
+    /// Its digest is the manifest's `genesis` once the creator has filled that in.
     pub fn genesis_state(&self) -> State {
         let tensors = self.manifest.model.tensors();
         let outer = genesis_outer(self.manifest.seed, self.manifest.init_scale, &tensors, &self.layout);
@@ -60,14 +61,14 @@ impl Charter {
         State { control: self.genesis_control().into(), arrays, estimates: BTreeMap::new() }
     }
 
-    /// How the pages of a state lie.
+    /// The page layout of a state.
     pub fn shape(&self) -> Shape {
         let method = &self.manifest.method;
         Shape { arrays: self.manifest.arrays(), lengths: self.lengths.clone(), estimates: method.estimates() }
     }
 
-    /// The genesis state with all arrays in the given pages; `read` returns a page of so many values. Pages
-    /// beyond are of estimates, which begin anew.
+    /// The genesis state with all arrays read from the given pages; `read` returns a page with the given
+    /// number of values. Any further pages hold gradient estimates, which are not inherited.
     pub fn genesis_of_pages(
         &self,
         roots: &[Hash],
@@ -88,7 +89,7 @@ impl Charter {
         roots.iter().copied().zip(sizes)
     }
 
-    /// The files that everybody trains on.
+    /// The files of the shared dataset.
     pub fn texts(&self) -> &[DataFile] {
         match self.manifest.data.held() {
             Held::ByAll { files, .. } => files,
@@ -96,8 +97,8 @@ impl Charter {
         }
     }
 
-    /// What else a joiner needs: the tokenizer, what came with the model, the model itself where its adapters are trained, and the
-    /// parameters that the session begins with.
+    /// The other files that a joiner needs: the tokenizer, the model's companion files, the base model
+    /// for LoRA, and the initial parameters.
     pub fn beginnings(&self) -> Vec<DataFile> {
         let pages = self.origin_pages().map(|(root, values)| DataFile {
             name: "the parameters that it begins with".into(),
@@ -124,7 +125,7 @@ impl Charter {
         ControlPage { federation: Tail(Some(federation)), ..control }
     }
 
-    /// The keys that the manifest seats.
+    /// The initial voters, from the manifest.
     pub fn founding_seats(&self) -> Vec<PeerKey> {
         self.manifest.committee.founding_seats()
     }
@@ -134,8 +135,8 @@ impl Charter {
         self.manifest.committee.quorum_rule().needed(seats)
     }
 
-    /// Lease sizes: a slot's largest work more than may be under way, so that a peer trains on while that
-    /// is decided.
+    /// Lease sizes. A lease covers one slot more than may be in flight, so that a peer keeps training
+    /// while those are decided.
     pub fn lease_rules(&self) -> LeaseRules {
         let window = self.manifest.method.window();
         let slot = self.manifest.largest_steps().saturating_mul(self.manifest.training.batch);
@@ -161,12 +162,12 @@ impl Charter {
         }
     }
 
-    /// Whether anything may be counted yet: houses may have agreed to begin together.
+    /// Whether contributions are counted yet. The manifest may require several sites to join first.
     pub fn has_begun(&self, control: &ControlPage) -> bool {
         self.awaited(control) == 0
     }
 
-    /// Whether tokens are counted by round: how many train does not bring the end nearer.
+    /// Whether tokens are counted per round, so that more sites do not end the session sooner.
     pub fn counts_rounds(&self) -> bool {
         self.manifest.data.houses().is_some() || self.manifest.method.fedcompass().is_some()
     }
@@ -182,7 +183,7 @@ impl Charter {
         }
     }
 
-    /// What the batch of steps of an open slot opens with, for which so many are drawn.
+    /// The inputs of an open slot's batch of steps, for which `drawn` members are selected.
     pub fn opening(&self, state: &State, slot: Slot, drawn: usize) -> Opening {
         Opening {
             base: state.base(&self.manifest.method, slot).digest(),
@@ -199,12 +200,12 @@ impl Charter {
         u64::from(self.manifest.model.context())
     }
 
-    /// Whether only those who are in, or were invited, get to hear or see anything.
+    /// Whether only members and invited peers may receive the session's messages and data.
     pub fn is_closed(&self) -> bool {
         self.manifest.rules >= TABLE_RULES && self.manifest.is_for_members()
     }
 
-    /// Whether contributions are masked, so that only their sum becomes known.
+    /// Whether the session uses secure aggregation, which reveals only the sum of the contributions.
     pub fn is_masked(&self) -> bool {
         self.manifest.method.codec() == Some(Codec::Masked)
     }
@@ -215,7 +216,7 @@ impl Charter {
         self.is_masked() && self.manifest.rules >= STRICT_RULES
     }
 
-    /// The key whose token a joiner needs; none where anybody may join.
+    /// The key whose invitation a joiner needs; `None` in an open session.
     pub fn token_issuer(&self) -> Option<PeerKey> {
         match self.manifest.admission {
             Admission::Open => None,

@@ -1,5 +1,4 @@
-//! What keeps a peer from training, in more detail than [`Waiting`] has: for its user, who may have to do
-//! something.
+//! Explains to the user why a peer is not training, in more detail than [`Waiting`].
 
 use super::Session;
 use super::context::Absence;
@@ -12,11 +11,12 @@ use crate::method::masking;
 /// What keeps a peer from training.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Obstacle {
-    /// It asks the others what it missed and what it signed before, and says nothing until it knows.
+    /// It is asking the others what it missed and what it signed before, and signs nothing until it
+    /// knows.
     Listening,
-    /// So many voters are away that nothing can be decided.
+    /// Too many voters are absent for a quorum.
     Voters(Absence),
-    /// The session goes on, but none of those who vote can be reached from here, and who takes part has to.
+    /// The session is running, but this peer cannot reach any voter, which it must to contribute.
     OutOfReach(Absence),
     /// Its chain is behind the others'.
     Behind {
@@ -27,31 +27,31 @@ pub enum Obstacle {
         /// Pages of a snapshot that are still to come, and how many it has.
         pages: Option<(usize, usize)>,
     },
-    /// It shall only follow.
+    /// It is configured to only follow.
     Follows,
-    /// It can only follow: the session admits whom this key invited, and it invited somebody else.
+    /// It can only follow: the session requires an invitation, and its invitation is for another key.
     Uninvited {
-        /// Who invites.
+        /// The issuer of invitations.
         issuer: PeerKey,
     },
-    /// Its key contradicted itself and is shown out for good.
+    /// Its key equivocated and is permanently banned.
     Convicted,
     /// Another process signs with its key: a copy of its folder runs.
     Twin,
     /// It asked to become a member, and the next block may make it one.
     Admission,
-    /// Nothing is counted before so many more joined.
+    /// Nothing is counted until more sites have joined.
     Beginning {
         /// How many.
         awaited: usize,
     },
-    /// It is not among those who contribute to the slots that are open.
+    /// It is not selected for the open slots.
     Draw,
     /// It has no samples left before the next block.
     Lease,
     /// It completes what it began, and leaves.
     Leaving,
-    /// What needs no more words.
+    /// A reason that needs no further detail.
     Plain(Waiting),
 }
 
@@ -68,7 +68,7 @@ impl Session {
         if self.restart.recall.twin && self.cx.is_member() {
             return Some(Obstacle::Twin);
         }
-        // Where nobody is connected, there is no need to wait for their silence.
+        // If no voter is connected, there is no need to wait for the silence timeout.
         let waits = matches!(self.contribute.waiting, Waiting::Certificate | Waiting::Turn);
         if waits
             && self.cx.connected.is_empty()

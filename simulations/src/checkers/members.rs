@@ -1,5 +1,5 @@
-//! Nobody becomes a member without having asked for it, or ceases to be one without a reason: what a slot
-//! missed is kept here by keys, from the blocks and the recorded draws alone.
+//! Checks that no peer becomes a member without asking, or is removed without a reason. Missed slots are
+//! tracked independently by key, from the blocks and the recorded selections.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,12 +8,12 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::basics::identity::{Domain, Hash, PeerKey, Scope, Signed};
 
-/// Slots of one stream that a member is drawn for and misses before it has to go.
+/// A member must be removed after missing this many slots of one stream for which it was selected.
 const MISSED: u32 = 8;
 /// The most heights that a request may be old.
 const AGE: u64 = 16;
 
-/// Who missed how many slots of each stream since it was last counted there.
+/// The slots of each stream that each member has missed since it was last counted there.
 #[derive(Debug)]
 pub struct Members {
     session: Hash,
@@ -45,7 +45,7 @@ impl Members {
         for closing in block.closings() {
             self.close(before, block, closing);
             if closing.slot.stream == 0 {
-                // Whoever has to go goes when a slot of stream 0 closes.
+                // Inactive members are removed when a slot of stream 0 closes.
                 let missed = self.missed.iter().filter(|(_, missed)| **missed >= MISSED);
                 silent.extend(missed.map(|((key, _), _)| *key));
             }
@@ -75,7 +75,7 @@ impl Members {
         Ok(())
     }
 
-    /// Who was drawn for a slot, and who was counted.
+    /// Records which members were selected for a slot and which were counted.
     fn close(&mut self, before: &ControlPage, block: &Block, closing: &Closing) {
         let slot = closing.slot;
         for key in before.drawn(slot.ordinal, block.parent, self.contributors) {
@@ -99,7 +99,7 @@ fn join(item: &Item) -> Option<&Signed<Join>> {
     }
 }
 
-/// Whether an item ends this member's membership: its farewell, or evidence against it.
+/// Whether an item ends this member's membership: its request to leave, or evidence against it.
 fn removes(item: &Item, scope: Scope, key: &PeerKey) -> bool {
     match item {
         Item::Leave(leave) => leave.by == *key && leave.holds(Domain::Leave, scope),

@@ -1,4 +1,4 @@
-//! What must hold in every world, watched at every step. One file per promise.
+//! The invariant checkers, which run at every step of every simulation. Each invariant has its own file.
 
 mod bounds;
 mod caps;
@@ -44,7 +44,7 @@ pub use quorum::Quorum;
 pub(crate) use secrecy::Secrecy;
 pub use signed_once::SignedOnce;
 
-/// What every world keeps.
+/// An invariant that every simulation must satisfy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Promise {
     /// At one height there is one certified block, and all peers have its digest.
@@ -53,29 +53,29 @@ pub enum Promise {
     CountedOnce,
     /// No honest key signs two contents for one thing.
     SignedOnce,
-    /// The state is the fold of the chain.
+    /// The state equals a replay of the chain.
     Fold,
     /// Nothing is certified without a quorum.
     Quorum,
-    /// Nobody becomes a member unasked, or ceases to be one without a reason.
+    /// No peer becomes a member without asking, or is removed without a reason.
     Members,
-    /// Nobody takes a seat without having earned it, or loses one without a reason.
+    /// No member takes a seat without qualifying, or loses one without a reason.
     Seats,
-    /// Whatever is counted was signed for it.
+    /// Every counted contribution was signed for its slot.
     Contributions,
-    /// Whoever keeps to the protocol is neither convicted nor barred.
+    /// An honest peer is neither banned nor barred.
     Innocent,
-    /// Nobody's influence is more than the manifest allows.
+    /// No member has more influence than the manifest allows.
     Influence,
     /// Neither time nor a chain goes back.
     Clock,
-    /// Nobody sends, receives or writes more than its user allows.
+    /// No peer sends, receives or writes more than its user allows.
     Caps,
-    /// After the faults end, the chain goes on.
+    /// Liveness: after the faults end, the chain grows.
     Progress,
     /// Every map and queue keeps to its bound.
     Bounds,
-    /// Peers start, what they say decodes, and they do not spin.
+    /// Peers start, their messages decode, and they do not spin.
     Driver,
 }
 
@@ -101,23 +101,23 @@ impl std::fmt::Display for Promise {
     }
 }
 
-/// A promise that does not hold, and what is wrong, in words.
+/// A violated invariant, with a description.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Broken {
-    /// Which.
+    /// The invariant.
     pub promise: Promise,
     /// What is wrong.
     pub what: String,
 }
 
 impl Promise {
-    /// What a checker found wrong breaks this promise.
+    /// A violation of this invariant.
     pub fn broken(self, what: String) -> Broken {
         Broken { promise: self, what }
     }
 }
 
-/// All checkers of a world.
+/// All checkers of a simulation.
 #[derive(Debug)]
 pub struct Checkers {
     charter: Arc<Charter>,
@@ -128,7 +128,7 @@ pub struct Checkers {
     quorum: Quorum,
     members: Members,
     seats: Seats,
-    /// Who certifies, by the first height for which that holds.
+    /// The committees, by the first height that each certifies.
     sitting: BTreeMap<Height, Vec<PeerKey>>,
     /// The highest that a reset began.
     generations: u32,
@@ -140,7 +140,7 @@ pub struct Checkers {
 }
 
 impl Checkers {
-    /// Checkers of a session that starts at `genesis` and in which `liars` lie.
+    /// Checkers for a session that starts at `genesis` and in which `liars` are Byzantine.
     #[must_use]
     pub(crate) fn new(
         charter: Arc<Charter>,
@@ -189,19 +189,19 @@ impl Checkers {
         self.clock.restored(key, height);
     }
 
-    /// A peer begins a life.
+    /// A peer starts.
     ///
     /// # Errors
-    /// If its chain ends below what it wrote.
+    /// Its head is below a block that it wrote durably.
     pub fn begins(&mut self, key: PeerKey, session: &Session) -> Result<(), Broken> {
         let begins = self.clock.begins(key, session.chain_end());
         begins.map_err(|what| Promise::Clock.broken(what))
     }
 
-    /// A peer is told something.
+    /// A peer gets an input.
     ///
     /// # Errors
-    /// If it was told of a later moment before.
+    /// It already got one at a later time.
     pub fn told(&mut self, key: PeerKey, now: Time) -> Result<(), Broken> {
         self.clock.told(key, now).map_err(|what| Promise::Clock.broken(what))
     }
@@ -211,10 +211,10 @@ impl Checkers {
         self.clock.wrote(key, height);
     }
 
-    /// A peer writes something down. `read` finds blobs.
+    /// A peer stores a record. `read` finds blobs.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The record violates an invariant.
     pub fn persisted(
         &mut self,
         by: PeerKey,
@@ -270,10 +270,11 @@ impl Checkers {
         self.innocent.convicted(convicted).map_err(|what| Promise::Innocent.broken(what))
     }
 
-    /// A peer has another state than before.
+    /// A peer reached a new state.
     ///
     /// # Errors
-    /// If another peer's was another at its height, its chain went back, or it holds more than it may.
+    /// It differs from another peer's at that height, its chain went back, or a collection exceeds its
+    /// bound.
     pub fn state_reached(&mut self, key: PeerKey, session: &Session) -> Result<(), Broken> {
         let state = session.state();
         let same = self.one_digest.compare(state.control.height, state.digest());
@@ -283,10 +284,10 @@ impl Checkers {
         bounds::observe(session).map_err(|what| Promise::Bounds.broken(what))
     }
 
-    /// A peer was told a thing, of so many in its life; its outputs are still there.
+    /// A peer has handled this many inputs since it started, and its outputs are not drained yet.
     ///
     /// # Errors
-    /// If it holds more than it may.
+    /// A collection exceeds its bound.
     pub fn holds(session: &Session, told: u32) -> Result<(), Broken> {
         if !told.is_multiple_of(EVERY) {
             return Ok(());
@@ -294,15 +295,15 @@ impl Checkers {
         bounds::observe(session).map_err(|what| Promise::Bounds.broken(what))
     }
 
-    /// A peer's engine gets an order while so many are under way.
+    /// A peer's engine gets a command while `under_way` are in progress.
     ///
     /// # Errors
-    /// If that is one too many.
+    /// The previous command has not finished.
     pub fn ordered(under_way: u32) -> Result<(), Broken> {
         bounds::ordered(under_way).map_err(|what| Promise::Bounds.broken(what))
     }
 
-    /// A statement does not tell its generation, its signature does.
+    /// A statement's generation is only visible in its signature.
     fn generation_of(&self, message: &Message) -> u32 {
         let session = self.charter.session;
         let holds = |generation: &u32| {
@@ -324,10 +325,10 @@ impl Checkers {
         }
     }
 
-    /// A message left a peer that does not mean to lie.
+    /// An honest peer sent a message.
     ///
     /// # Errors
-    /// If it contradicts one that left before.
+    /// It contradicts one that the peer sent before.
     pub fn sent(&mut self, by: PeerKey, message: &Message) -> Result<(), Broken> {
         let generation = self.generation_of(message);
         let signed = self.signed_once.observe(by, generation, message);

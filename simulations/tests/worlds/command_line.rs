@@ -111,7 +111,7 @@ fn a_sweep_resumes_with_the_runs_that_are_missing() {
     // One was cut off while its last file was written.
     std::fs::write(folder.path().join("s/0002/summary.json"), "{\"event\": \"sum").unwrap();
     let (second, err) = sweep();
-    assert!(err.contains("3 of 4 runs are there already") && err.contains("1 of 1 runs"), "{err}");
+    assert!(err.contains("3 of 4 runs are already complete") && err.contains("1 of 1 runs"), "{err}");
     assert_eq!(first, second);
     assert_eq!(std::fs::read_to_string(folder.path().join("s/sweep.csv")).unwrap(), table);
 }

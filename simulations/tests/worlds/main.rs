@@ -1,4 +1,5 @@
-//! Sessions in simulated worlds. Every test names a behaviour; all of them run under all checkers.
+//! Tests of simulated sessions. Each is named after a behaviour, and all run under all invariant
+//! checkers.
 
 mod scenarios;
 mod support;

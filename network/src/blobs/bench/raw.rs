@@ -1,4 +1,5 @@
-//! The yardstick: a file over one bare quinn stream, unchecked, to the same disk.
+//! The benchmark's baseline: copies a file over one plain quinn stream to the same disk, without
+//! verification.
 //!
 //! Same socket, TLS, transport settings and buffering as the data plane, so that what differs is the
 //! verified streaming alone.

@@ -1,4 +1,4 @@
-//! The data plane over loopback: real sockets, real files, no sleeps.
+//! Tests of the data plane over loopback, with real sockets and files and no sleeps.
 
 mod disk;
 mod fetch;
@@ -31,7 +31,7 @@ struct Peer {
 }
 
 impl Peer {
-    /// Admits everybody and takes every blob.
+    /// Admits all peers and accepts every blob.
     fn new(seed: u8) -> Peer {
         Peer::with(seed, open_hooks())
     }
@@ -67,7 +67,7 @@ fn noise(len: usize, seed: u8) -> Vec<u8> {
     bytes
 }
 
-/// An address where nobody listens.
+/// An address on which nothing listens.
 fn dead_address() -> SocketAddr {
     let socket = std::net::UdpSocket::bind(SocketAddr::from(LOOPBACK)).unwrap();
     socket.local_addr().unwrap()

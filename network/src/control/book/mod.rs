@@ -1,4 +1,5 @@
-//! Who to dial again and which connection to keep: decisions without a clock or a socket.
+//! The address book: decides which peers to redial, with exponential backoff, and which of several
+//! connections to keep. It uses no clock or socket.
 
 #[cfg(test)]
 mod tests;
@@ -17,18 +18,18 @@ use super::reach::relay_of;
 
 /// Wait before the first redial; doubles with each failure.
 const FIRST_WAIT: Duration = Duration::from_millis(250);
-/// A connection that lasted this long was a success. One that the other end closes at once (it has
-/// no room, or has shut this peer out) was not.
+/// A connection that lasted this long counts as a success. One that the other end closes at once,
+/// because it is full or has banned this peer, does not.
 const STABLE: Duration = Duration::from_secs(10);
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
-/// Whoever went a moment ago may be back at any time: until so many dials failed one after the other, the
-/// wait stays below this for each peer that is away.
+/// A peer that just disconnected may be back at any time. Until a number of consecutive dials have
+/// failed, the wait stays below this for each absent peer.
 const RECENT_WAIT: Duration = Duration::from_secs(5);
 const RECENT: u32 = 64;
-/// Addresses of one peer that are remembered; what was told first gives way.
+/// The number of addresses remembered per peer. The oldest is evicted first.
 pub(crate) const ADDRESSES: usize = 16;
-/// A relay may not know yet that a peer is back. While other addresses are being dialled, which takes long where nobody is
-/// any more, it is asked again this often.
+/// A relay may not know yet that a peer is back. It is asked again at this interval while other
+/// addresses are being dialled, which takes long if they are dead.
 const ASK_RELAYS: Duration = Duration::from_secs(2);
 /// The peer with the larger key dials this much later, so that two peers that keep each other
 /// rarely dial at once.
@@ -36,7 +37,7 @@ const COURTESY: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
 struct Kept {
-    /// Where it may be, what was told last first.
+    /// Its possible addresses, the most recently learned first.
     addresses: Vec<Multiaddr>,
     /// Those of them that no dial has tried yet.
     untried: Vec<Multiaddr>,
@@ -65,8 +66,8 @@ impl Book {
         Book { own, grace, kept: BTreeMap::new(), links: BTreeMap::new(), closing: BTreeMap::new() }
     }
 
-    /// Keeps a connection with `peer` from now on, unless `limit` peers are kept already. Addresses come
-    /// on top of those that are known: whoever tells some cannot know which of the others still hold.
+    /// Keeps a connection to `peer` from now on, unless `limit` peers are kept already. The addresses
+    /// are added to the known ones, since their source cannot know which of those are still valid.
     pub(crate) fn keep(&mut self, peer: PeerKey, addresses: Vec<Multiaddr>, limit: usize, now: Duration) {
         if peer == self.own || self.kept.len() >= limit && !self.kept.contains_key(&peer) {
             return;
@@ -102,7 +103,7 @@ impl Book {
         }
     }
 
-    /// Somebody else answers at this address: it is left out from now on, unless it is the only one.
+    /// A different peer answers at this address, so it is dropped unless it is the only one.
     pub(crate) fn misled(&mut self, peer: &PeerKey, address: &Multiaddr) {
         let address = without_peer(address.clone());
         if let Some(kept) = self.kept.get_mut(peer).filter(|kept| kept.addresses.len() > 1) {
@@ -170,7 +171,7 @@ impl Book {
         }
     }
 
-    /// This machine's network changed: whoever could not be reached may be now.
+    /// This machine's network changed, so unreachable peers may be reachable now.
     pub(crate) fn hurry(&mut self, now: Duration) {
         for kept in self.kept.values_mut().filter(|kept| kept.due.is_some()) {
             kept.failures = 0;
@@ -201,8 +202,8 @@ impl Book {
         self.links.get(peer).is_some_and(|links| links.iter().all(|link| link.relayed))
     }
 
-    /// Which of a peer's connections stays. Only who dialled a connection closes it, so a living one
-    /// is never closed in favour of one that the other end has lost already.
+    /// Which of a peer's connections to keep. Only the side that dialled a connection closes it, so a
+    /// live one is never closed in favour of one that the other end has already lost.
     fn winner(&self, peer: &PeerKey) -> Option<ConnectionId> {
         best(self.own, *peer, self.links.get(peer)?)
     }

@@ -1,4 +1,4 @@
-//! Who is dialled when, and which of two connections stays.
+//! Tests of redial timing and of the choice between duplicate connections.
 
 use std::time::Duration;
 

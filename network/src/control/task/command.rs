@@ -1,4 +1,4 @@
-//! What the handle asks of the task.
+//! The commands that the handle sends to the task, and their handlers.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -128,7 +128,7 @@ impl Task {
             return;
         }
         match self.swarm.behaviour_mut().gossip.publish(topic_of(session), bytes) {
-            // Alone, or somebody else was faster: both are ordinary.
+            // There are no subscribers, or another peer published it first. Both are normal.
             Ok(_) | Err(PublishError::NoPeersSubscribedToTopic | PublishError::Duplicate) => {}
             Err(error) => tracing::debug!(%error, "a gossip message was not sent"),
         }
@@ -150,7 +150,7 @@ impl Task {
         }
     }
 
-    /// Moves the handle's wishes into the book.
+    /// Moves the handle's pending keep and forget requests into the address book.
     pub(super) fn take_wishes(&mut self) {
         let mut wishes = self.shared.wishes.lock().unwrap_or_else(PoisonError::into_inner);
         let wishes = std::mem::take(&mut *wishes);

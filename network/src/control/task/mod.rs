@@ -38,7 +38,7 @@ use super::reach::is_relayed;
 use super::relays::Relays;
 use super::swarm::{self, Behaviour, BehaviourEvent};
 
-/// Room in the event channel that only news of connections may use.
+/// Capacity in the event channel that is reserved for connection events.
 const RESERVED: usize = 64;
 /// A listener reports its first address within this.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,7 +52,7 @@ struct Task {
     swarm: Swarm<Behaviour>,
     shared: Arc<Shared>,
     events: mpsc::Sender<ControlEvent>,
-    /// News of connections that found the channel full; the swarm rests until they are taken.
+    /// Connection events that found the channel full. The swarm pauses until they are taken.
     waiting: VecDeque<ControlEvent>,
     book: Book,
     limiter: Limiter,
@@ -63,9 +63,9 @@ struct Task {
     /// Who closed a connection at once, and was dialled again.
     dialled_again: BTreeSet<PeerKey>,
     relays: Relays,
-    /// Where others reach this peer, as it was told.
+    /// This peer's configured external addresses.
     external: Vec<Multiaddr>,
-    /// Peers shut out, and until when.
+    /// Banned peers, and until when.
     banned: BTreeMap<PeerId, Duration>,
     started: Instant,
 }
@@ -141,7 +141,7 @@ impl Task {
                 Wake::Swarm(event) => self.on_swarm_event(*event),
                 Wake::Answer(answer) => self.on_answer(answer),
                 Wake::Told | Wake::Due => {}
-                // Nobody listens any more: nothing needs to wait.
+                // The driver has dropped the channel, so nothing needs to wait.
                 Wake::Unheard => self.waiting.clear(),
             }
             self.take_wishes();
@@ -149,7 +149,7 @@ impl Task {
         }
     }
 
-    /// Waits for the next thing to do. The swarm rests while news of connections wait to be taken.
+    /// Waits for the next thing to do. The swarm pauses while connection events wait to be taken.
     async fn wake(&mut self, commands: &mut mpsc::Receiver<Command>) -> Wake {
         let due = self.next_due();
         let full = !self.waiting.is_empty();

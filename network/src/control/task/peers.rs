@@ -1,4 +1,4 @@
-//! Connections: dialling, duplicates, introductions, bans.
+//! Manages connections: dialling, duplicates, identification, relays and bans.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -23,12 +23,13 @@ use crate::control::swarm::PROTOCOL_VERSION;
 const LISTEN_ADDRESSES: usize = 16;
 /// Longest text of another peer's program that is passed up.
 const AGENT: usize = 64;
-/// Peers shut out at once.
+/// The limit on simultaneously banned peers.
 const BANS: usize = 1024;
 
-/// Others may know connections with the last process of this peer for so long, ...
+/// For this long after the start, other peers may still have connections to this peer's previous
+/// process.
 const STARTING: Duration = Duration::from_secs(20);
-/// ... and notice within this time that there is another one.
+/// They notice the new process within this time.
 const AT_ONCE: Duration = Duration::from_secs(2);
 
 /// A dial in progress.
@@ -110,7 +111,7 @@ impl Task {
         let address = endpoint.get_remote_address().clone();
         let dialled = endpoint.is_dialer();
         let link = Link::new(connection, endpoint);
-        // What a relay brought about shows nothing, and says nothing of where the peer is.
+        // A connection made through a relay proves nothing about dialability or the peer's address.
         let was_relayed = self.book.is_relayed(&key);
         if !dialled && !link.relayed && !was_relayed {
             self.shared.dialled.store(true, Ordering::Relaxed);
@@ -125,7 +126,7 @@ impl Task {
         }
     }
 
-    /// A connection is gone, by what the other end did or by this one's wish.
+    /// Handles a connection that either side closed.
     pub(super) fn on_closed(
         &mut self,
         peer: PeerId,
@@ -146,7 +147,8 @@ impl Task {
         }
     }
 
-    /// Whoever still had connections with this peer's last process closes the first one with this one, so that both begin anew.
+    /// Redials a peer that closed the first connection at once. It does that if it still had connections
+    /// to this peer's previous process, so that both start afresh.
     fn dial_again(&mut self, opened: Opened) {
         let Opened { peer, address, dialled, at } = opened;
         let closed_at_once = dialled && at.elapsed() < AT_ONCE && self.started.elapsed() < STARTING;
@@ -155,7 +157,7 @@ impl Task {
         }
     }
 
-    /// Dials, closes and pardons whatever has come due.
+    /// Performs the dials, closes and unbans that are due.
     pub(super) fn do_what_is_due(&mut self) {
         let now = self.now();
         for (peer, addresses) in self.book.take_due(now) {
@@ -172,7 +174,7 @@ impl Task {
         }
     }
 
-    /// Shuts a peer out for a while.
+    /// Bans a peer temporarily.
     pub(super) fn ban(&mut self, peer: PeerId, reason: &str) {
         tracing::warn!(%peer, reason, "temporarily banning a peer");
         if self.banned.len() < BANS {
@@ -183,8 +185,8 @@ impl Task {
         }
     }
 
-    /// Who came from afar, unasked, and found this peer at `observed` shows that everybody can dial it there:
-    /// others may be reached through it.
+    /// An unsolicited connection from a public address proves that this peer is dialable at `observed`,
+    /// so it can serve as a relay.
     fn offer_relay(&mut self, connection: ConnectionId, observed: &Multiaddr) {
         let from_afar = |address: &Multiaddr| Reach::of(address) == Reach::World && !is_relayed(address);
         let unasked = self.relays.was_unasked(connection);
@@ -193,13 +195,13 @@ impl Task {
             .get(connection)
             .is_some_and(|opened| !opened.dialled && from_afar(&opened.address));
         if unasked && came_from_afar && from_afar(observed) {
-            // A relay tells those that it serves where they can be found.
+            // A relay reports this address to the peers that it serves.
             self.swarm.add_external_address(observed.clone());
             self.can_be_dialled_at(observed);
         }
     }
 
-    /// Everybody can dial this peer there. Where it was found on the same port before, it is no longer.
+    /// Records a public address. It replaces an earlier one on the same port.
     pub(super) fn can_be_dialled_at(&mut self, address: &Multiaddr) {
         let moved = |old: &&Multiaddr| {
             !is_relayed(old) && with_ip_of(old, address).as_ref() == Some(address) && *old != address
@@ -233,7 +235,7 @@ impl Task {
         self.update_listening();
     }
 
-    /// Serves everybody at the addresses that lead here from anywhere.
+    /// Offers relaying and AutoNAT at this peer's public addresses.
     pub(super) fn serve_all(&mut self) {
         let own: Vec<Multiaddr> = self.swarm.listeners().cloned().collect();
         for address in own.into_iter().filter(|address| Reach::of(address) == Reach::World) {
@@ -243,7 +245,7 @@ impl Task {
         self.can_be_dialled();
     }
 
-    /// A connected peer passes on messages: this one lets itself be reached there, if it has to.
+    /// Makes a reservation at a connected relay, if this peer needs one.
     fn use_relay(&mut self, relay: PeerId, connection: ConnectionId) {
         let opened = self.instances.get(connection);
         let at = opened.filter(|opened| opened.dialled && !is_relayed(&opened.address));
@@ -269,8 +271,8 @@ impl Task {
         match self.instances.introduced(connection_id, &info.agent_version, Instant::now()) {
             Introduced::Alone => {}
             Introduced::Replaced => {
-                // Gossipsub tells its topics on a peer's first connection only: beside those with the last process, the present
-                // one would never hear them.
+                // Gossipsub announces its topics only on a peer's first connection. While connections to
+                // the old process remain, the new one would never learn them.
                 tracing::info!(peer = %peer_id, "the peer restarted: reconnecting");
                 let _ = self.swarm.disconnect_peer_id(peer_id);
                 return;

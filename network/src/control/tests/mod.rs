@@ -1,4 +1,4 @@
-//! Real swarms on the loopback interface. Tests wait for events, never for time.
+//! Test helpers that run real swarms on the loopback interface. Tests wait for events, never for time.
 
 mod chaos;
 mod connections;

@@ -37,7 +37,7 @@ pub struct Work {
     pub tokens: u64,
     /// Which samples of the author's leases were used; none on streams other than 0.
     pub samples: Positions,
-    /// Steps in 1000 seconds that the author's machine manages; 0 if not measured yet.
+    /// The author's training speed in steps per 1000 seconds; 0 if not measured yet.
     pub speed: u32,
 }
 
@@ -50,7 +50,7 @@ pub struct Announcement {
     pub base: Hash,
     /// The contribution.
     pub payload: Payload,
-    /// What it stands for.
+    /// The work that it represents.
     pub work: Work,
 }
 
@@ -79,7 +79,7 @@ impl Counted {
 pub struct Closing {
     /// Which slot.
     pub slot: Slot,
-    /// Who is counted, by ascending member index; may be empty.
+    /// The counted contributions, by ascending member index; may be empty.
     pub counted: Vec<Counted>,
 }
 
@@ -92,23 +92,24 @@ pub struct Join {
     pub admittance: Option<Admittance>,
 }
 
-/// A member's farewell.
+/// A member's request to leave.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Leave {
     /// Height of the state at which the member decided to leave.
     pub height: Height,
 }
 
-/// A member's word whether it would take a seat: whoever does can be dialled and stays up.
+/// A member's statement of whether it is a candidate for a seat. A candidate must be dialable and stay
+/// online.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Stand {
-    /// Height of the state at which it decided; later words replace earlier ones.
+    /// The height of the state at which it decided. Later statements replace earlier ones.
     pub height: Height,
-    /// Whether it would.
+    /// Whether it is a candidate.
     pub stands: bool,
 }
 
-/// A voter's word that it applied a block and votes on the next one.
+/// A voter's statement that it applied a block and is voting on the next one.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Presence {
     /// The block's height.
@@ -117,8 +118,8 @@ pub struct Presence {
     pub block: Hash,
 }
 
-/// Whom a proposer heard at the block before its own. (Not the precommits of that block, which only
-/// the faster part of the voters makes: the others learn the certificate first.)
+/// A roll call: the voters that a proposer heard from at the previous block. That block's precommits
+/// would not do, because slower voters learn of the certificate before they precommit.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Roll {
     /// Height of the proposer's block.
@@ -127,16 +128,16 @@ pub struct Roll {
     pub present: Vec<(u8, Signature)>,
 }
 
-/// Who votes from the next height on.
+/// The voters from the next height on.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Seating {
     /// The seats.
     pub seats: Vec<PeerKey>,
-    /// The height at which they changed last before.
+    /// The height of the previous change of seats.
     pub before: Height,
 }
 
-/// The founder's word that seats others in the place of a committee that cannot decide any more.
+/// The creator's appointment of a new committee, to replace one that can no longer reach a quorum.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Reset {
     /// The new committee's generation, higher than any before.
@@ -149,7 +150,7 @@ pub struct Reset {
     pub seats: Vec<PeerKey>,
 }
 
-/// Why a key has no part any more: two contradicting statements of it, or the issuer's word.
+/// The reason to ban a key: two conflicting statements that it signed (equivocation), or a revocation.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Evidence {
     /// Two announcements for one slot.
@@ -158,11 +159,11 @@ pub enum Evidence {
     Votes(Box<[Signed<Vote>; 2]>),
     /// Two proposals for one height and attempt.
     Proposals(Box<[Signed<Proposal>; 2]>),
-    /// None is needed: in a closed session who invites may also show out.
+    /// A revocation. In a closed session, an issuer of invitations may remove a member without evidence.
     Revoked(Signed<Revocation>),
 }
 
-/// An issuer takes back a place, or an invitation that was not used yet.
+/// An issuer's revocation of a member or of an unused invitation.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Revocation {
     /// A peer's key, or a ticket's.
@@ -181,11 +182,11 @@ pub struct Arrival {
 /// An update that moves the parameters of a federated session.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Merged {
-    /// Whose.
+    /// The contributor.
     pub member: PeerKey,
     /// Which of its updates.
     pub number: u32,
-    /// The aggregations behind the parameters that it was trained from.
+    /// The version, in aggregations, of the parameters that it was trained from.
     pub base: u64,
     /// Local steps in it.
     pub steps: u32,
@@ -195,23 +196,23 @@ pub struct Merged {
     pub payload: Payload,
 }
 
-/// How a certified model does on rows that a house holds back.
+/// The metrics of a certified model on a site's validation set.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct HeldOut {
     /// The model's height.
     pub height: Height,
     /// The bits of the loss, an f64.
     pub loss: u64,
-    /// The bits of the share of rows that are told right, where there are classes.
+    /// The bits of the accuracy, for classification.
     pub accuracy: Option<u64>,
 }
 
-/// A house's parts of the masks that are left over in a sum.
+/// A site's shares of the masks that remain in a sum.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Unmasking {
     /// Height of the state that has the sum.
     pub height: Height,
-    /// By contribution, then by place.
+    /// Ordered by contribution, then by the index of the secret.
     pub parts: Vec<Secret>,
 }
 
@@ -224,11 +225,11 @@ pub enum Item {
     Join(Signed<Join>),
     /// A member leaves.
     Leave(Signed<Leave>),
-    /// A key is convicted.
+    /// A key is banned.
     Convict(Evidence),
-    /// A member would take a seat, or would not any more.
+    /// A member becomes a candidate for a seat, or withdraws.
     Stand(Signed<Stand>),
-    /// Whom the block's proposer heard.
+    /// The voters that the block's proposer heard from.
     Roll(Signed<Roll>),
     /// The seats after this block, which are not those before it.
     Seats(Seating),
@@ -236,13 +237,14 @@ pub enum Item {
     Reset(Signed<Reset>),
     /// An update arrived.
     Arrive(Arrival),
-    /// The coordinator's time: groups may have run out of theirs.
+    /// The coordinator's time, which may make groups time out.
     Clock(Span),
-    /// What moves the parameters after all that, in this order.
+    /// The updates that are merged as a result, in this order.
     Merge(Vec<Merged>),
-    /// Masked contributions that are to be summed; the slot closes with what the next block knows of their masks.
+    /// Masked contributions to be summed. The slot closes in the next block, which has the unmasking
+    /// shares.
     Gather(Closing),
-    /// What houses told of the masks that are left over in the sum.
+    /// The sites' shares of the masks that remain in the sum.
     Unmask(Vec<Signed<Unmasking>>),
     /// The sites of the open round of secure aggregation, and their round keys (rules 6).
     Roster(Roster),
@@ -264,7 +266,7 @@ pub struct Block {
 }
 
 impl Block {
-    /// The block's name: everything that matters is under it.
+    /// The block's hash, which covers all of its contents.
     pub fn hash(&self) -> Hash {
         let mut hasher = blake3::Hasher::new();
         hasher.update(b"driftless block\0");
@@ -305,7 +307,7 @@ impl Block {
         merged.unwrap_or_default()
     }
 
-    /// What it brings into the state: contributions that it counts and updates that it merges.
+    /// The payloads that it applies: the contributions that it counts and the updates that it merges.
     pub fn counted(&self) -> impl Iterator<Item = &Payload> {
         let closings = self.closings().flat_map(|closing| &closing.counted);
         closings.map(|counted| &counted.payload).chain(self.merged().iter().map(|merged| &merged.payload))

@@ -1,7 +1,9 @@
-//! The control page: members, leases, draws and counters; everything replicated that is no tensor.
+//! The control page: all replicated state that is not a tensor, such as members, leases, selections and
+//! counters.
 //!
-//! Missed slots count by stream, or a member that answers on one would slow down all others for ever. Whoever leaves
-//! loses its place in open slots for good: voters forget what it announced, so nobody could tell a folder that lost it.
+//! Missed slots are counted per stream; otherwise a member that contributes to one stream could delay
+//! all the others forever. A member that leaves permanently loses its selection for the open slots:
+//! voters forget what it announced, so they could not remind it if it came back without its folder.
 
 mod draws;
 mod leases;
@@ -24,7 +26,7 @@ use leases::grant;
 
 /// The most members a session has.
 pub const MAX_MEMBERS: usize = 4096;
-/// Drawn slots in a row without being counted after which a member leaves by rule.
+/// A member is removed after it was selected for this many consecutive slots without being counted.
 pub const MISSED_LIMIT: u16 = 8;
 /// Bytes of the largest control page.
 pub const MAX_CONTROL_BYTES: usize = 4 << 20;
@@ -38,18 +40,20 @@ pub struct Member {
     pub joined: Height,
     /// Stream-0 slots in which it was counted.
     pub counted: u32,
-    /// By stream: slots it was drawn for since it was last counted there. (A member that answered
-    /// on one stream only would make every slot of the others wait for its deadline.)
+    /// Per stream, the slots that it was selected for since it was last counted there. With a single
+    /// count, a member that contributed to only one stream would make every slot of the others wait for
+    /// its deadline.
     pub missed: Vec<u16>,
     /// Steps in 1000 seconds, as of its last counted slot; 0 before that.
     pub speed: u32,
     /// Samples it may train on, in order of use.
     pub leases: Vec<Lease>,
-    /// Its last drawn slots of stream 0, the latest in the lowest bit: whether it was counted.
+    /// A bitmap of whether it was counted in its last selected slots of stream 0, the latest in the
+    /// lowest bit.
     pub recent: u64,
-    /// Whether it would take a seat.
+    /// Whether it is a candidate for a seat.
     pub stands: bool,
-    /// The height of its last word about that.
+    /// The height of its last statement about its candidacy.
     pub stood: Height,
 }
 
@@ -65,14 +69,15 @@ impl Member {
     }
 }
 
-/// Whether the holder of a seat is there.
+/// The attendance record of a seat's holder.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct Attendance {
     /// Blocks in a row whose proposers did not hear it.
     pub missed: u16,
     /// The seats of those proposers, a bit each.
     pub by: u16,
-    /// It left or was convicted: it is not heard, and the seat still counts towards the quorum.
+    /// The holder left or was banned. Its votes are ignored, but the seat still counts towards the
+    /// quorum.
     pub vacant: bool,
 }
 
@@ -85,56 +90,57 @@ pub struct ControlPage {
     pub generation: u32,
     /// Per stream: slots closed so far, which is the ordinal of the next one to close.
     pub closed: Vec<u32>,
-    /// Who may contribute, ascending by key.
+    /// The members, ascending by key.
     pub members: Vec<Member>,
-    /// Who votes, in seat order.
+    /// The voters, in seat order.
     pub seats: Vec<PeerKey>,
     /// The height at which `seats` last changed.
     pub seats_changed: Height,
     /// By seat: whether its holder is there.
     pub attendance: Vec<Attendance>,
-    /// Samples that nobody holds.
+    /// The samples that are not leased.
     pub pool: Pool,
-    /// Draws of the open ordinals.
+    /// The selections for the open ordinals.
     pub draws: Vec<Draw>,
     /// Tokens counted on stream 0.
     pub counted_tokens: u64,
-    /// Keys that have no part any more, ascending: of those who contradicted themselves, and what an issuer revoked, tickets
-    /// included.
+    /// Banned keys, ascending: those that equivocated, and the members and tickets that an issuer
+    /// revoked.
     pub convicted: Vec<PeerKey>,
-    /// What only closed and coordinated sessions have.
+    /// State that only closed and FedCompass sessions have.
     pub federation: Tail<Federation>,
 }
 
-/// What the members of a federated session know besides.
+/// Additional state of a closed or FedCompass session.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct Federation {
-    /// Who trains how much, where a coordinator says so.
+    /// The FedCompass schedule, if the session has one.
     pub coordination: Option<Coordination>,
-    /// Tickets for one that were used, ascending, and by whom.
+    /// The single-use tickets that were used, ascending, with the keys that used them.
     pub used: Vec<(PeerKey, PeerKey)>,
-    /// What only some of them have.
+    /// State that only some of these sessions have.
     pub more: Tail<More>,
 }
 
-/// What masks and elections add to that.
+/// Additional state for secure aggregation and for roles.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct More {
     /// Masked contributions that the next block sums.
     pub gathered: Option<Closing>,
-    /// Who may take a seat in a closed session, beside its founders, ascending.
+    /// The members that may take a seat in a closed session, besides its initial voters, ascending.
     pub may_vote: Vec<PeerKey>,
-    /// Who may invite, beside who founded it, ascending.
+    /// The members that may invite, besides the creator, ascending.
     pub delegates: Vec<PeerKey>,
     /// The sites of the open round of secure aggregation (rules 6).
     #[doc(hidden)]
     pub roster: Tail<Roster>,
 }
 
-/// What was done before a session's first block: nothing, unless it was founded on another one.
+/// The training progress before a session's first block. It is zero unless the session resumes from
+/// another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Progress {
-    /// The first position in the order of samples that was granted to nobody.
+    /// The first position in the sample order that was never leased.
     pub position: u64,
     /// Tokens counted.
     pub tokens: u64,
@@ -146,7 +152,7 @@ impl ControlPage {
         ControlPage::genesis_after(Progress::default(), streams, seats, leases)
     }
 
-    /// The control page of the genesis state of a session that goes on where another one stopped.
+    /// The genesis control page of a session that resumes from another.
     pub fn genesis_after(
         done: Progress,
         streams: u16,
@@ -187,7 +193,7 @@ impl ControlPage {
         self.attendance.get(seat).is_some_and(|attendance| !attendance.vacant).then_some(seat)
     }
 
-    /// Who trains how much, where a coordinator says so.
+    /// The FedCompass schedule, if the session has one.
     pub fn coordination(&self) -> Option<&Coordination> {
         self.federation.as_ref()?.coordination.as_ref()
     }
@@ -209,29 +215,29 @@ impl ControlPage {
         Slot { stream: 0, ordinal: self.closed.first().copied().unwrap_or(0) }
     }
 
-    /// Who may take a seat in a closed session, beside its founders, ascending.
+    /// The members that may take a seat in a closed session, besides its initial voters, ascending.
     pub fn may_vote(&self) -> &[PeerKey] {
         let more = self.federation.as_ref().and_then(|federation| federation.more.as_ref());
         more.map_or(&[], |more| &more.may_vote)
     }
 
-    /// Who may invite to a closed session, beside who founded it, ascending.
+    /// The members that may invite to a closed session, besides the creator, ascending.
     pub fn delegates(&self) -> &[PeerKey] {
         let more = self.federation.as_ref().and_then(|federation| federation.more.as_ref());
         more.map_or(&[], |more| &more.delegates)
     }
 
-    /// What masks and elections add.
+    /// The state for secure aggregation and for roles.
     pub(crate) fn more(&mut self) -> &mut More {
         self.federation.get_or_insert_default().more.get_or_insert_default()
     }
 
-    /// Tickets for one that were used, ascending, and by whom.
+    /// The single-use tickets that were used, ascending, with the keys that used them.
     pub fn used(&self) -> &[(PeerKey, PeerKey)] {
         self.federation.as_ref().map_or(&[], |federation| &federation.used)
     }
 
-    /// Who used a ticket for one.
+    /// The key that used a single-use ticket.
     pub fn ticket_used_by(&self, ticket: &PeerKey) -> Option<PeerKey> {
         let at = self.used().binary_search_by(|(other, _)| other.cmp(ticket)).ok()?;
         Some(self.used()[at].1)
@@ -272,8 +278,8 @@ impl ControlPage {
         grant(&mut self.pool, &mut self.members[at], leases, ordinal);
     }
 
-    /// Removes a member; its leases return, and it is drawn for nothing that is open: should it come
-    /// back before that closes, with what it signed forgotten by all, it has no place to sign again.
+    /// Removes a member, returns its leases, and deselects it from all open slots. If it rejoins before
+    /// they close, when all peers have forgotten what it signed, it cannot sign for them a second time.
     pub(crate) fn dismiss(&mut self, key: &PeerKey) {
         if let Some(index) = self.index_of(key) {
             let member = self.members.remove(index);
@@ -282,7 +288,7 @@ impl ControlPage {
         }
     }
 
-    /// Books one counted stream-0 contribution.
+    /// Records one counted stream-0 contribution.
     pub(crate) fn book(&mut self, index: usize, samples: &Positions, tokens: u64, speed: u32) {
         let member = &mut self.members[index];
         if !Mutant::KeepsLeases.lives() {
@@ -293,7 +299,8 @@ impl ControlPage {
         self.counted_tokens = self.counted_tokens.saturating_add(tokens);
     }
 
-    /// Books who of those `drawn` for a slot of `stream` was `counted`, both ascending.
+    /// Records which of the members `drawn` for a slot of `stream` were `counted`. Both lists are
+    /// ascending.
     pub(crate) fn note_counted(&mut self, stream: usize, drawn: &[PeerKey], counted: &[PeerKey]) {
         for member in &mut self.members {
             let Some(missed) = member.missed.get_mut(stream) else { continue };
@@ -311,8 +318,8 @@ impl ControlPage {
         }
     }
 
-    /// Ends stream-0 slot `ordinal`: departures by rule, expired leases, new leases and the draw of the
-    /// slot that opens.
+    /// Ends stream-0 slot `ordinal`: removes inactive members, expires and renews leases, and opens the
+    /// selection for the next slot.
     pub(crate) fn turn_slot(&mut self, ordinal: u32, leases: LeaseRules) {
         let limit = if Mutant::ShowsOutEarly.lives() { 3 } else { MISSED_LIMIT };
         let silent = |member: &&Member| member.missed.iter().any(|missed| *missed >= limit);

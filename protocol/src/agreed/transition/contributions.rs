@@ -1,4 +1,5 @@
-//! Which contributions a closing may count, with which weight, and how they are booked.
+//! Validates the contributions that a closing counts, weights them, and records them in the control
+//! page.
 
 use super::{Aggregation, Invalid, Part, masked};
 use crate::agreed::block::{Closing, Counted, Payload, Slot, Work};
@@ -10,7 +11,7 @@ use crate::basics::mutant::Mutant;
 use crate::basics::positions::Piece;
 use crate::method::masking::Mask;
 
-/// What a slot's contributions are judged by.
+/// The context in which a slot's contributions are validated.
 #[derive(Clone, Copy)]
 pub(super) struct Ground<'a> {
     pub charter: &'a Charter,
@@ -23,7 +24,7 @@ pub(super) struct Ground<'a> {
 }
 
 impl Ground<'_> {
-    /// Who is drawn for a slot that may close next.
+    /// The members selected for a slot that may close next.
     pub fn drawn(&self, slot: Slot) -> Result<Vec<PeerKey>, Invalid> {
         let Ground { charter, control, .. } = self;
         let next = control.closed.get(usize::from(slot.stream)) == Some(&slot.ordinal);
@@ -31,11 +32,12 @@ impl Ground<'_> {
         if !has_slots || !next || !control.has_draw(slot.ordinal) || !charter.has_begun(control) {
             return Err(Invalid::SlotNotOpen(slot));
         }
-        // As of the parent: whoever another stream's closing shows out was drawn for this one.
+        // Use the parent's state: a member that another stream's closing removes was still selected for
+        // this slot.
         Ok(control.drawn(slot.ordinal, self.parent, usize::from(charter.manifest.max_contributors)))
     }
 
-    /// Whether all these may be counted. Returns who is drawn.
+    /// Checks that all the contributions may be counted. Returns the selected members.
     pub fn check(&self, closing: &Closing) -> Result<Vec<PeerKey>, Invalid> {
         let slot = closing.slot;
         let (drawn, base) = (self.drawn(slot)?, (self.base)(slot));
@@ -52,7 +54,7 @@ impl Ground<'_> {
     }
 }
 
-/// A slot closes; `masks` are those that are left over in its sum.
+/// Closes a slot. `masks` are the masks that remain in its sum.
 pub(super) fn close(
     ground: Ground<'_>,
     control: &mut ControlPage,
@@ -168,11 +170,12 @@ fn check_lease(charter: &Charter, work: &Work, member: &Member) -> Result<(), &'
     if !work.samples.are_in(&member.positions()) {
         return Err("the contribution used samples that are not leased to the member");
     }
-    // Whoever used every other sample would leave crumbs to all others. A claim that is under way cuts a lease in two.
+    // A member that used every other sample would fragment everyone's leases. A claim in flight splits a
+    // lease in two.
     let most = member.leases.len() + charter.manifest.method.window() as usize;
     let left = consume(&member.leases, &work.samples).len();
     if charter.manifest.method.one_byte().is_some() {
-        // Who measures a step again has to know what it was measured on: a step's samples have their place.
+        // An auditor must know which samples a step used, so they have to be used in order.
         let batch = u64::from(charter.manifest.training.batch);
         if work.samples.len() < u64::from(work.steps) * batch {
             return Err("the contribution claims fewer samples than its steps require");

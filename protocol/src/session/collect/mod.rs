@@ -1,4 +1,5 @@
-//! Everybody's contributions: `slots` knows who announced and how long to wait, `blobs` fetches the bytes.
+//! Collects all members' contributions: `slots` tracks announcements and deadlines, and `blobs` fetches
+//! the data.
 
 pub(super) mod blobs;
 pub(super) mod coordinating;
@@ -24,13 +25,13 @@ use coordinating::Coordinating;
 use masked::MaskedRound;
 use slots::{Slots, Verdict};
 
-/// What this peer has of everybody's contributions.
+/// This peer's view of all members' contributions.
 pub(super) struct Collect {
     pub slots: Slots,
     pub blobs: Blobs,
     pub coordinating: Coordinating,
     pub masked: MaskedRound,
-    /// Contributions that the last block counted which closed a slot.
+    /// The contributions counted by the last block that closed a slot.
     counted: Vec<(Slot, Hash)>,
 }
 
@@ -45,7 +46,7 @@ impl Collect {
         }
     }
 
-    /// A new head. Returns early announcements that have their slot now.
+    /// Handles a new head. Returns the early announcements whose slot is now open.
     pub fn open_slots(&mut self, now: Time, cx: &Context) -> Vec<Signed<Announcement>> {
         let early = self.slots.refresh(now, cx.ground());
         self.begin_masked_height(now, cx);
@@ -105,7 +106,8 @@ impl Collect {
         self.hold(cx, root);
     }
 
-    /// Notes that a blob is in the store. What is forgotten for want of room, the store gives at once.
+    /// Records that a blob is in the store. If the entry is evicted, a later fetch is answered by the
+    /// store at once.
     fn hold(&mut self, cx: &Context, root: Hash) {
         if self.blobs.held.len() >= cx.held_at_most() {
             let announced = self.roots_under_way(cx);

@@ -1,4 +1,5 @@
-//! This peer's own work: `training` says what is next, `orders` has the `worker` do it, `outgoing` gets the update to the voters.
+//! This peer's own training: `training` decides what comes next, `orders` sends it to the worker, and
+//! `outgoing` delivers the update to the voters.
 
 mod held_out;
 mod masks;
@@ -28,7 +29,7 @@ pub(super) struct Contribute {
     pub outgoing: Outgoing,
     pub figures: Figures,
     pub masks: Masks,
-    /// Why training stands still.
+    /// Why training is paused.
     pub waiting: Waiting,
 }
 
@@ -45,7 +46,8 @@ impl Contribute {
         }
     }
 
-    /// A block was applied, whose closings `counted` this peer or not. Every so many slots a checkpoint follows.
+    /// Handles an applied block; `counted` says which of its closings counted this peer. A checkpoint
+    /// follows periodically.
     pub fn applied(&mut self, now: Time, cx: &Context, block: &Block, counted: &[bool]) {
         self.training.apply(&cx.state, block.closings().zip(counted.iter().copied()));
         let every = cx.options.checkpoint_every.max(1);
@@ -69,7 +71,8 @@ impl Contribute {
         }
     }
 
-    /// This peer was drawn before the last block. If it rests now, what it trained on is counted at its next turn, which may be many slots away.
+    /// Saves a checkpoint if this peer was selected before the last block and no longer is. Its pending
+    /// work is counted at its next turn, which may be many slots away.
     pub fn save_before_rest(&mut self, now: Time, cx: &Context) {
         if !self.training.is_drawn()
             && cx.writes.checkpoints.is_due(now)
@@ -85,7 +88,7 @@ impl Contribute {
         self.outgoing.jumped(&cx.state.control.closed);
     }
 
-    /// Tells training which open slots take a contribution of this peer.
+    /// Passes the open slots for which this peer is selected to the training schedule.
     pub fn set_draws(&mut self, cx: &mut Context, readiness: Readiness) {
         let begun = cx.charter.has_begun(&cx.state.control);
         let mut draws = if begun { cx.ground().draws() } else { Vec::new() };

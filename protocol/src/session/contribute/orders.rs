@@ -1,4 +1,4 @@
-//! One order at a time for the engine, and what its answers mean.
+//! Sends commands to the engine, one at a time, and handles their results.
 
 use bincode::{Decode, Encode};
 
@@ -16,7 +16,7 @@ use crate::session::event::{Checkpoint, Event, Output, Record, Waiting};
 use crate::session::machines::catch_up::CatchUp;
 use crate::session::readiness::Readiness;
 
-/// Rounds after which a house first judges the model on the rows that it held out; it does again after twice as many.
+/// The round in which a site first evaluates the model on its validation set. The interval then doubles.
 const JUDGED_AFTER: u64 = 50;
 
 /// The largest checkpoint that is read back, in bytes.
@@ -25,33 +25,34 @@ const MAX_CHECKPOINT: usize = 1 << 36;
 #[derive(Encode, Decode)]
 struct CheckpointBytes(SavedTraining, Vec<u8>);
 
-/// The kind of order in progress.
+/// The kind of command in progress.
 #[derive(Debug)]
 enum Order {
     Train,
-    /// With the work that is in theta at the moment of the order: a block may give some back before the answer.
+    /// With the work that theta held when the command was sent. A block may return some work before the
+    /// result arrives.
     Encode {
         slot: Slot,
         work: ClaimedWork,
     },
     Change,
     Restore,
-    /// With what belongs to theta at the moment of the order: blocks may come before the answer.
+    /// With the schedule's state when the command was sent. Blocks may arrive before the result.
     Save(Height, SavedTraining),
     Evaluate,
     /// Of a batch's slot.
     Measure(Slot),
 }
 
-/// What the engine made for others.
+/// A result of the engine that other parts need.
 pub(in crate::session) enum Product {
     /// An encoded update.
     Update { slot: Slot, work: ClaimedWork, bytes: Vec<u8> },
-    /// Samples of a step, a byte each: this peer's own, or another member's measured again.
+    /// A step's one-byte samples: this peer's own, or another member's recomputed for an audit.
     Samples { slot: Slot, step: u32, member: PeerKey, found: Measurement },
 }
 
-/// What the engine does, and what it has to do beside training.
+/// The engine's current command, and its pending tasks besides training.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Orders {
     order: Option<(Order, Time)>,
@@ -99,7 +100,7 @@ impl Orders {
         self.saved = true;
     }
 
-    /// Houses with rows of their own see how the model does on those that they held out.
+    /// Sites with their own rows periodically evaluate the model on their validation sets.
     pub fn judge_now_and_then(&mut self, cx: &Context, block: &Block) {
         let due =
             |rounds: u64| rounds.is_multiple_of(JUDGED_AFTER) && (rounds / JUDGED_AFTER).is_power_of_two();
@@ -114,7 +115,8 @@ impl Orders {
 }
 
 impl Contribute {
-    /// Gives the engine its next order, if it is idle. Returns whether a batch of steps is over and to be signed.
+    /// Sends the engine its next command if it is idle. Returns whether a batch of steps has ended and
+    /// must be signed.
     pub fn drive_engine(
         &mut self,
         now: Time,
@@ -138,7 +140,8 @@ impl Contribute {
         !ending && self.train(now, cx, readiness, catch_up)
     }
 
-    /// What comes before training: to load, to evaluate, to settle theta at the end, to save.
+    /// Tasks that take priority over training: loading, evaluating, settling theta at the end, and
+    /// saving.
     fn upkeep(&mut self, cx: &Context, ending: bool) -> Option<(Order, Work)> {
         if let Some(bytes) = self.orders.restore.take() {
             return Some((Order::Restore, Work::Restore(bytes)));
@@ -153,10 +156,11 @@ impl Contribute {
         saves.then(|| (Order::Save(cx.height(), self.training.save()), Work::Save))
     }
 
-    /// Orders what the schedule has next. Returns whether that is to sign a batch of steps.
+    /// Sends the schedule's next command. Returns whether a batch of steps must be signed instead.
     fn train(&mut self, now: Time, cx: &mut Context, readiness: Readiness, catch_up: &CatchUp) -> bool {
         let silent = (!readiness.may_sign()).then(|| why_silent(cx, readiness, catch_up));
-        // Steps sign nothing: they need not wait until this peer knows what it said.
+        // Training steps sign nothing, so they need not wait until this peer knows what it signed
+        // before.
         if let Some(why) = silent
             && !(cx.charter.manifest.method.trains_on() && why == Waiting::Quorum)
         {
@@ -199,7 +203,7 @@ impl Contribute {
         }
     }
 
-    /// The engine answers.
+    /// Handles the engine's result.
     pub fn work_done(
         &mut self,
         now: Time,
@@ -241,13 +245,13 @@ impl Contribute {
 
     fn engine_failed(&mut self, cx: &mut Context, stopping: bool, order: Order, failure: EngineFailure) {
         if let EngineFailure::Lost(_) = failure {
-            // What a merge that failed left of the residual is not known either.
+            // After a failed merge, the residual is unknown too.
             self.training.align(&cx.state);
             cx.warn(format!("{failure}: training resumes from the outer parameters"));
         }
         match order {
             Order::Save(..) => self.orders.saved = true,
-            // Whoever drives the engine may give up what takes long.
+            // The engine's driver may abort long work when stopping.
             _ if stopping => {}
             Order::Evaluate => {
                 self.orders.evaluated = true;
@@ -292,7 +296,7 @@ fn why_silent(cx: &Context, readiness: Readiness, catch_up: &CatchUp) -> Waiting
     }
 }
 
-/// A wait for a certificate has deeper reasons that a user can do something about.
+/// Refines a wait for a certificate into a cause that the user can act on.
 fn explain(now: Time, cx: &Context, catch_up: &CatchUp, waiting: Waiting) -> Waiting {
     match waiting {
         Waiting::Certificate | Waiting::Turn if catch_up.is_behind(cx.height()) => Waiting::CatchUp,
@@ -301,7 +305,7 @@ fn explain(now: Time, cx: &Context, catch_up: &CatchUp, waiting: Waiting) -> Wai
     }
 }
 
-/// Nothing of what is wrong may leave this peer.
+/// Stops training so that no bad values leave this peer.
 pub(in crate::session) fn stop_training(cx: &mut Context, training: &mut Training, failure: &EngineFailure) {
     if let EngineFailure::Spent(what) = failure {
         training.stop(Waiting::Spent);

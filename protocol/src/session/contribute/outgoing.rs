@@ -1,8 +1,9 @@
-//! This peer's contributions, one record each: encoded and durable, pushed to mirrors, signed once, announced until the slot closes.
+//! Delivers this peer's contributions. Each is encoded, made durable, pushed to mirrors, signed once,
+//! and announced until its slot closes.
 //!
-//! A push waits until earlier slots are closed. Where exchanges take longer than the steps between them it would
-//! otherwise share the others' lines with what is left of an earlier one, which everybody waits for. And peers that
-//! begin together, at a block, are through together.
+//! A push waits until earlier slots have closed. If exchanges take longer than the steps between them,
+//! it would otherwise compete for bandwidth with the earlier slot, which all peers are waiting for.
+//! Pushes that start together, at a block, also finish together.
 
 use std::collections::BTreeMap;
 
@@ -25,13 +26,14 @@ use crate::session::event::{Event, Output, Record};
 use crate::session::message::Message;
 use crate::session::readiness::Readiness;
 
-/// What a push may take beside the time of its bytes: until both sides found each other.
+/// The time allowed for connection setup, on top of a push's transfer time.
 const FINDING: Span = Span::seconds(5);
 
-/// An own announcement is sent again after half the time that the last one waited until its slot closed,
-/// then after twice as long, ...: but never sooner than this, ...
+/// An announcement is first resent after half the time that the previous one waited for its slot to
+/// close, and the interval then doubles. This is the shortest interval.
 const RESEND_MINIMUM: Span = Span::seconds(1);
-/// ... or later than this. (Connections lose nothing while they last, and who comes back is told at once.)
+/// The longest resend interval. Connections lose no messages while they last, and a voter that
+/// reconnects gets the announcement at once.
 const RESEND_MAXIMUM: Span = Span::seconds(20);
 
 /// A signed announcement, and who holds its blob.
@@ -48,9 +50,10 @@ struct Own {
     stage: Stage,
     /// When it reached that stage.
     since: Time,
-    /// Of most contributions to its stream.
+    /// The usual length of a contribution to its stream.
     usual_length: u64,
-    /// How long its push takes on the slowest link admitted: a mirror that hangs tells nothing of this peer's own line.
+    /// The duration of its push at the session's minimum bandwidth. A stalled mirror says nothing about
+    /// this peer's own link.
     longest: Span,
 }
 
@@ -77,7 +80,8 @@ impl Own {
         matches!(self.stage, Stage::Announced(_))
     }
 
-    /// How long a push of the usual length lasts at this moment: a member's first contribution may be longer.
+    /// The push's duration so far, scaled to the usual length, since a member's first contribution may
+    /// be longer.
     fn lasts(&self, now: Time) -> Span {
         let length = self.announcement.payload.bytes();
         let usual = self.usual_length.min(length);
@@ -87,7 +91,8 @@ impl Own {
 
 #[derive(Debug)]
 enum Stage {
-    /// Earlier slots come first, but only until then: who is awaited for them may be gone.
+    /// Waits for earlier slots, but not beyond a time limit, since the members they wait for may be
+    /// gone.
     Encoded {
         until: Time,
     },
@@ -106,9 +111,9 @@ struct Announced {
 #[derive(Debug, Default)]
 pub(in crate::session) struct Outgoing {
     own: Vec<Own>,
-    /// Blobs of unsigned ones that came to nothing: their pushes only take the line from what comes next.
+    /// Blobs of abandoned unsigned contributions, whose pushes would only waste bandwidth.
     dropped: Vec<Hash>,
-    /// How long the last two pushes took, by the usual length.
+    /// The durations of the last two pushes, scaled to the usual length.
     took: [Span; 2],
     /// How long the last announcement waited until its slot closed.
     waited: Span,
@@ -119,7 +124,7 @@ impl Outgoing {
     pub fn closed(&mut self, now: Time, slot: Slot) {
         match self.own.iter().find(|own| own.slot() == slot).map(|own| (own, &own.stage)) {
             Some((own, Stage::Announced(_))) => self.waited = now.since(own.since),
-            // Nobody knows how long it would have taken.
+            // The push did not finish, so its duration can only be guessed.
             Some((own, Stage::Pushing)) => self.note(own.lasts(now).times(2).min(own.longest)),
             _ => {}
         }
@@ -133,13 +138,13 @@ impl Outgoing {
         });
     }
 
-    /// Nothing that is not signed yet may be.
+    /// Drops all contributions that are not signed yet.
     pub fn drop_unsigned(&mut self) {
         self.keep(Own::is_announced);
     }
 
-    /// Gives up what names samples that are not leased any more: nobody would count it, and once it is signed nothing else can
-    /// be. Returns for which slots.
+    /// Drops contributions that use samples no longer leased: they would not be counted, and signing one
+    /// would block the slot for any other. Returns their slots.
     pub fn drop_lost(&mut self, leased: &Positions) -> Vec<Slot> {
         let holds = |own: &Own| own.is_announced() || own.announcement.work.samples.are_in(leased);
         let lost = self.own.iter().filter(|own| !holds(own)).map(Own::slot).collect();
@@ -163,7 +168,8 @@ impl Outgoing {
         self.took = [self.took[1], took];
     }
 
-    /// How long pushes take: a single one that hangs says nothing. The first take as long as they last.
+    /// The typical duration of a push, ignoring a single stalled one. For the first pushes, their
+    /// duration so far.
     pub fn push_time(&self, now: Time) -> Span {
         match self.took {
             [Span::ZERO, last] => {
@@ -174,7 +180,7 @@ impl Outgoing {
         }
     }
 
-    /// When a push begins whatever else is awaited.
+    /// When a waiting push starts regardless of earlier slots.
     pub fn next_push(&self) -> Option<Time> {
         self.own
             .iter()
@@ -201,7 +207,7 @@ impl Outgoing {
         announced.collect::<BTreeMap<_, _>>().into_values()
     }
 
-    /// A voter came that may not know of the announcements yet.
+    /// Resends at once, because a voter connected that may have missed the announcements.
     pub fn resend_now(&mut self) {
         self.announced_mut().for_each(|announced| announced.again = Time::default());
     }
@@ -220,14 +226,14 @@ impl Outgoing {
         self.own.iter().filter_map(|own| Some((own.slot(), own.root()?)))
     }
 
-    /// Tells how much is held, for slots of which so many are open at one time.
+    /// Reports the sizes and bounds of its collections, given the number of open slots.
     pub fn holdings(&self, slots: usize, to: Tell<'_>) {
         let signed = self.signed().count();
         tell(to, "own contributions", signed, slots);
         tell(to, "contributions being pushed", self.own.len() - signed, slots);
     }
 
-    /// Gives mirrors what waits for no earlier slot any more.
+    /// Pushes the contributions that no longer wait for an earlier slot.
     pub fn push_encoded(&mut self, now: Time, cx: &mut Context, collect: &Collect) {
         let schedule = cx.charter.manifest.method.schedule();
         let due = |slot: Slot| schedule.due(slot.stream, slot.ordinal);
@@ -242,7 +248,8 @@ impl Outgoing {
         }
     }
 
-    /// Mirrors hold the blob (or nobody could be reached): it is signed, unless something forbids that by now.
+    /// Signs a contribution once mirrors hold its blob or none could be reached, unless signing has
+    /// become impossible.
     pub fn pushed(
         &mut self,
         now: Time,
@@ -289,7 +296,7 @@ impl Outgoing {
 }
 
 impl Contribute {
-    /// An update is encoded: it is made durable and waits for its push. A coordinator is told at once.
+    /// Makes an encoded update durable and queues its push. With FedCompass it is announced at once.
     pub fn encoded(
         &mut self,
         now: Time,
@@ -324,7 +331,7 @@ impl Contribute {
         None
     }
 
-    /// What a contribution is taken against, if anybody still waits for it.
+    /// The base digest of a contribution, if it is still wanted.
     fn awaited_base(&self, cx: &Context, slots: &Slots, slot: Slot, work: &ClaimedWork) -> Option<Hash> {
         if let Some(known) = cx.state.control.coordination() {
             let assigned = known.assignment(&cx.me).filter(|client| client.next_update == slot.ordinal);
@@ -349,14 +356,14 @@ impl Contribute {
         self.training.restore_announced(slot, signed.content.work.clone());
         let signed = match signed.holds(Domain::Announcement, cx.scope()) {
             true => signed,
-            // A reset came between: signatures are of a generation.
+            // Signatures belong to a generation, and a reset has started a new one.
             false => cx.signer.seal(Domain::Announcement, cx.scope(), signed.content),
         };
         Some(Ready { signed, mirrors: Vec::new() })
     }
 }
 
-/// Signs a contribution, once: the signature is durable before anybody sees it.
+/// Signs a contribution exactly once. The signature is durable before it is sent.
 pub(in crate::session) fn sign(cx: &mut Context, announcement: Announcement, mirrors: Vec<PeerKey>) -> Ready {
     if let Some((root, length)) = announcement.payload.blob() {
         cx.event(Event::Announced { slot: announcement.slot, root, length });

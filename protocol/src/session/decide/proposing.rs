@@ -1,4 +1,5 @@
-//! This voter's proposal: slots that can close, pending statements, and the digest of the state after them.
+//! Builds this voter's proposal from the slots that can close, the pending statements, and the digest of
+//! the resulting state.
 
 use super::Decide;
 use super::candidates::Purpose;
@@ -26,7 +27,8 @@ impl Decide {
             && reset.is_none();
         let sums = cx.state.control.gathered().is_some() && closings.is_empty() && reset.is_none();
         if sums || nothing && now < cx.head_at + cx.charter.manifest.heartbeat {
-            // A blob is still on its way, or others know more: a block of nothing would only hold them up.
+            // A blob is still being fetched, or other voters know more. An empty block would only delay
+            // them.
             return;
         }
         let stands_alone = matches!(closings[..], [Item::Roster(_) | Item::Gather(_)]);
@@ -83,7 +85,8 @@ impl Decide {
     }
 }
 
-/// Leaves out the longest claims of a slot that no block would hold: whoever sends such may not hold up the others.
+/// Drops the largest claims of a closing that would not fit in a block, so that their authors cannot
+/// stall the others.
 fn trim(closing: &mut Closing, most: usize) {
     while wire::encode(closing).len() > most && !closing.counted.is_empty() {
         let length = |counted: &Counted| wire::encode(counted).len();

@@ -1,4 +1,4 @@
-//! When a voter enters a height, and what it does about what consensus says.
+//! Drives consensus: decides when a voter enters a height, and acts on the outputs of consensus.
 
 use super::Decide;
 use super::consensus::{Consensus, ConsensusOutput, Timeouts, WalRecord};
@@ -13,7 +13,7 @@ use crate::session::context::Context;
 use crate::session::event::{Output, Record};
 use crate::session::readiness::Readiness;
 
-/// Joins, leaves and convictions alone make a height only this long after the one before.
+/// Joins, leaves and bans alone trigger a block only this long after the previous one.
 const STATEMENTS_WAIT: Span = Span::seconds(1);
 /// The most that measured work adds to the wait for a proposal.
 const MAX_EXTRA: Span = Span::seconds(60);
@@ -22,7 +22,7 @@ const MAX_EXTRA: Span = Span::seconds(60);
 pub(in crate::session) enum Decision {
     /// The block after the head.
     Block(CertifiedBlock),
-    /// This peer's key signed something at this height, and not here.
+    /// This peer's key signed something at this height in another process.
     KeyInUseElsewhere(Height),
 }
 
@@ -42,7 +42,7 @@ impl Voting {
         Voting { consensus, proposing: None, work: Span::ZERO }
     }
 
-    /// Notes what a proposal or its check took: a maximum that fades.
+    /// Records the duration of a proposal or its check, as a decaying maximum.
     pub fn took(&mut self, now: Time, since: Option<Time>) {
         let Some(since) = since else { return };
         let faded = Span(self.work.0 - self.work.0 / 8);
@@ -68,7 +68,7 @@ impl Decide {
         true
     }
 
-    /// Enters the height once there is something to decide, and waits for no proposer that is gone.
+    /// Enters the height once there is something to decide, and skips proposers that are gone.
     pub fn enter(&mut self, now: Time, cx: &Context, collect: &Collect) {
         if !self.voting.consensus.is_entered() && self.wants_height(now, cx, collect) {
             self.voting.consensus.enter(now);
@@ -85,7 +85,7 @@ impl Decide {
         }
         let sums = cx.charter.is_masked() && !collect.slot_items(now, cx).is_empty();
         if sums || cx.state.control.gathered().is_some() {
-            // Nothing else is decided before that is summed.
+            // Nothing else is decided until the pending sum is unmasked.
             return sums;
         }
         (self.pending.has_statements() && now >= cx.head_at + STATEMENTS_WAIT)
@@ -149,7 +149,7 @@ impl Decide {
         None
     }
 
-    /// The log is continued if the height that it is of still runs. Returns whether it is.
+    /// Replays the vote log if its height is still undecided. Returns whether it did.
     pub fn replay_votes(
         &mut self,
         now: Time,

@@ -1,4 +1,4 @@
-//! The head moves, by a block or by a snapshot: what each part hears of it, in order.
+//! Advances the head, by a block or by a snapshot, and notifies each part in order.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ impl Session {
         }
     }
 
-    /// The outer state moves, here as everywhere.
+    /// Makes a certified block durable and moves the head to its state.
     fn commit(&mut self, now: Time, certified: CertifiedBlock, state: State) {
         let block = certified.block.clone();
         let durable = self.restart.is_on_disk(block.height);
@@ -82,7 +82,7 @@ impl Session {
         self.check_completion(now);
     }
 
-    /// What a block tells while the head is still the one before it.
+    /// Checks that need the block while the head is still its parent.
     fn examine(&mut self, certified: &CertifiedBlock, counted: &[bool], durable: bool) {
         let Session { cx, contribute, collect, decide, follow, restart, .. } = self;
         let block = &certified.block;
@@ -101,7 +101,7 @@ impl Session {
         participation.check_completion(now, cx, &mut contribute.orders, &follow.catch_up);
     }
 
-    /// Makes `state` the head; whatever was under way for the old one is void.
+    /// Makes `state` the head. All work in progress for the old head is void.
     pub(super) fn adopt(&mut self, now: Time, head: Hash, state: State) {
         self.cx.state = state;
         self.cx.head = head;
@@ -128,7 +128,7 @@ impl Session {
         self.begin_voting(now);
     }
 
-    /// A snapshot's pages are together: the state jumps there.
+    /// Handles an assembled snapshot by jumping to its state.
     pub(in crate::session) fn assembled(&mut self, now: Time, result: Result<Box<State>, String>) {
         let Some(offer) = self.follow.catch_up.take_snapshot() else { return };
         match result {
@@ -205,7 +205,7 @@ impl Session {
         }
     }
 
-    /// Others vote from now on: they have to be told what is under way.
+    /// The voters changed, so the new ones must be sent everything in flight.
     fn seats_changed(&mut self) {
         let Session { cx, contribute, .. } = self;
         contribute.outgoing.resend_now();
@@ -214,7 +214,7 @@ impl Session {
         cx.event(Event::Seats { height, seats, seated });
     }
 
-    /// After a reset, what is under way is signed anew: signatures are of a generation.
+    /// After a reset, everything in flight is signed again, because signatures belong to a generation.
     fn renew_signatures(&mut self, now: Time) {
         self.collect.slots.forget_announcements();
         let scope = self.cx.scope();

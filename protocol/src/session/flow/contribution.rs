@@ -1,4 +1,4 @@
-//! What the parts hand each other, from the engine's answer to a decided block.
+//! Passes a contribution between the parts, from the engine's result to a decided block.
 
 use crate::agreed::block::Announcement;
 use crate::agreed::state::State;
@@ -17,7 +17,7 @@ use crate::session::message::Message;
 use crate::session::one_byte::auditing::audited;
 
 impl Session {
-    /// Lets the batch of steps go on, and keeps the engine busy.
+    /// Advances the batch of steps and keeps the engine busy.
     pub(in crate::session) fn work(&mut self, now: Time) {
         let Session { cx, contribute, collect, follow, restart, stepping, participation, .. } = self;
         stepping.go_on(now, cx, &mut contribute.training, &mut collect.slots);
@@ -95,7 +95,7 @@ impl Session {
         })
     }
 
-    /// Somebody announced a contribution.
+    /// Handles an announcement from another peer.
     pub(in crate::session) fn announcement_received(
         &mut self,
         now: Time,
@@ -147,8 +147,8 @@ impl Session {
         }
     }
 
-    /// A proposal or a vote, not verified yet: consensus takes it in; a peer that does not vote looks for
-    /// what its own key said, and keeps what others did.
+    /// Handles an unverified proposal or vote. A voter passes it to consensus. A peer that is not voting
+    /// checks it for its own key and records the others' statements.
     pub(in crate::session) fn statement_received(&mut self, now: Time, from: PeerKey, statement: Message) {
         let Some((by, height)) = statement.statement() else { return };
         if self.follow.is_welcome(now, &mut self.cx, from, by, height) {
@@ -220,7 +220,7 @@ impl Session {
                 collect.slots.reject(*slot, member, reason.to_string());
                 collect.coordinating.refuse_update(member);
             }
-            // Each alone is finite, so nobody can tell whose fault it is.
+            // Each contribution alone is finite, so none can be blamed.
             CandidateError::NotFinite(slot) => collect.slots.reject_all(*slot, &error.to_string()),
             CandidateError::Missing { .. }
             | CandidateError::Damaged { .. }

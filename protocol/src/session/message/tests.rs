@@ -1,4 +1,4 @@
-//! Golden bytes of messages, and what is refused.
+//! Tests of the messages' golden bytes, and of rejected input.
 
 use proptest::prelude::*;
 

@@ -1,7 +1,9 @@
-//! When a slot may close and with whom, and when a voter objects to the closing of another.
+//! Decides when a slot may close and with which contributions, and when a voter objects to a proposed
+//! closing.
 //!
-//! Before its own deadline a voter refuses a closing without somebody who was drawn, or a proposer could close slots
-//! the moment they open. Its own push counts into its slot time, or who trains faster than it uploads is always late.
+//! Before its own deadline, a voter rejects a closing that omits a selected member; otherwise a proposer
+//! could close slots as soon as they open. A voter's slot time includes its own push, or a peer that
+//! trains faster than it uploads would always be late.
 
 use super::Ground;
 use super::{COPIES, OpenSlot, Slots};
@@ -9,9 +11,10 @@ use crate::agreed::block::{Closing, Counted, Slot};
 use crate::basics::identity::PeerKey;
 use crate::basics::time::{Span, Time};
 
-/// How long a voter refuses, once all that it waited for is here, what leaves out anything that it sees nothing wrong with.
-/// Others may have measured what it did not (one byte per sample): two who did and two who did not, of four, would refuse each
-/// other's proposals until the deadline, which may be minutes away.
+/// How long a voter that has all awaited contributions keeps rejecting proposals that omit one it
+/// considers valid. With a one-byte method, other voters may have audited what it did not. Two voters
+/// that did and two that did not would otherwise reject each other's proposals until the deadline, which
+/// may be minutes away.
 const INSISTENCE: Span = Span::seconds(10);
 /// How long after that, or past its deadline for a slot, a voter objects to a contribution that it disputes.
 const OBJECTION: Span = Span::seconds(10);
@@ -32,8 +35,8 @@ impl Slots {
         })
     }
 
-    /// Whether this voter may still object to what a slot counts. After that it goes by what the others hold to be
-    /// right: by then a proposal without it can have been made, and nobody had a reason to refuse that.
+    /// Whether this voter may still object to a slot's contributions. After that it defers to the
+    /// others: by then, a proposal without the disputed contribution had time to be made and accepted.
     pub fn may_object(&self, now: Time, ground: Ground<'_>, slot: Slot) -> bool {
         let open = self.next_to_close(ground).find(|(next, _)| **next == slot);
         open.is_some_and(|(slot, open)| now < self.deadline(*slot, open) + OBJECTION)
@@ -45,8 +48,8 @@ impl Slots {
         disputed.map(|(slot, open)| self.deadline(*slot, open) + OBJECTION)
     }
 
-    /// Whether a voter should start the next height: not while blobs are still on their way, since attempts that fail for
-    /// want of them hold up the one that could succeed.
+    /// Whether a voter should start the next height. It waits while blobs are still being fetched, since
+    /// attempts that fail for lack of them delay the one that could succeed.
     pub fn wants_height(&self, now: Time, ground: Ground<'_>) -> bool {
         self.ready(now, ground).next().is_some()
     }
@@ -72,9 +75,9 @@ impl Slots {
             .filter(move |(slot, open)| self.is_late(now, **slot, open) || open.is_whole())
     }
 
-    /// Whether a proposal leaves out, before this voter's own deadline, a contribution whose blob
-    /// this voter holds and sees nothing wrong with, or closes a slot before those drawn had time
-    /// to contribute at all. Returns whose.
+    /// The member that a proposal unfairly omits, if any: before this voter's own deadline it leaves out
+    /// a valid contribution whose blob this voter holds, or it closes a slot before the selected members
+    /// had time to contribute.
     pub fn omitted(&self, now: Time, closings: &[&Closing]) -> Option<PeerKey> {
         closings.iter().find_map(|closing| {
             let open = self.open.get(&closing.slot)?;
@@ -93,7 +96,7 @@ impl Slots {
         })
     }
 
-    /// Whether nobody is waited for any more in an open slot.
+    /// Whether an open slot has all the contributions that it waits for.
     pub fn is_whole(&self, slot: Slot) -> bool {
         self.open.get(&slot).is_some_and(OpenSlot::is_whole)
     }
@@ -113,7 +116,8 @@ impl Slots {
 
     fn deadline(&self, slot: Slot, open: &OpenSlot) -> Time {
         let patience = self.deadlines[usize::from(slot.stream)].deadline(self.slot_time(open));
-        // Contributions to it were held back until its turn; but somebody may be awaited in vain for the slots before it.
+        // Its contributions were held back until its turn, but the earlier slots may have waited in vain
+        // for a member.
         let turn = open.first.map_or(Time(u64::MAX), |first| first + self.turn_time(open));
         let start = open.roster_at.unwrap_or(open.opened);
         let deadline = turn.clamp(start + patience, start + patience.times(2));
@@ -121,10 +125,11 @@ impl Slots {
         whole.into_iter().chain(self.grace_end(slot, open)).fold(deadline, Time::min)
     }
 
-    /// When enough contributions were here for long enough.
+    /// When the grace window ends.
     fn grace_end(&self, slot: Slot, open: &OpenSlot) -> Option<Time> {
         let grace = self.graces.get(usize::from(slot.stream))?;
-        // The median member's time: a slow voter's own would make all wait for it after all.
+        // Use the median member's time. A slow voter's own time would make everyone wait for it after
+        // all.
         let slot_time = self.certified_slot_time.or(self.own_slot_time);
         grace.end(
             &open.arrivals(),
@@ -133,19 +138,21 @@ impl Slots {
         )
     }
 
-    /// From its opening on: where the slot before is still worked on then, that comes first.
+    /// The expected time from the slot's opening, including any remaining work on the previous slot.
     fn slot_time(&self, open: &OpenSlot) -> Option<Span> {
         let one = self.own_slot_time.or(self.certified_slot_time)? + self.exchange_time(open);
         Some(one.times(u64::from(self.window)))
     }
 
-    /// Until all hold all blobs: everybody gives its own to all others, no faster than to the first of them.
+    /// The time until all peers hold all blobs: each sends its own to all others, no faster than to the
+    /// first.
     fn exchange_time(&self, open: &OpenSlot) -> Span {
         let others = open.drawn.len().saturating_sub(1).max(COPIES);
         Span(self.push_time.times(others as u64).times(open.longest).0 / COPIES as u64)
     }
 
-    /// What those drawn still need when a slot's turn comes: the steps since the one before, and the exchange.
+    /// The time that the selected members still need when a slot's turn comes: the steps since the
+    /// previous slot, and the exchange.
     fn turn_time(&self, open: &OpenSlot) -> Span {
         let steps = self.own_slot_time.or(self.certified_slot_time).unwrap_or_default();
         self.minimum.max(Span(steps.0 / self.deadlines.len() as u64) + self.exchange_time(open))

@@ -1,7 +1,7 @@
-//! Open slots: who announced, whose blob is here, when to stop waiting.
+//! Tracks the open slots: which members announced, which blobs have arrived, and when to stop waiting.
 //!
-//! Slot k of a stream opens when slot k - w closed (w = the method's window); only the next of
-//! each stream can close. Decisions return the reason with the verdict.
+//! Slot k of a stream opens when slot k - w has closed, where w is the method's window. Only the oldest
+//! open slot of each stream can close. Decisions return their reason with the verdict.
 
 mod absences;
 mod announcements;
@@ -25,7 +25,7 @@ use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::time::{Span, Time};
 use closing::certified_slot_time;
 
-/// The most peers that are known to be away.
+/// The limit on the number of peers recorded as absent.
 const MAX_GONE: usize = MAX_MEMBERS;
 
 /// Peers that hold a blob before it is announced.
@@ -37,13 +37,14 @@ struct Entry {
     announcement: Signed<Announcement>,
     counted: Counted,
     held: bool,
-    /// When it was here with its blob.
+    /// When both its announcement and its blob had arrived.
     arrived: Option<Time>,
     /// Why this voter would not propose it.
     rejected: Option<String>,
 }
 
-/// What this voter holds against a contribution, in others' proposals too where it is sure.
+/// This voter's objection to a contribution. If it is sure, the objection also applies to others'
+/// proposals.
 #[derive(Debug, Clone)]
 struct Dispute {
     reason: String,
@@ -55,25 +56,25 @@ struct OpenSlot {
     opened: Time,
     /// When the roster of a round of secure aggregation was applied. Contributions are encoded only after that.
     roster_at: Option<Time>,
-    /// Since when no slot is open that comes before it: until then its contributions are not given to anybody.
+    /// Since when no earlier slot is open. Until then its contributions are not pushed.
     first: Option<Time>,
     drawn: Vec<PeerKey>,
     /// How many times as long as usual a contribution may be.
     longest: u64,
     entries: BTreeMap<PeerKey, Entry>,
-    /// Who was seen to go while it was open, or before: nobody waits for them, though they may be back
-    /// in time.
+    /// Members that disconnected before or while it was open. They are not waited for, though they may
+    /// return in time.
     excused: BTreeSet<PeerKey>,
-    /// Whose announcement does not hold on this head. There is no second one, so nobody waits for it; it is sent again, in
-    /// case the next head knows more.
+    /// Members whose announcement is invalid on this head. They cannot sign another, so they are not
+    /// waited for. They resend it in case it is valid on the next head.
     refused: BTreeSet<PeerKey>,
-    /// Who is always too late: nobody waits for it, nor for its blob.
+    /// Persistent stragglers. Neither their announcements nor their blobs are waited for.
     late: BTreeSet<PeerKey>,
-    /// It was open before this peer came back: how long those drawn have had, others know better.
+    /// The slot was open before this peer came back, so other voters know better how long it has waited.
     older: bool,
-    /// Whose contribution this voter found to be made up.
+    /// Members whose contribution failed this voter's audit.
     disputed: BTreeMap<PeerKey, Dispute>,
-    /// All who were drawn left, and others are there for the next: nobody is waited for.
+    /// All selected members left, and others are available for the next slot, so nothing is waited for.
     vacated: bool,
     complete: bool,
     /// Since when nothing is waited for.
@@ -85,7 +86,7 @@ struct OpenSlot {
 struct Missed {
     ordinal: u32,
     opened: Time,
-    /// Who is still to come.
+    /// The members that have still not announced.
     missing: BTreeSet<PeerKey>,
 }
 
@@ -95,27 +96,30 @@ pub struct Slots {
     open: BTreeMap<Slot, OpenSlot>,
     /// Announcements for the slot after the last open one, at most one per stream and key.
     early: BTreeMap<(u16, PeerKey), Signed<Announcement>>,
-    /// Who was here and is not any more.
+    /// Peers that disconnected.
     gone: BTreeSet<PeerKey>,
-    /// Who lost what it worked on, here or not, and announced nothing since.
+    /// Peers that lost their work in progress and have announced nothing since, whether connected or
+    /// not.
     behind: BTreeSet<PeerKey>,
-    /// Who came too late for several slots in a row and was not counted since, member or not: its line may be too thin.
+    /// Peers that were late for several consecutive slots and were not counted since, perhaps because of
+    /// a slow link. They may no longer be members.
     late: BTreeSet<PeerKey>,
     deadlines: Vec<DeadlineEstimator>,
     /// The shortest deadline that the manifest allows.
     minimum: Span,
-    /// The last such slot of each stream: when all came after all, it should have lasted so long.
+    /// The last such slot of each stream. If all its members announce in the end, that shows how long it
+    /// should have lasted.
     missed: BTreeMap<u16, Missed>,
     /// How long this peer works on a slot, if it knows.
     own_slot_time: Option<Span>,
     /// How long it takes to push a contribution of the usual length to [`COPIES`] others.
     push_time: Span,
-    /// What the members' certified speeds say, for want of that: after a restart, or on a voter that
-    /// does not train, nothing else is known of how long a slot may take.
+    /// A fallback for the own slot time, from the members' certified speeds. After a restart, or on a
+    /// voter that does not train, nothing else says how long a slot may take.
     certified_slot_time: Option<Span>,
     /// Slots of one stream that are open at a time.
     window: u32,
-    /// By stream, where slots do not wait for the slow.
+    /// The grace window of each stream, with decoupled pacing.
     graces: Vec<Grace>,
 }
 
@@ -144,7 +148,7 @@ impl Slots {
         }
     }
 
-    /// Tells how much is held.
+    /// Reports the sizes and bounds of its collections.
     pub fn holdings(&self, charter: &Charter, to: Tell<'_>) {
         let method = &charter.manifest.method;
         let (streams, contributors) =
@@ -153,7 +157,8 @@ impl Slots {
         // Those of the head stay while a state is rebuilt from an older one.
         tell(to, "open slots", self.open.len(), 2 * streams * method.window() as usize);
         tell(to, "contributions to a slot", fullest(|open| open.entries.len()), contributors);
-        // Those who are away when it opens, or when this peer comes back, and then those who are drawn.
+        // The peers that are absent when it opens or when this peer comes back, plus the selected
+        // members.
         let excused = 2 * MAX_GONE + contributors;
         tell(to, "members that are not waited for", fullest(|open| open.excused.len()), excused);
         tell(to, "contributors that are refused", fullest(|open| open.refused.len()), contributors);
@@ -202,7 +207,7 @@ impl Slots {
             for ordinal in *next..next + window {
                 if !ground.state.control.has_draw(ordinal) || !ground.charter.has_begun(&ground.state.control)
                 {
-                    // No stream runs ahead of stream 0, which draws the contributors of all.
+                    // No stream runs ahead of stream 0, which selects the contributors of all streams.
                     continue;
                 }
                 let slot = Slot { stream: stream as u16, ordinal };
@@ -224,7 +229,7 @@ impl Slots {
                     whole: None,
                 });
                 open.vacated = drawn.is_empty() && !ground.state.control.members.is_empty();
-                // Who left is not drawn any more, even if it is back.
+                // A member that left is no longer selected, even if it has rejoined.
                 open.entries.retain(|key, _| drawn.binary_search(key).is_ok());
                 open.disputed.retain(|key, _| drawn.binary_search(key).is_ok());
                 open.refused.clear();
@@ -250,7 +255,7 @@ impl Slots {
         ready.into_values().collect()
     }
 
-    /// Notes whose turn it is: the streams' slots have one order for all peers.
+    /// Records which slot is first in line. The slots of all streams have the same order on every peer.
     fn note_first(&mut self, now: Time, ground: Ground<'_>) {
         let schedule = ground.charter.manifest.method.schedule();
         let due = |slot: &Slot| schedule.due(slot.stream, slot.ordinal);
@@ -335,7 +340,7 @@ impl OpenSlot {
         self.vacated || (enough && !self.entries.is_empty() && self.drawn.iter().all(here))
     }
 
-    /// Whether nobody waits for one that was drawn.
+    /// Whether a selected member is not being waited for.
     fn is_excused(&self, key: &PeerKey) -> bool {
         [&self.excused, &self.refused, &self.late].iter().any(|excused| excused.contains(key))
     }
@@ -345,7 +350,8 @@ impl OpenSlot {
         self.is_announced() && self.entries.iter().all(settled)
     }
 
-    /// Those who did not come while it was open, if they are at least half of those waited for.
+    /// The members that did not announce while the slot was open, if they are at least half of those
+    /// awaited.
     fn missed(self, ordinal: u32) -> Option<Missed> {
         let waited_for = self.drawn.into_iter().filter(|key| !self.excused.contains(key));
         let (came, missing): (BTreeSet<PeerKey>, BTreeSet<PeerKey>) =
@@ -354,7 +360,7 @@ impl OpenSlot {
         wrong.then_some(Missed { ordinal, opened: self.opened, missing })
     }
 
-    /// When what can be proposed was here, ascending.
+    /// The arrival times of the usable contributions, ascending.
     fn arrivals(&self) -> Vec<Time> {
         let good = self.entries.values().filter(|entry| entry.held && entry.rejected.is_none());
         let mut arrivals: Vec<Time> = good.filter_map(|entry| entry.arrived).collect();

@@ -1,4 +1,4 @@
-//! What was done and what became of it: steps, claims, announcements, and the state after a block.
+//! Accounts for this peer's work: steps taken, work claimed and announced, and what each block counted.
 
 use super::{Change, InFlight, Training};
 use crate::agreed::block::{Closing, Slot, Work as ClaimedWork};
@@ -9,9 +9,9 @@ use crate::basics::positions::Positions;
 use crate::basics::time::Span;
 
 impl Training {
-    /// Books steps that the engine did in `span`.
+    /// Records steps that the engine took in `span`.
     pub fn trained(&mut self, steps: u32, span: Span) {
-        // One slow order, as across a suspend, does not make a slow machine.
+        // One slow command, for example across a suspend, should not distort the speed.
         let step_time = self.step_time.min(span.0 / u64::from(steps.max(1)));
         self.measure(steps, span);
         let in_use = std::mem::take(&mut self.in_use);
@@ -41,7 +41,8 @@ impl Training {
     /// The work that an encoded contribution to `slot` stands for.
     pub fn claim(&self, slot: Slot) -> ClaimedWork {
         let stream = &self.streams[usize::from(slot.stream)];
-        // Without leases that run out, work piles up over slots that count nothing; a larger claim would be refused for ever.
+        // Without expiring leases, work piles up over slots that count nothing. A claim above the limit
+        // would be rejected forever.
         let steps = u64::from(stream.steps).min(self.charter.largest_claim());
         ClaimedWork {
             steps: steps as u32,
@@ -55,12 +56,12 @@ impl Training {
         }
     }
 
-    /// Tells how many rows this house has: what its updates weigh may go by that.
+    /// Sets this site's number of rows, which may determine the weight of its updates.
     pub fn declare(&mut self, rows: u32) {
         self.rows = rows;
     }
 
-    /// The rows of this house, where that counts.
+    /// This site's number of rows, if the weights depend on it.
     pub(super) fn declared(&self) -> Positions {
         match self.charter.manifest.data.houses().map(|houses| houses.weight) {
             Some(Weight::Rows { .. }) => Positions::range(0, self.rows),
@@ -68,7 +69,7 @@ impl Training {
         }
     }
 
-    /// What is leased of it.
+    /// The part of the work that is still leased.
     fn leased_work(&self, work: ClaimedWork) -> ClaimedWork {
         match self.charter.manifest.data.is_private() {
             true => ClaimedWork { samples: Positions::default(), ..work },
@@ -114,7 +115,7 @@ impl Training {
         }
     }
 
-    /// Theta is to be replaced, and with it all work that is not under way.
+    /// Drops all work that is not in flight, because theta is about to be replaced.
     fn drop_work(&mut self) {
         self.reset = true;
         self.used = Positions::default();
@@ -137,7 +138,7 @@ impl Training {
         self.streams[usize::from(slot.stream)].in_flight.retain(|flight| flight.ordinal != slot.ordinal);
     }
 
-    /// Adopts the state after a block. `counted` tells whether a closing counts this peer.
+    /// Adopts the state after a block. `counted` says whether a closing counts this peer.
     pub fn apply<'a>(&mut self, state: &State, closings: impl Iterator<Item = (&'a Closing, bool)>) {
         if self.has_batches() {
             return self.apply_to_batch(state, closings);
@@ -158,7 +159,7 @@ impl Training {
         if !was_member && self.member {
             self.start_over(state);
         } else if self.member && !kept {
-            // The lease behind the uncounted work is gone: somebody else gets those samples.
+            // The lease of the uncounted work has expired, and another member gets those samples.
             self.start_over(state);
         }
         if self.adrift {
@@ -167,10 +168,10 @@ impl Training {
         self.keep_membership(&state.control);
     }
 
-    /// Where slots do not wait for the slow, or what these have is void at each closing, they contribute what there is
-    /// before they are shown out.
+    /// If stragglers are not waited for, or their work is voided at each closing, they contribute their
+    /// partial work before they would be removed.
     fn keep_membership(&mut self, control: &ControlPage) {
-        /// Slots that it may still miss then.
+        /// The number of slots that the peer may still miss at that point.
         const SPARE: u16 = 2;
         let decoupled = matches!(self.charter.manifest.pacing, Pacing::Decoupled { .. });
         if !decoupled && !self.stays_at_outer() {
@@ -207,7 +208,7 @@ impl Training {
         }
     }
 
-    /// Too late for its slot: the work is there, so the next one gets it at once.
+    /// The contribution missed its slot. The work is done, so the next slot gets it at once.
     fn take_back(&mut self, index: usize, flight: &InFlight) {
         if index == 0 {
             let mut used = flight.work.samples.clone();
@@ -232,7 +233,7 @@ impl Training {
         }
     }
 
-    /// Theta follows the outer parameters, with what was not counted.
+    /// Moves theta with the outer parameters, keeping the uncounted work.
     fn move_outer(&mut self, state: &State, slot: Slot, flight: Option<InFlight>, counted: bool) {
         let index = usize::from(slot.stream);
         let tau = u64::from(self.charter.manifest.method.tau());
@@ -273,8 +274,8 @@ impl Training {
         self.forget_and_start_over(state);
     }
 
-    /// The same where a contribution was counted that this engine did not make, or does not remember: nobody
-    /// knows what it left out.
+    /// The same if a contribution was counted that this engine did not make or does not remember, so
+    /// that its residual is unknown.
     fn forget_and_start_over(&mut self, state: &State) {
         self.forget = true;
         self.start_over(state);

@@ -1,4 +1,4 @@
-//! What outlives a restart.
+//! The part of the local schedule that is saved in a checkpoint, and how training resumes from it.
 
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
@@ -44,8 +44,7 @@ impl<C> Decode<C> for Base {
 }
 
 impl Training {
-    /// What a checkpoint keeps; theta must be settled. What is under way is in theta too, unless slots start
-    /// at parameters of their own.
+    /// The state to save; theta must be settled. Work in flight is still in theta, except with CO2.
     pub fn save(&self) -> SavedTraining {
         let flights = |stream: &Stream| {
             let flights = stream.own_flights().filter(|_| !self.has_rounds());
@@ -76,10 +75,10 @@ impl Training {
         }
     }
 
-    /// Takes up a checkpoint in `state`, with theta and the optimizer restored by the engine.
+    /// Resumes from a checkpoint in `state`, with theta and the optimizer restored by the engine.
     ///
-    /// If a contribution of this peer was counted since (or nobody knows), or the lease behind the
-    /// uncounted work moved on, theta <- outer and only the optimizer goes on. Otherwise theta is
+    /// If a contribution of this peer was counted since (or may have been), or the lease behind the
+    /// uncounted work moved on, theta <- outer and only the optimizer state is kept. Otherwise theta is
     /// rebased: the next contribution carries the uncounted work, once.
     pub fn restore(&mut self, saved: SavedTraining, state: &State, counted_since: bool) {
         // Where all of it was sent, theta holds nothing that is not known otherwise; nor where it stays at the
