@@ -105,9 +105,10 @@ impl SlotMessages {
                     + among_voters
                     + (self.proposal + self.block) * others / voters,
             },
-            Role::Contributor => {
-                MessageBytes { sent: share * (announcement * voters + samples), received: self.block + share * list }
-            }
+            Role::Contributor => MessageBytes {
+                sent: share * (announcement * voters + samples),
+                received: self.block + share * list,
+            },
             Role::Follower => MessageBytes { sent: 0.0, received: self.block },
         };
         ByRole::new(message_bytes)

@@ -75,8 +75,11 @@ pub(super) fn deliveries(peers: &Peers, drawn: u32) -> Deliveries {
     // What one mirror of either kind sends to voters.
     let selected_non_voters = drawn * (1.0 - of_voters);
     let by_voter = drawn * mean(|author| author.from_voters) / voters;
-    let by_other =
-        if selected_non_voters > 0.0 { drawn * mean(|author| author.from_others) / selected_non_voters } else { 0.0 };
+    let by_other = if selected_non_voters > 0.0 {
+        drawn * mean(|author| author.from_others) / selected_non_voters
+    } else {
+        0.0
+    };
     // An author sends its pushes, and a copy to every non-voter that got none.
     let gives = |author: &Author, seat: f64| all - voters - (1.0 - seat) + author.voting_mirrors;
     let pushed = if wanted > 1.0 { drawn * first / wanted } else { 0.0 };

@@ -125,6 +125,9 @@ impl Peers {
     }
 }
 
+/// The usual name for a [`Line`].
+pub type Link = Line;
+
 /// The bandwidth of a peer's link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Line {
@@ -228,7 +231,8 @@ pub fn plan(manifest: &Manifest, around: &Circumstances) -> Plan {
         None => deliveries::deliveries(&around.peers, drawn),
     };
     let messages = control::messages(manifest, &around.peers, drawn);
-    let once = pace::pace(manifest, around, steps, &blobs, &deliveries, &messages.bytes(&around.peers, false));
+    let once =
+        pace::pace(manifest, around, steps, &blobs, &deliveries, &messages.bytes(&around.peers, false));
     let again = once.exchange > control::RESENT_AFTER;
     let messages = messages.bytes(&around.peers, again);
     let steps = stretched(manifest, steps, once.exchange * around.steps_per_second);

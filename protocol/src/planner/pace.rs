@@ -94,8 +94,10 @@ pub(super) fn pace(
     deliveries: &Deliveries,
     message_bytes: &ByRole<MessageBytes>,
 ) -> Pace {
-    let exchanges: Vec<Exchange> =
-        blobs.iter().map(|blob| exchange(around, *blob as f64 * ON_A_LINE, deliveries, message_bytes)).collect();
+    let exchanges: Vec<Exchange> = blobs
+        .iter()
+        .map(|blob| exchange(around, *blob as f64 * ON_A_LINE, deliveries, message_bytes))
+        .collect();
     let largest = exchanges.iter().copied().max_by(|a, b| a.whole.total_cmp(&b.whole));
     let largest = largest.unwrap_or(Exchange { line: 0.0, transfer: 0.0, whole: 0.0 });
     let step = 1.0 / around.steps_per_second;
@@ -119,7 +121,13 @@ pub(super) fn pace(
 
 /// Seconds between two steps. With a one-byte method, a peer waits for each step's list once it is too
 /// far ahead.
-fn stride(manifest: &Manifest, around: &Circumstances, message_bytes: &ByRole<MessageBytes>, step: f64, steps: u32) -> f64 {
+fn stride(
+    manifest: &Manifest,
+    around: &Circumstances,
+    message_bytes: &ByRole<MessageBytes>,
+    step: f64,
+    steps: u32,
+) -> f64 {
     let Some(method) = manifest.method.one_byte().filter(|_| around.peers.count() > 1) else { return step };
     let line = Role::ALL.into_iter().filter(|role| around.peers.with_role(*role) > 0).map(|role| {
         let (messages, line) = (message_bytes.of(role), around.lines.of(role));
@@ -140,7 +148,12 @@ fn through(bytes: f64, rate: Rate) -> f64 {
 }
 
 /// An exchange of blobs of so many bytes. Followers are not waited for.
-fn exchange(around: &Circumstances, blob: f64, deliveries: &Deliveries, message_bytes: &ByRole<MessageBytes>) -> Exchange {
+fn exchange(
+    around: &Circumstances,
+    blob: f64,
+    deliveries: &Deliveries,
+    message_bytes: &ByRole<MessageBytes>,
+) -> Exchange {
     let peers = &around.peers;
     let present = [Role::Voter, Role::Contributor].into_iter().filter(|role| peers.with_role(*role) > 0);
     let roles: Vec<Role> = present.collect();

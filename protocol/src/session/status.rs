@@ -93,11 +93,13 @@ impl Session {
     }
 
     /// Encrypts a message for gossip, if the session is closed.
+    #[doc(alias = "encrypt")]
     pub fn encipher(&self, message: &Message) -> Vec<u8> {
         self.follow.ciphers.encipher(&self.cx, message)
     }
 
     /// Decrypts gossip, if this peer has the key.
+    #[doc(alias = "decrypt")]
     pub fn decipher<'a>(&self, bytes: &'a [u8]) -> Option<Cow<'a, [u8]>> {
         self.follow.ciphers.decipher(bytes)
     }

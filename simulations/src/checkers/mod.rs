@@ -44,6 +44,9 @@ pub use quorum::Quorum;
 pub(crate) use secrecy::Secrecy;
 pub use signed_once::SignedOnce;
 
+/// The usual name for a [`Promise`].
+pub type Invariant = Promise;
+
 /// An invariant that every simulation must satisfy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Promise {

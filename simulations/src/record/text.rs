@@ -12,7 +12,8 @@ use super::{End, History, Stay, median, time_of};
 
 /// Fields of a manifest that a scenario says in its own way, or that belong to the real session alone: its
 /// files, its keys, and digests of what follows from these.
-const OMITTED_FIELDS: [&str; 7] = ["name", "genesis", "origin", "tokenizer", "committee", "admission", "stop_at"];
+const OMITTED_FIELDS: [&str; 7] =
+    ["name", "genesis", "origin", "tokenizer", "committee", "admission", "stop_at"];
 /// The step time assumed if no peer measured one.
 const UNKNOWN_STEP: Span = Span::millis(100);
 

@@ -71,6 +71,9 @@ pub struct Decided {
     pub sent: u64,
 }
 
+/// The usual name for a [`World`].
+pub type Simulation = World;
+
 /// A simulated session with all its peers.
 pub struct World {
     pub(crate) seed: u64,

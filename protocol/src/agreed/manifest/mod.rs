@@ -43,6 +43,7 @@ use crate::model::{Model, ModelError};
 pub use origin::{Accompanied, Origin, Parent};
 pub use preset::Preset;
 pub use schema::{Column, Gaps, Houses, Kind, Label, Rows, Scale, Schema, Target, Weight};
+pub use schema::{Gaps as MissingValues, Houses as Sites};
 pub use signed::SignedManifest;
 
 /// The version of the state transition rules that every release supports.

@@ -2,7 +2,7 @@
 //! back.
 
 use super::batch::{Batch, List};
-use super::{Stepping, ANSWER_INTERVAL, UNSOUND};
+use super::{ANSWER_INTERVAL, Stepping, UNSOUND};
 use crate::agreed::block::Slot;
 use crate::basics::identity::PeerKey;
 use crate::basics::time::Time;

@@ -2,7 +2,7 @@
 //! members.
 
 use super::batch::{Batch, List};
-use super::{WAIT_FACTOR, Stepping, ANSWER_INTERVAL, LISTS_PER_ANSWER};
+use super::{ANSWER_INTERVAL, LISTS_PER_ANSWER, Stepping, WAIT_FACTOR};
 use crate::agreed::block::Slot;
 use crate::basics::identity::PeerKey;
 use crate::basics::time::Time;

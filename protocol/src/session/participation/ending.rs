@@ -119,7 +119,10 @@ impl Participation {
         match &self.ending {
             Some(Ending::Complete(complete)) => {
                 let [all, those_in_reach] = serves_until(cx, complete);
-                [complete.grown + METRICS_WAIT, all, those_in_reach].into_iter().filter(|at| *at > done_at).min()
+                [complete.grown + METRICS_WAIT, all, those_in_reach]
+                    .into_iter()
+                    .filter(|at| *at > done_at)
+                    .min()
             }
             Some(Ending::Leave { again, .. }) => Some(*again),
             _ => None,

@@ -1,6 +1,6 @@
 //! Assigns each client a number of steps such that it finishes together with a group.
 
-use super::{Group, TIMEOUT_FACTOR, ROUNDING, Schedule};
+use super::{Group, ROUNDING, Schedule, TIMEOUT_FACTOR};
 use crate::basics::identity::PeerKey;
 use crate::method::fedcompass::Rules;
 

@@ -177,7 +177,10 @@ impl CatchUp {
 
     /// The same, if only some peers are listened to.
     pub fn credible_to(&self, is_heard: impl Fn(&PeerKey) -> bool) -> Height {
-        let heard = self.heads.iter().filter(|(peer, known)| known.useless_requests < MAX_USELESS_REQUESTS && is_heard(peer));
+        let heard = self
+            .heads
+            .iter()
+            .filter(|(peer, known)| known.useless_requests < MAX_USELESS_REQUESTS && is_heard(peer));
         heard.map(|(_, known)| known.height()).max().unwrap_or(0)
     }
 
@@ -205,7 +208,10 @@ impl CatchUp {
     pub fn advanced(&mut self, head: Height) {
         (self.blocks_only, self.blobs_gone) = (false, false);
         self.expected = None;
-        self.heads.values_mut().filter(|known| known.height() <= head).for_each(|known| known.useless_requests = 0);
+        self.heads
+            .values_mut()
+            .filter(|known| known.height() <= head)
+            .for_each(|known| known.useless_requests = 0);
         self.walked.take_if(|sitting| sitting.since <= head);
         // A repair goes back.
         self.queued.retain(|height, _| *height > head && *height <= head + MAX_QUEUED as u64);
