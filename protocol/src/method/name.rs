@@ -133,7 +133,7 @@ mod tests {
         let error = "diloco".parse::<MethodName>().unwrap_err().to_string();
         assert!(
             error.ends_with(
-                "it is one of streaming-diloco, sparse-loco, muloco, co2, ef21, spsa, fzoo, fedcompass, fedavg, tern-loco, \
+                "use one of streaming-diloco, sparse-loco, muloco, co2, ef21, spsa, fzoo, fedcompass, fedavg, tern-loco, \
                  tern-loco-thin"
             ),
             "{error}"

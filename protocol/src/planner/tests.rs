@@ -168,7 +168,7 @@ fn what_is_known_of_every_members_gradient_has_to_fit_into_memory() {
     let estimates = 4 * 32 * manifest.model.parameters();
     assert!(needed.held.contains(&("what is known of every member's gradient", estimates)));
     let text = found[0].to_string();
-    assert!(text.contains("15.9 GB what is known of every member's gradient"), "{text}");
+    assert!(text.contains("15.9 GB EF21 gradient estimates"), "{text}");
     let found = misfits(&manifest, &around, limits(100_000_000_000), &plan);
     assert!(matches!(found[..], [Misfit::Slot { .. }]), "{found:?}");
 }

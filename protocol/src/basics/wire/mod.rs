@@ -13,7 +13,7 @@ use bincode::{Decode, Encode, config};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// More bytes than this kind of message may have.
-    #[error("{what} has {found} bytes, but the limit is {limit}")]
+    #[error("{what}: too long: it has {found} bytes, but the limit is {limit}")]
     TooLong {
         /// The kind of message.
         what: &'static str,
@@ -23,7 +23,7 @@ pub enum WireError {
         limit: usize,
     },
     /// The bytes are not an encoding of this type.
-    #[error("{what} is malformed ({reason})")]
+    #[error("{what}: malformed ({reason})")]
     Malformed {
         /// The kind of message.
         what: &'static str,
@@ -31,7 +31,7 @@ pub enum WireError {
         reason: String,
     },
     /// The value decodes, but from other bytes than its canonical encoding.
-    #[error("{what} is not canonically encoded")]
+    #[error("{what}: not canonically encoded")]
     NotCanonical {
         /// The kind of message.
         what: &'static str,

@@ -240,7 +240,7 @@ fn truncated_long_foreign_and_future_files_are_typed_errors() {
     }
     let longer = [&bytes[..], &[0]].concat();
     let error = SignedManifest::from_bytes(&longer).unwrap_err();
-    assert_eq!(error.to_string(), "manifest: malformed (1 bytes follow the value)");
+    assert_eq!(error.to_string(), "manifest: malformed (1 unexpected bytes follow the value)");
     let huge = [&bytes[..], &vec![0; Manifest::MAX_BYTES]].concat();
     let error = SignedManifest::from_bytes(&huge).unwrap_err();
     assert!(matches!(error, ManifestError::Wire(WireError::TooLong { .. })), "{error}");
