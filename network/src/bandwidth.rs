@@ -61,7 +61,7 @@ impl Bucket {
         self.burst
     }
 
-    /// Whether so many tokens were there at the last refill.
+    /// Whether this many tokens were there at the last refill.
     pub(crate) fn holds(&self, tokens: u64) -> bool {
         self.tokens >= (u128::from(tokens) * NANOS) as i128
     }

@@ -1,4 +1,4 @@
-//! What writing to the disk costs: barriers, bytes, and the time that threads waited for both.
+//! Counters for the cost of disk writes: syncs, bytes, and the time that threads waited for both.
 
 use std::fs::File;
 use std::io;
@@ -62,7 +62,7 @@ impl std::ops::Add for DiskUse {
     }
 }
 
-/// Counts it. Shared by all threads that write to one place.
+/// A counter of disk use, shared by all threads that write to one folder.
 #[derive(Debug, Default)]
 pub struct DiskMeter {
     fsyncs: AtomicU64,
@@ -86,14 +86,14 @@ impl DiskMeter {
         self.time(wait)
     }
 
-    /// A write of so many bytes.
+    /// A write of this many bytes.
     pub fn write<T, E>(&self, bytes: usize, write: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         let done = self.time(write)?;
         self.add_bytes(bytes as u64);
         Ok(done)
     }
 
-    /// Bytes that somebody else wrote.
+    /// Adds bytes that were written by other code.
     pub fn add_bytes(&self, bytes: u64) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }

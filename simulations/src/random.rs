@@ -58,7 +58,7 @@ impl Random {
         order
     }
 
-    /// A span that is longer or shorter by up to so many thousandths.
+    /// A span that is longer or shorter by up to this many thousandths.
     pub fn around(&mut self, span: Span, per_mille: u32) -> Span {
         let most = span.0.saturating_mul(per_mille.into()) / 1000;
         Span(span.0.saturating_sub(most) + self.below(2 * most + 1))

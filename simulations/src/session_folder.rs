@@ -45,7 +45,7 @@ pub enum FolderError {
     File {
         /// Which file.
         path: PathBuf,
-        /// What it says.
+        /// The underlying error.
         source: std::io::Error,
     },
     /// The manifest is damaged.

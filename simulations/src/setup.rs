@@ -55,7 +55,7 @@ pub struct PeerSetup {
     pub start: Time,
     /// Virtual time of one inner step.
     pub step: Span,
-    /// Each step takes longer or shorter by up to so many thousandths.
+    /// Each step takes longer or shorter by up to this many thousandths.
     pub jitter: u32,
     /// Its clock drift, in parts per million.
     pub drift: i32,
@@ -102,7 +102,7 @@ impl Default for PeerSetup {
     }
 }
 
-/// As `node` notices that a connection is dead.
+/// The failure detection time of `node`.
 pub const DETECTION: Span = Span::seconds(10);
 
 impl PeerSetup {

@@ -130,7 +130,7 @@ async fn first_to_answer(
             match result {
                 Ok(connection) => return Some(connection),
                 Err(error) => {
-                    // That somebody else answers says more than silence elsewhere.
+                    // An answer from the wrong peer is more informative than silence elsewhere.
                     if failure != SourceError::WrongPeer {
                         failure = error;
                     }

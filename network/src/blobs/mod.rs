@@ -2,21 +2,21 @@
 //!
 //! A blob is named by the plain BLAKE3 root of its bytes and moves in slices of 16 KiB groups, each
 //! checked against the root as it arrives. [`BlobStore`] is the folder; [`DataPlane`] serves, fetches
-//! and pushes over one endpoint, one ed25519 identity and one cached connection per peer, whoever
-//! dialed it: a peer that nobody can dial is served over the connection that it opened itself.
+//! and pushes over one endpoint, one ed25519 identity and one cached connection per peer, whichever side
+//! dialed it: a peer that cannot be dialed is served over the connection that it opened itself.
 //!
-//! | file | idea |
+//! | file | contents |
 //! |---|---|
 //! | `tree` | the hash tree: encode, verify, prove |
 //! | `store`, `files`, `partial` | complete blobs; how their files are written and read; unfinished ones |
 //! | `socket`, `transport` | bytes counted and capped; QUIC and TLS settings |
 //! | `tunnels` | the same packets over a control connection, where UDP does not get through |
-//! | `peers`, `dial` | who is connected; how a new connection is made |
+//! | `peers`, `dial` | the connection cache; how a new connection is made |
 //! | `wire`, `transfer` | headers; slices between stream and disk |
-//! | `plane`, `accept`, `serve`, `pace` | the endpoint; who may connect; what others ask of us; how slowly they may take it |
-//! | `fetch`, `schedule`, `push` | what we ask of others |
+//! | `plane`, `accept`, `serve`, `pace` | the endpoint; admission; incoming requests; their minimum speed |
+//! | `fetch`, `schedule`, `push` | outgoing requests |
 //! | `claims` | one download per blob at a time |
-//! | `uplink`, `downlink` | whose bytes leave first, and come first |
+//! | `uplink`, `downlink` | upload and download priorities |
 
 mod accept;
 pub mod bench;
@@ -65,7 +65,7 @@ pub(crate) async fn joined<T>(job: tokio::task::JoinHandle<T>) -> T {
         Ok(value) => value,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
-            // The runtime is shutting down: nobody will look at a result.
+            // The runtime is shutting down, so the result would never be read.
             Err(_) => std::future::pending().await,
         },
     }

@@ -1,4 +1,4 @@
-//! Who is connected, and how to reach who is not.
+//! The data plane's connection cache, with dialing and per-peer request limits.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use super::wire::{CLOSE_DONE, CLOSE_REFUSED};
 
 /// Connections to one peer at most: two, when both dial at once, and as many dying ones.
 const MAX_PER_PEER: usize = 4;
-/// Connections that members open. Strangers have a quarter as many beside.
+/// The limit on connections that members open. Non-members have an additional quarter as many.
 pub(crate) const MAX_CONNECTIONS: usize = 512;
 /// Pushes that one peer may have in flight towards us.
 const MAX_PUSHES_PER_PEER: usize = 4;
@@ -27,7 +27,7 @@ const MAX_GETS_PER_PEER: usize = MAX_STREAMS as usize;
 /// connected already.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Source {
-    /// Its key: the connection is refused if somebody else answers.
+    /// Its key. The connection is refused if a different peer answers.
     pub peer: PeerKey,
     /// Where to dial it; the first eight are tried, in this order.
     pub addresses: Vec<SocketAddr>,
@@ -39,7 +39,7 @@ pub enum SourceError {
     /// No address answered.
     #[error("not reachable: {0}")]
     Unreachable(String),
-    /// Somebody answered who does not hold the expected key.
+    /// A peer answered that does not hold the expected key.
     #[error("a different peer answers at its address")]
     WrongPeer,
     /// It does not admit us.
@@ -54,7 +54,7 @@ pub enum SourceError {
     /// It serves too many others now.
     #[error("it is busy")]
     Busy,
-    /// It sent bytes that do not belong to the blob. This is proof: it lies or its disk is damaged.
+    /// It sent bytes that do not belong to the blob, so it is malicious or its disk is damaged.
     #[error("it sent corrupt data in chunk group {group}")]
     WrongByte {
         /// The 16 KiB group that failed the check.
@@ -98,16 +98,16 @@ pub(crate) struct Peer {
     /// A connection was opened, or a dial ended.
     news: Notify,
     connections: Mutex<Vec<(Instant, Connection)>>,
-    /// Of each of [`Asks`], how many are under way.
+    /// The number of requests in progress, for each kind in [`Asks`].
     asks: [AtomicUsize; 2],
 }
 
-/// What a peer asks for that is counted.
+/// The kinds of requests that are limited per peer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Asks {
-    /// To have a blob.
+    /// A download from us.
     Get,
-    /// To give one.
+    /// A push to us.
     Push,
 }
 
@@ -123,7 +123,7 @@ impl Peer {
         newest.find(|connection| connection.close_reason().is_none()).cloned()
     }
 
-    /// The connection, as soon as there is one, whoever dialed.
+    /// The connection, as soon as either side has opened one.
     async fn opened(&self) -> Connection {
         loop {
             let news = self.news.notified();
@@ -152,7 +152,7 @@ impl Peer {
         self.dialing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes those of the addresses that nobody dials yet.
+    /// Starts dialing those addresses that are not being dialed yet.
     fn begin(&self, addresses: &[SocketAddr]) -> Dialing<'_> {
         let mut dialing = self.dialing();
         let new: Vec<SocketAddr> = addresses.iter().filter(|one| !dialing.contains(one)).copied().collect();
@@ -160,7 +160,7 @@ impl Peer {
         Dialing(self, new)
     }
 
-    /// A place for one more of what this peer asks for, if it has not too many.
+    /// A permit for one more request by this peer, if it is below its limit.
     pub(crate) fn place(self: &Arc<Self>, asks: Asks) -> Option<Place> {
         let most = match asks {
             Asks::Get => MAX_GETS_PER_PEER,
@@ -184,7 +184,7 @@ impl Drop for Dialing<'_> {
     }
 }
 
-/// Counts something that a peer asked for until it is dropped.
+/// A permit for one request, released when it is dropped.
 pub(crate) struct Place(Arc<Peer>, Asks);
 
 impl Drop for Place {
@@ -259,7 +259,8 @@ impl Peers {
         if let Some(entry) = map.get(peer) {
             entry.lock().retain(|(_, known)| known.stable_id() != connection.stable_id());
         }
-        // Whoever is dialed, or has something under way, has a second reference, and is forgotten with the next.
+        // A peer that is being dialed or has requests in progress has a second reference, and is removed
+        // by a later call.
         map.retain(|_, entry| Arc::strong_count(entry) > 1 || !entry.lock().is_empty());
     }
 
@@ -272,8 +273,8 @@ impl Peers {
     }
 }
 
-/// The connection to `source`: the one that is there, or the first that comes about, whoever dials. Addresses that
-/// are new do not wait for a dial of the old ones: whoever moved says where it is now.
+/// The connection to `source`: an existing one, or the first that either side opens. New addresses are
+/// dialed without waiting for the old ones, since a peer that moved reports its new address.
 pub(crate) async fn connect(
     peers: &Peers,
     dialer: &Dialer<'_>,
@@ -287,7 +288,7 @@ pub(crate) async fn connect(
     let addresses = dialer.candidates(&source.addresses);
     let mut dialing = peer.begin(&addresses);
     while dialing.1.is_empty() && !addresses.is_empty() {
-        // Somebody else does.
+        // Another task is already dialing.
         if let Some(connection) = peer.outcome().await {
             return Ok(connection);
         }

@@ -1,11 +1,12 @@
-//! The UDP socket under quinn: counts every byte and keeps the user's caps.
+//! The UDP socket under quinn: counts every byte and enforces the user's bandwidth limits.
 //!
 //! Shaping here, below quinn, is exact: handshakes, acknowledgements, retransmissions and probes all
-//! pass. Going up, a datagram that the bucket does not let pass is `WouldBlock`, as with a full
-//! kernel buffer, and quinn waits. Coming down, datagrams stay in the kernel until the bucket lets
-//! them in; the flow-control window (see `transport`) keeps that queue short.
+//! pass. Going up, a datagram that the bucket does not let pass is `WouldBlock`, as with a full kernel
+//! buffer, and quinn waits. Coming down, datagrams stay in the kernel until the bucket lets them in; the
+//! flow-control window (see `transport`) keeps that queue short.
 //!
-//! Packets in tunnels are capped here too, but counted by the control plane, whose connections carry them.
+//! Packets in tunnels are capped here too, but counted by the control plane, whose connections carry
+//! them.
 
 use std::future::Future;
 use std::io::{self, IoSliceMut};

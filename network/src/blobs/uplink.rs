@@ -45,8 +45,8 @@ pub(crate) enum Kind {
 
 /// The uploads of a plane.
 pub(crate) struct Uplink {
-    /// Most bytes that a connection may buffer: a quarter second of the cap, since no packet is lost to it and what is on
-    /// the way grows and grows.
+    /// The largest send buffer of a connection: a quarter second at the bandwidth limit. The limit drops
+    /// no packets, so the data in flight would otherwise grow without bound.
     most: u64,
     state: Mutex<State>,
     /// An upload progressed or ended, or the priorities changed.

@@ -21,9 +21,9 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 /// Time between pings on TCP.
 const PING: Duration = Duration::from_secs(3);
-/// A TCP connection without an answer for so long is closed.
+/// A TCP connection without an answer for this long is closed.
 const SILENT: Duration = Duration::from_secs(10);
-/// On QUIC so many pings may go unanswered: a process may hang behind sockets that live.
+/// On QUIC this many pings may go unanswered: a process may hang behind sockets that live.
 const MISSED: u32 = 3;
 /// How often that is looked at.
 const LOOK: Duration = Duration::from_secs(1);

@@ -25,7 +25,7 @@ pub enum ControlError {
     Listen {
         /// The configured address.
         address: Multiaddr,
-        /// What it said.
+        /// The underlying error.
         source: std::io::Error,
     },
     /// A part of libp2p refused its configuration.
@@ -33,7 +33,7 @@ pub enum ControlError {
     Setup {
         /// Which part.
         part: &'static str,
-        /// What it said.
+        /// The underlying error.
         reason: String,
     },
 }

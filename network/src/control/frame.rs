@@ -1,6 +1,8 @@
-//! Frames on a stream: a length, a session, a payload. Bounded before anything is allocated.
+//! Length-prefixed frames with a session id and a payload. Lengths are checked before anything is
+//! allocated.
 //!
-//! A frame of the session of the frame before it on its stream has a bit in its length instead of the session.
+//! A frame with the same session as the previous one on its stream sets a bit in its length instead of
+//! repeating the id.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! The handle of the control plane.
+//! The handle through which the driver sends commands and messages to the control plane.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -157,7 +157,7 @@ mod tests {
         ConnectionId::new_unchecked(number)
     }
 
-    /// Opened so many seconds after the first.
+    /// Opened this many seconds after the first.
     fn opened(peer: u8, port: u16, first: Instant) -> Opened {
         let address = format!("/ip4/127.0.0.1/tcp/{port}").parse().unwrap();
         let at = first + std::time::Duration::from_secs(u64::from(port));

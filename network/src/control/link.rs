@@ -1,4 +1,4 @@
-//! One connection with a peer, and which of several is the best.
+//! Describes one connection to a peer, and ranks duplicate connections.
 
 use driftless_protocol::PeerKey;
 use libp2p::core::ConnectedPoint;

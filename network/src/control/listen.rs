@@ -1,4 +1,4 @@
-//! Listening, with errors that name the address.
+//! Opens the control plane's listeners, with errors that name the address.
 
 use std::error::Error;
 use std::io;

@@ -1,20 +1,20 @@
 //! The control plane: small signed messages between peers, over libp2p.
 //!
-//! One task owns the swarm. [`Control`] is its handle: calls never wait for the network unless they
-//! say so. [`ControlEvent`]s come out of one bounded channel. The plane knows nothing of sessions
-//! but their ids: payloads are opaque bytes, and the sender of each is authenticated by the
-//! connection (QUIC's TLS, or noise over TCP) that it came on.
+//! One task owns the swarm. [`Control`] is its handle: calls never wait for the network unless they say
+//! so. [`ControlEvent`]s come out of one bounded channel. The plane knows nothing of sessions but their
+//! ids: payloads are opaque bytes, and the sender of each is authenticated by the connection (QUIC's
+//! TLS, or noise over TCP) that it came on.
 //!
-//! Nothing grows without bound. What gives way when something is full:
-//! - the queue of one peer (`send`): the newest message is refused, the caller is told;
+//! Nothing grows without bound. When something is full, this happens:
+//! - the queue of one peer (`send`): the newest message is refused, the caller gets an error;
 //! - the commands (`publish`, `dial`, `report`): the newest is dropped and counted;
 //! - the events: a message, gossip message or request is dropped and counted (the sender repeats its
-//!   statements; a dropped request is declined), while news of connections wait in order and, until
-//!   they are taken, no more is read from the network;
-//! - a peer over its rate: its message is dropped and counted; who keeps at it is shut out for a
+//!   statements; a dropped request is declined), while connection events wait in order and, until they
+//!   are taken, no more is read from the network;
+//! - a peer over its rate: its message is dropped and counted; a peer that persists is banned for a
 //!   minute;
-//! - streams and connections: refused by the bounds in [`Limits`]; members have places of their own, and of those
-//!   for strangers no address fills more than half (`places`). Requests wait for theirs.
+//! - streams and connections: refused by the bounds in [`Limits`]; members have reserved capacity, and
+//!   no address gets more than half of the non-members' (`places`). Requests wait for a permit.
 
 mod alive;
 mod book;

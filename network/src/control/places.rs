@@ -71,7 +71,7 @@ pub(crate) struct Behaviour {
     handshakes: usize,
     connections: usize,
     members: Arc<Members>,
-    /// Whose key is not known yet.
+    /// Connections whose key is not known yet.
     pending: HashMap<ConnectionId, Origin>,
     established: HashMap<ConnectionId, (PeerKey, Multiaddr)>,
 }

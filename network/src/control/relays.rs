@@ -52,8 +52,9 @@ impl Server {
 
 /// The limits of a relay with room for `reached` reservations.
 ///
-/// A request for a circuit counts even if its destination is absent, and the book asks for each absent peer every two
-/// seconds. libp2p's default of one request in two minutes would let one absent member use up everybody's allowance.
+/// A request for a circuit counts even if its destination is absent, and the book asks for each absent
+/// peer every two seconds. libp2p's default of one request in two minutes would let one absent member
+/// use up the allowance of all peers.
 fn config(reached: usize) -> relay::Config {
     let burst = |requests| NonZeroU32::new(requests).unwrap_or(NonZeroU32::MIN);
     let config = relay::Config {

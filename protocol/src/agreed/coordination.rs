@@ -34,7 +34,7 @@ pub fn seconds(span: Span) -> f64 {
     span.0 as f64 / 1e6
 }
 
-/// The first whole microsecond after so many seconds.
+/// The first whole microsecond after this many seconds.
 pub fn after(seconds: f64) -> Span {
     // The cast saturates.
     Span((seconds * 1e6) as u64).max(Span::ZERO) + Span(1)

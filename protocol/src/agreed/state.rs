@@ -286,7 +286,7 @@ fn page_sizes(values: usize) -> impl Iterator<Item = usize> + Clone {
     full.chain((!values.is_multiple_of(PAGE_VALUES)).then_some(values % PAGE_VALUES))
 }
 
-/// Number of pages of so many arrays of fragments with these lengths.
+/// Number of pages of this many arrays of fragments with these lengths.
 pub(crate) fn page_count(arrays: usize, lengths: impl Iterator<Item = u64>) -> u64 {
     lengths.map(|length| length.div_ceil(PAGE_VALUES as u64)).sum::<u64>().saturating_mul(arrays as u64)
 }

@@ -26,7 +26,7 @@ pub enum Follows {
     Global,
     /// The learning rate of all members (SL).
     ServerLocal,
-    /// That of each member, at each of its steps (CL).
+    /// Each member's own learning rate, at each of its steps (CL).
     ClientLocal,
     /// Both G and CL.
     GlobalAndClientLocal,

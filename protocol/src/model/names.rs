@@ -8,12 +8,16 @@ use super::{
 };
 
 impl Model {
-    /// The model behind a short name. `gpt:tiny`, `gpt:small` and `llama:tiny` read bytes; `gpt:gpt2` has GPT-2's
-    /// vocabulary, `llama:135m` and `llama:360m` have SmolLM2's.
-    /// `gpt:2-2-32-16` is one of bytes with so many layers, heads, channels and positions.
-    /// For tables `mlp:64-32-10` (inputs, hidden units, classes; more than one hidden layer if they are of one
-    /// size), `cnn:8x1-16-10` (side x channels, filters, classes), `logistic:14` or, with the factor of a regularizer
-    /// that is not convex, `logistic:14-0.001`; `linear:14-3` and, for a value, `mlp:14-32-1` or `linear:14-1`.
+    /// The model with this short name.
+    ///
+    /// `gpt:tiny`, `gpt:small` and `llama:tiny` read bytes. `gpt:gpt2` has GPT-2's vocabulary, and
+    /// `llama:135m` and `llama:360m` have SmolLM2's. `gpt:2-2-32-16` is a byte-level model with the
+    /// given layers, heads, width and context length.
+    ///
+    /// For tables, there are `mlp:64-32-10` (inputs, hidden units, classes; several hidden layers must
+    /// have the same size), `cnn:8x1-16-10` (side x channels, filters, classes), `logistic:14` or
+    /// `logistic:14-0.001` (with the factor of a non-convex regularizer), and `linear:14-3`. For
+    /// regression, use `mlp:14-32-1` or `linear:14-1`.
     pub fn named(name: &str) -> Result<Model, ModelError> {
         let unknown = || ModelError::Unknown(name.chars().take(64).collect());
         let (layers, heads, width, context, vocabulary) = match name {

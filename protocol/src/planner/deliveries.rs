@@ -48,7 +48,7 @@ impl Author {
             return Author { voting_mirrors: 0.0, from_voters: 0.0, from_others: 0.0 };
         }
         let votes = voters / wanted;
-        // How many of so many voters are the second mirror.
+        // How many of this many voters are the second mirror.
         let second = |voters: f64| if wanted > 1.0 { (first - 1.0) * voters / (wanted - 1.0) } else { 0.0 };
         Author {
             voting_mirrors: first * votes,

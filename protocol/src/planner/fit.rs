@@ -147,7 +147,7 @@ fn label(item: &str) -> &str {
 pub enum Nearest {
     /// The same with another method.
     Method(MethodName),
-    /// The same with so many contributors.
+    /// The same with this many contributors.
     Contributors(u32),
     /// The same method with a smaller model.
     Model(&'static str),

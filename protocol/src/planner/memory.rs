@@ -203,7 +203,7 @@ fn of_texts(family: &Family, rows: u64) -> u64 {
     row.saturating_mul(rows).saturating_add(logits(vocabulary, rows))
 }
 
-/// Logits and their gradient, of so many rows at a time.
+/// Logits and their gradient, of this many rows at a time.
 fn logits(vocabulary: u32, rows: u64) -> u64 {
     let vocabulary = u64::from(vocabulary.max(1));
     2 * ((1 << 18) / vocabulary).max(256).min(rows).saturating_mul(vocabulary)

@@ -64,11 +64,11 @@ impl Role {
 /// One value for each role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ByRole<T> {
-    /// Of a contributor without a seat.
+    /// The value for a contributor without a seat.
     pub contributor: T,
-    /// Of a voter, which contributes too.
+    /// The value for a voter, which contributes too.
     pub voter: T,
-    /// Of a follower.
+    /// The value for a follower.
     pub follower: T,
 }
 
@@ -104,7 +104,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// So many contributors of whom as many as possible vote.
+    /// This many contributors of whom as many as possible vote.
     pub fn all_voting(contributors: u32) -> Peers {
         let most = crate::agreed::committee::MAX_SEATS as u32;
         Peers { contributors, voters: contributors.min(most), followers: 0 }

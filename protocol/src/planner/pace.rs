@@ -63,7 +63,7 @@ pub struct Pace {
     pub utilization: f64,
     /// Tokens counted per second, across all contributors.
     pub tokens_per_second: f64,
-    /// Until the tokens are counted.
+    /// The time until all tokens are counted.
     pub seconds: f64,
 }
 
@@ -147,7 +147,7 @@ fn through(bytes: f64, rate: Rate) -> f64 {
     rate.limit().map_or(0.0, |limit| bytes / limit as f64)
 }
 
-/// An exchange of blobs of so many bytes. Followers are not waited for.
+/// An exchange of blobs of this many bytes. Followers are not waited for.
 fn exchange(
     around: &Circumstances,
     blob: f64,

@@ -20,7 +20,7 @@ pub enum Input {
     Message {
         /// Who sent it.
         from: PeerKey,
-        /// What it says.
+        /// The message.
         message: Message,
     },
     /// A peer can be reached now.

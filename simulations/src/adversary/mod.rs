@@ -71,7 +71,7 @@ pub struct Trial {
     pub sites: Sites,
 }
 
-/// What came of an attack.
+/// The result of an attack.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Outcome {
@@ -87,7 +87,7 @@ impl Trial {
     /// Runs an attack.
     ///
     /// # Panics
-    /// If these terms are invalid, or an honest site fails to follow the chain.
+    /// If the configuration is invalid, or an honest site fails to follow the chain.
     #[must_use]
     pub fn run(self, attack: Attack) -> Outcome {
         let (mut coordinator, mut chain) = self.start();

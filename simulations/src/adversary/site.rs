@@ -14,7 +14,7 @@ use driftless_protocol::session::{Options, Session};
 use crate::engine::{Landscape, StandIn};
 use crate::random::Random;
 
-/// Every blob that anybody has made.
+/// Every blob that any site has made.
 pub(super) type Blobs = BTreeMap<Hash, Vec<u8>>;
 
 pub(super) fn read(blobs: &Blobs, root: &Hash) -> Result<Vec<u8>, String> {

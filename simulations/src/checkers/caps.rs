@@ -103,7 +103,7 @@ impl Caps {
         Ok(())
     }
 
-    /// A peer offers a blob to others, until so many hold it.
+    /// A peer offers a blob to others, until this many hold it.
     ///
     /// # Errors
     /// If those are too many, or one of them is named twice or is itself.

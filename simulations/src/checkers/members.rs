@@ -24,7 +24,7 @@ pub struct Members {
 }
 
 impl Members {
-    /// Of a session.
+    /// A checker for a session with this charter.
     pub fn new(charter: &Charter) -> Members {
         let contributors = usize::from(charter.manifest.max_contributors);
         let (session, masked) = (charter.session, charter.is_masked());

@@ -78,7 +78,7 @@ impl Digits {
         Ok((Digits { gradient: vec![0.0; start.len()], table, engine, rows, random }, start))
     }
 
-    /// What comes of `w` after so many steps on a client's rows.
+    /// What comes of `w` after this many steps on a client's rows.
     ///
     /// # Errors
     /// A loss that is not finite.

@@ -110,7 +110,7 @@ impl Clients {
         Clients { step: step.collect(), slow: speeds == Speeds::Slow, random }
     }
 
-    /// How long so many steps take this time.
+    /// How long this many steps take this time.
     fn takes(&mut self, client: usize, steps: u32) -> f64 {
         let jitter: f64 = Normal::new(1.0, 0.05).expect("a deviation above 0").sample(self.random.rng());
         let factor = match self.slow && self.random.chance(200) {
@@ -138,10 +138,10 @@ struct Run<'a> {
 }
 
 impl Race {
-    /// Runs it for so long.
+    /// Runs it for this long.
     ///
     /// # Errors
-    /// What went wrong, in words.
+    /// A description of the failure.
     pub fn run(&self, seed: u64, seconds: f64) -> Result<Course, String> {
         let (digits, w) = Digits::new(self.parts, seed)?;
         let hyper = self.hyper.then(|| Rate::global(Signal::Cosine));

@@ -185,7 +185,7 @@ fn median(mut values: Vec<u32>) -> Option<u32> {
     values.get(values.len() / 2).copied()
 }
 
-/// How long so many steps take at a speed in steps per 1000 seconds, if it was measured.
+/// How long this many steps take at a speed in steps per 1000 seconds, if it was measured.
 fn time_of(steps: u32, speed: u32) -> Option<Span> {
     let micros = Span::seconds(1000).0.saturating_mul(u64::from(steps));
     Some(Span(micros.checked_div(u64::from(speed))?))

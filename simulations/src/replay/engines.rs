@@ -50,7 +50,7 @@ impl Engines<'_> {
         Ok(Engines { folder })
     }
 
-    /// An engine on so many threads.
+    /// An engine on this many threads.
     pub fn engine(&self, threads: usize) -> Result<CpuEngine, ReplayError> {
         let made = CpuEngine::on_files(&self.folder.charter, &self.folder.texts(), threads);
         made.map_err(|error| ReplayError::Engine(error.to_string()))

@@ -42,7 +42,7 @@ pub enum ReplayError {
 pub struct Progress {
     /// Heights done.
     pub height: Height,
-    /// Of so many.
+    /// The total number of heights.
     pub of: Height,
     /// Inner steps of all peers.
     pub steps: u64,

@@ -31,7 +31,7 @@ pub(super) enum FaultForm {
         #[serde(default)]
         down: Option<Duration>,
     },
-    /// So many power cuts of single peers, at random moments.
+    /// This many power cuts of single peers, at random moments.
     Crashes {
         count: usize,
         #[serde(with = "text::span")]
@@ -97,7 +97,7 @@ pub(super) enum WishForm {
 }
 
 impl FaultForm {
-    /// From when to when, of those that end.
+    /// The start and end of a fault that has both.
     fn span(&self) -> Option<(Span, Span)> {
         match self {
             FaultForm::Partition { at, until, .. }

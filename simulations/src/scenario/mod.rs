@@ -153,7 +153,7 @@ pub enum ScenarioError {
     File {
         /// Which.
         path: String,
-        /// What the system says.
+        /// The underlying error.
         reason: String,
     },
     /// It is not valid TOML, or has an unknown or mistyped field.
@@ -177,7 +177,7 @@ impl Scenario {
     /// The text of a scenario's file.
     ///
     /// # Errors
-    /// What the system says.
+    /// The file cannot be read.
     pub fn text(path: &Path) -> Result<String, ScenarioError> {
         let failed = |error: std::io::Error| ScenarioError::File {
             path: path.display().to_string(),

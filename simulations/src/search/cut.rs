@@ -6,7 +6,7 @@ use crate::faults::Fault;
 /// A part of a seed's simulation. `None` keeps everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cut {
-    /// The first so many peers.
+    /// The first this many peers.
     pub peers: Option<usize>,
     /// Faults by their number.
     pub faults: Option<Vec<usize>>,

@@ -57,7 +57,7 @@ pub struct Cell {
     pub failures: Option<Span>,
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outcome {
     /// Tokens counted.

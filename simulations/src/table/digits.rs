@@ -120,10 +120,10 @@ const fn sparse(beta: f32, statistical: bool) -> Kind {
 }
 
 impl Row {
-    /// Runs it with so many steps between two exchanges.
+    /// Runs it with this many steps between two exchanges.
     ///
     /// # Errors
-    /// What went wrong, in words.
+    /// A description of the failure.
     pub fn run(&self, period: u32, seed: u64, progress: &Progress) -> Result<Outcome, String> {
         let mut setup = Setup::real(seed, PEERS as usize, "mlp:64-64-10", rows())?;
         match self.kind {

@@ -45,14 +45,14 @@ pub const CASES: [Case; 3] = [
     Case { name: "138-half", peers: 138, participation: 500, ratio: (6.385, 0.05), rounds: (9_796, 1_531) },
 ];
 
-/// What came of one.
+/// The result of a comparison.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Found {
     /// The ratio of the two steps.
     pub ratio: f64,
     /// Rounds with EF21's step.
     pub plain: Option<u32>,
-    /// And with EF21-W's.
+    /// Rounds with EF21-W's step.
     pub weighted: Option<u32>,
 }
 
@@ -76,7 +76,7 @@ impl Case {
     /// The two steps' ratio, and the rounds with both; those with EF21's own only if asked for.
     ///
     /// # Errors
-    /// What went wrong, in words.
+    /// A description of the failure.
     pub fn run(&self, plain: bool, seed: u64) -> Result<Found, String> {
         let options = TableOptions { split: Split::Whole, scaling: Scaling::Raw, ..TableOptions::default() };
         let table = Table::embedded(AUSTRALIAN, options, [0; 32]).map_err(|error| error.to_string())?;

@@ -71,7 +71,7 @@ impl Row {
     /// A run of one schedule.
     ///
     /// # Errors
-    /// What went wrong, in words.
+    /// A description of the failure.
     pub fn run(&self, scheduler: Schedulers, seed: u64) -> Result<Course, String> {
         let (parts, speeds) = (self.parts, self.speeds);
         let race = Race { scheduler, parts, speeds, least_steps: LEAST, rate: RATE, hyper: false };

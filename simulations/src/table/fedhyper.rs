@@ -102,7 +102,7 @@ impl Row {
     /// The accuracy that comes of a learning rate.
     ///
     /// # Errors
-    /// What went wrong, in words.
+    /// A description of the failure.
     pub fn run(&self, rate: f64, seed: u64) -> Result<f64, String> {
         match self.kind {
             Kind::Compass { hyper } => {

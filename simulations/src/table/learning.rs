@@ -32,14 +32,14 @@ pub struct Row {
 /// What a row runs.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Kind {
-    /// One engine with the batch of so many peers.
+    /// One engine with the batch of this many peers.
     OneEngine {
         /// Peers whose batches it takes.
         peers: u32,
         /// The peak inner learning rate.
         rate: f32,
     },
-    /// A session of so many peers.
+    /// A session of this many peers.
     Streaming {
         /// Peers.
         peers: usize,
@@ -115,7 +115,7 @@ impl Row {
     /// Runs one cell.
     ///
     /// # Errors
-    /// What went wrong, in words.
+    /// A description of the failure.
     pub fn run(&self, terms: Terms, seed: u64, progress: &Progress) -> Result<Outcome, String> {
         match self.kind {
             Kind::OneEngine { peers, rate } => {

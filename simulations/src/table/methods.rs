@@ -187,7 +187,7 @@ impl Row {
     /// Runs it with one peak learning rate.
     ///
     /// # Errors
-    /// What went wrong, in words.
+    /// A description of the failure.
     pub fn run(&self, tokens: u64, rate: f32, seed: u64, progress: &Progress) -> Result<Outcome, String> {
         self.run_in(self.setup(tokens, rate, seed)?, progress)
     }
@@ -203,7 +203,7 @@ impl Row {
     /// The session, or the one engine as a session's peer.
     ///
     /// # Errors
-    /// What went wrong, in words.
+    /// A description of the failure.
     pub fn setup(&self, tokens: u64, rate: f32, seed: u64) -> Result<Setup, String> {
         self.setup_of("gpt:tiny", tokens, rate, seed)
     }

@@ -113,7 +113,7 @@ impl Row {
     /// Runs it at a learning rate.
     ///
     /// # Errors
-    /// What went wrong, in words.
+    /// A description of the failure.
     pub fn run(&self, rate: f32, seed: u64, progress: &Progress) -> Result<Outcome, String> {
         let rows = self.steps() * u64::from(BATCH);
         let mut setup = Setup::real(seed, 1, "mlp:64-32-10", rows)?;

@@ -19,7 +19,7 @@ impl Progress {
         Progress::of(total, "tokens")
     }
 
-    /// Nothing of so many is done.
+    /// Progress towards `total` units, with none done yet.
     #[must_use]
     pub fn of(total: u64, unit: &'static str) -> Progress {
         Progress { total, unit, done: AtomicU64::new(0), since: Instant::now() }

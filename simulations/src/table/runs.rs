@@ -28,7 +28,7 @@ pub struct Outcome {
 /// `tokens` without a session, on the same samples from the same start.
 ///
 /// # Errors
-/// What went wrong, in words.
+/// A description of the failure.
 pub fn one_engine(setup: &Setup, tokens: u64, progress: &Progress) -> Result<Outcome, String> {
     let charter = Charter::new(setup.sealed_manifest()).map_err(|error| error.to_string())?;
     let own = setup.peers.iter().map(|peer| &peer.engine).find(|kind| matches!(kind, EngineKind::CpuOn(_)));

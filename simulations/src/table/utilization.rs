@@ -152,7 +152,7 @@ impl Exchange {
         }
     }
 
-    /// Compute time over total time at so many Gbit/s.
+    /// Compute time over total time at this many Gbit/s.
     fn utilization(self, size: Size, bits: Bits, gigabits: f64) -> f64 {
         let per_parameter = if self == Exchange::FewBits { bits.few } else { bits.full };
         let transfer = per_parameter * size.parameters / size.layers as f64 / (gigabits * 1e9);
@@ -188,7 +188,7 @@ impl Exchange {
             Exchange::DiLoCo => (step + 1).is_multiple_of(PERIOD),
             Exchange::Streaming | Exchange::Overlapped | Exchange::FewBits => {
                 let fragments = layers / FRAGMENT;
-                // The turns that are over after so many steps: one every H/P steps, not rounded.
+                // The turns that are over after this many steps: one every H/P steps, not rounded.
                 let turns = |steps: usize| steps * fragments / PERIOD;
                 let (before, after) = (turns(step), turns(step + 1));
                 (before..after).any(|turn| turn % fragments == layer % fragments)
@@ -201,7 +201,7 @@ impl Exchange {
 mod tests {
     use super::*;
 
-    /// How many cells are within so many grid points of the paper's.
+    /// How many cells are within this many grid points of the paper's.
     fn within(bits: Bits, points: u64) -> usize {
         let cells = ROWS.iter().flat_map(|row| row.cells(bits));
         cells.filter(|cell| cell.distance.is_some_and(|distance| distance.unsigned_abs() <= points)).count()

@@ -71,7 +71,7 @@ pub(crate) struct Transfers {
     version: u64,
     pushes: BTreeMap<u64, Push>,
     next_push: u64,
-    /// Blobs on their way, by receiver and its life.
+    /// Blobs in flight, by receiver and its restart count.
     coming: BTreeSet<(usize, u32, Hash)>,
     awaited: BTreeMap<(usize, u32, Hash), Awaited>,
 }

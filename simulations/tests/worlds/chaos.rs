@@ -50,7 +50,7 @@ fn one_failure_stalls_no_other_peer() {
     assert!(left_out.count() <= 3);
 }
 
-/// Eight voters of TernLoCo, of whom these are off from second 100 on for so long.
+/// Eight voters of TernLoCo, of whom these are off from second 100 on for this long.
 fn with_outage(peers: &[usize], seconds: u64) -> World {
     let mut setup = Cell { peers: 8, failures: None }.setup_of(TERMS, MethodName::TernLoCo);
     let down = Some(Span::seconds(seconds));

@@ -1,4 +1,5 @@
-//! CO2 and error feedback on digits in a short form: one seed, few exchanges. The whole is `driftless-sim table digits`.
+//! A short test of CO2 and error feedback on the digits: one seed, few exchanges. The whole is
+//! `driftless-sim table digits`.
 
 use driftless_sim::table::Progress;
 use driftless_sim::table::digits::{ALLOWED, Expected, ROWS, rows};

@@ -36,7 +36,7 @@ fn height(world: &World) -> u64 {
     world.certified().control.height
 }
 
-/// Runs on for so many virtual seconds, or until `done`.
+/// Runs on for this many virtual seconds, or until `done`.
 fn within(world: &mut World, seconds: u64, done: impl FnMut(&World) -> bool) -> bool {
     let end = (world.now() + Span::seconds(seconds)).0 / 1000;
     until(world, end, done)

@@ -16,7 +16,7 @@ const STEPS: u32 = 12;
 /// Of sessions in which theta moves far.
 const RATE: f32 = 0.5;
 
-/// `peers` voters for so many batches of 12 steps of 2 samples each.
+/// `peers` voters for this many batches of 12 steps of 2 samples each.
 fn setup(seed: u64, peers: usize, batches: u64) -> Setup {
     let mut setup = Setup::small(seed, peers);
     let estimator = if seed.is_multiple_of(2) { Estimator::Spsa } else { Estimator::Fzoo };

@@ -5,7 +5,7 @@ use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::session::event::{Ending, Event};
 use driftless_sim::{Setup, World};
 
-/// A moment so many milliseconds after the start.
+/// A moment this many milliseconds after the start.
 pub fn at(millis: u64) -> Time {
     Time(Span::millis(millis).0)
 }

@@ -16,7 +16,7 @@ use crate::support::{complete, world};
 const PEERS: usize = 3;
 
 /// The order in which member `index` uses samples when all are counted in every slot: its first lease of
-/// so many slots, then one slot's work each time.
+/// this many slots, then one slot's work each time.
 fn positions(index: u64, per_slot: u64, slots: u64) -> impl Iterator<Item = u64> {
     let peers = PEERS as u64;
     let first = index * slots * per_slot..(index + 1) * slots * per_slot;

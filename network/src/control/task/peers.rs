@@ -66,7 +66,7 @@ impl Task {
     fn dial_kept(&mut self, key: PeerKey, addresses: Vec<Multiaddr>) {
         let now = self.now();
         let Some(peer) = peer_of(&key) else { return self.book.forget(&key) };
-        // Beside a dial of other addresses, if there is one: the book knows.
+        // This may run alongside a dial of other addresses; the address book tracks both.
         let options = DialOpts::peer_id(peer)
             .condition(PeerCondition::Disconnected)
             .addresses(addresses.clone())
@@ -215,7 +215,7 @@ impl Task {
         self.can_be_dialled();
     }
 
-    /// Everybody can dial this peer: it needs only a spare relay, and is one itself.
+    /// This peer is publicly dialable, so it needs only a spare relay and acts as one itself.
     fn can_be_dialled(&mut self) {
         self.relays.public = true;
         self.swarm.behaviour_mut().relay.offer();

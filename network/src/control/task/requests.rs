@@ -1,4 +1,4 @@
-//! Requests in both directions.
+//! Sends requests to other peers and answers theirs.
 
 use std::collections::HashMap;
 

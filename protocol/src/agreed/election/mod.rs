@@ -242,7 +242,7 @@ pub struct Committees {
 }
 
 impl Committees {
-    /// Those of a session whose seats did not change yet.
+    /// The history of a session whose seats have not changed yet.
     pub fn founding(charter: &Charter) -> Committees {
         Committees { sittings: vec![Sitting::founding(charter)] }
     }

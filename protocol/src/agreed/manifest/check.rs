@@ -120,7 +120,9 @@ impl Manifest {
         need(known, "rules", self.rules, "4, 5 or 6: this release supports no others")?;
         let oldest = self.oldest_rules();
         let allowed = match oldest {
-            RULES => "4 for these terms; 5 and 6 are for sessions with private data or for members only",
+            RULES => {
+                "4 for this configuration; 5 and 6 are for sessions with private data or for members only"
+            }
             _ => {
                 "5 with a table schema, fedcompass, secure aggregation, tern-loco or its codec, or a model that \
                  brings its own settings; 6 is for sessions with private data or for members only"

@@ -20,7 +20,8 @@ use crate::method::masking::{self, FEWEST, MOST, Mask, Masked, Sealed};
 /// The largest weight that keeps a sum within 64 bits.
 const HEAVIEST: u64 = 1 << 24;
 
-/// The factor by which a site multiplies its contribution before masking it. Nobody can apply a weight afterwards.
+/// The factor by which a site multiplies its contribution before masking it. A weight cannot be applied
+/// afterwards.
 pub fn weight(charter: &Charter, work: &Work) -> u64 {
     match charter.manifest.data.houses().map(|houses| houses.weight) {
         Some(Weight::Rows { at_most }) => work.samples.len().min(u64::from(at_most)).clamp(1, HEAVIEST),
@@ -183,8 +184,8 @@ pub(super) fn check_close(
 ) -> Result<Vec<PeerKey>, Invalid> {
     let (control, mut drawn) = (ground.control, ground.drawn(closing.slot)?);
     if closing.counted.is_empty() && !is_unmasked {
-        // Only the sites that a roster shows to be absent have missed the slot. That lets the others go on without them
-        // in the end.
+        // Only the sites that a roster shows to be absent have missed the slot. That lets the others
+        // continue without them in the end.
         drawn.retain(|site| control.roster().is_some_and(|roster| roster.key_of(site).is_none()));
         return Ok(drawn);
     }

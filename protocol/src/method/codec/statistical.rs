@@ -30,7 +30,7 @@ pub(super) fn encoded_len(values: usize) -> u64 {
     full * CHUNK_BYTES as u64 + if rest == 0 { 0 } else { chunk_len(rest) as u64 }
 }
 
-/// Bytes of a chunk of so many values.
+/// Bytes of a chunk of this many values.
 pub(super) fn chunk_len(values: usize) -> usize {
     MEANS + values.div_ceil(4)
 }

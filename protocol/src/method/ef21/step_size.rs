@@ -18,9 +18,9 @@ const GRID: u32 = 400;
 /// Smoothness constants: the Lipschitz constants of the gradients.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Smoothness {
-    /// Of the mean of all members' losses.
+    /// The constant of the mean of all members' losses.
     pub whole: f64,
-    /// Of each member's loss.
+    /// The constant of each member's loss.
     pub each: Vec<f64>,
 }
 

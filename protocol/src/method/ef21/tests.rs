@@ -1,4 +1,5 @@
-//! EF21 and EF21-W (Richtarik et al. 2024) on quadratics whose gradients are known, with the product's codec and steps.
+//! Tests of EF21 and EF21-W (Richtarik et al. 2024) on quadratics whose gradients are known, with the
+//! product's codec and steps.
 
 use super::step_size::Smoothness;
 use super::*;

@@ -1,17 +1,20 @@
-//! Secure aggregation: a contribution looks random to everybody but its author, and only the sum of a round becomes known.
+//! Secure aggregation: a contribution looks random to every peer but its author, and only the sum of a
+//! round becomes known.
 //!
-//! Source: Bonawitz et al. 2017, "Practical secure aggregation for privacy-preserving machine learning". Every pair of
-//! sites shares a mask, which one adds and the other subtracts, and each site adds a self mask. The announcement carries
-//! Shamir shares of the seeds of all these masks, encrypted for the other sites. Once a block has fixed who is in the sum,
-//! the sites reveal their shares of the masks that remain in it: the self mask of each site in the sum, and its pairwise
-//! masks with the sites outside. A site that drops out after that block is still counted.
+//! Source: Bonawitz et al. 2017, "Practical secure aggregation for privacy-preserving machine learning".
+//! Every pair of sites shares a mask, which one adds and the other subtracts, and each site adds a self
+//! mask. The announcement carries Shamir shares of the seeds of all these masks, encrypted for the other
+//! sites. Once a block has fixed who is in the sum, the sites reveal their shares of the masks that
+//! remain in it: the self mask of each site in the sum, and its pairwise masks with the sites outside. A
+//! site that drops out after that block is still counted.
 //!
-//! There are two differences from the paper. The shared secrets are the seeds of the masks, not the private key. And there
-//! is no consistency check round: each site reveals shares for one sum per round, and [`threshold`] is so high that
-//! showing different sums to different sites does not isolate any of them.
+//! There are two differences from the paper. The shared secrets are the seeds of the masks, not the
+//! private key. And there is no consistency check round: each site reveals shares for one sum per round,
+//! and [`threshold`] is so high that showing different sums to different sites does not isolate any of
+//! them.
 //!
-//! Under rules 6 the sites use keys that exist for one round only ([`Round::with_round_keys`]). Under rules 5 they use
-//! their identity keys, and a simple majority of shares recovers a seed.
+//! Under rules 6 the sites use keys that exist for one round only ([`Round::with_round_keys`]). Under
+//! rules 5 they use their identity keys, and a simple majority of shares recovers a seed.
 
 mod keys;
 mod sharing;

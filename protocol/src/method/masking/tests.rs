@@ -13,7 +13,7 @@ use crate::session::message::Message;
 const ROUND: Round = Round { session: Hash([7; 32]), slot: Slot { stream: 0, ordinal: 3 } };
 const VALUES: usize = 4000;
 
-/// Houses in the order of their keys.
+/// Sites in the order of their keys.
 fn houses(count: u8) -> Vec<Signer> {
     let mut houses: Vec<Signer> = (1..=count).map(|seed| Signer::from_seed([seed; 32])).collect();
     houses.sort_by_key(Signer::key);
@@ -38,7 +38,8 @@ fn masked(house: &Signer, all: &[PeerKey], update: &[f32], weight: u64) -> (Vec<
     (bytes, sealed)
 }
 
-/// Of five houses `counted` are in the sum, and `telling` say what they know of the masks. Returns the largest error of the mean.
+/// Of five sites, `counted` are in the sum and `telling` reveal their shares. Returns the largest error
+/// of the mean.
 fn error_of(counted: &[usize], telling: &[usize], lies: Option<usize>) -> Option<f64> {
     let (houses, weights) = (houses(5), [1u64, 20, 300, 4000, 50_000]);
     let keys = keys(&houses);
@@ -100,7 +101,7 @@ fn a_masked_contribution_looks_random_to_all_other_sites() {
     let (bytes, sealed) = masked(&houses[0], &keys, &update(0), 1);
     assert!(chi_square(&plain) > 10_000.0, "{}", chi_square(&plain));
     assert!(chi_square(&bytes) < 400.0, "{}", chi_square(&bytes));
-    // Also with the mask taken off that another house shares.
+    // Also after removing the mask that another site shares.
     let shared = derive(&houses[1].agree(&keys[0]).unwrap(), "shared", &ROUND.name());
     assert_eq!(Hash::of(&shared), sealed.secrets[1]);
     let mut less = bytes.clone();
@@ -137,7 +138,7 @@ fn a_block_holds_as_many_as_a_sum_has() {
     let counted = |member| Counted { member, payload: payload.clone(), work: work.clone(), signature };
     let closing = Closing { slot: ROUND.slot, counted: (0..MOST as u16).map(counted).collect() };
     let word = |by| {
-        // One of them left a house out that is not there any more.
+        // One of them omitted a site that is no longer there.
         let content = Unmasking { height: 1 << 40, parts: vec![[1; 32]; MOST + 1] };
         Signed { by, content, signature }
     };

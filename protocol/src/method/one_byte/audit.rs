@@ -12,7 +12,7 @@ const ALLOWED: f32 = 0.25;
 pub struct Audit {
     /// Whose samples.
     pub member: PeerKey,
-    /// Of which step of the batch.
+    /// The step of the batch.
     pub step: u32,
     /// The bytes that the step's list attributes to the member.
     pub listed: Option<Vec<u8>>,

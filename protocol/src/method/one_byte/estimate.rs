@@ -67,7 +67,7 @@ impl Estimator {
     }
 }
 
-/// In units of their standard deviation, which is returned; all 0 where they do not differ.
+/// Divides the values by their standard deviation, and returns it. If they are all equal, they become 0.
 fn scale(slopes: &mut [f64]) -> f64 {
     let count = slopes.len() as f64;
     let mean = slopes.iter().sum::<f64>() / count;

@@ -26,7 +26,8 @@ pub struct Priorities {
 }
 
 impl Priorities {
-    /// Of contributions that a block counted, and of those to open slots, each with the step after which its slot is due.
+    /// Priorities for the contributions that a block counted and those to open slots. Each comes with
+    /// the step after which its slot is due.
     pub fn new(counted: impl IntoIterator<Item = (Hash, u64)>, open: BTreeMap<Hash, u64>) -> Priorities {
         let mut due: BTreeMap<Hash, u64> = counted.into_iter().collect();
         let next = due.values().max().map_or(0, |last| last + 1);

@@ -1,4 +1,5 @@
-//! Sequences that cross parts. They decide nothing themselves: they pass on what one part returns to the next.
+//! Sequences that involve several parts of a session. They decide nothing themselves, and only pass each
+//! part's result to the next.
 
 mod commit;
 mod contribution;

@@ -21,7 +21,7 @@ pub struct Cadence {
 }
 
 impl Cadence {
-    /// At most so many bytes a day.
+    /// At most this many bytes a day.
     pub fn new(share: u64) -> Cadence {
         Cadence { share, paid: Time::default() }
     }

@@ -28,7 +28,7 @@ pub struct Writes {
 }
 
 impl Writes {
-    /// At most so many bytes a day from now on.
+    /// At most this many bytes a day from now on.
     pub fn new(now: Time, budget: u64) -> Writes {
         let mut writes = Writes {
             budget,

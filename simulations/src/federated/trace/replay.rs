@@ -1,4 +1,4 @@
-//! The product's schedule, driven through a trace's events.
+//! Drives the product's FedCompass scheduler through a trace's events.
 
 use std::collections::BTreeMap;
 

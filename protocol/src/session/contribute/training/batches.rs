@@ -148,7 +148,7 @@ impl Training {
     }
 }
 
-/// A step's samples among those that are leased, if there are so many.
+/// A step's samples among those that are leased, if there are this many.
 fn samples_at(leased: &Positions, step: u32, batch: u32) -> Option<Samples> {
     let before = u64::from(step) * u64::from(batch);
     let end = before + u64::from(batch);

@@ -50,7 +50,8 @@ impl Training {
             let flights = stream.own_flights().filter(|_| !self.has_rounds());
             flights.map(|flight| flight.work.clone()).collect::<Vec<ClaimedWork>>()
         };
-        // What is to be put back is not in theta yet, and may have to wait for a slot: it is given up.
+        // Work that must be put back is not in theta yet and may have to wait for a slot, so it is
+        // dropped.
         let is_whole = |stream: &Stream| !stream.sent && stream.uncounted.is_empty();
         let in_theta = |stream: &Stream, own: u64, of: fn(&ClaimedWork) -> u64| {
             let own = if is_whole(stream) { own } else { 0 };
@@ -81,8 +82,7 @@ impl Training {
     /// uncounted work moved on, theta <- outer and only the optimizer state is kept. Otherwise theta is
     /// rebased: the next contribution carries the uncounted work, once.
     pub fn restore(&mut self, saved: SavedTraining, state: &State, counted_since: bool) {
-        // Where all of it was sent, theta holds nothing that is not known otherwise; nor where it stays at the
-        // outer parameters.
+        // Theta has no local work if all of it was sent, or if it always equals the outer parameters.
         let all_sent = self.has_rounds() && saved.steps.iter().all(|steps| *steps == 0);
         // With secure aggregation the saved work may have been sent since, and it must not enter a second sum.
         let holds_work = !all_sent && !self.stays_at_outer() && !self.charter.is_masked();

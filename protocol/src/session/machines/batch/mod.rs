@@ -122,7 +122,7 @@ impl Batch {
     /// Notes what this peer measured; nothing where a loss was not finite.
     pub fn measured(&mut self, step: u32, bytes: Vec<u8>) {
         if self.due().is_none_or(|due| step > due) {
-            // Of a batch for the same slot that was begun before this one.
+            // The result belongs to an earlier batch for the same slot.
             return;
         }
         self.next = step + 1;

@@ -9,9 +9,9 @@ use crate::basics::time::{Span, Time};
 /// How long consensus waits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timeouts {
-    /// For a proposal, beside the measured time of fetching and aggregating.
+    /// The wait for a proposal, on top of the measured time of fetching and aggregating.
     pub propose: Span,
-    /// For votes that disagree to become more.
+    /// The wait for more votes when those received disagree.
     pub vote: Span,
     /// Added per attempt to both.
     pub step: Span,

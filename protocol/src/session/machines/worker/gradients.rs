@@ -43,7 +43,7 @@ impl Gradients {
         })
     }
 
-    /// Adds the gradients of so many batches; returns their losses.
+    /// Adds the gradients of this many batches; returns their losses.
     pub fn add(
         &mut self,
         engine: &mut impl Engine,

@@ -35,7 +35,7 @@ pub struct Worker<E> {
     method: Method,
     /// Each fragment as ranges of the engine's buffer, in the fragment's order.
     ranges: Vec<Vec<Range<usize>>>,
-    /// Of each fragment, where the method has error feedback.
+    /// The residual of each fragment, if the method has error feedback.
     residuals: Vec<Residual>,
     /// By fragment, from a contribution to its merge, where that keeps the steps between: what the new outer parameters replace
     /// in theta ([`crate::method::tern_loco`]).

@@ -27,7 +27,7 @@ pub(super) struct Steps {
 }
 
 impl Steps {
-    /// Of a session whose steps need it.
+    /// The adjustments of a session, if its method has any.
     pub fn of(manifest: &Manifest, fragments: usize) -> Option<Steps> {
         let mu = match manifest.training.optimizer {
             Optimizer::FedProx { mu } => mu,
@@ -132,7 +132,8 @@ impl Rates {
         Rates { follows, common, own: OwnRate::new(Signal::Cosine, 1.0), last: rounds.concat() }
     }
 
-    /// By what the step between these parameters is multiplied. Steps of gradient descent point where its gradients do.
+    /// The factor by which the step between these parameters is scaled. With SGD, a step is parallel to
+    /// its gradient.
     fn next(&mut self, before: &[Vec<f32>], after: &[Vec<f32>]) -> Vec<f32> {
         let own = if self.follows.has_own_rates() {
             let all = before.iter().flatten().zip(after.iter().flatten());
