@@ -108,6 +108,7 @@ impl Reader {
                 let creator = self.creator.insert(Running::of(&mut command));
                 if words[0] == "new" {
                     self.invitation = creator.event("founded")["invitation"].as_str().unwrap().into();
+                    std::fs::write(self.folder.path().join("invitation.txt"), &self.invitation).unwrap();
                 }
                 if !is_last {
                     creator.event("block");

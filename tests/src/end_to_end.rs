@@ -19,6 +19,7 @@
 //! | `models` | `export`, `import`, `new --from` |
 //! | `fine_tuning` | four processes fine-tune an imported model with one byte per sample |
 //! | `fuzz_targets` | no process: every fuzz target has a body, and every body a target |
+//! | `invitations` | `revoke` reports what happened; a single-use invitation stays used |
 //! | `outputs` | no command overwrites its input or leaves a partial output |
 //! | `plan` | `plan` compares methods; `new` founds nothing that does not fit |
 //! | `privacy` | `--private`, privacy budgets, `audit`, and the terms that a joiner requires |
@@ -51,6 +52,7 @@ mod founding;
 mod fuzz_targets;
 mod help;
 mod houses;
+mod invitations;
 mod joining;
 mod models;
 mod outputs;

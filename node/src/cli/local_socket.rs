@@ -65,7 +65,7 @@ pub struct Question {
     /// The session's name or id prefix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<String>,
-    /// Whether the user confirmed with `--yes`.
+    /// Whether the user confirmed with `--yes`. With `revoke`: whether the client saw this peer's signature on the invitation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub yes: bool,
     /// The voters after a reset; if empty, the reachable peers.

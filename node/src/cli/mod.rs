@@ -102,6 +102,9 @@ pub enum Command {
     Audit(AuditArguments),
     Invite(InviteArguments),
     Revoke(RevokeArguments),
+    /// List the invitations of this peer that can still be used. `driftless revoke ID` revokes one.
+    #[command(after_help = "Example: driftless invitations ward")]
+    Invitations(commands::StateArgument),
     Eval(EvalArguments),
     Predict(PredictArguments),
     Sample(SampleArguments),
@@ -183,6 +186,7 @@ async fn dispatch(arguments: Arguments, output: Output) -> Result<(), CommandErr
         Command::Leave(end) => sessions::leave(&dir()?, end, output).await,
         Command::Invite(options) => guests::invite(&dir()?, options, output).await,
         Command::Revoke(options) => guests::revoke(&dir()?, options, output).await,
+        Command::Invitations(which) => commands::invitations::run(which, &dir()?, output),
         Command::Verify(options) => verify::run(options, &dir()?, output),
         Command::History(options) => history::run(options, &dir()?, output),
         Command::Members(options) => members::run(options, &dir()?, output),

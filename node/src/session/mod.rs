@@ -2,6 +2,7 @@
 //! them.
 
 pub mod driver;
+pub(crate) mod guests;
 pub mod node;
 pub mod slow_line;
 pub mod wait;

@@ -344,6 +344,7 @@ impl Session {
             | Message::Peers(_)
             | Message::DialBack
             | Message::Show(_)
+            | Message::Redeemed { .. }
             | Message::Refused => {}
         }
     }

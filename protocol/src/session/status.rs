@@ -8,10 +8,11 @@ use super::decide::resets::vouches_for_reset;
 use super::event::Waiting;
 use super::message::Message;
 use crate::agreed::block::Height;
+use crate::agreed::circle::Circle;
 use crate::agreed::state::State;
 use crate::agreed::transition;
 use crate::basics::holdings::Tell;
-use crate::basics::identity::{Hash, PeerKey};
+use crate::basics::identity::{Hash, PeerKey, Signed};
 
 /// A session at a glance.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,6 +91,18 @@ impl Session {
             Message::Reset(reset) => vouches_for_reset(&self.cx, reset),
             _ => false,
         }
+    }
+
+    /// Whether the message can be gossiped without a removed member being able to read it.
+    #[doc(hidden)]
+    pub fn may_gossip(&self, message: &Message) -> bool {
+        self.follow.ciphers.may_gossip(&self.cx, message)
+    }
+
+    /// The latest secret of a closed session's gossip, which a driver stores for [`Session::restore_circle`].
+    #[doc(hidden)]
+    pub fn circle(&self) -> Option<&Signed<Circle>> {
+        self.follow.ciphers.word()
     }
 
     /// Encrypts a message for gossip, if the session is closed.

@@ -8,14 +8,16 @@ use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Role;
 use driftless_protocol::agreed::invitation::Invitation;
 use driftless_protocol::basics::quantity;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::identity::key;
-use super::sessions::{SessionArgument, about, tell, text_of};
+use super::join::read_invitation;
+use super::sessions::{SessionArgument, about, not_running, text_of};
 use crate::cli::error::CommandError;
-use crate::cli::local_socket::{Verb, ask};
+use crate::cli::local_socket::{AskError, Verb, ask};
 use crate::cli::output::Output;
 use crate::cli::report::short;
+use crate::session::guests::GuestBook;
 use crate::session::node::{Wish, private_addresses_note};
 use crate::store::Folder;
 use crate::store::offline::{self, Offline};
@@ -62,9 +64,10 @@ pub enum RoleName {
 
 /// Remove a member from a private session, or revoke an invitation to it.
 #[derive(Debug, Clone, Args)]
-#[command(after_help = "Examples:\n  driftless revoke 5b0e21aa ward\n  driftless revoke driftless1-...")]
+#[command(after_help = "Examples:\n  driftless revoke 5b0e21aa ward\n  driftless revoke invitation.txt")]
 pub struct RevokeArguments {
-    /// A member's key (or a prefix of it, as `driftless members` prints), or an invitation.
+    /// A member's key or an invitation's id, or a prefix of it as `driftless members` and `driftless invitations` print it.
+    /// Or an invitation: a file that contains it, - for standard input, or its text.
     pub what: String,
     /// The session.
     #[command(flatten)]
@@ -130,40 +133,75 @@ pub(crate) async fn revoke(
     output: Output,
 ) -> Result<(), CommandError> {
     let RevokeArguments { what, which } = options;
-    let usage = |reason: &str| CommandError::Usage(reason.into());
-    let (key, session) = match Invitation::from_text(what) {
-        Ok(Invitation { ticket: Some(ticket), session, .. }) => (ticket.key(), Some(short(session))),
-        Ok(_) => {
-            return Err(usage(
-                "there is nothing to revoke: this invitation grants no right to train or to follow a closed \
-                 session",
-            ));
-        }
-        Err(_) => (member(dir, what, which)?, which.session.clone()),
+    let folder = Folder::open(dir)?;
+    let typed = what.trim().to_lowercase();
+    let is_key = typed.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let question = if is_key {
+        about(Verb::Revoke, which).revoking(resolve(&folder, &typed, which)?)
+    } else {
+        let Invitation { ticket, session, .. } = Invitation::from_text(&read_invitation(what)?)?;
+        let nothing = "there is nothing to revoke: this invitation grants no right to train or to follow a closed session";
+        let ticket = ticket.ok_or_else(|| CommandError::Usage(nothing.into()))?;
+        let is_own = folder
+            .identity()?
+            .map(|signer| signer.key())
+            .is_some_and(|me| ticket.admit(session, me).grant(session, me, me).is_some());
+        about(Verb::Revoke, &SessionArgument { session: Some(short(session)) })
+            .revoking(ticket.key())
+            .meant(is_own)
     };
-    tell(dir, about(Verb::Revoke, &SessionArgument { session }).revoking(key), output).await
+    let objects = match ask(&folder, question).await {
+        Err(AskError::NotRunning { .. }) => return Err(not_running(&folder)),
+        result => result?,
+    };
+    objects.iter().for_each(|object| report(object, is_key, output));
+    Ok(())
 }
 
-/// Resolves a full key, or a prefix that matches exactly one member.
-fn member(dir: &Path, typed: &str, which: &SessionArgument) -> Result<PeerKey, CommandError> {
-    let typed = typed.trim().to_lowercase();
-    if let Some(key) = PeerKey::from_hex(&typed) {
+/// Says what came of a revocation.
+fn report(object: &Map<String, Value>, is_key: bool, output: Output) {
+    let id = |key: &str| key.chars().take(8).collect::<String>();
+    let (session, key) = (text_of(object, "session"), id(&text_of(object, "key")));
+    let flag = |name: &str| object.get(name).and_then(Value::as_bool);
+    output.result(object, || match flag("in_effect") {
+        Some(true) => format!("{key} is revoked in session {session}"),
+        _ => format!(
+            "the revocation of {key} is not in effect yet: it needs a block of session {session}. This peer keeps \
+             submitting it, also after a restart"
+        ),
+    });
+    if is_key && flag("known") == Some(false) {
+        output.note(&format!(
+            "note: this peer knows no current member, guest or invitation with the key {key}"
+        ));
+    }
+    let open = object.get("open_invitations").and_then(Value::as_array).into_iter().flatten();
+    for ticket in open.filter_map(Value::as_str) {
+        output.note(&format!(
+            "warning: invitation {} still admits anyone who has it, including this peer with a new key. To prevent that, \
+             run `driftless revoke {ticket} {session}`",
+            id(ticket)
+        ));
+    }
+}
+
+/// Resolves a full key, or a prefix that matches exactly one member or invitation.
+fn resolve(folder: &Folder, typed: &str, which: &SessionArgument) -> Result<PeerKey, CommandError> {
+    if let Some(key) = PeerKey::from_hex(typed) {
         return Ok(key);
     }
-    let folder = Folder::open(dir)?;
-    let session = offline::pick(&folder, which.session.as_deref())?;
+    let session = offline::pick(folder, which.session.as_deref())?;
+    let tickets = GuestBook::read(&session)?.issued.into_iter().map(|issued| issued.ticket);
     let control = Offline::load(session)?.state.control;
-    let fits = control.members.iter().map(|member| member.key);
+    let keys = control.members.iter().map(|member| member.key).chain(tickets);
     let fits: Vec<PeerKey> =
-        fits.filter(|key| typed.len() >= 4 && key.to_string().starts_with(&typed)).collect();
+        keys.filter(|key| typed.len() >= 4 && key.to_string().starts_with(typed)).collect();
     match fits.as_slice() {
         [one] => Ok(*one),
         [] => Err(CommandError::Failed(format!(
-            "no member's key begins with {typed:?}; `driftless members` lists the keys. For a former \
-             member, give the full key"
+            "no member's key and no invitation's id begins with {typed:.64}; `driftless members` and `driftless \
+             invitations` list them. For a former member, give the full key"
         ))),
-        _ => {
-            Err(CommandError::Failed(format!("several members' keys begin with {typed:?}; give more digits")))
-        }
+        _ => Err(CommandError::Failed(format!("several keys begin with {typed}; give more digits"))),
     }
 }

@@ -9,6 +9,7 @@ pub mod guests;
 pub mod history;
 pub mod identity;
 pub mod import;
+pub(crate) mod invitations;
 pub mod join;
 pub mod manuals;
 pub mod members;

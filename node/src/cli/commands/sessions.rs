@@ -103,8 +103,7 @@ pub(crate) async fn tell(dir: &Path, question: Question, output: Output) -> Resu
         Verb::Finish => "will finish the current slot, then this peer leaves",
         Verb::Leave => "is being left; its folder is kept",
         Verb::Reset => "is resetting its voters; `driftless status` shows the outcome",
-        Verb::Revoke => "is announcing the revocation, which takes effect with the next block",
-        Verb::Status | Verb::Invite => "answered",
+        Verb::Status | Verb::Invite | Verb::Revoke => "answered",
     };
     for object in &objects {
         output.result(object, || with_dir(&format!("session {} {done}", text_of(object, "session"))));
@@ -198,7 +197,7 @@ pub(crate) fn needs_yes(others: usize) -> String {
 }
 
 /// The error for a folder with no running node, suggesting how to start one.
-fn not_running(folder: &Folder) -> CommandError {
+pub(super) fn not_running(folder: &Folder) -> CommandError {
     let sessions = folder.sessions().map_or(0, |all| all.iter().filter(|session| !has_left(session)).count());
     let what = match sessions {
         0 => "`driftless new` or `driftless join` starts one".to_string(),

@@ -1,8 +1,8 @@
 //! Handles requests from the local socket: `status`, `pause`, `resume`, `finish`, `leave`, `invite` and
 //! `revoke`.
 
+use driftless_protocol::Hash;
 use driftless_protocol::session::event::Command;
-use driftless_protocol::{Hash, PeerKey};
 use serde_json::{Value, json};
 
 use super::shown::state_word;
@@ -61,11 +61,14 @@ impl Foreground {
             }
             Verb::Revoke => {
                 let result = match (chosen.as_slice(), question.key) {
-                    ([one], Some(key)) => self.revoke(*one, key).await,
+                    ([one], Some(key)) => self.revoke(*one, key, question.yes),
                     (_, None) => Err("name the member or invitation to revoke".into()),
                     _ => Err("several sessions are running; name one".into()),
                 };
-                return request.answer(result);
+                return match result {
+                    Ok(answer) => drop(tokio::spawn(async move { request.answer(Ok(vec![answer.await])) })),
+                    Err(reason) => request.answer(Err(reason)),
+                };
             }
             Verb::Pause => Command::Pause,
             Verb::Resume => Command::Resume,
@@ -119,17 +122,6 @@ impl Foreground {
             1 => Ok(chosen),
             _ => Err(format!("{name:?} matches several sessions; give a longer prefix of the id")),
         }
-    }
-
-    async fn revoke(&self, session: Hash, key: PeerKey) -> Result<Vec<Value>, String> {
-        let running = self.sessions.get(&session).ok_or("the session has stopped")?;
-        let status = running.status.borrow().clone();
-        self.node.may_revoke(session, &status).map_err(|error| error.to_string())?;
-        if key == self.node.key() {
-            return Err("you cannot revoke your own key; use `driftless leave` to leave the session".into());
-        }
-        running.control.revoke(key).await;
-        Ok(vec![json!({ "session": short(session), "command": Verb::Revoke, "key": key })])
     }
 
     fn invite(&self, session: Hash, guest: Option<Wish>) -> Result<Vec<Value>, String> {

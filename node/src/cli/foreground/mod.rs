@@ -6,6 +6,7 @@
 
 mod asked;
 mod opening;
+mod revoking;
 mod shown;
 
 use std::collections::BTreeMap;

@@ -25,9 +25,7 @@ impl Driver {
                 self.persist(record, sync).await?;
             }
             Output::Send { to, message } => self.send(&to, &message),
-            Output::Publish(message) => {
-                self.parts.control.publish(self.session_id(), self.session.encipher(&message))
-            }
+            Output::Publish(message) => self.publish(&message),
             Output::Fetch { root, length, sources } => self.fetch(root, length, &sources),
             Output::Push { root, to, copies, within } => self.push(root, &to, copies, within),
             Output::Evaluate(job) => self.evaluate(job),
@@ -94,7 +92,7 @@ impl Driver {
         });
     }
 
-    fn send(&mut self, to: &[PeerKey], message: &Message) {
+    pub(super) fn send(&mut self, to: &[PeerKey], message: &Message) {
         let bytes = message.to_bytes();
         let session = self.session_id();
         if matches!(message, Message::GetBlocks { .. } | Message::GetSnapshot { .. }) {

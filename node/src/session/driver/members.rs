@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use driftless_protocol::agreed::block::{Admittance, Guest, Height};
+use driftless_protocol::agreed::block::{Admittance, Height};
 use driftless_protocol::agreed::charter::Charter;
-use driftless_protocol::agreed::control::Control;
 use driftless_protocol::agreed::state::State;
-use driftless_protocol::agreed::transition::{check_guest, check_ticket};
 use driftless_protocol::{Hash, PeerKey};
+
+use crate::session::guests::Guests;
 
 /// Shared between the driver, which knows the state, and the data plane, which asks.
 #[derive(Debug)]
@@ -22,20 +22,13 @@ pub(crate) struct Members {
     streams: usize,
     /// Maximum number of contributors selected per slot.
     contributors: usize,
-    /// The charter of a closed session, for checking invitations.
-    closed: Option<Arc<Charter>>,
+    /// Only a closed session has guests; any other is open to everybody.
+    guests: Option<Arc<Guests>>,
     inner: Mutex<Inner>,
 }
 
-/// Maximum number of invited keys to remember, including followers.
-const MAX_INVITED: usize = 4096;
-
 #[derive(Debug, Default)]
 struct Inner {
-    /// The ticket that each peer has presented since this process started.
-    invited: BTreeMap<PeerKey, PeerKey>,
-    /// The control page, which records used and revoked tickets.
-    control: Option<Control>,
     height: Height,
     /// Members and voters at that height.
     known: BTreeSet<PeerKey>,
@@ -57,7 +50,7 @@ struct Taken {
 
 impl Members {
     /// Starts with the members and voters of `state`, the state after block `head`.
-    pub fn new(charter: &Arc<Charter>, state: &State, head: Hash) -> Members {
+    pub fn new(charter: &Charter, state: &State, head: Hash, guests: Option<Arc<Guests>>) -> Members {
         let method = &charter.manifest.method;
         // A method may have two lengths: of a member's first contribution, and of those after it.
         let codecs = [method.codec(), method.codec_after(0)].into_iter().flatten();
@@ -66,10 +59,8 @@ impl Members {
         let lengths = lengths.collect();
         let contributors = usize::from(charter.manifest.max_contributors);
         let drawn = drawn(state, head, contributors);
-        let closed = charter.is_closed().then(|| charter.clone());
-        let control = closed.as_ref().map(|_| state.control.clone());
-        let inner = Inner { known: known(state), voters: voters(state), drawn, control, ..Inner::default() };
-        Members { lengths, streams: charter.lengths.len(), contributors, closed, inner: Mutex::new(inner) }
+        let inner = Inner { known: known(state), voters: voters(state), drawn, ..Inner::default() };
+        Members { lengths, streams: charter.lengths.len(), contributors, guests, inner: Mutex::new(inner) }
     }
 
     /// Blobs that one key may push within `streams` blocks. In that time an honest peer contributes to each
@@ -100,33 +91,21 @@ impl Members {
 
     /// Whether this peer may receive the session's messages and blobs.
     pub fn hears(&self, peer: &PeerKey) -> bool {
-        let Some(charter) = &self.closed else { return true };
-        let inner = self.lock();
-        charter.token_issuer() == Some(*peer)
-            || inner.known.contains(peer)
-            || inner.invited.contains_key(peer)
+        self.guests.as_ref().is_none_or(|guests| self.knows(peer) || guests.includes(peer))
     }
 
     /// Whether non-members are refused.
     pub fn is_closed(&self) -> bool {
-        self.closed.is_some()
+        self.guests.is_some()
+    }
+
+    pub fn guests(&self) -> Option<&Arc<Guests>> {
+        self.guests.as_ref()
     }
 
     /// Checks a peer's invitation, and returns whether it is valid.
     pub fn invite(&self, peer: PeerKey, shown: &Admittance) -> bool {
-        let Some(charter) = &self.closed else { return true };
-        let mut inner = self.lock();
-        let grant = inner.control.as_ref().map(|control| check_guest(charter, control, shown, peer));
-        let Some(Ok(grant)) = grant else { return false };
-        // A follower uses up a single-use invitation too.
-        let by_others = |(other, ticket): (&PeerKey, &PeerKey)| *other != peer && *ticket == shown.ticket;
-        if grant.guest == Guest::One && inner.invited.iter().any(by_others) {
-            return false;
-        }
-        if inner.invited.len() < MAX_INVITED {
-            inner.invited.insert(peer, shown.ticket);
-        }
-        true
+        self.guests.as_ref().is_none_or(|guests| guests.admit(peer, shown))
     }
 
     /// Whether this peer is a member or a voter.
@@ -149,10 +128,8 @@ impl Members {
         }
         (inner.height, inner.known, inner.voters) = (height, known(state), voters(state));
         inner.drawn = drawn(state, head(), self.contributors);
-        if self.is_closed() {
-            let control = &state.control;
-            inner.invited.retain(|peer, ticket| check_ticket(control, ticket, *peer).is_ok());
-            inner.control = Some(control.clone());
+        if let Some(guests) = &self.guests {
+            guests.follow(&state.control);
         }
         let Inner { known, taken, .. } = &mut *inner;
         taken.retain(|peer, blobs| {
@@ -203,7 +180,7 @@ mod tests {
         let drawn = drawn.iter().copied().collect();
         let inner = Inner { known: known(state), drawn, ..Inner::default() };
         Members {
-            closed: None,
+            guests: None,
             lengths: [100, 40].into(),
             streams: 2,
             contributors,

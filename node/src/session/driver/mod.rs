@@ -5,6 +5,7 @@
 //! bounded channel.
 
 mod act;
+mod gossip;
 mod invited;
 mod members;
 mod neighbours;
@@ -144,6 +145,8 @@ pub(crate) struct Driver {
     /// When to repeat unanswered hellos.
     greet_again: tokio::time::Instant,
     dialling: Dialling,
+    /// The number of the gossip key that is on disk.
+    stored_gossip_key: u32,
     origin: Instant,
     ended: Option<Ending>,
 }
@@ -172,6 +175,7 @@ impl Driver {
             pushes: BTreeMap::new(),
             greet_again: tokio::time::Instant::now() + GREET_AGAIN,
             dialling: Dialling::default(),
+            stored_gossip_key: 0,
             origin,
             ended: None,
         }
@@ -179,6 +183,7 @@ impl Driver {
 
     /// Runs until the session ends.
     pub async fn run(mut self, mut channels: Channels) -> Result<Ending, DriverError> {
+        self.restore_gossip_key();
         for peer in self.parts.control.connected() {
             self.greet(peer);
         }
@@ -195,6 +200,8 @@ impl Driver {
             // Set the priorities first, since a transfer reads its priority when it starts.
             self.parts.plane.set_priorities(self.session.priorities());
             self.parts.members.follow(self.session.state(), || self.session.status().head);
+            self.store_gossip_key();
+            self.announce_redemptions();
             while let Some(output) = self.session.poll_output() {
                 self.act(output).await?;
             }
@@ -277,6 +284,7 @@ impl Driver {
             };
             self.parts.control.report(id, verdict);
         }
+        let guests = self.parts.members.guests();
         match message {
             Ok(message) if !may_come_unasked(&message, gossiped) => {
                 tracing::debug!(from = %from.short(), "ignoring unrequested blocks");
@@ -291,6 +299,14 @@ impl Driver {
             }
             Ok(Message::Hello { data, known }) => self.hello(from, &data, known),
             Ok(Message::DialBack) => self.dial_back(from),
+            Ok(Message::Redeemed { ticket, guest }) => {
+                guests.inspect(|guests| guests.redemption_received(from, (ticket, guest)));
+            }
+            Ok(Message::Revoke(word))
+                if guests.is_some_and(|guests| !guests.allows_revocation(word.by, word.content.key)) =>
+            {
+                tracing::debug!(from = %from.short(), "ignored a delegate's revocation of a key that is not its own");
+            }
             Ok(message) => self.feed(Input::Message { from, message }),
             Err(error) => tracing::debug!(from = %from.short(), %error, "ignoring an invalid message"),
         }

@@ -133,8 +133,21 @@ impl Driver {
         // Only once, however many hellos arrive.
         if first {
             self.reach_out(peer);
+            let redemptions = self.parts.members.guests().map(|guests| guests.redemptions());
+            for (ticket, guest) in redemptions.unwrap_or_default() {
+                self.send(&[peer], &Message::Redeemed { ticket, guest });
+            }
         }
         self.feed(Input::Connected(peer));
+    }
+
+    /// Tells the other peers who has just used one of this peer's single-use invitations.
+    pub(super) fn announce_redemptions(&mut self) {
+        let redemptions = self.parts.members.guests().map(|guests| guests.take_unannounced());
+        for (ticket, guest) in redemptions.unwrap_or_default() {
+            let peers: Vec<PeerKey> = self.addresses.greeted_by.iter().copied().collect();
+            self.send(&peers, &Message::Redeemed { ticket, guest });
+        }
     }
 
     /// Dials a peer that wants blobs, which opens this side's NAT for it. Only one address is dialled, since

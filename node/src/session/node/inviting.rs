@@ -8,17 +8,28 @@ use libp2p::Multiaddr;
 use rand::TryRng;
 use rand::rngs::SysRng;
 
-use super::guests::{self, Wish};
 use super::{Node, NodeError};
 use crate::bandwidth::Caps;
 use crate::session::driver::SessionStatus;
+use crate::session::guests::{GuestBook, Wish};
 use crate::session::wait::Scene;
+
+/// The serial number of the ticket with which a session's creator rejoins. No invitation has it, so it is never revoked.
+pub(super) const OWN_SERIAL: u64 = u64::MAX;
 
 impl Node {
     /// An invitation to a session of this folder, with a ticket if this peer issues them.
     pub fn invitation(&self, session: Hash, status: &SessionStatus) -> Result<Invitation, NodeError> {
-        let ticket = Ticket::issue(&self.inner.signer, session, status.status.height);
-        Ok(self.invitation_with(Some(ticket).filter(|_| status.status.invites), session, status))
+        if !status.status.invites {
+            return Ok(self.invitation_with(None, session, status));
+        }
+        let folder = self.inner.folder.session(session);
+        let mut ticket = Ticket::issue(&self.inner.signer, session, status.status.height);
+        if GuestBook::read(&folder)?.revoked.contains(&ticket.key()) {
+            ticket = Ticket::issue(&self.inner.signer, session, random_serial()?);
+        }
+        GuestBook::update(&folder, |book| book.issue(ticket.key(), Wish::default()))?;
+        Ok(self.invitation_with(Some(ticket), session, status))
     }
 
     /// Creates a restricted invitation.
@@ -32,16 +43,8 @@ impl Node {
         if wish.role == Role::Invite && self.charter(session)?.token_issuer() != Some(self.key()) {
             return Err(NodeError::NotFounder);
         }
-        // A random serial number makes each ticket unique.
-        let mut serial = [0; 8];
-        SysRng
-            .try_fill_bytes(&mut serial)
-            .map_err(|error| NodeError::Thread(std::io::Error::other(error)))?;
-        let serial = u64::from_le_bytes(serial);
-        let ticket = Ticket::granting(wish.grant(), &self.inner.signer, session, serial);
-        if let Some(until) = wish.until {
-            guests::ends(&self.inner.folder.session(session), ticket.key(), until)?;
-        }
+        let ticket = Ticket::granting(wish.grant(), &self.inner.signer, session, random_serial()?);
+        GuestBook::update(&self.inner.folder.session(session), |book| book.issue(ticket.key(), wish))?;
         Ok(self.invitation_with(Some(ticket), session, status))
     }
 
@@ -76,4 +79,9 @@ impl Node {
     fn charter(&self, session: Hash) -> Result<Charter, NodeError> {
         Ok(Charter::new(self.inner.folder.session(session).manifest()?.manifest().clone())?)
     }
+}
+
+/// A serial number that makes a ticket unique.
+fn random_serial() -> Result<u64, NodeError> {
+    SysRng.try_next_u64().map_err(|error| NodeError::Thread(std::io::Error::other(error)))
 }

@@ -4,7 +4,6 @@ mod clock;
 mod discovery;
 mod error;
 mod founding;
-mod guests;
 mod inviting;
 mod joining;
 mod prepared;
@@ -27,6 +26,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use super::driver::{self, Channels, Driver, DriverError, Members, Parts};
+use super::guests::Guests;
 use super::wait::Scene;
 use crate::blobs::{DataPlane, Hooks, Welcome};
 use crate::control::{Control, ControlConfig, Limits, Proxy};
@@ -41,12 +41,12 @@ use prepared::Prepared;
 use router::Router;
 
 pub use super::driver::{SessionEvent, SessionStatus};
+pub use super::guests::Wish;
 pub use discovery::listen::{EVERYWHERE, Listen, Reach};
 pub(crate) use discovery::neighbourhood::Neighbourhood;
 pub(crate) use discovery::tried::private_addresses_note;
 pub use error::NodeError;
 pub use founding::{FoundingFiles, genesis_state};
-pub use guests::Wish;
 pub use joining::JoinProgress;
 pub use prepared::SessionOptions;
 
@@ -93,35 +93,43 @@ pub struct SessionHandle {
     pub events: mpsc::Receiver<SessionEvent>,
     /// The session at a glance.
     pub status: watch::Receiver<SessionStatus>,
-    commands: mpsc::Sender<Input>,
+    control: SessionControl,
     task: JoinHandle<Result<Ending, DriverError>>,
 }
 
 /// Sends commands to a running session; cheap to clone.
 #[derive(Clone)]
-pub struct SessionControl(mpsc::Sender<Input>);
+pub struct SessionControl {
+    commands: mpsc::Sender<Input>,
+    guests: Option<Arc<Guests>>,
+}
 
 impl SessionControl {
+    /// The guests, if the session is closed.
+    pub(crate) fn guests(&self) -> Option<Arc<Guests>> {
+        self.guests.clone()
+    }
+
     /// Asks the session for something. False if it ended.
     pub async fn command(&self, command: Command) -> bool {
-        self.0.send(Input::Command(command)).await.is_ok()
+        self.commands.send(Input::Command(command)).await.is_ok()
     }
 
     /// Asks for a new committee of these voters; the founder alone can. False if the session ended.
     pub async fn reseat(&self, seats: Vec<PeerKey>) -> bool {
-        self.0.send(Input::Reseat(seats)).await.is_ok()
+        self.commands.send(Input::Reseat(seats)).await.is_ok()
     }
 
     /// Takes back a peer's place, or an invitation by its ticket's key. False if the session ended.
     pub async fn revoke(&self, key: PeerKey) -> bool {
-        self.0.send(Input::Revoke(key)).await.is_ok()
+        self.commands.send(Input::Revoke(key)).await.is_ok()
     }
 }
 
 impl SessionHandle {
     /// A handle for commands alone.
     pub fn control(&self) -> SessionControl {
-        SessionControl(self.commands.clone())
+        self.control.clone()
     }
 
     /// Asks the session for something. False if it ended.
@@ -223,7 +231,9 @@ impl Node {
         options.contribute &= scene.slow.is_none();
         if charter.token_issuer() == Some(self.key()) {
             // It may have been away for so long that it has to come back like anybody.
-            options.ticket.get_or_insert_with(|| Ticket::issue(&inner.signer, charter.session, 0));
+            options
+                .ticket
+                .get_or_insert_with(|| Ticket::issue(&inner.signer, charter.session, inviting::OWN_SERIAL));
         }
         let origin = Instant::now();
         let mut session = make_session.make(&inner.signer, &options);
@@ -234,7 +244,16 @@ impl Node {
         }
         let id = charter.session;
         let reader = store.reader();
-        let members = Arc::new(Members::new(&charter, session.state(), session.status().head));
+        let guests = charter.is_closed().then(|| {
+            Arc::new(Guests::new(
+                charter.clone(),
+                self.key(),
+                inner.folder.session(id),
+                session.state().control.clone(),
+            ))
+        });
+        let members =
+            Arc::new(Members::new(&charter, session.state(), session.status().head, guests.clone()));
         // Whoever joins has to fetch before anybody knows it; pushing is for those who are in.
         let hooks = Hooks { welcome: welcome(members.clone()), accept: acceptance(members.clone()) };
         let socket = inner.data_ports.take()?;
@@ -292,12 +311,12 @@ impl Node {
             members: members.clone(),
             entrances,
         };
-        let in_time = guests::revoke_in_time(folder.clone(), commands.downgrade());
+        let revocations = submit_revocations(guests.clone(), commands.downgrade());
         let keeper = met::Keeper { folder, router: router.clone(), control: control.clone(), members };
         let task = tokio::spawn(async move {
             let outcome = tokio::select! {
                 outcome = driver.run(channels) => outcome,
-                () = in_time => unreachable!("it looks as long as the session runs"),
+                () = revocations => unreachable!("it looks as long as the session runs"),
                 () = keeper.run() => unreachable!("it keeps the list as long as the session runs"),
                 () = acquaintances.run() => unreachable!("it looks as long as the session runs"),
             };
@@ -307,13 +326,20 @@ impl Node {
             control.leave_session(id).await;
             outcome
         });
-        Ok(SessionHandle { session: id, events, status, commands, task })
+        Ok(SessionHandle { session: id, events, status, control: SessionControl { commands, guests }, task })
     }
 
     /// Stops the control plane; sessions should have ended before.
     pub async fn shutdown(self) {
         self.remove_port_mappings().await;
         self.inner.control.clone().shutdown().await;
+    }
+}
+
+async fn submit_revocations(guests: Option<Arc<Guests>>, commands: mpsc::WeakSender<Input>) {
+    match guests {
+        Some(guests) => guests.submit_revocations(commands).await,
+        None => std::future::pending().await,
     }
 }
 

@@ -1,7 +1,9 @@
 //! The rules for invitations: which peers they admit, with which role, and how they are revoked.
 
+use super::statements::MAX_CONVICTED;
 use crate::agreed::block::{Admittance, Grant, Guest, Revocation, Role};
 use crate::agreed::charter::Charter;
+use crate::agreed::manifest::STRICT_RULES;
 use crate::agreed::membership::{ControlPage, Federation};
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
 
@@ -19,6 +21,17 @@ pub fn check_guest(
     admittance: &Admittance,
     joiner: PeerKey,
 ) -> Result<Grant, &'static str> {
+    check_invited(charter, control, admittance, joiner).map(|(grant, _)| grant)
+}
+
+/// Like [`check_guest`], but also returns the invitation's issuer.
+#[doc(hidden)]
+pub fn check_invited(
+    charter: &Charter,
+    control: &ControlPage,
+    admittance: &Admittance,
+    joiner: PeerKey,
+) -> Result<(Grant, PeerKey), &'static str> {
     let founder = charter.token_issuer().ok_or("this session does not use invitations")?;
     let issuers = std::iter::once(founder).chain(control.delegates().iter().copied());
     let granted = admittance.grant_by(charter.session, issuers, joiner);
@@ -28,6 +41,9 @@ pub fn check_guest(
         granted.ok_or("the invitation is not signed by its issuer, or was issued to another key")?;
     if charter.is_closed() {
         check_ticket(control, &admittance.ticket, joiner)?;
+        if charter.manifest.rules >= STRICT_RULES && is_revoked(control, issuer, admittance.ticket) {
+            return Err("the invitation was revoked");
+        }
     }
     let is_delegate = control.delegates().binary_search(&joiner).is_ok();
     match control.ticket_used_by(&admittance.ticket) {
@@ -40,7 +56,7 @@ pub fn check_guest(
         None if grant.guest == Guest::One && control.used().len() >= MAX_USED => {
             Err("the limit on used invitations has been reached")
         }
-        _ => Ok(grant),
+        _ => Ok((grant, issuer)),
     }
 }
 
@@ -91,7 +107,8 @@ fn toggle(list: &mut Vec<PeerKey>, key: PeerKey) {
 }
 
 /// Whether this peer may issue invitations.
-pub(crate) fn may_invite(charter: &Charter, control: &ControlPage, key: &PeerKey) -> bool {
+#[doc(hidden)]
+pub fn may_invite(charter: &Charter, control: &ControlPage, key: &PeerKey) -> bool {
     charter.token_issuer() == Some(*key) || control.delegates().binary_search(key).is_ok()
 }
 
@@ -109,17 +126,83 @@ pub(super) fn revoked(
     control: &ControlPage,
     word: &Signed<Revocation>,
 ) -> Result<PeerKey, &'static str> {
-    let key = word.content.key;
+    let banned = check_revocation(charter, control, word.by, word.content.key)?;
     let scope = Scope { session: charter.session, generation: 0 };
-    if !charter.is_closed() || !may_invite(charter, control, &word.by) {
+    if word.holds(Domain::Revocation, scope) { Ok(banned) } else { Err("the signature is invalid") }
+}
+
+/// Checks that `by` may revoke `key`, and returns the entry that this adds to the list of banned keys.
+#[doc(hidden)]
+pub fn check_revocation(
+    charter: &Charter,
+    control: &ControlPage,
+    by: PeerKey,
+    key: PeerKey,
+) -> Result<PeerKey, &'static str> {
+    if !charter.is_closed() || !may_invite(charter, control, &by) {
         return Err("only a member who may invite to a closed session can revoke");
     }
     if charter.token_issuer() == Some(key) {
         return Err("the session's creator cannot be removed");
     }
-    let is_known = control.has_part(&key) || may_invite(charter, control, &key);
-    if charter.token_issuer() != Some(word.by) && is_known {
+    let is_delegate = charter.token_issuer() != Some(by);
+    if is_delegate && (control.has_part(&key) || may_invite(charter, control, &key)) {
         return Err("only the session's creator can remove members");
     }
-    if word.holds(Domain::Revocation, scope) { Ok(key) } else { Err("the signature is invalid") }
+    if control.convicted.len() >= MAX_CONVICTED && !control.seats.contains(&key) {
+        return Err("the limit on banned keys has been reached");
+    }
+    Ok(if is_delegate && charter.manifest.rules >= STRICT_RULES { own_ticket(by, key) } else { key })
+}
+
+/// Whether a block has banned `key`, or holds `issuer`'s revocation of its own ticket with that key.
+#[doc(hidden)]
+pub fn is_revoked(control: &ControlPage, issuer: PeerKey, key: PeerKey) -> bool {
+    [key, own_ticket(issuer, key)].iter().any(|entry| control.convicted.binary_search(entry).is_ok())
+}
+
+/// Under rules 6 a delegate's revocation bans this hash instead of the key that it names. So it affects only a ticket that the
+/// same delegate signed, and neither another issuer's ticket nor a peer.
+fn own_ticket(delegate: PeerKey, ticket: PeerKey) -> PeerKey {
+    PeerKey(blake3::derive_key("driftless 2026 revoked ticket", &[delegate.0, ticket.0].concat()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::agreed::block::Evidence;
+    use crate::agreed::committee::Committee;
+    use crate::agreed::invitation::Ticket;
+    use crate::agreed::manifest::{Admission, Data, Manifest, TABLE_RULES};
+    use crate::agreed::transition::statements::convict;
+    use crate::basics::identity::Signer;
+
+    #[test]
+    fn under_rules_6_a_delegate_revokes_only_its_own_tickets() {
+        let [creator, delegate, guest] = [1, 2, 3].map(|seed| Signer::from_seed([seed; 32]));
+        for rules in [TABLE_RULES, STRICT_RULES] {
+            let committee = Committee::Steward { key: creator.key() };
+            let data = Data::Private { max_tokens_per_slot: 1 << 20 };
+            let manifest = Manifest::preset("mlp:4-4-2").unwrap().manifest(committee, data);
+            let admission = Admission::Invitation { issuer: creator.key() };
+            let charter =
+                Charter::new(Manifest { name: "ward".into(), rules, admission, ..manifest }).unwrap();
+            let [creators, own] =
+                [&creator, &delegate].map(|issuer| Ticket::issue(issuer, charter.session, 1));
+            let admits_after = |by: &Signer, key: PeerKey, ticket: &Ticket| {
+                let scope = Scope { session: charter.session, generation: 0 };
+                let mut control = charter.genesis_control();
+                note_role(&mut control, Role::Invite, delegate.key());
+                let word = by.seal(Domain::Revocation, scope, Revocation { key });
+                convict(&charter, scope, &mut control, &Evidence::Revoked(word)).unwrap();
+                assert!(is_revoked(&control, by.key(), key));
+                check_guest(&charter, &control, &ticket.admit(charter.session, guest.key()), guest.key())
+                    .is_ok()
+            };
+            assert!(!admits_after(&delegate, own.key(), &own));
+            assert!(!admits_after(&creator, own.key(), &own));
+            assert_eq!(admits_after(&delegate, creators.key(), &creators), rules == STRICT_RULES);
+            assert_eq!(admits_after(&delegate, guest.key(), &creators), rules == STRICT_RULES);
+        }
+    }
 }

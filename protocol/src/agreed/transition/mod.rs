@@ -17,9 +17,8 @@ pub use contributions::blob_root;
 pub(crate) use contributions::check_counted;
 pub use federated::Federated;
 pub(crate) use federated::check_update;
-pub(crate) use guests::may_invite;
 pub(crate) use guests::may_stand;
-pub use guests::{check_guest, check_ticket};
+pub use guests::{check_guest, check_invited, check_revocation, check_ticket, is_revoked, may_invite};
 pub use statements::{JOIN_AGE, LEAVE_AGE};
 pub(crate) use statements::{check_evidence, check_join, check_leave, check_stand, guilty};
 

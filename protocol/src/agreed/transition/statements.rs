@@ -103,7 +103,7 @@ pub(super) fn dismiss(
 
 /// The limit on banned keys. Their list is part of every state, and an attacker with many keys could
 /// fill it.
-const MAX_CONVICTED: usize = 16_384;
+pub(super) const MAX_CONVICTED: usize = 16_384;
 
 /// The key that `evidence` bans in the next block on `control`.
 pub(crate) fn check_evidence(

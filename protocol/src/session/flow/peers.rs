@@ -1,6 +1,7 @@
 //! Peers come and go, and are told what they may have missed.
 
-use crate::basics::identity::PeerKey;
+use crate::agreed::circle::Circle;
+use crate::basics::identity::{PeerKey, Signed};
 use crate::basics::time::Time;
 use crate::session::Session;
 use crate::session::context::MAX_IN_REACH;
@@ -8,6 +9,12 @@ use crate::session::decide::resets::pass_reset_on;
 use crate::session::message::Message;
 
 impl Session {
+    /// Takes back what [`Session::circle`] returned before a restart.
+    #[doc(hidden)]
+    pub fn restore_circle(&mut self, word: Signed<Circle>) {
+        self.follow.ciphers.circle_received(&mut self.cx, word);
+    }
+
     pub(in crate::session) fn peer_connected(&mut self, peer: PeerKey) {
         let room = self.cx.connected.len() < MAX_IN_REACH;
         if peer != self.cx.me && room && self.cx.connected.insert(peer) {

@@ -25,11 +25,24 @@ impl Ciphers {
 
     /// Encrypts a message for gossip. The block that removes a member is the last one that it can read.
     pub fn encipher(&self, cx: &Context, message: &Message) -> Vec<u8> {
-        let (bytes, out) = (message.to_bytes(), out(cx));
-        let is_last = matches!(message, Message::Block(certified)
-            if certified.block.items.iter().any(|item| matches!(item, Item::Convict(_))));
-        let cipher = self.known.iter().rev().find(|(since, _)| !is_last || **since < out);
-        cipher.map_or(bytes.clone(), |(_, cipher)| cipher.seal(&bytes))
+        let bytes = message.to_bytes();
+        self.cipher_for(cx, message).map_or(bytes.clone(), |(_, cipher)| cipher.seal(&bytes))
+    }
+
+    /// Whether this peer has a key for the message that no member has who was removed before it.
+    pub fn may_gossip(&self, cx: &Context, message: &Message) -> bool {
+        self.cipher_for(cx, message)
+            .is_none_or(|(since, _)| since.saturating_add(removals(message)) >= out(cx))
+    }
+
+    fn cipher_for(&self, cx: &Context, message: &Message) -> Option<(&u32, &Cipher)> {
+        let is_last = removals(message) > 0;
+        self.known.iter().rev().find(|(since, _)| !is_last || **since < out(cx))
+    }
+
+    /// The creator's latest secret.
+    pub fn word(&self) -> Option<&Signed<Circle>> {
+        self.word.as_ref()
     }
 
     /// Decrypts gossip, if this peer has the key. Other peers may not have the newest key yet.
@@ -76,6 +89,12 @@ impl Ciphers {
     }
 }
 
+/// The number of keys that a message bans.
+fn removals(message: &Message) -> u32 {
+    let Message::Block(certified) = message else { return 0 };
+    certified.block.items.iter().map(|item| u32::from(matches!(item, Item::Convict(_)))).sum()
+}
+
 /// The number of banned keys and revoked invitations.
 fn out(cx: &Context) -> u32 {
     u32::try_from(cx.state.control.convicted.len()).unwrap_or(u32::MAX)
@@ -84,4 +103,53 @@ fn out(cx: &Context) -> u32 {
 /// A reset does not change the membership.
 fn circle_scope(cx: &Context) -> Scope {
     Scope { session: cx.charter.session, generation: 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::agreed::block::{Block, Certificate, CertifiedBlock, Evidence, Revocation};
+    use crate::agreed::committee::Committee;
+    use crate::agreed::manifest::{Admission, Data, Manifest, TABLE_RULES};
+    use crate::basics::identity::{Hash, Signer};
+    use crate::basics::time::Time;
+    use crate::session::Options;
+
+    fn block(items: Vec<Item>) -> Message {
+        let block =
+            Block { height: 1, generation: 0, parent: Hash::default(), items, digest: Hash::default() };
+        Message::Block(CertifiedBlock {
+            block,
+            certificate: Certificate { attempt: 0, precommits: Vec::new() },
+        })
+    }
+
+    #[test]
+    fn nothing_is_gossiped_under_a_key_that_a_removed_member_has() {
+        let [creator, member] = [1, 2].map(|seed| Signer::from_seed([seed; 32]));
+        let committee = Committee::Steward { key: creator.key() };
+        let data = Data::Private { max_tokens_per_slot: 1 << 20 };
+        let manifest = Manifest::preset("mlp:4-4-2").unwrap().manifest(committee, data);
+        let admission = Admission::Invitation { issuer: creator.key() };
+        let manifest = Manifest { name: "ward".into(), rules: TABLE_RULES, admission, ..manifest };
+        let charter = Charter::new(manifest).unwrap();
+        let (mut ciphers, removed) = (Ciphers::new(&charter), Ciphers::new(&charter));
+        let state = charter.genesis_state();
+        let mut cx =
+            Context::new(Time(0), charter.into(), member, Options::default(), state, Hash::default());
+        let revocation =
+            creator.seal(Domain::Revocation, circle_scope(&cx), Revocation { key: PeerKey([7; 32]) });
+        let (plain, removal) = (block(Vec::new()), block(vec![Item::Convict(Evidence::Revoked(revocation))]));
+        assert!(ciphers.may_gossip(&cx, &plain));
+
+        cx.state.control.convicted.push(PeerKey([7; 32]));
+        assert!(ciphers.may_gossip(&cx, &removal) && !ciphers.may_gossip(&cx, &plain));
+        cx.state.control.convicted.push(PeerKey([8; 32]));
+        assert!(!ciphers.may_gossip(&cx, &removal), "the member that was removed first could read it");
+
+        let word = creator.seal(Domain::Circle, circle_scope(&cx), Circle { out: 2 });
+        ciphers.circle_received(&mut cx, word);
+        assert!(ciphers.may_gossip(&cx, &plain));
+        assert_eq!(removed.decipher(&ciphers.encipher(&cx, &plain)), None);
+    }
 }

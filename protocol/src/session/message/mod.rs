@@ -129,6 +129,13 @@ pub enum Message {
         /// The round's slot.
         slot: Slot,
     },
+    /// The sender's single-use invitation was used, perhaps by a follower, which no block would record.
+    Redeemed {
+        /// The invitation's ticket.
+        ticket: PeerKey,
+        /// The peer that used it.
+        guest: PeerKey,
+    },
 }
 
 /// Where a peer listens on the control plane, as another one knows it.

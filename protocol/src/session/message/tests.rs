@@ -185,6 +185,8 @@ fn golden_bytes_of_federated_items() {
     let circle = Signed { by: PeerKey([8; 32]), content: Circle { out: 3 }, signature: Signature([7; 64]) };
     let golden = [&[29][..], &[8; 32], &[3], &[7; 64]].concat();
     assert_eq!(Message::Circle(circle).to_bytes(), golden);
+    let redeemed = Message::Redeemed { ticket: PeerKey([4; 32]), guest: PeerKey([8; 32]) };
+    assert_eq!(redeemed.to_bytes(), [&[32][..], &[4; 32], &[8; 32]].concat());
     let merged =
         Merged { member: PeerKey([8; 32]), number: 2, base: 6, steps: 15, rate: 0.5_f32.to_bits(), payload };
     let golden = [&[10, 1][..], &[8; 32], &[2, 6, 15, 252, 0, 0, 0, 63, 1, 2, 7, 8]].concat();

@@ -1,0 +1,54 @@
+//! `driftless invitations`: the invitations of this peer that can still be used.
+
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use driftless_protocol::agreed::transition::may_invite;
+use serde_json::json;
+
+use super::StateArgument;
+use super::eval::load;
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+use crate::session::guests::{GuestBook, Issued, open_invitations};
+use crate::store::Folder;
+
+/// Lists them, oldest first.
+pub(crate) fn run(which: &StateArgument, dir: &Path, output: Output) -> Result<(), CommandError> {
+    let offline = load(dir, which.session.as_deref(), output)?;
+    let data_folder = Folder::open(offline.folder.path().ancestors().nth(2).unwrap_or(dir))?;
+    let (book, control) = (GuestBook::read(&offline.folder)?, &offline.state.control);
+    let me = data_folder.identity()?.map(|signer| signer.key());
+    let issuer = me.filter(|me| may_invite(&offline.charter, control, me));
+    let open = issuer.map(|issuer| open_invitations(&book, control, issuer)).unwrap_or_default();
+    output.text(&match open.is_empty() {
+        true => "this peer has no open invitations".into(),
+        false => line(["id", "role", "admits", "created", "expires", ""]),
+    });
+    let withdrawn = book.withdrawn();
+    for Issued { ticket, created, wish } in open {
+        let pending = withdrawn.contains(&ticket);
+        let object = json!({ "event": "invitation", "id": ticket, "role": wish.role, "for": wish.key, "once": wish.once,
+            "created": created, "until": wish.until, "revocation_pending": pending });
+        let admits = match wish.key {
+            Some(key) => key.short(),
+            None => if wish.once { "one peer" } else { "anyone" }.into(),
+        };
+        let role = object["role"].as_str().unwrap_or_default();
+        let note = if pending { "revocation pending" } else { "" };
+        let (created, until) = (time(created, "unknown"), time(wish.until, "never"));
+        output.result(&object, || line([&ticket.short(), role, &admits, &created, &until, note]));
+    }
+    Ok(())
+}
+
+fn line([id, role, admits, created, expires, note]: [&str; 6]) -> String {
+    format!("{id:8}  {role:10}  {admits:8}  {created:20}  {expires:20}  {note}").trim_end().to_owned()
+}
+
+fn time(seconds: Option<u64>, otherwise: &str) -> String {
+    // RFC 3339 ends with the year 9999.
+    const LATEST: u64 = 253_402_300_799;
+    let at = seconds.map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds.min(LATEST)));
+    at.map_or(otherwise.into(), |at| humantime::format_rfc3339_seconds(at).to_string())
+}

@@ -1,0 +1,129 @@
+//! Invitations and revocations do what they report.
+
+use std::path::PathBuf;
+
+use driftless_protocol::agreed::invitation::Invitation;
+use driftless_tests::peers::program::{Outcome, Running, await_unlocked, run};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::houses::patients;
+
+const NODE: &str = "--threads 1 --no-upnp --least-step 2000";
+
+/// The data folders of several sites, which share one table.
+struct Sites(TempDir);
+
+impl Sites {
+    fn new() -> Sites {
+        let sites = Sites(tempfile::tempdir().unwrap());
+        std::fs::write(sites.path("rows.csv"), patients(["age", "dose", "risk"], 0..200, 40)).unwrap();
+        sites
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// The words of a site's command, in which `@NAME` stands for a file.
+    fn words(&self, site: &str, command: &str) -> Vec<PathBuf> {
+        let word = |word: &str| word.strip_prefix('@').map_or(word.into(), |name| self.path(name));
+        format!("{command} --dir @{site}").split(' ').map(word).collect()
+    }
+
+    fn run(&self, site: &str, command: &str) -> Outcome {
+        run(self.words(site, command))
+    }
+
+    fn start(&self, site: &str, command: &str) -> Running {
+        Running::start(self.words(site, &format!("{command} {NODE} --listen 127.0.0.1:0")))
+    }
+
+    /// Starts the creator, whose invitation goes into the file `first`.
+    fn create(&self) -> Running {
+        let mut creator =
+            self.start("creator", "new ward --private --data @rows.csv --model linear --method fedavg");
+        self.keep("first", &creator.event("founded"));
+        creator
+    }
+
+    fn invite(&self, file: &str, options: &str) {
+        self.keep(file, &self.run("creator", &format!("invite --json {options}")).object());
+    }
+
+    fn keep(&self, file: &str, object: &Value) {
+        std::fs::write(self.path(file), object["invitation"].as_str().unwrap()).unwrap();
+    }
+
+    fn join(&self, site: &str, file: &str) -> Running {
+        self.start(site, &format!("join @{file} --data @rows.csv"))
+    }
+
+    fn open_invitations(&self) -> Vec<Value> {
+        let lines = self.run("creator", "invitations --json").done();
+        lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["id"].clone()).collect()
+    }
+
+    fn stop(&self, site: &str, mut running: Running) {
+        running.signal(libc::SIGINT);
+        assert_eq!(running.wait(), Some(0));
+        await_unlocked(&self.path(site));
+    }
+}
+
+#[test]
+fn revoke_reports_what_happened() {
+    let sites = Sites::new();
+    let creator = sites.create();
+    let [first] = sites.open_invitations().try_into().unwrap();
+    sites.invite("delegate.txt", "--role invite --once");
+    let mut delegate = sites.join("delegate", "delegate.txt");
+    delegate.event("joined");
+    delegate.event("block");
+    sites.run("delegate", "revoke @first").refused(1, &["nothing was revoked"]);
+
+    let mut member = sites.join("member", "first");
+    let height = member.event("joined")["height"].as_u64();
+    delegate.until("the member's block", |line| line["event"] == "block" && line["height"].as_u64() > height);
+    let key = sites.run("member", "identity --json").object()["key"].as_str().unwrap().to_owned();
+    sites.run("delegate", &format!("revoke {key}")).refused(1, &["nothing was revoked", "remove members"]);
+    let removed = sites.run("creator", &format!("revoke {key} --json")).object();
+    assert_eq!((&removed["in_effect"], &removed["open_invitations"]), (&json!(true), &json!([first])));
+    let id = &first.as_str().unwrap()[..8];
+    assert_eq!(sites.run("creator", &format!("revoke {id} --json")).object()["in_effect"], true);
+
+    let text = std::fs::read_to_string(sites.path("first")).unwrap();
+    let damaged = sites.run("creator", &format!("revoke {}", &text[..text.len() - 3]));
+    assert!(damaged.code == Some(1) && !damaged.stderr.contains(&text[40..80]), "{damaged:?}");
+    sites.stop("creator", creator);
+    assert!(sites.open_invitations().is_empty());
+    assert!(
+        sites.path("creator/sessions").read_dir().unwrap().all(|one| one
+            .unwrap()
+            .path()
+            .join("gossip-key")
+            .is_file())
+    );
+}
+
+#[test]
+fn a_follower_uses_up_a_single_use_invitation_for_good() {
+    let sites = Sites::new();
+    let creator = sites.create();
+    sites.invite("once", "--once --role follow");
+    let mut follower = sites.join("follower", "once");
+    follower.event("block");
+    sites.stop("follower", follower);
+    sites.stop("creator", creator);
+
+    // The restarted creator has another port, so the old ticket gets its new addresses.
+    let mut creator = sites.start("creator", "run");
+    creator.event("block");
+    sites.invite("later", "--role follow");
+    let read = |file| Invitation::from_text(&std::fs::read_to_string(sites.path(file)).unwrap()).unwrap();
+    let again = Invitation { ticket: read("once").ticket, ..read("later") };
+    std::fs::write(sites.path("once"), again.to_text().unwrap()).unwrap();
+    let second = sites.run("second", &format!("join @once --data @rows.csv {NODE} --listen 127.0.0.1:0"));
+    assert!(second.code == Some(1) && second.stderr.contains("invitation"), "{second:?}");
+    sites.join("follower", "once").event("block");
+}
