@@ -24,7 +24,7 @@ impl Predictor {
     }
 
     /// Predicts each row: a probability for each class, or a value.
-    pub fn tell(&mut self, features: &[f32]) -> Result<Vec<f32>, EngineError> {
+    pub fn predict(&mut self, features: &[f32]) -> Result<Vec<f32>, EngineError> {
         let mut given = self.engine.predict(features)?;
         match &self.schema.label.holds {
             Target::Classes(names) => given.chunks_mut(names.len()).for_each(softmax),
@@ -33,9 +33,14 @@ impl Predictor {
         Ok(given)
     }
 
+    /// The same as [`Predictor::predict`].
+    pub fn tell(&mut self, features: &[f32]) -> Result<Vec<f32>, EngineError> {
+        self.predict(features)
+    }
+
     /// Computes metrics on rows whose labels are in the engine's encoding.
     pub fn judge(&mut self, features: &[f32], labels: &[u32]) -> Result<Quality, EngineError> {
-        let predicted = self.tell(features)?;
+        let predicted = self.predict(features)?;
         Ok(self.quality(&predicted, labels))
     }
 

@@ -53,6 +53,9 @@ pub struct Wishes {
     pub stop_at: Option<u64>,
 }
 
+/// A more descriptive name for [`Wishes`].
+pub type SuccessionOptions = Wishes;
+
 /// Why a session cannot be created from another.
 #[derive(Debug, thiserror::Error)]
 pub enum SuccessionError {

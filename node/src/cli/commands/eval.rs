@@ -144,7 +144,7 @@ fn judge(offline: &Offline, options: &EvalArguments, output: Output) -> Result<(
             "the files given with --data contain no rows to evaluate on".into(),
         ));
     }
-    let predicted = predictor.tell(&rows.features)?;
+    let predicted = predictor.predict(&rows.features)?;
     let quality = predictor.quality(&predicted, &rows.labels);
     let (height, digest) = (offline.state.control.height, offline.state.digest());
     let count = rows.labels.len();

@@ -64,9 +64,9 @@ fn predict(options: &PredictArguments, dir: &Path, output: Output) -> Result<(),
             group.features.truncate(before);
         }
         group.rows.push((cells.iter().map(Cell::to_text).collect(), whole));
-        if group.rows.len() < ROWS { Ok(()) } else { group.tell() }
+        if group.rows.len() < ROWS { Ok(()) } else { group.flush() }
     })?;
-    group.tell()?;
+    group.flush()?;
     group.writer.finish()
 }
 
@@ -81,8 +81,8 @@ struct Group {
 }
 
 impl Group {
-    fn tell(&mut self) -> Result<(), CommandError> {
-        let predictions = self.predictor.tell(&self.features)?;
+    fn flush(&mut self) -> Result<(), CommandError> {
+        let predictions = self.predictor.predict(&self.features)?;
         let holds = &self.predictor.schema().label.holds;
         let mut predictions = predictions.chunks(self.predictor.schema().outputs());
         for (mut row, whole) in self.rows.drain(..) {

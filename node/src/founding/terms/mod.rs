@@ -148,6 +148,7 @@ pub fn draw_seed() -> Result<[u8; 32], TermsError> {
 }
 
 /// Builds a manifest from `terms` and signs it.
+#[doc(alias = "create")]
 pub fn found(terms: &Terms, creator: &Signer) -> Result<Founding, TermsError> {
     let seed = draw_seed()?;
     let data = list_data(&terms.data, terms.tokenizer.as_deref(), &terms.preset.model, seed)?;

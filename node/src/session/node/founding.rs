@@ -16,6 +16,7 @@ use crate::store::{Options as StoreOptions, SessionFolder, SessionStore, StoreEr
 
 impl Node {
     /// Creates the folder of a session that is being created or joined.
+    #[doc(alias = "create")]
     pub fn found(&self, manifest: &SignedManifest, files: &FoundingFiles) -> Result<Hash, NodeError> {
         let charter = Charter::new(manifest.manifest().clone())?;
         let folder = self.inner.folder.session(charter.session);
