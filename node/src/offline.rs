@@ -20,7 +20,7 @@ use crate::engine::{EngineSetupError, check_size, parameters, shape_of};
 use crate::session::node::{NodeError, genesis_state};
 use crate::store::{ChainReader, Folder, SessionFolder, StoreError, newest_snapshot, plain};
 
-/// How often files may vanish under the reader because a running node tidied up.
+/// Attempts to read, since a running node may delete files in the meantime.
 const TRIES: usize = 3;
 
 /// A session as its folder holds it.
@@ -32,7 +32,7 @@ pub struct Offline {
     pub charter: Arc<Charter>,
     /// The newest state that the files lead to.
     pub state: State,
-    /// Blocks beyond that state whose contributions are not here (any more or yet).
+    /// The number of later blocks whose contributions are not stored here.
     pub missing: u64,
 }
 

@@ -18,7 +18,7 @@ pub struct Silo {
     pub updates: u64,
     /// Local steps in them.
     pub steps: u64,
-    /// Seconds from being given steps to delivering them, all together.
+    /// Total seconds between being assigned steps and delivering the update.
     pub trained: f64,
     /// Seconds from delivering to being given steps again.
     pub waited: f64,

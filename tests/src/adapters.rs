@@ -71,7 +71,8 @@ fn adapters_learn_what_is_answered_and_leave_in_either_form() {
     [&creator, &member].iter().for_each(|peer| peer.signal(2));
     assert_eq!((creator.wait(), member.wait()), (Some(0), Some(0)));
 
-    // Two answers as often as each other, whose words follow from the first: ln 2 in two of seven tokens.
+    // The two answers are equally likely and determined by their first word, so the best loss is ln 2 on two
+    // of seven tokens.
     let dir = at("member");
     let said = run(["eval", "--json", "--data", &data, "--dir", &dir]).object();
     let [before, after] = ["loss_before", "loss"].map(|name| said[name].as_f64().unwrap());

@@ -53,7 +53,7 @@ fn a_creator_restarts_on_the_same_port_while_a_member_is_dead() {
     ask(&["leave"]).refused(1, &["1 other members", "--yes"]);
     let height = new.events("block").last().unwrap()["height"].as_u64().unwrap();
 
-    // The member is still one for 8 slots, and their deadlines follow what was certified before.
+    // The dead member is removed only after 8 slots, whose deadlines follow from earlier certified blocks.
     let mut again = Running::start(["run", "--dir", text(&creator)]);
     assert_eq!(ports(&again.event("started")), listens);
     again.until("two later blocks", |line| {

@@ -14,7 +14,7 @@ fn throttled(words: &str) -> Output {
 
 #[test]
 fn two_peers_on_slow_links_are_compared_with_their_plan() {
-    // How near they come on a machine that does other things too is not for a test to say.
+    // Allow any difference, since the machine is busy with other tests.
     let said = throttled(
         "--json --model gpt:tiny --peers 2 --methods sparse-loco --period 4 --slots 3 --skip 1 --allowed 100",
     );

@@ -68,8 +68,8 @@ mod tests {
         std::fs::write(&file, AUSTRALIAN).unwrap();
         let preset = |model| Manifest::preset(model).unwrap().with_method(MethodName::Ef21);
         let gamma = of_data(&preset("logistic:14-0.001"), std::slice::from_ref(&file)).unwrap().unwrap();
-        // Of all rows, each column by its largest value, 1 / L is 1.409 and 1 / (L + 126.5 L) .0111 (computed apart).
-        // A tenth of the rows is for validation.
+        // Computed independently on all rows, with each column divided by its maximum: 1 / L is 1.409 and 1 /
+        // (L + 126.5 L) is .0111. A tenth of the rows is the validation set.
         assert!((0.8 * 0.0111..1.1 * 0.0111).contains(&gamma), "{gamma}");
         let mut dense = preset("logistic:14-0.001");
         dense.method.set_codec(driftless_protocol::method::codec::Codec::F32);

@@ -10,10 +10,10 @@ use driftless_protocol::basics::identity::PeerKey;
 
 use crate::blobs::StoreError as BlobError;
 
-/// Why something could not be read from the data folder or written to it.
+/// An error in reading or writing the data folder.
 ///
-/// After any error nothing half-written is ever taken for complete. After `Full` and `Io` the
-/// same record may be persisted again.
+/// Partly written data is never mistaken for complete. After `Full` and `Io`, the same record may be
+/// persisted again.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// Another process works on this folder.
@@ -53,7 +53,7 @@ pub enum StoreError {
         /// The underlying error.
         source: ManifestError,
     },
-    /// A session's manifest and the charter it is to be opened with are not the same session's.
+    /// The manifest and the charter belong to different sessions.
     #[error("the manifest belongs to session {found}, but the charter belongs to session {expected}")]
     WrongCharter {
         /// The charter's session.

@@ -133,7 +133,7 @@ pub(super) fn recover(
 }
 
 impl SessionStore {
-    /// What a restart would find, but for the checkpoint: read from the files while they are open.
+    /// Reads from the open store what a restart would recover, except the checkpoint.
     pub fn reload(&mut self) -> Result<Recovered, StoreError> {
         self.settle(true)?;
         let snapshot = self.snapshots.read_newest(&self.shape)?;
@@ -161,7 +161,7 @@ struct Replay {
     base: Height,
     of_base: Option<CertifiedBlock>,
     blocks: Vec<CertifiedBlock>,
-    /// The height before which blocks are missing that lead from the snapshot to it.
+    /// The first height after a gap, if blocks between the snapshot and it are missing.
     gap: Option<Height>,
 }
 
@@ -207,7 +207,7 @@ impl Replay {
     }
 }
 
-/// The journal. Where the record of what is durable was deleted, the database must be gone as well.
+/// Opens the journal. If the durability record was deleted, the database must be empty too.
 fn open_journal(
     disk: &Arc<Disk>,
     folder: &SessionFolder,
@@ -225,7 +225,7 @@ fn open_journal(
     Ok((journal, contents))
 }
 
-/// The log of height `next`; that of an earlier height was about to be cut.
+/// The write-ahead log of height `next`. A log of an earlier height is obsolete.
 fn running_height(
     contents: &Contents,
     next: Height,
@@ -245,7 +245,7 @@ fn running_height(
     contents.wal.iter().map(decode).collect()
 }
 
-/// Announcements for slots that did not close as far as the chain here goes.
+/// The announcements for slots that are still open according to the stored chain.
 fn still_open(
     signed: Vec<Signed<Announcement>>,
     snapshot: &Option<Snapshot>,

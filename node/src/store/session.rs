@@ -275,9 +275,8 @@ pub struct StoreReader {
 }
 
 impl StoreReader {
-    /// Certified blocks from height `from` on: at most `max` (`limits::BLOCKS_PER_REPLY` in a
-    /// reply) of `max_bytes` together, but at least one if there is one. Ends where blocks are
-    /// missing because a snapshot was taken over them.
+    /// Certified blocks from height `from` on: at most `max` (`limits::BLOCKS_PER_REPLY` in a reply) and
+    /// `max_bytes` in total, but at least one if there is one. Stops at a gap in the chain.
     pub fn read_blocks(
         &self,
         from: Height,

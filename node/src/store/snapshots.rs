@@ -1,9 +1,9 @@
-//! Snapshots: the pages of a state at a height, and a record that lists them.
+//! Stores snapshots: the pages of the state at one height, and a record that lists them.
 //!
 //! A page is a blob in `pages/`, shared by all snapshots that contain it. The record,
-//! `pages/NNNNNNNN.snapshot`, is written after its pages are durable: what is listed is complete.
-//! Two are kept, and more where the session says so: a joiner on a slow link takes its time. Pages
-//! that none of them names are deleted once a newer one is complete.
+//! `pages/NNNNNNNN.snapshot`, is written after its pages are durable, so a listed snapshot is complete. Two
+//! are kept, or more if the session asks, since a joining peer on a slow link needs time. Unreferenced pages
+//! are deleted once a newer snapshot is complete.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -143,7 +143,7 @@ impl Writer {
                     let _ = done.send(self.insist(SessionStore::reload));
                 }
                 Job::Forget(mut roots) => {
-                    // A contribution may be, byte for byte, what the manifest names.
+                    // A contribution may be identical to a blob that the manifest names.
                     roots.retain(|root| !self.sweep.pinned.contains(root));
                     if let Err(error) = self.store.forget(&roots) {
                         tracing::warn!(%error, "cannot delete old blobs");

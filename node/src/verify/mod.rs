@@ -29,7 +29,7 @@ use crate::store::{SessionFolder, StoreError, read_committees, snapshot_heights}
 
 /// Problems that are listed; one is enough to distrust a folder.
 const MAX_PROBLEMS: usize = 100;
-/// How often files may vanish under the reader because a running node tidied up.
+/// Attempts to verify, since a running node may delete files in the meantime.
 const TRIES: usize = 3;
 
 /// A problem found by verification.
@@ -155,12 +155,10 @@ fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c }).collect()
 }
 
-/// Verifies a session's folder; with `replay` every state that the kept blobs lead to is computed
-/// again.
+/// Verifies a session's folder; with `replay`, recomputes every state that the stored blobs allow.
 ///
 /// # Errors
-/// Only what keeps it from beginning: no manifest, or one that is damaged. Everything else is listed
-/// among the problems.
+/// Only a missing or damaged manifest. All other findings are listed as problems.
 pub fn verify(
     folder: &SessionFolder,
     replay: bool,

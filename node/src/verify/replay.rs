@@ -46,7 +46,7 @@ pub(super) fn replay(
     Ok(())
 }
 
-/// The chain up to the first damage, which is listed already, with all that it concerns.
+/// The blocks up to the first damage, which has already been listed as a problem.
 fn whole_blocks(folder: &SessionFolder, charter: &Charter) -> impl Iterator<Item = ReadBlock> {
     let reader = ChainReader::open(folder, charter.session);
     reader.into_iter().flatten().map_while(Result::ok)
@@ -82,7 +82,7 @@ fn begin(
         read_listing(folder, charter.session, *height)
             .is_ok_and(|listing| listing.is_certified(charter, &committees))
     });
-    // Where even the blobs after the newest are missing, that is found when they are needed.
+    // If blobs after the newest snapshot are missing too, the replay reports that.
     let fitting = heights.iter().copied().find(|height| *height >= incomplete);
     let Some(height) = fitting.or(heights.last().copied()) else {
         let reason = "the states cannot be recomputed: contributions are missing and there is no snapshot";

@@ -230,7 +230,7 @@ fn a_snapshot_whose_certificate_does_not_hold_is_found() {
     assert!(problem.reason.contains("no quorum signed"), "{problem}");
 }
 
-/// Nothing of the chain is compared with it, and all would be computed from it.
+/// Such a snapshot has no block in the chain to be compared with, and a replay would start from it.
 #[test]
 fn a_forged_snapshot_beyond_the_chain_is_found_and_not_computed_from() {
     let mut run = Run::of(4);

@@ -146,7 +146,7 @@ fn wanted(args: &Arguments, place: &Path) -> Result<Wanted, Failure> {
         name: "bytes".into(),
         preset,
         text,
-        // All announce, so nothing waits for a deadline; and while all pause none passes.
+        // Long deadlines: all peers announce, so none is waited for, and none expires during the pause.
         deadline: DeadlineBounds { minimum: Span::seconds(120), maximum: Span::seconds(240) },
         tcp: false,
     })

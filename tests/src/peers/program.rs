@@ -18,7 +18,7 @@ pub const PATIENCE: Duration = Duration::from_secs(300);
 /// As many layers, fragments and positions as gpt:tiny at a fifteenth of its cost: for tests that are not about learning.
 pub const SMALL: &str = "gpt:4-2-32-64";
 
-/// The program, built by the cargo and in the profile of what asks.
+/// The path of the program, built with the same cargo and profile as the caller.
 pub fn path() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| {
@@ -26,7 +26,8 @@ pub fn path() -> &'static Path {
         // TARGET/PROFILE/deps/end_to_end-HASH or TARGET/PROFILE/driftless-machines
         let folder =
             own.ancestors().skip(1).find(|folder| folder.file_name() != Some(OsStr::new("deps"))).unwrap();
-        // `./test` has built it. Alone its libraries would have other features, and be compiled once more.
+        // `./test` has already built it. Building it alone would select other features and recompile its
+        // dependencies.
         if std::env::var_os("DRIFTLESS_IS_BUILT").is_some() {
             return folder.join("driftless");
         }
@@ -44,7 +45,7 @@ pub fn path() -> &'static Path {
             "--target-dir",
         ]);
         build.arg(folder.parent().unwrap()).current_dir(env!("CARGO_MANIFEST_DIR"));
-        // Libraries whose build scripts look at these would be built again for a test, for which cargo sets them.
+        // Cargo sets these for tests, and dependencies whose build scripts read them would be rebuilt.
         let ours = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
         for (name, _) in std::env::vars().filter(|(name, _)| ours(name)) {
             build.env_remove(name);

@@ -33,8 +33,8 @@ fn main() -> ExitCode {
         eprintln!("error: --period takes one number, or one for each of --methods");
         return ExitCode::from(2);
     }
-    // Else the temporary folder would stay; the processes end with this one in any case, and the
-    // namespaces with them.
+    // Handle signals so that the temporary folder is removed. The processes and namespaces end with this
+    // process anyway.
     for signal in [libc::SIGINT, libc::SIGTERM] {
         // SAFETY: the handler stores into an atomic and does nothing else.
         unsafe { libc::signal(signal, interrupted as *const () as libc::sighandler_t) };

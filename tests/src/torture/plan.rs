@@ -77,7 +77,7 @@ pub fn draw(args: &Arguments) -> Vec<Fault> {
     let count = |kind: &Kind| std::iter::repeat_n(*kind, kind.asked(args) as usize);
     let mut kinds: Vec<Kind> = Kind::ALL.iter().flat_map(count).collect();
     Random::new(args.seed, "order").shuffle(&mut kinds);
-    // One after the other, so that the second is a full disk of several also in a short run.
+    // Count full-disk faults, so that every second one affects several disks even in a short run.
     let mut full = 0;
     let mut faults = Vec::new();
     for kind in kinds {

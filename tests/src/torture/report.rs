@@ -14,7 +14,7 @@ use crate::plan::{Fault, Kind};
 struct Injected {
     fault: Fault,
     height: u64,
-    /// How long it took the session to be whole again, once that was due.
+    /// The time that the session took to recover after the fault ended.
     recovered: Option<Duration>,
 }
 

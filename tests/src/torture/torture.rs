@@ -37,7 +37,7 @@ pub struct Stage<'a> {
     pub program: PathBuf,
     /// The network, if it can be cut.
     pub network: Option<Network>,
-    /// Session folders that were replaced by others: what is in them was said, too.
+    /// Session folders that were replaced by others; their signed statements are checked too.
     pub set_aside: Vec<SessionFolder>,
 }
 

@@ -1,4 +1,4 @@
-//! `driftless completions` and `driftless man`: from the same definitions as `--help`.
+//! `driftless completions` and `driftless man`, generated from the same definitions as `--help`.
 
 mod markdown;
 
@@ -61,7 +61,7 @@ pub(crate) fn man(ManArguments { out }: &ManArguments, output: Output) -> Result
     Ok(())
 }
 
-/// Without the commands that only the program itself starts, which the generators would offer too.
+/// The command tree without hidden subcommands, which the generators would otherwise include.
 fn for_people() -> clap::Command {
     let all = Arguments::command();
     let shown = all.get_subcommands().filter(|command| !command.is_hide_set());

@@ -173,7 +173,7 @@ impl Router {
         }
     }
 
-    /// A session that does not keep up loses messages; its peers send statements again.
+    /// Queues an event for a session, or drops it if the queue is full; peers resend their statements.
     fn offer(&self, session: Hash, event: NetEvent) -> bool {
         let route = self.lock().get(&session).cloned();
         route.is_some_and(|route| route.try_send(event).is_ok())

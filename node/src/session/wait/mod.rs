@@ -77,7 +77,7 @@ impl Matter {
         matches!(self, Matter::Twin | Matter::ShownOut)
     }
 
-    /// Whether this peer takes part as it can, though it does not train.
+    /// Whether this peer is a follower, so that not training is its normal state.
     pub fn only_follows(self) -> bool {
         matches!(self, Matter::Follows | Matter::SlowLine | Matter::Uninvited)
     }

@@ -14,8 +14,8 @@ use crate::store::error::StoreError;
 
 /// Memory for cached pages.
 const CACHE: u64 = 8 << 20;
-/// Free space below which nothing is handed to sled: its file grows by segments of 512 KiB, and
-/// an interrupted one costs more to repair than a clear refusal.
+/// Minimum free space for writing to sled. Its file grows in segments of 512 KiB, and repairing an
+/// interrupted one costs more than refusing the write.
 const RESERVE: u64 = 4 << 20;
 
 /// An open database.
@@ -90,8 +90,8 @@ pub(in crate::store) fn discard(folder: &Path) -> Result<(), StoreError> {
     if folder.is_dir() { remove_files(folder, "") } else { Ok(()) }
 }
 
-/// Removes index snapshots that sled was writing when its process died. It takes them for whole
-/// ones, and refuses to open when they are not; without them it reads its log from further back.
+/// Removes the index snapshots that sled was writing when its process died. sled assumes that they are
+/// complete and refuses to open otherwise; without them it replays more of its log.
 fn remove_unfinished(folder: &Path) -> Result<(), StoreError> {
     remove_files(folder, ".generating")
 }
@@ -108,9 +108,8 @@ fn remove_files(folder: &Path, suffix: &str) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Opens sled. Its own lock may outlive the handle that was dropped before by a moment (its threads
-/// hold the file a little longer), so it is tried for some time; others are kept out by the
-/// data folder's lock.
+/// Opens sled, retrying for a while because its threads may hold its lock briefly after the previous handle
+/// was dropped. The data folder's lock keeps other processes out.
 fn open_sled(folder: &Path) -> Result<sled::Db, StoreError> {
     let config = sled::Config::new().path(folder).cache_capacity(CACHE).flush_every_ms(None);
     let is_locked = |error: &StoreError| matches!(error, StoreError::Io { source, .. } if source.to_string().contains("could not acquire lock"));

@@ -51,7 +51,7 @@ fn a_kill_between_snapshot_and_chain_is_made_good() {
     let dir = tempfile::tempdir().unwrap();
     let (mut store, _) = open(dir.path()).unwrap();
     store.persist(&Record::Block(block(1)), true).unwrap();
-    // Pages (3 steps each with their content and folder in one), record (4), then the chain fails.
+    // Fail at each step in turn: the pages (3 steps each), the record (4), and then the chain.
     let mut steps = 0;
     while open(&{
         let copied = dir.path().join(format!("copy-{steps}"));

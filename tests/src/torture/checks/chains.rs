@@ -26,7 +26,7 @@ impl Chain {
         for read in ChainReader::open(folder, session).map_err(broken)? {
             let read = read.map_err(broken)?;
             let height = read.block.block.height;
-            // Links between neighbours are checked by the reader; that nothing is left out, here.
+            // The reader checks the hash links; this checks that no block is missing.
             let before = blocks.last_key_value().map_or(0, |(height, _)| *height);
             if height != before + 1 && !read.after_gap {
                 return Failure::broken(format!("{name}: height {height} follows {before}"));
@@ -85,7 +85,7 @@ pub fn are_one<'a>(chains: impl Iterator<Item = &'a Chain>) -> Result<(), Failur
     Ok(())
 }
 
-/// Every certificate that was ever reported is in every chain that is so long, and in one at least.
+/// Checks that every reported certificate is in at least one chain, and in every chain that has its height.
 pub fn hold_all(chains: &[Chain], certificates: &BTreeMap<u64, Hash>) -> Result<(), Failure> {
     for (height, digest) in certificates {
         let having = chains.iter().filter(|chain| chain.blocks.contains_key(height));

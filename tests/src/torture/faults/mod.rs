@@ -29,8 +29,8 @@ pub fn inject(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
 }
 
 impl Stage<'_> {
-    /// The peers that a fault left alone decide without the others. One height may have been
-    /// decided with the votes that the others sent before; the second was not.
+    /// Waits until the unaffected peers decide two blocks. The first may still use votes that the affected
+    /// peers sent earlier; the second cannot.
     fn expect_others_progress(&mut self, without: &[usize]) -> Result<Duration, Failure> {
         let others = self.processes.all_but(without);
         let goal = self.processes.transcript.highest() + 2;

@@ -1,4 +1,4 @@
-//! From what was typed to a manifest and its files.
+//! Builds the manifest and file list of a new session from the options of `new`.
 
 use std::path::Path;
 
@@ -111,7 +111,7 @@ fn build(
         refuse_epochs(options)?;
     }
     let seed = terms::draw_seed()?;
-    // What does not fit is refused now, even if nobody else gets it.
+    // Validate the dataset now, even if it is private.
     let tokenizer = terms.tokenizer.as_deref();
     let read = |path| texts::tokenizer(path, files.companions.is_some(), move |text| output.note(text));
     let tokenizer = tokenizer.map(read).transpose().map_err(terms::TermsError::from)?;
@@ -123,15 +123,15 @@ fn build(
     if options.table.private {
         data = Data::Private { max_tokens_per_slot: terms::MOST_TOKENS };
     }
-    // Of others' texts it is not known how long they are.
+    // The sizes of other sites' datasets are unknown, so assume that they match this one.
     let all = if options.table.private { own * u64::from(options.peers) } else { own };
     plan_epochs(&mut terms, all, options, is_tuned, output);
     Ok(terms::found_with(&terms, data, files, seed, signer)?)
 }
 
-/// The method that was typed, or the one that suits all else that was.
+/// The method given with `--method`, or the default for the other options.
 pub(crate) fn method(options: &NewArguments, model: &Model) -> MethodName {
-    // Houses may add noise of their own, which error feedback does not bear.
+    // Sites may add differential privacy noise, which does not work with error feedback.
     let noisy = options.table.private || options.privacy.terms().is_some();
     match options.method {
         Some(typed) => typed,
@@ -141,7 +141,7 @@ pub(crate) fn method(options: &NewArguments, model: &Model) -> MethodName {
     }
 }
 
-/// Only of texts that a session begins with it is known how long they are.
+/// Rejects `--epochs`, which needs the size of a new session's text dataset.
 fn refuse_epochs(options: &NewArguments) -> Result<(), CommandError> {
     match options.epochs {
         None => Ok(()),
@@ -153,7 +153,8 @@ fn refuse_epochs(options: &NewArguments) -> Result<(), CommandError> {
     }
 }
 
-/// How long the learning rate's plan is, and with --epochs the session, where the texts say it.
+/// Sets the length of the learning rate schedule, and with `--epochs` of the session, from the dataset's
+/// size.
 fn plan_epochs(terms: &mut Terms, tokens: u64, options: &NewArguments, is_tuned: bool, output: Output) {
     let planned = options.tokens.or(options.stop_at);
     let usual = Some(tuning::EPOCHS).filter(|_| is_tuned && planned.is_none());
@@ -171,14 +172,14 @@ fn plan_epochs(terms: &mut Terms, tokens: u64, options: &NewArguments, is_tuned:
     }
 }
 
-/// What was typed about any session.
+/// The configuration that applies to every kind of session.
 pub(super) fn terms_of(
     options: &NewArguments,
     preset: Preset,
     signer: &Signer,
 ) -> Result<Terms, CommandError> {
     let committee = match (&preset.method, options.committee.as_str()) {
-        // Elected is what it is where nobody says otherwise.
+        // `elected` is only the default; FedCompass needs a sole voter as its coordinator.
         (Method::FedCompass(_), "elected") => Committee::Steward { key: signer.key() },
         (_, text) => committee(text, signer.key())?,
     };
@@ -197,7 +198,7 @@ pub(super) fn terms_of(
     })
 }
 
-/// How many steps a slot has and for whom it waits, if that was typed.
+/// The value of `--pacing`, if given.
 pub(super) fn pacing(options: &NewArguments) -> Option<Pacing> {
     options.pacing.map(|name| match name {
         PacingName::Uniform => Pacing::Uniform,
@@ -205,7 +206,7 @@ pub(super) fn pacing(options: &NewArguments) -> Option<Pacing> {
     })
 }
 
-/// The numbers that were typed.
+/// The hyperparameters given on the command line.
 pub(super) fn overrides(options: &NewArguments) -> Overrides {
     Overrides {
         method: options.method,
@@ -222,7 +223,7 @@ pub(super) fn overrides(options: &NewArguments) -> Overrides {
     }
 }
 
-/// By invitations of this key, unless anybody may join.
+/// Admission by this key's invitations, unless the session is open.
 pub(super) fn admission(options: &NewArguments, signer: &Signer) -> Admission {
     match options.open {
         true => Admission::Open,
@@ -230,7 +231,7 @@ pub(super) fn admission(options: &NewArguments, signer: &Signer) -> Admission {
     }
 }
 
-/// `steward`, `named:KEY,...` or `elected`.
+/// Parses `sole-voter` (or its alias `steward`), `named:KEY,...` or `elected`.
 pub(super) fn committee(text: &str, own: PeerKey) -> Result<Committee, CommandError> {
     match text.split_once(':') {
         None if matches!(text, "sole-voter" | "steward") => Ok(Committee::Steward { key: own }),

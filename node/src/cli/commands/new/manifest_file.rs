@@ -1,4 +1,4 @@
-//! `new --manifest FILE.toml`: what the file leaves out is filled in.
+//! `new --manifest FILE.toml`: reads a manifest and fills in its optional fields.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use crate::founding::terms::{self, Founding, TermsError};
 use crate::founding::texts::{self, Reads};
 use crate::session::node::FoundingFiles;
 
-/// Founds by a manifest file. `name`, `seed`, `data`, `committee` and `admission` may be missing.
+/// Creates a session from a manifest file. `name`, `seed`, `data`, `committee` and `admission` are optional.
 pub(super) fn found(
     path: &Path,
     options: &NewArguments,
@@ -48,17 +48,17 @@ pub(super) fn found(
     } else {
         complete(&mut table, options, signer)?;
         let text = toml::to_string(&table).map_err(|error| wrong(&error))?;
-        // The line is that of the completed text, which nobody sees.
+        // The line number refers to the completed text, which the user never sees.
         Manifest::from_toml(&text).map_err(|error| wrong(&without_line(&error)))?
     };
-    // What is typed goes before what the file was printed for.
+    // The name on the command line overrides the one in the file.
     let mut manifest = Manifest { name: options.name.clone(), ..manifest };
     check_creator(&manifest, signer).map_err(|reason| wrong(&reason))?;
     let described = manifest.model.row().is_some() && tables::are_described(&options.data, Some("mlp"));
     if described && (without_data || matches!(manifest.data, Data::Private { .. })) {
         let private = !without_data || options.table.private;
         manifest = match table::complete(manifest.clone(), options, private, output) {
-            // It has more columns than a manifest describes: it is read without a description, as ever.
+            // Too many columns for a schema in the manifest: fall back to the reader without a schema.
             Err(CommandError::Table(TableError::TooWide { .. })) if !private => {
                 let data = terms::list_data(&options.data, None, &manifest.model, manifest.seed)?;
                 Manifest { data, ..manifest }
@@ -78,11 +78,11 @@ pub(super) fn found(
             &"a manifest file cannot start from an imported model or another session; use `new --from`",
         ));
     }
-    // A printed manifest names the genesis state of what it said before somebody changed it.
+    // Recompute the genesis digest, since the file may have been edited after it was printed.
     terms::complete(manifest, None, files, signer).map_err(|error| wrong(&error))
 }
 
-/// The files that were typed, texts as plain ones unless the manifest lists them as they are.
+/// The `--data` files, converted to plain text unless the manifest lists them unconverted.
 fn data_of(table: &Table, options: &NewArguments, scratch: &Path) -> Result<Vec<PathBuf>, CommandError> {
     let model = table.get("model").and_then(|model| model.clone().try_into::<Model>().ok());
     if !model.is_none_or(|model| model.is_of_texts()) {
@@ -103,7 +103,7 @@ fn complete(table: &mut Table, options: &NewArguments, signer: &Signer) -> Resul
     table.entry("admission").or_insert_with(|| one("invitation", one("issuer", key)));
     let seed = match table.get("seed").and_then(Value::as_str).map(driftless_protocol::Hash::from_hex) {
         Some(Some(seed)) => seed.0,
-        // Text that is no seed is explained where the manifest is read.
+        // An invalid seed is reported when the manifest is parsed.
         Some(None) => [0; 32],
         None => {
             let seed = terms::draw_seed()?;
@@ -112,7 +112,7 @@ fn complete(table: &mut Table, options: &NewArguments, signer: &Signer) -> Resul
         }
     };
     if !table.contains_key("data") {
-        // One that is none is explained where the manifest is read.
+        // An invalid model is reported when the manifest is parsed.
         let model = table.get("model").and_then(|model| model.clone().try_into::<Model>().ok());
         let model = model.map_or_else(|| Model::named(Model::NAMES[0]).map_err(TermsError::from), Ok)?;
         let is_table = model.row().is_some() && tables::are_described(&options.data, Some("mlp"));
@@ -127,7 +127,7 @@ fn complete(table: &mut Table, options: &NewArguments, signer: &Signer) -> Resul
     Ok(())
 }
 
-/// The files given are those of the manifest, in its order.
+/// Checks that the given files are those of the manifest, in the same order.
 fn check_data(manifest: &Manifest, options: &NewArguments) -> Result<(), CommandError> {
     let Data::Public { files, .. } = &manifest.data else { return Ok(()) };
     if options.data.is_empty() {
@@ -140,7 +140,7 @@ fn check_data(manifest: &Manifest, options: &NewArguments) -> Result<(), Command
     if same { Ok(()) } else { Err(TermsError::OtherData.into()) }
 }
 
-/// A manifest that was printed under another key would wait for that one.
+/// Rejects a manifest whose only voter is another key, since that session could never start.
 fn check_creator(manifest: &Manifest, signer: &Signer) -> Result<(), String> {
     let (Committee::Elected { founder: creator } | Committee::Steward { key: creator }) = &manifest.committee
     else {

@@ -1,4 +1,4 @@
-//! Fetches a session's texts, tokenizer and first parameters.
+//! Downloads a session's dataset, tokenizer and initial parameters.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ use crate::blobs::{BlobStore, DataPlane, FetchError, Hooks, Source, SourceError,
 use crate::session::driver;
 use crate::session::node::{FoundingFiles, Neighbourhood, Node, NodeError};
 
-/// How often it is told how far a download is.
+/// Interval between progress reports.
 const TELL: Duration = Duration::from_secs(1);
 
 /// Peers that the session's files are fetched from at most.
@@ -55,7 +55,7 @@ impl Node {
         wanted: Vec<DataFile>,
         progress: &mut (dyn FnMut(JoinProgress) + Send),
     ) -> Result<(), NodeError> {
-        // Whoever has the files may have to open the connection: its router may let nobody in.
+        // A peer behind NAT may have to open the connection itself.
         let connected = self.inner.router.connected();
         let welcome = move |peer| match connected.borrow().contains_key(&peer) {
             true => Welcome::Stranger,
@@ -82,7 +82,7 @@ impl Node {
                 let fetching = plane.fetch(*root, *length, sources.clone());
                 let told = tell_meanwhile(fetching, &mut tick, || tell(plane.arrived(root).unwrap_or(0)));
                 let Err(error) = told.await else { break };
-                // Others may have come since.
+                // More peers may have connected in the meantime.
                 let now = self.sources(session, peer, &own).await?;
                 if now.len() <= sources.len() {
                     return Err(not_fetched(name, &error));
@@ -95,7 +95,7 @@ impl Node {
         Ok(())
     }
 
-    /// Everybody connected who is in the session, the one that had the manifest first.
+    /// The session's connected peers, starting with the one that sent the manifest.
     async fn sources(&self, session: Hash, first: PeerKey, own: &[String]) -> Result<Vec<Source>, NodeError> {
         let others: Vec<PeerKey> = self.inner.router.connected().borrow().keys().copied().collect();
         let others = others.into_iter().filter(|peer| *peer != first);
@@ -108,13 +108,13 @@ impl Node {
         }
     }
 
-    /// Where a peer's data plane listens: it says so when it is greeted, and is told where this one does.
+    /// Exchanges data plane addresses with a peer through a hello.
     async fn source(&self, session: Hash, peer: PeerKey, own: &[String]) -> Result<Source, String> {
         let question = Message::Hello { data: own.to_vec(), known: false }.to_bytes();
         let reply = self.inner.control.request(session, peer, question).await;
         let reply = reply.map_err(|error| error.to_string())?;
         let Ok(Message::Hello { data, .. }) = Message::from_reply_bytes(&reply) else {
-            return Err("the peer does not say where its data plane listens".into());
+            return Err("the peer did not send its data plane address".into());
         };
         let told: Vec<SocketAddr> = data.iter().filter_map(|text| text.parse().ok()).collect();
         let seen = self.inner.router.seen(&peer);
@@ -122,7 +122,7 @@ impl Node {
     }
 }
 
-/// Tells at every tick how far something is.
+/// Awaits a future, reporting progress at every tick.
 async fn tell_meanwhile<T>(doing: impl Future<Output = T>, tick: &mut Interval, mut tell: impl FnMut()) -> T {
     tokio::pin!(doing);
     loop {
