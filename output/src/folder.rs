@@ -58,7 +58,9 @@ impl OutputFolder {
             return fs::rename(&self.staging, &self.path);
         }
         let mut stale = names(&self.path)?;
-        stale.retain(|name| !written.contains(name) && name.to_str().is_some_and(&is_stale));
+        stale.retain(|name| {
+            name != STAGING && !written.contains(name) && name.to_str().is_some_and(&is_stale)
+        });
         written.iter().chain(&stale).try_for_each(|name| inputs.check(&self.path.join(name)))?;
         written.iter().try_for_each(|name| fs::rename(self.staging.join(name), self.path.join(name)))?;
         stale.iter().try_for_each(|name| fs::remove_file(self.path.join(name)))
