@@ -65,6 +65,8 @@ use restart::Restart;
 pub use crate::released::Turns;
 pub use collect::priorities::{LONGEST_WAIT, Priorities};
 pub use context::{Absence, Options, WRITES_PER_DAY};
+#[doc(hidden)]
+pub use contribute::release::{Hold, ReleaseRule};
 pub use obstacle::Obstacle;
 pub use status::Status;
 
@@ -147,6 +149,18 @@ impl Session {
     /// Lets the other members know how the model does on this peer's own rows; before the first input.
     pub fn tell_others_of_held_out(&mut self) {
         self.contribute.figures.tell_others(&self.cx);
+    }
+
+    /// Restricts among which members this peer releases updates. Call it before the first input.
+    #[doc(hidden)]
+    pub fn set_release_rule(&mut self, rule: ReleaseRule) {
+        self.contribute.release = rule;
+    }
+
+    /// Why the release rule holds back this peer's updates, if it does.
+    #[doc(hidden)]
+    pub fn hold(&self) -> Option<Hold> {
+        self.contribute.release.hold(&self.cx)
     }
 
     /// Takes one input; drain the outputs afterwards.

@@ -5,6 +5,7 @@ mod held_out;
 mod masks;
 pub(super) mod orders;
 pub(super) mod outgoing;
+pub(super) mod release;
 pub mod training;
 
 pub use super::machines::worker;
@@ -20,6 +21,7 @@ use held_out::Figures;
 use masks::Masks;
 use orders::Orders;
 use outgoing::Outgoing;
+use release::ReleaseRule;
 use training::Training;
 
 /// This peer as a contributor.
@@ -28,6 +30,7 @@ pub(super) struct Contribute {
     pub orders: Orders,
     pub outgoing: Outgoing,
     pub figures: Figures,
+    pub release: ReleaseRule,
     pub masks: Masks,
     /// Why training is paused.
     pub waiting: Waiting,
@@ -41,6 +44,7 @@ impl Contribute {
             orders: Orders::default(),
             outgoing: Outgoing::default(),
             figures: Figures::default(),
+            release: ReleaseRule::default(),
             masks: Masks::default(),
             waiting: Waiting::No,
         }

@@ -167,6 +167,10 @@ impl Contribute {
             self.set_waiting(cx, why);
             return false;
         }
+        if self.release.hold(cx).is_some() {
+            self.hold_back(now, cx);
+            return false;
+        }
         match (self.training.next(&cx.state), silent) {
             (Next::Work(Work::Encode { .. }) | Next::Wait(_), Some(why)) => self.set_waiting(cx, why),
             (Next::Work(Work::Encode { slot, .. }), None) if !self.masks.may_encode(now, cx, slot) => {
@@ -194,6 +198,15 @@ impl Contribute {
             }
         }
         false
+    }
+
+    /// While nothing may be released, the engine only keeps up with the outer parameters.
+    fn hold_back(&mut self, now: Time, cx: &mut Context) {
+        // A coordinator's assignment starts from the outer parameters anyway.
+        match (!cx.is_federated()).then(|| self.training.settle(&cx.state)).flatten() {
+            Some(work) => self.orders.order(now, cx, Order::Change, work),
+            None => self.set_waiting(cx, self.training.halted().unwrap_or(Waiting::Turn)),
+        }
     }
 
     fn set_waiting(&mut self, cx: &mut Context, waiting: Waiting) {

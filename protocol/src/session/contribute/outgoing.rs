@@ -308,6 +308,8 @@ impl Contribute {
     ) -> Option<Ready> {
         let wanted =
             self.awaited_base(cx, &collect.slots, slot, &work).filter(|_| readiness.may_announce(slot));
+        // A block may have changed the members while the update was encoded.
+        let wanted = wanted.filter(|_| self.release.hold(cx).is_none());
         let sealed =
             wanted.filter(|_| cx.charter.is_masked()).and_then(|_| self.masks.mask(cx, &work, &mut bytes));
         let Some(base) = wanted.filter(|_| sealed.is_some() || !cx.charter.is_masked()) else {

@@ -147,7 +147,8 @@ impl Participation {
                 }
             }
             Some(Ending::Finish) => {
-                if contribute.training.is_finished() || readiness.barred {
+                let is_held = contribute.release.hold(cx).is_some() && !contribute.training.is_in_flight();
+                if contribute.training.is_finished() || is_held || readiness.barred {
                     self.ending = Some(Ending::Leave { since: now, again: now });
                     return self.drive_ending(now, cx, readiness, contribute);
                 }

@@ -124,12 +124,14 @@ impl Training {
         }
     }
 
+    /// Why training is halted, if it stopped itself or the user paused it.
+    pub(in crate::session) fn halted(&self) -> Option<Waiting> {
+        self.stopped.or(self.paused.then_some(Waiting::Paused))
+    }
+
     fn why_wait(&self) -> Option<Waiting> {
-        if self.stopped.is_some() {
-            return self.stopped;
-        }
-        if self.paused {
-            return Some(Waiting::Paused);
+        if let Some(why) = self.halted() {
+            return Some(why);
         }
         (!self.member || self.drawn.is_empty() || self.is_past_finish()).then_some(Waiting::Turn)
     }
