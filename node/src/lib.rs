@@ -4,6 +4,7 @@ pub mod cli;
 pub mod engine;
 pub mod founding;
 pub mod offline;
+mod privacy;
 mod released;
 pub mod session;
 pub mod silos;

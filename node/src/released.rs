@@ -45,3 +45,14 @@ pub mod args {
     pub use crate::cli::settings::NetworkArguments;
     pub use crate::cli::{Arguments, Command};
 }
+
+#[doc(hidden)]
+impl crate::engine::TrainerEngine {
+    /// Always false: a node adds noise outside its engine.
+    pub fn is_private(&self) -> bool {
+        false
+    }
+
+    /// Does nothing. Callers could only ever pass `None`.
+    pub fn keep_private(&mut self, _: Option<std::convert::Infallible>) {}
+}

@@ -205,7 +205,12 @@ fn a_site_stops_at_its_privacy_budget_and_can_audit_its_updates() {
     let spent = |line: &Value| {
         line["text"].as_str().is_some_and(|text| text.contains("the privacy budget is used up"))
     };
+    let invitation = new.event("founded")["invitation"].as_str().unwrap().to_owned();
+    let other = folder.path().join("other");
+    let join = ["join", &invitation, "--data", text(&table), "--dir", text(&other)];
+    let joiner = Running::start(join.iter().chain(&node[2..]));
     new.until("the end of the budget", spent);
+    drop(joiner);
     new.signal(libc::SIGINT);
     assert_eq!(new.wait(), Some(0));
     await_unlocked(&dir);

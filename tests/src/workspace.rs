@@ -264,9 +264,10 @@ fn no_part_of_a_session_is_given_the_whole() {
 }
 
 /// The node's modules from the bottom up.
-const NODE_LAYERS: [&str; 10] = [
+const NODE_LAYERS: [&str; 11] = [
     "text.rs",
     "store",
+    "privacy",
     "engine",
     "founding",
     "session",

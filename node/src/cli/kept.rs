@@ -5,11 +5,13 @@ use std::path::Path;
 use clap::Args;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::invitation::Invitation;
+use driftless_protocol::agreed::manifest::Manifest;
 
 use super::error::CommandError;
 use super::output::Output;
 use super::settings::{ConfigError, Settings};
-use crate::engine::privacy::{self, Privacy, PrivacyError, Terms};
+use crate::privacy::log::Logbook;
+use crate::privacy::{self, PrivacyError, Terms};
 use crate::store::{Folder, SessionFolder, StoreError};
 
 /// The invitation that the session was joined with.
@@ -57,24 +59,36 @@ pub(super) fn keep(
     Ok(folder.put(OPTIONS, text.as_bytes())?)
 }
 
-/// Stores the differential privacy settings before the first update is sent.
+/// Stores the privacy budget of a session before its folder can be run: the `typed` one, or the one of the `parent` session that
+/// it continues. Returns the terms that apply.
 pub(super) fn promise(
     folder: &SessionFolder,
-    terms: Option<Terms>,
+    manifest: &Manifest,
+    typed: Option<Terms>,
+    parent: Option<&SessionFolder>,
     output: Output,
-) -> Result<(), CommandError> {
-    let Some(terms) = terms else { return Ok(()) };
-    // Nothing was sent before the options were kept.
-    let fresh = !folder.path().join(OPTIONS).exists();
-    let manifest = folder.manifest()?;
-    let privacy = Privacy::promise(folder.path(), terms, manifest.manifest(), fresh).map_err(no_privacy)?;
-    output.note(&format!("note: {privacy}"));
-    Ok(())
+) -> Result<Option<Terms>, CommandError> {
+    // A folder without an audit log has sent nothing if it never got as far as storing its options.
+    let has_run = || folder.path().join(OPTIONS).exists();
+    let has_sent = typed.is_some() && Logbook::read(folder)?.map_or_else(has_run, |log| log.has_sent());
+    let ledger = privacy::promise(folder, manifest, typed, parent, has_sent).map_err(no_privacy)?;
+    let Some(ledger) = ledger else { return Ok(None) };
+    let scope = match ledger.inherited() {
+        0 => "It covers this session only: the epsilons of other sessions on the same data add to it",
+        _ => "It is carried over from the session that this one continues, which sends nothing more",
+    };
+    output.note(&format!("note: the privacy budget stands at {ledger}. {scope}"));
+    Ok(Some(ledger.terms()))
 }
 
-/// Turns invalid privacy settings into a usage error.
+/// Privacy flags that cannot be honored are a usage error.
 pub(super) fn no_privacy(error: PrivacyError) -> CommandError {
-    CommandError::Usage(error.to_string())
+    match error {
+        PrivacyError::Field { .. } | PrivacyError::Begun(_) | PrivacyError::Method => {
+            CommandError::Usage(error.to_string())
+        }
+        _ => CommandError::Failed(error.to_string()),
+    }
 }
 
 /// When a session is joined again, for example after its peers moved, reuses the stored options. It also

@@ -16,6 +16,7 @@ pub mod settings;
 mod signals;
 #[doc(hidden)]
 pub mod streams;
+mod terms;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -7,7 +7,6 @@ pub mod memory;
 mod orders;
 pub mod parameters;
 pub mod predictor;
-pub(crate) mod privacy;
 pub mod quality;
 pub mod quality_page;
 pub mod thread;
@@ -27,8 +26,8 @@ use driftless_protocol::session::contribute::worker::{EngineFailure, Samples};
 
 use crate::store::{EngineFiles, StoreError};
 use device::Compute;
-use privacy::Privacy;
 
+pub(crate) use crate::privacy;
 pub use data::data_for;
 pub use driftless_shapes::shape_of;
 
@@ -86,8 +85,6 @@ pub struct TrainerEngine {
     own: u64,
     /// Private data files that are read during training, with their lengths.
     watched: Vec<(PathBuf, u64)>,
-    /// Clips and adds noise to updates, if differential privacy is enabled.
-    privacy: Option<Privacy>,
     /// The file of the LoRA base model.
     base: Option<PathBuf>,
     /// Where checkpoints go that are too large to be held in memory.
@@ -147,7 +144,6 @@ impl TrainerEngine {
             schedule,
             own: 0,
             watched: Vec::new(),
-            privacy: None,
             base: None,
             files: None,
         })
@@ -166,16 +162,6 @@ impl TrainerEngine {
     /// From now on large checkpoints go to files.
     pub fn save_in(&mut self, files: EngineFiles) {
         self.files = Some(files);
-    }
-
-    /// Whether its updates are differentially private.
-    pub fn is_private(&self) -> bool {
-        self.privacy.is_some()
-    }
-
-    /// Applies these differential privacy settings to all later updates.
-    pub fn keep_private(&mut self, privacy: Option<Privacy>) {
-        self.privacy = privacy;
     }
 
     /// Watches memory-mapped files that their owner may change, since reading a truncated one would raise

@@ -89,14 +89,6 @@ impl worker::Engine for TrainerEngine {
         codec: Codec,
         noise: u64,
     ) -> Result<Vec<u8>, EngineFailure> {
-        if let Some(mut privacy) = self.privacy.take() {
-            let delta = worker::difference(self, ranges, outer);
-            let protected = delta.and_then(|mut delta| privacy.protect(&mut delta).map(|()| delta));
-            self.privacy = Some(privacy);
-            let mut bytes = Vec::new();
-            codec.encode(&protected?, noise, &mut bytes)?;
-            return Ok(bytes);
-        }
         let (Engine::Gpu(engine), Some(encoding)) = (self.trainer.engine(), encoding::of(codec, noise))
         else {
             return worker::encoded_difference(self, ranges, outer, codec, noise);

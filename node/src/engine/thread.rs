@@ -1,17 +1,18 @@
 //! Runs the engine on its own thread, so that training and networking never block each other.
 
-use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::model::layout::LayoutError;
-use driftless_protocol::session::contribute::worker::{Work, WorkDone, Worker};
+use driftless_protocol::session::contribute::worker::{Engine, Work, WorkDone};
 use driftless_protocol::session::event::Input;
 use tokio::sync::mpsc;
 
 use crate::engine::TrainerEngine;
+use crate::privacy::{Gate, Site};
 
 /// Minimum duration of a step in this process, used to simulate slow machines.
 static LEAST_STEP: OnceLock<Duration> = OnceLock::new();
@@ -35,11 +36,21 @@ impl ComputeWorker {
         charter: &Charter,
         answers: mpsc::Sender<Input>,
     ) -> Result<ComputeWorker, LayoutError> {
-        let worker = Worker::new(engine, charter)?;
+        ComputeWorker::start_for(Arc::default(), engine, charter, answers)
+    }
+
+    /// Starts the thread for any engine, behind the privacy gate of `site`.
+    pub(crate) fn start_for(
+        site: Arc<Site>,
+        engine: impl Engine + Send + 'static,
+        charter: &Charter,
+        answers: mpsc::Sender<Input>,
+    ) -> Result<ComputeWorker, LayoutError> {
+        let gate = Gate::new(engine, charter, site)?;
         let (orders, receiver) = sync_channel(1);
         let thread = std::thread::Builder::new()
             .name("compute".into())
-            .spawn(move || work(worker, &receiver, &answers))
+            .spawn(move || work(gate, &receiver, &answers))
             .map_err(|error| tracing::error!(%error, "cannot start the compute thread"))
             .ok();
         Ok(ComputeWorker { orders: Some(orders), thread })
@@ -62,11 +73,11 @@ impl Drop for ComputeWorker {
     }
 }
 
-fn work(mut worker: Worker<TrainerEngine>, orders: &Receiver<Work>, answers: &mpsc::Sender<Input>) {
+fn work(mut gate: Gate<impl Engine>, orders: &Receiver<Work>, answers: &mpsc::Sender<Input>) {
     driftless_compute::give_way();
     while let Ok(work) = orders.recv() {
         let begun = Instant::now();
-        let done: WorkDone = worker.execute(work);
+        let done: WorkDone = gate.execute(work, || !answers.is_closed());
         if let (WorkDone::Trained(losses), Some(step)) = (&done, LEAST_STEP.get()) {
             std::thread::sleep((*step * losses.len() as u32).saturating_sub(begun.elapsed()));
         }

@@ -112,6 +112,10 @@ pub(super) struct NewFile<'a> {
 }
 
 impl NewFile<'_> {
+    pub(super) fn metadata(&self) -> io::Result<fs::Metadata> {
+        self.file.metadata()
+    }
+
     /// Appends bytes.
     pub(super) fn put(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         self.disk.write_at(self.file, self.path, bytes, self.length)?;

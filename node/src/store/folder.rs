@@ -294,6 +294,19 @@ impl SessionFolder {
         Disk::default().replace(&self.path.join(name), &[bytes])
     }
 
+    /// Like [`SessionFolder::put`], for content that depends on the new file's own metadata.
+    pub(crate) fn put_with(
+        &self,
+        name: &str,
+        content: impl FnOnce(&fs::Metadata) -> io::Result<Vec<u8>>,
+    ) -> Result<(), StoreError> {
+        let path = self.path.join(name);
+        Disk::default().replace_by(&path, |file| {
+            let bytes = file.metadata().and_then(|metadata| content(&metadata));
+            file.put(&bytes.map_err(|error| StoreError::io(&path, error))?)
+        })
+    }
+
     /// The paths of this site's private training data.
     pub(crate) fn private_data(&self) -> io::Result<Vec<PathBuf>> {
         let list = fs::read(self.path.join(PRIVATE_DATA))?;

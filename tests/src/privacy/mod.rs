@@ -1,3 +1,80 @@
 //! Private data, privacy budgets, the audit, and what a joiner requires.
 
+mod budget;
 mod creating;
+mod joining;
+
+use std::path::PathBuf;
+
+use driftless_tests::peers::program::{Outcome, Running, await_unlocked, run, text};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::houses::patients;
+
+const NODE: [&str; 4] = ["--listen", "127.0.0.1:0", "--threads", "1"];
+
+/// A data folder and a small table.
+struct Site {
+    folder: TempDir,
+    dir: PathBuf,
+    table: PathBuf,
+}
+
+impl Site {
+    fn new() -> Site {
+        let folder = tempfile::tempdir().unwrap();
+        let [dir, table] = ["data", "ward.csv"].map(|name| folder.path().join(name));
+        std::fs::write(&table, patients(["age", "dose", "risk"], 0..100, 40)).unwrap();
+        Site { folder, dir, table }
+    }
+
+    /// The arguments of a command, in which `TABLE` stands for the site's table.
+    fn arguments<'a>(&'a self, command: &'a str) -> Vec<&'a str> {
+        let words =
+            command.split_whitespace().map(|word| if word == "TABLE" { text(&self.table) } else { word });
+        let is_node = ["new", "join", "run"].iter().any(|name| command.starts_with(name));
+        words.chain(["--dir", text(&self.dir)]).chain(NODE.into_iter().filter(|_| is_node)).collect()
+    }
+
+    fn run(&self, command: &str) -> Outcome {
+        run(self.arguments(command))
+    }
+
+    fn start(&self, command: &str) -> Running {
+        Running::start(self.arguments(command))
+    }
+
+    /// Creates the private session `ward`, and returns its invitation too.
+    fn create(&self, flags: &str) -> (Running, String) {
+        let mut creator = self.start(&format!("new ward --data TABLE --private --model linear {flags}"));
+        let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();
+        (creator, invitation)
+    }
+
+    fn stop(&self, mut node: Running) {
+        node.signal(libc::SIGINT);
+        assert_eq!(node.wait(), Some(0));
+        await_unlocked(&self.dir);
+    }
+
+    /// The last line that a command prints with `--json`.
+    fn last_line(&self, command: &str) -> Value {
+        let printed = self.run(&format!("{command} --json")).done();
+        serde_json::from_str(printed.lines().last().unwrap()).unwrap()
+    }
+
+    fn key(&self) -> String {
+        self.last_line("identity")["key"].as_str().unwrap().to_owned()
+    }
+}
+
+#[track_caller]
+fn await_phrase(node: &mut Running, phrase: &str) {
+    node.until(phrase, |line| line.to_string().contains(phrase));
+}
+
+#[track_caller]
+fn assert_refused(outcome: Outcome, code: i32, phrase: &str) {
+    assert!(outcome.code == Some(code) && outcome.stderr.contains(phrase), "{outcome:?}");
+}

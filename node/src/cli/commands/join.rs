@@ -15,6 +15,7 @@ use crate::cli::kept::{self, PrivacyArguments};
 use crate::cli::output::{Output, bytes};
 use crate::cli::report::short;
 use crate::cli::settings::{self, NetworkArguments, Settings, session_options};
+use crate::cli::terms::{self, TermsArguments};
 use crate::session::node::{JoinProgress, SessionOptions, private_addresses_note};
 
 /// Characters of an invalid argument that an error shows. It may be an invitation, which is secret.
@@ -46,6 +47,9 @@ pub struct JoinArguments {
     /// Differential privacy options.
     #[command(flatten)]
     pub privacy: PrivacyArguments,
+    /// What this site requires of the session.
+    #[command(flatten)]
+    pub terms: TermsArguments,
     /// Network and compute options.
     #[command(flatten)]
     pub network: NetworkArguments,
@@ -73,6 +77,16 @@ pub(crate) async fn run(options: &JoinArguments, dir: PathBuf, output: Output) -
     }
     let id = invitation.session;
     let (tell, told) = watch::channel(Opening::new(id, &short(id), "asking the invitation's peers for it"));
+    let node = foreground.node().clone();
+    let own = node.folder().session(id);
+    let manifest = match own.exists() {
+        true => own.manifest()?,
+        false => foreground.before(told.clone(), node.fetch_manifest(&invitation)).await??.0,
+    };
+    if options.terms.show_terms {
+        return terms::show(&own, &manifest, &options.terms, options.privacy.terms(), output);
+    }
+    terms::accept(&own, &manifest, &options.terms, options.privacy.terms(), output)?;
     let mut follows = false;
     let mut progress = |progress| match progress {
         JoinProgress::Manifest { name, parent } => {
@@ -102,12 +116,9 @@ pub(crate) async fn run(options: &JoinArguments, dir: PathBuf, output: Output) -
         }
         JoinProgress::Arrived { bytes, length } => tell.send_modify(|opening| opening.arrived(bytes, length)),
     };
-    let node = foreground.node().clone();
     let joining = node.join(&invitation, options.data.clone(), config.caps, &mut progress);
     let session = foreground.before(told, joining).await??;
     foreground.told_to_follow(follows);
-    let own = node.folder().session(session);
-    kept::promise(&own, options.privacy.terms(), output)?;
     kept::keep(&own, &typed, Some(&invitation.to_text()?))?;
     kept::mark_left(node.folder(), session, false);
     node.require_block_of(&invitation);

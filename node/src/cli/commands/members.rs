@@ -11,6 +11,7 @@ use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::cli::output::{Output, columns};
 use crate::engine::quality_page;
+use crate::privacy::log::Logbook;
 use crate::store::held_out::{self, Figures};
 use crate::store::offline::{self, Offline};
 use crate::store::silos::{self, Silo};
@@ -95,6 +96,9 @@ pub(crate) fn run(options: &MembersArguments, dir: &Path, output: Output) -> Res
     rows.iter().for_each(|row| output.result(row, || columns(row.cells())));
     let sum = held_out::sum(reported.iter().filter(|(key, _)| state.control.index_of(key).is_some()));
     sum.iter().for_each(|sum| output.text(sum));
+    for key in Logbook::read(&folder)?.iter().flat_map(Logbook::followers) {
+        output.text(&format!("Follower: {key}"));
+    }
     if let Some(path) = &options.page {
         let cells: Vec<Vec<String>> = rows.iter().map(Row::cells).collect();
         let name = &charter.manifest.name;

@@ -15,6 +15,7 @@ use crate::cli::report::{Line, Report};
 use crate::cli::settings::{self, Config, NetworkArguments, ProxySetting, Settings, session_options};
 use crate::cli::signals::Signals;
 use crate::control::ControlError;
+use crate::privacy::Ledger;
 use crate::session::node::NodeError;
 use crate::store::{Folder, SessionFolder};
 
@@ -25,6 +26,10 @@ const LOOK_AGAIN: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless run --dir ~/driftless")]
 pub struct RunArguments {
+    /// Confirm that this data folder was moved here and is its only and newest copy. Until then, a copy spends no
+    /// privacy budget.
+    #[arg(long)]
+    pub folder_moved: bool,
     /// Network and compute options.
     #[command(flatten)]
     pub network: NetworkArguments,
@@ -48,6 +53,11 @@ pub(crate) async fn run(options: &RunArguments, dir: PathBuf, output: Output) ->
     let config = settings::resolve(folder.path().to_owned(), addresses)?;
     let mut foreground = start(&config, output).await?;
     foreground.say_started();
+    if options.folder_moved {
+        // A ledger that cannot be read is reported when its session is opened.
+        let mut ledgers = sessions.iter().filter_map(|session| Ledger::open(session).ok().flatten());
+        ledgers.try_for_each(|mut ledger| ledger.confirm_moved())?;
+    }
     let mut opened = 0;
     let mut failed = None;
     for session in sessions {

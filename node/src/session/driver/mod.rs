@@ -10,6 +10,7 @@ mod invited;
 mod members;
 mod neighbours;
 mod peers;
+mod privacy;
 mod report;
 mod serve;
 
@@ -31,6 +32,7 @@ use super::wait::Scene;
 use crate::blobs::{BlobEvent, DataPlane};
 use crate::control::{Control, GossipId, ReplyHandle, Verdict};
 use crate::engine::thread::ComputeWorker;
+use crate::privacy::Site;
 use crate::store::thread::StoreThread;
 use crate::store::{SessionFolder, StoreReader};
 use neighbours::Dialling;
@@ -114,6 +116,8 @@ pub(crate) struct Parts {
     pub invited: Option<(Height, Hash)>,
     /// The context for explaining waits.
     pub scene: Scene,
+    /// The privacy budget and the audit log.
+    pub site: Arc<Site>,
 }
 
 /// The channels a driver listens to.
@@ -202,6 +206,7 @@ impl Driver {
             self.parts.members.follow(self.session.state(), || self.session.status().head);
             self.store_gossip_key();
             self.announce_redemptions();
+            self.update_privacy_records();
             while let Some(output) = self.session.poll_output() {
                 self.act(output).await?;
             }

@@ -124,7 +124,7 @@ impl Driver {
         let (connected, files) = (self.session.connected(), !self.parts.plane.connected().is_empty());
         let wait = self.reporter.scene.explain(&obstacle, began, now, connected, files);
         self.reporter.obstacle = Some((obstacle, began));
-        Some(wait)
+        Some(self.explain_hold(wait))
     }
 
     /// Reports the cause of a wait; the session's event says only that there is one.

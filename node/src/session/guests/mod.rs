@@ -84,6 +84,11 @@ impl Guests {
         self.is_creator(peer) || self.lock().admitted.contains_key(peer)
     }
 
+    /// The peers that have presented an invitation that is still valid.
+    pub fn admitted(&self) -> Vec<PeerKey> {
+        self.lock().admitted.keys().copied().collect()
+    }
+
     /// Checks a peer's invitation, and returns whether it is valid.
     pub fn admit(&self, peer: PeerKey, shown: &Admittance) -> bool {
         let control = self.control();

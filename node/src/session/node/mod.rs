@@ -225,7 +225,7 @@ impl Node {
     }
 
     async fn run(&self, prepared: Prepared, mut options: SessionOptions) -> Result<SessionHandle, NodeError> {
-        let Prepared { charter, manifest, store, sweep, session: make_session, engine } = prepared;
+        let Prepared { charter, manifest, store, sweep, session: make_session, engine, site } = prepared;
         let inner = &self.inner;
         let scene = Scene::new(&charter, self.key(), options.caps);
         options.contribute &= scene.slow.is_none();
@@ -238,8 +238,8 @@ impl Node {
         let origin = Instant::now();
         let mut session = make_session.make(&inner.signer, &options);
         session.declare_rows(u32::try_from(engine.held_rows()).unwrap_or(u32::MAX));
-        if !engine.is_private() {
-            // A budget is for updates: what the model says of rows that are held back would come on top.
+        session.set_release_rule(site.release_rule());
+        if site.shares_metrics() {
             session.tell_others_of_held_out();
         }
         let id = charter.session;
@@ -264,7 +264,7 @@ impl Node {
         plane.also_serve(reader.pages().clone());
         plane.admit_links(charter.manifest.slowest_link);
         let (answers, inputs) = mpsc::channel(driver::INPUTS);
-        let worker = ComputeWorker::start(engine, &charter, answers.clone())?;
+        let worker = ComputeWorker::start_for(site.clone(), engine, &charter, answers.clone())?;
         let parts = Parts {
             folder: inner.folder.session(id),
             hello: self.data_addresses(&plane),
@@ -284,6 +284,7 @@ impl Node {
             charter,
             invited: inner.invited.lock().unwrap_or_else(PoisonError::into_inner).get(&id).copied(),
             scene,
+            site,
         };
         let (event_sender, events) = mpsc::channel(EVENTS);
         let (commands, command_receiver) = mpsc::channel(16);

@@ -17,8 +17,8 @@ use rand::rngs::SysRng;
 use super::{Inner, NodeError, founding, genesis_state};
 use crate::bandwidth::Caps;
 use crate::engine::device::Compute;
-use crate::engine::privacy::Privacy;
 use crate::engine::{RAMP, TrainerEngine, check_size, data_for};
+use crate::privacy::Site;
 use crate::store::thread::Sweep;
 use crate::store::{Options as StoreOptions, SessionStore};
 
@@ -58,6 +58,7 @@ pub(super) struct Prepared {
     pub sweep: Sweep,
     pub session: SessionSeed,
     pub engine: TrainerEngine,
+    pub site: Arc<Site>,
 }
 
 pub(super) struct SessionSeed {
@@ -103,8 +104,8 @@ impl Prepared {
         let charter = Arc::new(Charter::new(manifest.manifest().clone())?);
         let store_options = StoreOptions { keep_history: options.keep_history, ..StoreOptions::default() };
         let cache = folder.path().join("tokens");
-        let privacy = Privacy::open(folder.path())?;
-        let (store, recovered) = SessionStore::open(folder, &charter, store_options)?;
+        let (store, recovered) = SessionStore::open(folder.clone(), &charter, store_options)?;
+        let site = Arc::new(Site::open(&folder, &charter, manifest.founder(), &recovered)?);
         if let Some(block) = recovered.snapshot.as_ref().and_then(|snapshot| snapshot.block.as_ref())
             && !store.committees(&charter).certifies(&charter, block)
         {
@@ -131,7 +132,6 @@ impl Prepared {
             engine.set_base(&reader.blobs().path(&base.root))?;
         }
         engine.save_in(store.engine_files());
-        engine.keep_private(privacy);
         if charter.manifest.data.is_private() && charter.manifest.model.is_of_texts() {
             engine.watch(&files);
         }
@@ -144,7 +144,7 @@ impl Prepared {
             engine.ramp(RAMP);
         }
         let seed = SessionSeed { charter: charter.clone(), genesis, recovered, entropy: entropy()? };
-        Ok(Prepared { charter, manifest: manifest.to_bytes(), store, sweep, session: seed, engine })
+        Ok(Prepared { charter, manifest: manifest.to_bytes(), store, sweep, session: seed, engine, site })
     }
 }
 

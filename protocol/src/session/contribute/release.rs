@@ -35,7 +35,8 @@ impl ReleaseRule {
         let unexpected = self.expected.as_ref().filter(|_| cx.is_member()).and_then(|expected| {
             // A key that was selected for an open slot takes part in its masks even after it has left.
             let selected = cx.ground().draws().into_iter().flat_map(|(_, keys)| keys);
-            let mut keys = members.iter().map(|member| member.key).chain(cx.voters().iter().copied()).chain(selected);
+            let mut keys =
+                members.iter().map(|member| member.key).chain(cx.voters().iter().copied()).chain(selected);
             keys.find(|key| *key != cx.me && !expected.contains(key))
         });
         let is_alone = self.needs_others && members.len() == 1 && cx.is_member();

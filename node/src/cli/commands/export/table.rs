@@ -15,6 +15,7 @@ use crate::cli::output::Output;
 use crate::engine::quality::Quality;
 use crate::engine::shape_of;
 use crate::founding::tables;
+use crate::privacy::Ledger;
 use crate::store::offline::Offline;
 
 const MODEL: &str = "model.onnx";
@@ -37,7 +38,14 @@ pub(super) fn run(offline: &Offline, out: &Path, output: Output) -> Result<(), C
         .texts()
         .ok()
         .and_then(|files| tables::open(&files, &schema, offline.charter.manifest.seed).ok());
-    let quality = rows.and_then(|rows| held_out(&rows, &mut predictor));
+    // Validation metrics get no noise. A ledger that cannot be read counts as a budget.
+    let has_budget = !matches!(Ledger::open(&offline.folder), Ok(None));
+    if has_budget {
+        output.note(
+            "note: this site has a privacy budget, so its validation metrics are left out of the export",
+        );
+    }
+    let quality = rows.filter(|_| !has_budget).and_then(|rows| held_out(&rows, &mut predictor));
     let folder = OutputFolder::new(out).map_err(files::failed(out))?;
     let put = |name: &str, bytes: &[u8]| {
         std::fs::write(folder.staging().join(name), bytes).map_err(files::failed(&out.join(name)))

@@ -154,6 +154,16 @@ pub(super) fn found(
     Ok(founding)
 }
 
+/// The folder of the session that `manifest` continues, if it continues one.
+pub(super) fn parent_folder(
+    options: &NewArguments,
+    manifest: &Manifest,
+    folder: &Folder,
+) -> Result<Option<SessionFolder>, CommandError> {
+    let from = options.from.as_deref().and_then(Path::to_str).filter(|_| manifest.origin.parent().is_some());
+    Ok(from.map(|from| offline::find(folder.path(), Some(from))).transpose()?)
+}
+
 /// The parent state that a manifest records.
 pub(super) fn parent_of(manifest: &Manifest) -> Option<ParentState> {
     let parent = manifest.origin.parent()?;

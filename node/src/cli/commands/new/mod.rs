@@ -193,18 +193,16 @@ pub(crate) async fn run(options: &NewArguments, dir: PathBuf, output: Output) ->
     check_name(foreground.node().folder(), founding.manifest.manifest())?;
     plan::check(founding.manifest.manifest(), options, &config, output)?;
     config.compute.check(&shape_of(&founding.manifest.manifest().model))?;
-    if let Some(terms) = options.privacy.terms() {
-        terms.check_for(founding.manifest.manifest()).map_err(kept::no_privacy)?;
-    }
     warn_of_bytes(founding.manifest.manifest(), output);
+    let own = foreground.node().folder().session(founding.manifest.id());
+    let parent = from::parent_folder(options, founding.manifest.manifest(), foreground.node().folder())?;
+    kept::promise(&own, founding.manifest.manifest(), options.privacy.terms(), parent.as_ref(), output)?;
     let session = foreground.node().found(&founding.manifest, &founding.files)?;
     foreground.node().adopt_texts(&founding, scratch.path())?;
     // The files are in the session's folder now; a model's pages would stay in memory as long as it runs.
     let Founding { manifest, files } = founding;
     drop(files);
     let manifest = manifest.manifest();
-    let own = foreground.node().folder().session(session);
-    kept::promise(&own, options.privacy.terms(), output)?;
     kept::keep(&own, &typed, None)?;
     foreground.say_started();
     let name = manifest.name.clone();

@@ -147,7 +147,7 @@ fn schema(
 /// Whether each site has its own rows, or all share these files.
 fn rows(options: &NewArguments, private: bool, samples: u64) -> Result<Rows, CommandError> {
     match private {
-        true => Ok(Rows::Houses(site_settings(&options.table, samples))),
+        true => Ok(Rows::Houses(site_settings(options, samples))),
         false => Ok(Rows::Shared { files: terms::list_files(&options.data)?, samples_per_epoch: samples }),
     }
 }
@@ -170,10 +170,12 @@ fn schema_options(options: &NewArguments, wanted: &Wanted) -> Wishes {
 }
 
 /// The site weighting and start condition, from the options and the creator's row count.
-fn site_settings(options: &TableArguments, rows: u64) -> Houses {
+fn site_settings(options: &NewArguments, rows: u64) -> Houses {
     let at_most = u32::try_from(rows.saturating_mul(MOST_TIMES)).unwrap_or(u32::MAX);
-    let weight = if options.equal { Weight::Equal } else { Weight::Rows { at_most } };
-    Houses { weight, start_with: options.start_with.unwrap_or(1) }
+    let weight = if options.table.equal { Weight::Equal } else { Weight::Rows { at_most } };
+    // A site with a privacy budget sends nothing while it is alone.
+    let fewest = if options.privacy.terms().is_some() { 2 } else { 1 };
+    Houses { weight, start_with: options.table.start_with.unwrap_or(fewest) }
 }
 
 /// A schema has to fit into a manifest; as TOML it takes a few times as much room.

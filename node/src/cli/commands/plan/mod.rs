@@ -22,9 +22,9 @@ use crate::cli::error::CommandError;
 use crate::cli::output::{Output, bytes};
 use crate::cli::settings::{Config, threads};
 use crate::cli::size;
-use crate::engine::privacy::Terms;
 use crate::engine::total_memory;
 use crate::founding::terms::Overrides;
+use crate::privacy::Terms;
 use shown::{object, text};
 
 /// Default latency between peers, in milliseconds.

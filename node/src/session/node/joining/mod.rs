@@ -196,7 +196,10 @@ impl Node {
         Ok(made.await.map_err(|error| NodeError::Crashed(error.to_string()))??)
     }
 
-    async fn fetch_manifest(&self, invitation: &Invitation) -> Result<(SignedManifest, PeerKey), NodeError> {
+    pub(crate) async fn fetch_manifest(
+        &self,
+        invitation: &Invitation,
+    ) -> Result<(SignedManifest, PeerKey), NodeError> {
         if let Some(problem) = super::clock::problem(std::time::SystemTime::now()) {
             return Err(NodeError::Fetch { what: "the session".into(), reason: problem.into() });
         }

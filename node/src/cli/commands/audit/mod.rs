@@ -1,0 +1,154 @@
+//! `driftless audit`: everything that left this site, for the person who is responsible for its data.
+
+mod record;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use clap::Args;
+use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::Schema;
+use serde_json::json;
+
+use super::StateArgument;
+use crate::cli::error::CommandError;
+use crate::cli::output::{Output, bytes, columns};
+use crate::cli::{files, kept};
+use crate::engine::quality_page;
+use crate::founding::tables;
+use crate::offline;
+use crate::privacy::Ledger;
+use crate::store::Folder;
+use crate::verify::charter_of;
+use record::{Record, Update};
+
+/// List everything that this site sent in a session, who could receive it, and the privacy budget spent.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Examples:\n  driftless audit ward\n  driftless audit ward --page ward-audit.html")]
+pub struct AuditArguments {
+    /// The session to read.
+    #[command(flatten)]
+    pub state: StateArgument,
+    /// Also write the report to this file as an HTML page.
+    #[arg(long, value_name = "FILE")]
+    pub page: Option<PathBuf>,
+}
+
+const HEAD: [&str; 8] = ["height", "update", "steps", "bytes", "seconds", "to", "counted", "logged"];
+
+fn cells(update: &Update) -> [String; 8] {
+    [
+        update.height.to_string(),
+        update.ordinal.to_string(),
+        update.steps.map_or_else(String::new, |steps| steps.to_string()),
+        update.bytes.to_string(),
+        update.seconds.map_or_else(String::new, |at| format!("{at:.0}")),
+        update.to.len().to_string(),
+        if update.block.is_some() { "yes" } else { "no" }.into(),
+        update.time.map_or_else(String::new, date),
+    ]
+}
+
+fn date(seconds: u64) -> String {
+    // The end of the year 9999, beyond which there is no such format.
+    let seconds = seconds.min(253_402_300_799);
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds)).to_string()
+}
+
+/// Prints the report. With `--json` each update is a line, and the last line has everything else.
+pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+    let folder = offline::find(dir, options.state.session.as_deref())?;
+    let charter = charter_of(&folder)?;
+    let data = folder.path().parent().and_then(Path::parent).unwrap_or(dir);
+    let key = Folder::open(data)?.identity_or_new()?.key();
+    let ledger = Ledger::open(&folder).map_err(kept::no_privacy)?;
+    let record = Record::read(&folder, &charter, key, ledger.as_ref())?;
+    let is_creator = folder.manifest()?.founder() == key;
+    let schema = charter.manifest.data.schema().filter(|_| is_creator);
+    let name = &charter.manifest.name;
+    let whose = match charter.manifest.data.is_private() {
+        true => "stays on this machine",
+        false => "is public: every peer that joins receives it",
+    };
+    let title = format!("Updates that {} sent to session {name}. Its training data {whose}.", key.short());
+    let all: u64 = record.updates.iter().map(|update| update.bytes).sum();
+    let mut lines = details(&record, &charter, schema);
+    lines.push(summary(&record, all, &charter, ledger.as_ref()));
+
+    output.text(&title);
+    output.text(&columns(HEAD));
+    record.updates.iter().for_each(|update| output.result(update, || columns(cells(update))));
+    let ledger = ledger.as_ref();
+    let object = json!({
+        "event": "audited", "updates": record.updates.len(), "bytes": all, "closed": charter.is_closed(),
+        "released": ledger.map(Ledger::released), "epsilon": ledger.map(Ledger::epsilon),
+        "inherited": ledger.map(Ledger::inherited), "schema": schema, "metrics": record.metrics,
+        "members": record.members, "followers": record.followers, "gaps": record.gaps,
+    });
+    output.result(&object, || lines.join("\n"));
+    if let Some(path) = &options.page {
+        lines.insert(0, title);
+        files::write(path, page(name, &lines, &record.updates), &files::session_inputs(&folder))?;
+        output.note(&format!("wrote {}", path.display()));
+    }
+    Ok(())
+}
+
+/// What left besides updates, who could receive it, and what the report cannot show.
+fn details(record: &Record, charter: &Charter, schema: Option<&Schema>) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut section = |title: &str, items: Vec<String>| {
+        lines.extend((!items.is_empty()).then(|| title.to_owned()));
+        lines.extend(items);
+    };
+    section(
+        "The schema that this site put into the manifest, without noise:",
+        schema.map(tables::lines).unwrap_or_default(),
+    );
+    let metrics = record.metrics.iter().map(|metrics| {
+        let loss = metrics.loss.map_or("not finite".into(), |loss| format!("{loss:.4}"));
+        let accuracy =
+            metrics.accuracy.map_or_else(String::new, |share| format!(", accuracy {:.1}%", 100.0 * share));
+        format!("  {} at height {}: loss {loss}{accuracy}", date(metrics.time), metrics.height)
+    });
+    section("Validation metrics sent to the other members:", metrics.collect());
+    let key = |key: &PeerKey| format!("  {key}");
+    section("Members and voters that could download updates:", record.members.iter().map(key).collect());
+    section("Followers that could download updates:", record.followers.iter().map(key).collect());
+    section("Gaps in this report:", record.gaps.iter().map(|gap| format!("  {}", gap.text)).collect());
+    if charter.manifest.data.houses().is_some() {
+        lines.push(
+            "Each update also states this site's number of training rows and its speed, without noise."
+                .into(),
+        );
+    }
+    lines
+}
+
+fn summary(record: &Record, all: u64, charter: &Charter, ledger: Option<&Ledger>) -> String {
+    let count = record.updates.len();
+    let counted = record.updates.iter().filter(|update| update.block.is_some()).count();
+    let to = if charter.is_closed() { "members and invited peers" } else { "any peer" };
+    let noise = ledger.map_or("differential privacy was not used".into(), ToString::to_string);
+    let mut text =
+        format!("{count} updates ({}, {counted} counted) could be downloaded by {to}; {noise}.", bytes(all));
+    if let Some(inherited @ 1..) = ledger.map(Ledger::inherited) {
+        text.push_str(&format!(
+            " The epsilon includes {inherited} updates of the sessions that this one continues."
+        ));
+    }
+    if charter.is_masked() {
+        text.push_str(" The updates were masked for secure aggregation.");
+    }
+    text
+}
+
+fn page(name: &str, lines: &[String], updates: &[Update]) -> String {
+    let head: Vec<&str> = HEAD.into_iter().chain(["certified block"]).collect();
+    let block = |update: &Update| update.block.map_or_else(String::new, |block| block.to_string());
+    let rows: Vec<Vec<String>> =
+        updates.iter().map(|update| cells(update).into_iter().chain([block(update)]).collect()).collect();
+    let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
+    quality_page::table(name, "updates sent", &lines, &head, &rows, "")
+}

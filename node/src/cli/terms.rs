@@ -1,0 +1,206 @@
+//! A joiner's view of a session's terms, and the flags with which it insists on them.
+
+use clap::Args;
+use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::{STRICT_RULES, SignedManifest};
+use serde::Serialize;
+
+use super::error::CommandError;
+use super::kept::{self, no_privacy};
+use super::output::Output;
+use crate::privacy::{Ledger, Requirements, Terms, rows_per_update};
+use crate::session::node::NodeError;
+use crate::store::SessionFolder;
+
+/// An update from fewer rows than this gets a warning.
+const FEW_ROWS: u64 = 32;
+
+/// What a joiner requires of a session. The requirements are stored, and also hold for `run`.
+#[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Session terms")]
+#[non_exhaustive]
+pub struct TermsArguments {
+    /// Print the session's terms, check them against the flags below, and exit without joining.
+    #[arg(long, conflicts_with = "list")]
+    pub show_terms: bool,
+    /// Refuse a session whose updates can be fetched without an invitation.
+    #[arg(long)]
+    pub require_closed: bool,
+    /// Refuse a session without secure aggregation, or with rules that do not hold against a dishonest coordinator.
+    #[arg(long)]
+    pub require_secure_aggregation: bool,
+    /// Refuse a session that plans updates from fewer than N rows (batch size times local steps).
+    #[arg(long, value_name = "N")]
+    pub require_rows: Option<u64>,
+    /// Refuse a session that was not created by this key, as `driftless identity` prints it.
+    #[arg(long, value_name = "KEY", value_parser = key)]
+    pub expect_creator: Option<PeerKey>,
+    /// Send updates only while all other members and voters are among these keys and --expect-creator.
+    #[arg(long, value_name = "KEY,...", value_delimiter = ',', value_parser = key)]
+    pub expect_sites: Vec<PeerKey>,
+}
+
+fn key(text: &str) -> Result<PeerKey, &'static str> {
+    PeerKey::from_hex(text.trim()).ok_or("a key has 64 hex digits; `driftless identity` prints it")
+}
+
+impl TermsArguments {
+    fn requirements(&self) -> Requirements {
+        Requirements {
+            closed: self.require_closed,
+            secure_aggregation: self.require_secure_aggregation,
+            rows_per_update: self.require_rows,
+            creator: self.expect_creator,
+            sites: self.expect_sites.clone(),
+            privacy_budget: false,
+        }
+    }
+}
+
+/// Prints the terms that joining would mean, and fails if they do not meet the requirements. Nothing is stored.
+pub(super) fn show(
+    folder: &SessionFolder,
+    manifest: &SignedManifest,
+    arguments: &TermsArguments,
+    budget: Option<Terms>,
+    output: Output,
+) -> Result<(), CommandError> {
+    let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
+    let stored = Ledger::open(folder).map_err(no_privacy)?.map(|ledger| ledger.terms());
+    let terms = SessionTerms::of(&charter, manifest.founder(), stored.or(budget));
+    output.result(&terms, || terms.text());
+    budget.map_or(Ok(()), |budget| budget.check_for(&charter.manifest)).map_err(no_privacy)?;
+    arguments.requirements().check(&charter, manifest.founder()).map_err(no_privacy)
+}
+
+/// Checks the requirements, stores them with the privacy budget, and prints the terms. It runs before the session's folder gets
+/// its manifest, so that a refusal leaves nothing that `run` would train.
+pub(super) fn accept(
+    folder: &SessionFolder,
+    manifest: &SignedManifest,
+    arguments: &TermsArguments,
+    budget: Option<Terms>,
+    output: Output,
+) -> Result<(), CommandError> {
+    let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
+    let requirements = || Requirements::read(folder).map(|stored| arguments.requirements().or(stored));
+    requirements().and_then(|all| all.check(&charter, manifest.founder())).map_err(no_privacy)?;
+    let parent = charter.manifest.origin.parent().map(|parent| folder.beside(parent.session));
+    let budget = kept::promise(folder, &charter.manifest, budget, parent.as_ref(), output)?;
+    requirements().and_then(|all| all.write(folder)).map_err(no_privacy)?;
+    output.note(&SessionTerms::of(&charter, manifest.founder(), budget).text());
+    Ok(())
+}
+
+/// The terms that decide what becomes of a site's updates.
+#[derive(Debug, Serialize)]
+#[serde(tag = "event", rename = "terms")]
+struct SessionTerms {
+    name: String,
+    creator: PeerKey,
+    rules: u32,
+    /// Whether each site keeps its own data.
+    private: bool,
+    closed: bool,
+    committee: &'static str,
+    /// The voters that the session began with.
+    voters: Vec<PeerKey>,
+    secure_aggregation: bool,
+    rows_per_update: u64,
+    /// This site's own differential privacy.
+    privacy: Option<Terms>,
+}
+
+impl SessionTerms {
+    fn of(charter: &Charter, creator: PeerKey, privacy: Option<Terms>) -> SessionTerms {
+        let manifest = &charter.manifest;
+        SessionTerms {
+            name: manifest.name.clone(),
+            creator,
+            rules: manifest.rules,
+            private: manifest.data.is_private(),
+            closed: charter.is_closed(),
+            committee: match manifest.committee {
+                Committee::Steward { .. } => "steward",
+                Committee::Named { .. } => "named",
+                Committee::Elected { .. } => "elected",
+            },
+            voters: charter.founding_seats(),
+            secure_aggregation: charter.is_masked(),
+            rows_per_update: rows_per_update(manifest),
+            privacy,
+        }
+    }
+
+    /// The terms for a person, followed by warnings.
+    fn text(&self) -> String {
+        let access = match self.closed {
+            true => "closed: only members and invited peers see the model and the updates",
+            false => "open: any peer that can connect sees the model and the updates",
+        };
+        let voters = self.voters.iter().map(|key| key.short()).collect::<Vec<_>>().join(", ");
+        let decided_by = match self.committee {
+            "elected" => format!("{voters} at first, then voters elected from the members"),
+            "steward" => format!("{voters} alone"),
+            _ => format!("a quorum of {voters}"),
+        };
+        let data = if self.private { "each site keeps its own" } else { "one dataset that all peers share" };
+        let mut rows = vec![
+            ("creator", self.creator.to_string()),
+            ("access", access.into()),
+            ("decided by", decided_by),
+        ];
+        rows.push(("data", data.into()));
+        if self.private {
+            rows.push(("secure aggregation", self.aggregation()));
+            rows.push(("differential privacy", self.noise()));
+            rows.push(("rows per update", format!("{} or more are planned", self.rows_per_update)));
+        }
+        let lines = rows.into_iter().map(|(name, value)| format!("  {name:20}  {value}"));
+        let title = format!("The terms of session {}:", self.name);
+        std::iter::once(title).chain(lines).chain(self.warnings()).collect::<Vec<_>>().join("\n")
+    }
+
+    fn aggregation(&self) -> String {
+        match (self.secure_aggregation, self.rules) {
+            (false, _) => "off: other peers see each site's update".into(),
+            (true, rules @ STRICT_RULES..) => {
+                format!(
+                    "on, under rules {rules}; the creator can add keys of its own unless you use --expect-sites"
+                )
+            }
+            (true, rules) => {
+                format!("on, under rules {rules}, which do not hold against a dishonest coordinator")
+            }
+        }
+    }
+
+    fn noise(&self) -> String {
+        self.privacy.map_or("off: this site adds no noise (see --privacy-budget)".into(), |terms| {
+            let Terms { noise, budget, delta, .. } = terms;
+            format!(
+                "epsilon {budget} at delta {delta:e}, noise multiplier {noise}, {} updates in all",
+                terms.updates()
+            )
+        })
+    }
+
+    /// Risky terms warn and do not refuse, because only the user knows how sensitive the data is.
+    fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if self.private && !self.closed {
+            warnings.push(
+                "warning: anyone can fetch the updates computed from your data; --require-closed refuses such a session".into(),
+            );
+        }
+        if self.private && self.privacy.is_none() && self.rows_per_update < FEW_ROWS {
+            warnings.push(format!(
+                "warning: an update from {} rows can reveal those rows; --require-rows N refuses such a session",
+                self.rows_per_update
+            ));
+        }
+        warnings
+    }
+}

@@ -1,0 +1,90 @@
+//! The Gaussian mechanism and its accountant.
+//!
+//! Each update is clipped and gets noise that is seeded by the operating system, never by the protocol. The accountant composes
+//! the updates with Rényi differential privacy at the best order (Mironov 2017, arXiv 1702.07476). Two datasets are neighbors
+//! if one has the site as a whole and the other does not.
+
+use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::session::contribute::worker::EngineFailure;
+use rand::SeedableRng;
+use rand::rngs::{StdRng, SysRng};
+use rand_distr::{Distribution, StandardNormal};
+use serde::{Deserialize, Serialize};
+
+use super::PrivacyError;
+
+/// A site's differential privacy parameters.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct Terms {
+    /// The noise multiplier: the noise's standard deviation divided by `clip`.
+    pub noise: f64,
+    /// The L2 clipping norm of an update.
+    pub clip: f64,
+    /// The epsilon that all updates together may reach.
+    pub budget: f64,
+    /// The delta of (epsilon, delta)-differential privacy.
+    pub delta: f64,
+}
+
+impl Terms {
+    /// The epsilon of this many updates.
+    pub fn epsilon(&self, updates: u64) -> f64 {
+        let (k, z) = (updates as f64, self.noise);
+        k / (2.0 * z * z) + (2.0 * k * (1.0 / self.delta).ln()).sqrt() / z
+    }
+
+    /// The number of updates that the budget allows.
+    pub fn updates(&self) -> u64 {
+        // Epsilon is a quadratic in sqrt(k).
+        let (a, b) = (0.5 / (self.noise * self.noise), (2.0 * (1.0 / self.delta).ln()).sqrt() / self.noise);
+        let root = ((b * b + 4.0 * a * self.budget).sqrt() - b) / (2.0 * a);
+        let about = (root * root) as u64;
+        // The root may be rounded differently from `epsilon`.
+        (about.saturating_sub(1)..=about + 1).rev().find(|k| self.epsilon(*k) <= self.budget).unwrap_or(0)
+    }
+
+    /// Checks the parameters.
+    ///
+    /// # Errors
+    /// A parameter is out of range.
+    pub fn check(&self) -> Result<(), PrivacyError> {
+        let need = |holds: bool, field, found, allowed| match holds {
+            true => Ok(()),
+            false => Err(PrivacyError::Field { field, found, allowed }),
+        };
+        let Terms { noise, clip, budget, delta } = *self;
+        need((0.01..=1e6).contains(&noise), "--privacy-noise", noise, "0.01 to 1000000")?;
+        need(clip > 0.0 && clip <= 1e6, "--privacy-clip", clip, "above 0 and at most 1000000")?;
+        need(budget > 0.0 && budget <= 1e6, "--privacy-budget", budget, "above 0 and at most 1000000")?;
+        need(delta > 0.0 && delta < 1.0, "delta", delta, "between 0 and 1")
+    }
+
+    /// Checks the parameters, and that the accountant covers the session's method.
+    ///
+    /// # Errors
+    /// A parameter is out of range, or the method is not covered.
+    pub fn check_for(&self, manifest: &Manifest) -> Result<(), PrivacyError> {
+        self.check()?;
+        let method = &manifest.method;
+        match method.feedback().is_some() || method.estimates().is_some() || method.one_byte().is_some() {
+            true => Err(PrivacyError::Method),
+            false => Ok(()),
+        }
+    }
+
+    /// Clips an update and adds noise to it.
+    pub(super) fn protect(&self, update: &mut [f32]) -> Result<(), EngineFailure> {
+        let random = StdRng::try_from_rng(&mut SysRng);
+        let mut random = random.map_err(|error| EngineFailure::Other(error.to_string()))?;
+        let norm = update.iter().map(|value| f64::from(*value).powi(2)).sum::<f64>().sqrt();
+        if !norm.is_finite() {
+            return Err(EngineFailure::NotFinite("the update".into()));
+        }
+        let scale = (self.clip / norm).min(1.0);
+        for value in update {
+            let normal: f64 = StandardNormal.sample(&mut random);
+            *value = (f64::from(*value) * scale + normal * self.noise * self.clip) as f32;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,168 @@
+//! The gate between an engine and its session: clipping, noise, accounting and the audit log.
+//!
+//! A session learns of a site's data only through the results of its orders, and the node has no other way to carry out an order
+//! than [`Gate::execute`]. An engine therefore needs no privacy code of its own and cannot bypass this.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use driftless_protocol::Hash;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::method::codec::Codec;
+use driftless_protocol::model::layout::LayoutError;
+use driftless_protocol::session::contribute::worker::{
+    Engine, EngineFailure, Evaluation, Perturbation, Samples, Work, WorkDone, Worker, difference,
+};
+
+use super::Site;
+use super::log::Logged;
+use crate::store::StoreError;
+
+/// How long to wait before writing to a full disk again.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Carries out a session's orders on any engine.
+pub(crate) struct Gate<E> {
+    worker: Worker<Noised<E>>,
+    site: Arc<Site>,
+    /// The slot whose per-sample measurements are logged already.
+    measured: Option<u32>,
+}
+
+impl<E: Engine> Gate<E> {
+    pub fn new(engine: E, charter: &Charter, site: Arc<Site>) -> Result<Gate<E>, LayoutError> {
+        let worker = Worker::new(Noised { engine, site: site.clone(), protected: false }, charter)?;
+        Ok(Gate { worker, site, measured: None })
+    }
+
+    /// Carries out one order. A full disk delays the result for as long as it `is_wanted`.
+    pub fn execute(&mut self, work: Work, is_wanted: impl Fn() -> bool) -> WorkDone {
+        let measuring = if let Work::Measure { opening, .. } = &work { Some(opening.ordinal) } else { None };
+        let done = self.worker.execute(work);
+        let noise = std::mem::take(&mut self.worker.engine().protected);
+        let entry = match &done {
+            _ if !self.site.is_audited() => None,
+            WorkDone::Encoded { .. } | WorkDone::Measured { .. }
+                if self.site.budget().is_some() && !noise =>
+            {
+                let reason =
+                    "this method's update cannot be given the noise that the privacy budget requires";
+                return WorkDone::Failed(EngineFailure::Other(reason.into()));
+            }
+            WorkDone::Encoded { slot, bytes } => {
+                let (hash, bytes) = (Some(Hash::of(bytes)), bytes.len() as u64);
+                Some(Logged::Update { stream: slot.stream, ordinal: slot.ordinal, bytes, hash, noise })
+            }
+            WorkDone::Measured { .. } => measuring
+                .filter(|_| measuring != self.measured)
+                .map(|ordinal| Logged::Update { stream: 0, ordinal, bytes: 0, hash: None, noise }),
+            WorkDone::Evaluated(Evaluation { loss, accuracy }) => self
+                .site
+                .shares_metrics()
+                .then_some(Logged::Metrics { loss: Some(*loss), accuracy: *accuracy }),
+            // These results stay on this machine.
+            WorkDone::Trained(_) | WorkDone::Applied | WorkDone::Saved(_) | WorkDone::Failed(_) => None,
+        };
+        let Some(entry) = entry else { return done };
+        match self.log(&entry, is_wanted) {
+            Ok(()) => {
+                self.measured = measuring.or(self.measured);
+                done
+            }
+            Err(error) => {
+                WorkDone::Failed(EngineFailure::Other(format!("the audit log cannot be written: {error}")))
+            }
+        }
+    }
+
+    fn log(&self, entry: &Logged, is_wanted: impl Fn() -> bool) -> Result<(), StoreError> {
+        let mut warned = false;
+        loop {
+            match self.site.log(entry.clone()) {
+                Err(error @ StoreError::Full { .. }) if is_wanted() => {
+                    if !std::mem::replace(&mut warned, true) {
+                        tracing::warn!("nothing is sent until the audit log can be written: {error}");
+                    }
+                    std::thread::sleep(RETRY);
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+/// An engine whose updates are clipped, noised and charged to the site's budget, if it has one.
+struct Noised<E> {
+    engine: E,
+    site: Arc<Site>,
+    /// Whether the present order produced such an update.
+    protected: bool,
+}
+
+impl<E: Engine> Engine for Noised<E> {
+    fn encode(
+        &mut self,
+        ranges: &[Range<usize>],
+        outer: Vec<f32>,
+        codec: Codec,
+        noise: u64,
+    ) -> Result<Vec<u8>, EngineFailure> {
+        let Some(terms) = self.site.budget() else { return self.engine.encode(ranges, outer, codec, noise) };
+        let mut update = difference(&mut self.engine, ranges, outer)?;
+        terms.protect(&mut update)?;
+        self.site.charge()?;
+        let mut bytes = Vec::new();
+        codec.encode(&update, noise, &mut bytes)?;
+        self.protected = true;
+        Ok(bytes)
+    }
+
+    fn tensors(&self) -> Vec<(String, usize, usize)> {
+        self.engine.tensors()
+    }
+
+    fn train(&mut self, samples: &Samples, progress: &[f32]) -> Result<Vec<f32>, EngineFailure> {
+        self.engine.train(samples, progress)
+    }
+
+    fn learning_rate(&self, progress: f32) -> Option<f32> {
+        self.engine.learning_rate(progress)
+    }
+
+    fn loss(&mut self, samples: &Samples) -> Result<f32, EngineFailure> {
+        self.engine.loss(samples)
+    }
+
+    fn loss_along(&mut self, samples: &Samples, by: &Perturbation<'_>) -> Result<f32, EngineFailure> {
+        self.engine.loss_along(samples, by)
+    }
+
+    fn gradient(&mut self, samples: &Samples, into: &mut [f32]) -> Result<f32, EngineFailure> {
+        self.engine.gradient(samples, into)
+    }
+
+    fn read(&mut self, range: Range<usize>, into: &mut [f32]) -> Result<(), EngineFailure> {
+        self.engine.read(range, into)
+    }
+
+    fn write(&mut self, range: Range<usize>, values: &[f32]) -> Result<(), EngineFailure> {
+        self.engine.write(range, values)
+    }
+
+    fn merge(&mut self, ranges: &[Range<usize>], outer: &[f32], alpha: f32) -> Result<(), EngineFailure> {
+        self.engine.merge(ranges, outer, alpha)
+    }
+
+    fn evaluate(&mut self, windows: Option<u64>) -> Result<Evaluation, EngineFailure> {
+        self.engine.evaluate(windows)
+    }
+
+    fn save(&mut self) -> Result<Vec<u8>, EngineFailure> {
+        self.engine.save()
+    }
+
+    fn load(&mut self, bytes: &[u8]) -> Result<(), EngineFailure> {
+        self.engine.load(bytes)
+    }
+}

@@ -1,0 +1,180 @@
+//! `privacy.json`: a site's budget and the number of updates charged to it.
+//!
+//! An update is charged durably before it is encoded, so one that is made again after a crash counts twice. A copy of the file
+//! could spend the budget a second time. The file therefore records its own identity in the file system, and a copy releases
+//! nothing until the user confirms that the folder was moved. A rollback of the whole file system keeps that identity, and is
+//! detected only by what the session knows of this key (`site`).
+
+use std::fs::Metadata;
+use std::io::{ErrorKind, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use driftless_protocol::session::contribute::worker::EngineFailure;
+use serde::{Deserialize, Serialize};
+
+use super::{PrivacyError, Requirements, Terms};
+use crate::store::{SessionFolder, StoreError, plain};
+
+pub(super) const FILE: &str = "privacy.json";
+
+/// The privacy budget of one session's folder.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Ledger {
+    pub(super) folder: SessionFolder,
+    pub(super) book: Book,
+}
+
+/// The file's content. Only the terms and `released` are always there.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Book {
+    #[serde(flatten)]
+    pub terms: Terms,
+    /// Updates that may have left, including `inherited`.
+    pub released: u64,
+    /// Updates that were released in the sessions that this one continues.
+    #[serde(default)]
+    pub inherited: u64,
+    /// The file was copied, and the user has not confirmed that it is the newest copy.
+    #[serde(default)]
+    pub copied: bool,
+    /// Another copy is known to have released updates, so `released` is an upper bound.
+    #[serde(default)]
+    pub assumed_spent: bool,
+    /// The session folder that took over the rest of the budget.
+    pub moved_to: Option<PathBuf>,
+    pub identity: Option<FileIdentity>,
+}
+
+/// What renaming a file preserves and copying it does not.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) struct FileIdentity {
+    inode: u64,
+    created: Option<SystemTime>,
+}
+
+impl FileIdentity {
+    fn of(metadata: &Metadata) -> FileIdentity {
+        FileIdentity { inode: metadata.ino(), created: metadata.created().ok() }
+    }
+}
+
+impl Book {
+    pub fn new(terms: Terms) -> Book {
+        let (copied, assumed_spent) = (false, false);
+        Book { terms, released: 0, inherited: 0, copied, assumed_spent, moved_to: None, identity: None }
+    }
+}
+
+impl Ledger {
+    /// Reads a folder's budget, if it has one. A budget whose file is missing or invalid is an error.
+    pub fn open(folder: &SessionFolder) -> Result<Option<Ledger>, PrivacyError> {
+        let path = folder.path().join(FILE);
+        let failed = |error| StoreError::io(&path, error);
+        let mut file = match plain::open(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let reason = "it is missing, although this site has a privacy budget";
+                let promised = Requirements::read(folder)?.privacy_budget;
+                return if promised { Err(PrivacyError::file(&path, reason)) } else { Ok(None) };
+            }
+            opened => opened.map_err(failed)?,
+        };
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes).map_err(failed)?;
+        let mut book: Book =
+            serde_json::from_slice(&bytes).map_err(|error| PrivacyError::file(&path, error))?;
+        book.terms.check().map_err(|error| PrivacyError::file(&path, error))?;
+        let identity = FileIdentity::of(&file.metadata().map_err(failed)?);
+        book.copied |= book.identity.is_some_and(|written| written != identity);
+        Ok(Some(Ledger { folder: folder.clone(), book }))
+    }
+
+    /// The differential privacy parameters.
+    pub fn terms(&self) -> Terms {
+        self.book.terms
+    }
+
+    /// The number of updates that may have left.
+    pub fn released(&self) -> u64 {
+        self.book.released
+    }
+
+    /// How many of those left in the sessions that this one continues.
+    pub fn inherited(&self) -> u64 {
+        self.book.inherited
+    }
+
+    /// The epsilon spent so far.
+    pub fn epsilon(&self) -> f64 {
+        self.book.terms.epsilon(self.book.released)
+    }
+
+    /// Records the user's confirmation that this is the only and newest copy of the folder.
+    pub fn confirm_moved(&mut self) -> Result<(), StoreError> {
+        self.book.copied = false;
+        self.write()
+    }
+
+    /// Why no further update may leave, if so.
+    pub fn refusal(&self) -> Option<String> {
+        let book = &self.book;
+        if let Some(successor) = &book.moved_to {
+            Some(format!("the privacy budget was carried over to the session in {}", successor.display()))
+        } else if book.released >= book.terms.updates() {
+            let assumed = "; another copy of this folder sent updates too, so all of it counts as spent";
+            Some(format!(
+                "the privacy budget is used up ({self}){}",
+                if book.assumed_spent { assumed } else { "" }
+            ))
+        } else if book.copied {
+            Some(
+                "this folder is a copy, and the original may have spent more of the privacy budget. If it was moved, and nothing \
+                 was sent since it was copied, confirm that with `driftless run --folder-moved`"
+                    .into(),
+            )
+        } else {
+            None
+        }
+    }
+
+    /// Charges one update to the budget, durably.
+    pub(super) fn charge(&mut self) -> Result<(), EngineFailure> {
+        if let Some(reason) = self.refusal() {
+            return Err(EngineFailure::Spent(reason));
+        }
+        self.book.released += 1;
+        self.write()
+            .map_err(|error| EngineFailure::Other(format!("the privacy budget cannot be saved: {error}")))
+    }
+
+    /// Another copy released updates, at least `counted` of them. It may have used the whole budget.
+    pub(super) fn assume_spent(&mut self, counted: u64) -> Result<(), StoreError> {
+        let book = &mut self.book;
+        let released = book.terms.updates().max(book.inherited.saturating_add(counted));
+        if released <= book.released {
+            return Ok(());
+        }
+        (book.released, book.assumed_spent) = (released, true);
+        self.write()
+    }
+
+    pub(super) fn write(&mut self) -> Result<(), StoreError> {
+        let book = &mut self.book;
+        self.folder.put_with(FILE, |metadata| {
+            book.identity = Some(FileIdentity::of(metadata));
+            Ok(serde_json::to_vec(book)?)
+        })
+    }
+}
+
+impl std::fmt::Display for Ledger {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Terms { noise, clip, budget, delta } = self.book.terms;
+        let (updates, epsilon) = (self.released(), self.epsilon());
+        write!(
+            f,
+            "epsilon {epsilon:.2} of {budget} at delta {delta:e} after {updates} updates, clipping norm {clip}, noise multiplier {noise}"
+        )
+    }
+}

@@ -1,0 +1,85 @@
+//! Controls and records what leaves a site: differential privacy, the audit log, and what a joiner requires of a session.
+//!
+//! | file | job |
+//! |---|---|
+//! | `budget` | the Gaussian mechanism and its accountant |
+//! | `ledger` | `privacy.json`: how much of the budget is spent |
+//! | `promise` | gives a session's folder its budget, or carries one over from the session that it continues |
+//! | `requirements` | `requirements.toml`: the terms and keys that the user insists on |
+//! | `log` | `audit.jsonl`: everything that left |
+//! | `site` | these three files while a session runs |
+//! | `gate` | the wrapper around any engine, which all results pass on their way to the session |
+
+mod budget;
+mod gate;
+mod ledger;
+pub(crate) mod log;
+mod promise;
+mod requirements;
+mod site;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+
+pub use budget::Terms;
+pub(crate) use gate::Gate;
+pub(crate) use ledger::Ledger;
+pub(crate) use promise::promise;
+pub(crate) use requirements::{Requirements, rows_per_update};
+pub(crate) use site::Site;
+
+use crate::store::StoreError;
+
+/// Why a site's privacy cannot be guaranteed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum PrivacyError {
+    /// A file cannot be read or written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// A file's content is invalid.
+    #[error("{}: {reason}. Nothing is sent without this file", path.display())]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong.
+        reason: String,
+    },
+    /// A parameter is out of range.
+    #[error("{field} is {found}, it must be {allowed}")]
+    Field {
+        /// The parameter.
+        field: &'static str,
+        /// Its value.
+        found: f64,
+        /// The valid range.
+        allowed: &'static str,
+    },
+    /// Updates were already released under other parameters, or without noise.
+    #[error(
+        "this site already sends updates under other privacy terms ({0}), and they cannot be changed. A new folder would not \
+         undo what was sent: the epsilons of all updates from the same data add up"
+    )]
+    Begun(String),
+    /// The method's updates are not independent releases.
+    #[error(
+        "--privacy-budget does not work with this session's method, which uses error feedback or sends a value per sample. It \
+         works with fedcompass, fedavg, muloco, streaming-diloco and co2"
+    )]
+    Method,
+    /// The session does not meet a joiner's requirement.
+    #[error("the session does not meet {flag}: {reason}")]
+    Unmet {
+        /// The flag that states the requirement.
+        flag: &'static str,
+        /// What the session does instead.
+        reason: String,
+    },
+}
+
+impl PrivacyError {
+    fn file(path: &Path, reason: impl ToString) -> PrivacyError {
+        PrivacyError::File { path: path.to_owned(), reason: reason.to_string() }
+    }
+}

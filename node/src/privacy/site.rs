@@ -1,0 +1,130 @@
+//! A site's budget, audit log and requirements while its session runs. The gate and the session's driver share them.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::block::Height;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::session::ReleaseRule;
+use driftless_protocol::session::contribute::worker::EngineFailure;
+use driftless_protocol::session::event::Recovered;
+
+use super::log::{AuditLog, Logged};
+use super::{Ledger, PrivacyError, Requirements, Terms};
+use crate::store::{SessionFolder, StoreError};
+
+/// The privacy state of one running session. The default is that of a peer with public data and no budget.
+#[derive(Debug, Default)]
+pub(crate) struct Site {
+    budget: Option<Terms>,
+    expected_keys: Option<Vec<PeerKey>>,
+    shares_metrics: bool,
+    records: Option<Mutex<Records>>,
+}
+
+#[derive(Debug)]
+struct Records {
+    ledger: Option<Ledger>,
+    log: AuditLog,
+    height: Height,
+    /// Recipients that this process has logged, and whether as members.
+    recipients: BTreeSet<(PeerKey, bool)>,
+}
+
+impl Site {
+    /// Opens the files of a session that `creator` signed and that starts from `recovered`.
+    pub fn open(
+        folder: &SessionFolder,
+        charter: &Charter,
+        creator: PeerKey,
+        recovered: &Recovered,
+    ) -> Result<Site, PrivacyError> {
+        let requirements = Requirements::read(folder)?;
+        requirements.check(charter, creator)?;
+        let ledger = Ledger::open(folder)?;
+        let budget = ledger.as_ref().map(|ledger| ledger.book.terms);
+        if let Some(terms) = budget {
+            terms.check_for(&charter.manifest)?;
+            Requirements::note_budget(folder)?;
+        }
+        let is_private = charter.manifest.data.is_private();
+        // Validation metrics get no noise, so a site with a budget keeps them to itself.
+        let shares_metrics = is_private && budget.is_none() && charter.counts_rounds();
+        let mut site =
+            Site { budget, expected_keys: requirements.expected_keys(), shares_metrics, records: None };
+        if is_private || budget.is_some() {
+            let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.height());
+            let height = recovered.blocks.last().map_or(snapshot, |last| last.block.height);
+            let log = AuditLog::open(folder, height, height == 0 && recovered.signed.is_empty())?;
+            site.records = Some(Mutex::new(Records { ledger, log, height, recipients: BTreeSet::new() }));
+        }
+        Ok(site)
+    }
+
+    /// The differential privacy parameters, if the site has a budget.
+    pub fn budget(&self) -> Option<Terms> {
+        self.budget
+    }
+
+    /// Whether the site keeps an audit log.
+    pub fn is_audited(&self) -> bool {
+        self.records.is_some()
+    }
+
+    /// Whether validation metrics go to the other members.
+    pub fn shares_metrics(&self) -> bool {
+        self.shares_metrics
+    }
+
+    /// Among which members the session may release updates.
+    pub fn release_rule(&self) -> ReleaseRule {
+        // A budget that cannot be spent needs no saving, and the user should hear of that at once.
+        let can_spend = |records: MutexGuard<'_, Records>| {
+            records.ledger.as_ref().is_some_and(|ledger| ledger.refusal().is_none())
+        };
+        ReleaseRule::new(self.records().is_some_and(can_spend), self.expected_keys.as_deref())
+    }
+
+    /// Compares the budget with the session's state at `height`, which has `counted` updates of this key. More updates than
+    /// were charged, or a `twin` that signs with this key, prove that another copy of the folder sent some.
+    pub fn observe(&self, height: Height, counted: u64, twin: bool) -> Result<(), StoreError> {
+        let Some(mut records) = self.records() else { return Ok(()) };
+        records.height = height;
+        match &mut records.ledger {
+            Some(ledger) if twin || counted > ledger.released().saturating_sub(ledger.inherited()) => {
+                ledger.assume_spent(counted)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Logs peers that can fetch updates, each with whether it is a member.
+    pub fn add_recipients(&self, peers: impl Iterator<Item = (PeerKey, bool)>) -> Result<(), StoreError> {
+        let Some(mut records) = self.records() else { return Ok(()) };
+        let Records { log, height, recipients, .. } = &mut *records;
+        for (key, member) in peers {
+            if !recipients.contains(&(key, member)) {
+                log.append(*height, Logged::Recipient { key, member })?;
+                recipients.insert((key, member));
+            }
+        }
+        Ok(())
+    }
+
+    /// Charges one update to the budget.
+    pub(super) fn charge(&self) -> Result<(), EngineFailure> {
+        self.records().and_then(|mut records| records.ledger.as_mut().map(Ledger::charge)).unwrap_or(Ok(()))
+    }
+
+    /// Appends to the audit log, durably.
+    pub(super) fn log(&self, what: Logged) -> Result<(), StoreError> {
+        let Some(mut records) = self.records() else { return Ok(()) };
+        let height = records.height;
+        records.log.append(height, what)
+    }
+
+    fn records(&self) -> Option<MutexGuard<'_, Records>> {
+        self.records.as_ref().map(|records| records.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}

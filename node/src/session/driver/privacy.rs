@@ -1,0 +1,54 @@
+//! Reports to the site's privacy records what the session knows: who can fetch updates, and signs of another copy of the folder.
+
+use driftless_protocol::session::event::Waiting;
+use driftless_protocol::session::{Hold, Obstacle};
+
+use super::Driver;
+use crate::session::wait::{Matter, Wait};
+
+impl Driver {
+    /// Runs before the session's outputs are acted on. A failed write is tried again the next time.
+    pub(super) fn update_privacy_records(&self) {
+        let site = &self.parts.site;
+        if !site.is_audited() {
+            return;
+        }
+        let (control, me) = (&self.session.state().control, self.parts.control.key());
+        let counted = control.member(&me).map_or(0, |member| u64::from(member.counted));
+        let twin = site.budget().is_some()
+            && matches!(
+                self.session.obstacle(self.now()),
+                Some(Obstacle::Twin | Obstacle::Plain(Waiting::Barred))
+            );
+        let members = control.members.iter().map(|member| member.key).chain(control.seats.iter().copied());
+        let guests = self.parts.members.guests().map(|guests| guests.admitted()).unwrap_or_default();
+        let invited = guests.into_iter().chain(self.parts.charter.token_issuer());
+        let peers = members.map(|key| (key, true)).chain(invited.map(|key| (key, false)));
+        let observed = site.observe(control.height, counted, twin);
+        if let Err(error) = observed.and(site.add_recipients(peers.filter(|(key, _)| *key != me))) {
+            tracing::warn!("the privacy records cannot be written: {error}");
+        }
+    }
+
+    /// Replaces the reason for a wait if the site itself holds back its updates.
+    pub(super) fn explain_hold(&self, wait: Wait) -> Wait {
+        let (matter, what, advice) = match self
+            .session
+            .hold()
+            .filter(|_| matches!(wait.matter, Matter::Draw | Matter::Lease))
+        {
+            Some(Hold::Alone) => (
+                Matter::Beginning,
+                "this site is the only member, and keeps its privacy budget until another one joins".into(),
+                "others join with the invitation that `driftless invite` prints",
+            ),
+            Some(Hold::Unexpected(key)) => (
+                Matter::Stopped,
+                format!("this site sends no updates, because {key} takes part and is not in --expect-sites"),
+                "ask the creator to remove that key, or stop this program and `driftless join` again with a list that has it",
+            ),
+            _ => return wait,
+        };
+        Wait { matter, what, mends_itself: true, advice: vec![advice.into()], ..wait }
+    }
+}
