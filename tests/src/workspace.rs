@@ -6,8 +6,8 @@ use std::process::Command;
 
 use serde::Deserialize;
 
-/// What `cargo metadata` prints, as far as it is read here. The crate that knows all of it turns on features of serde and
-/// serde_json that nothing else has, so that tests and program would each have libraries of their own to compile.
+/// The parts of `cargo metadata` output that are used here. The `cargo_metadata` crate would enable extra
+/// serde features, so that tests and program could not share compiled dependencies.
 #[derive(Deserialize)]
 struct Metadata {
     packages: Vec<Package>,

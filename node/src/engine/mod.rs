@@ -91,10 +91,10 @@ pub struct TrainerEngine {
     files: Option<EngineFiles>,
 }
 
-/// Refuses a model that this machine cannot train, before anything is allocated for it.
+/// Checks that this machine can train the model, before anything is allocated for it.
 ///
 /// # Errors
-/// The engine's own limits, or the machine's memory where it is known.
+/// The model exceeds the engine's limits or the machine's memory.
 pub fn check_size(manifest: &Manifest) -> Result<(), EngineSetupError> {
     shape_of(&manifest.model).check()?;
     // Count only resident memory. Transient buffers can be swapped out or may not overlap; `new` warns about
@@ -308,7 +308,7 @@ mod tests {
         }
     }
 
-    /// What a hostile invitation may name: allowed by the manifest, 4 TB as numbers alone.
+    /// A malicious invitation may name a valid manifest whose parameters alone take 4 TB.
     #[test]
     fn a_model_that_no_machine_holds_is_refused_before_it_is_allocated() {
         let shape = |layers, width| driftless_protocol::model::GptShape {

@@ -52,7 +52,7 @@ impl Members {
     /// Starts with the members and voters of `state`, the state after block `head`.
     pub fn new(charter: &Charter, state: &State, head: Hash, guests: Option<Arc<Guests>>) -> Members {
         let method = &charter.manifest.method;
-        // A method may have two lengths: of a member's first contribution, and of those after it.
+        // A method may use one blob length for a member's first contribution and another for later ones.
         let codecs = [method.codec(), method.codec_after(0)].into_iter().flatten();
         let lengths = charter.lengths.iter();
         let lengths = lengths.flat_map(|values| codecs.clone().map(|codec| codec.encoded_len(*values)));

@@ -106,7 +106,7 @@ pub(crate) struct Parts {
     pub members: Arc<Members>,
     /// Returns this peer's current data plane addresses, which can change.
     pub hello: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
-    /// Proof that this peer was invited, for those who do not know it as a member yet.
+    /// Proof that this peer was invited, for peers that do not know it as a member yet.
     pub admittance: Option<Admittance>,
     /// Whether to become a candidate once this peer is known to be dialable.
     pub stand: bool,

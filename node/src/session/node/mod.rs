@@ -50,7 +50,7 @@ pub use founding::{FoundingFiles, genesis_state};
 pub use joining::JoinProgress;
 pub use prepared::SessionOptions;
 
-/// Events that wait for whoever shows a session.
+/// Capacity of a session's event queue.
 const EVENTS: usize = 4096;
 
 /// How a node runs.
@@ -60,7 +60,7 @@ pub struct NodeOptions {
     pub dir: PathBuf,
     /// Where it listens.
     pub listen: Listen,
-    /// Addresses that others should dial, where the sockets' own are not those.
+    /// Addresses to advertise, if they differ from the listen addresses.
     pub advertise: Vec<Multiaddr>,
 }
 
@@ -81,7 +81,7 @@ struct Inner {
     control: Control,
     router: Router,
     forwarding: Mutex<Option<forwarding::Task>>,
-    /// What invitations name, by session.
+    /// The height and block of each session's invitation.
     invited: Mutex<BTreeMap<Hash, (Height, Hash)>>,
 }
 
@@ -89,9 +89,9 @@ struct Inner {
 pub struct SessionHandle {
     /// Its id.
     pub session: Hash,
-    /// What happens; drain it.
+    /// The session's events, which the caller must drain.
     pub events: mpsc::Receiver<SessionEvent>,
-    /// The session at a glance.
+    /// The session's current status.
     pub status: watch::Receiver<SessionStatus>,
     control: SessionControl,
     task: JoinHandle<Result<Ending, DriverError>>,
@@ -110,17 +110,18 @@ impl SessionControl {
         self.guests.clone()
     }
 
-    /// Asks the session for something. False if it ended.
+    /// Sends a command to the session. Returns false if it has ended.
     pub async fn command(&self, command: Command) -> bool {
         self.commands.send(Input::Command(command)).await.is_ok()
     }
 
-    /// Asks for a new committee of these voters; the founder alone can. False if the session ended.
+    /// Resets the committee to these voters, which only the creator can do. Returns false if the session has
+    /// ended.
     pub async fn reseat(&self, seats: Vec<PeerKey>) -> bool {
         self.commands.send(Input::Reseat(seats)).await.is_ok()
     }
 
-    /// Takes back a peer's place, or an invitation by its ticket's key. False if the session ended.
+    /// Revokes a membership, or an invitation by its ticket's key. Returns false if the session has ended.
     pub async fn revoke(&self, key: PeerKey) -> bool {
         self.commands.send(Input::Revoke(key)).await.is_ok()
     }
@@ -132,12 +133,12 @@ impl SessionHandle {
         self.control.clone()
     }
 
-    /// Asks the session for something. False if it ended.
+    /// Sends a command to the session. Returns false if it has ended.
     pub async fn command(&self, command: Command) -> bool {
         self.control().command(command).await
     }
 
-    /// Waits for the end; events that nobody took are dropped.
+    /// Waits for the session to end, dropping unread events.
     pub async fn wait(self) -> Result<Ending, NodeError> {
         drop(self.events);
         Ok(self.task.await.map_err(|error| NodeError::Crashed(error.to_string()))??)
@@ -230,7 +231,7 @@ impl Node {
         let scene = Scene::new(&charter, self.key(), options.caps);
         options.contribute &= scene.slow.is_none();
         if charter.token_issuer() == Some(self.key()) {
-            // It may have been away for so long that it has to come back like anybody.
+            // The creator may have been removed for inactivity and need a ticket to rejoin.
             options
                 .ticket
                 .get_or_insert_with(|| Ticket::issue(&inner.signer, charter.session, inviting::OWN_SERIAL));
@@ -254,7 +255,7 @@ impl Node {
         });
         let members =
             Arc::new(Members::new(&charter, session.state(), session.status().head, guests.clone()));
-        // Whoever joins has to fetch before anybody knows it; pushing is for those who are in.
+        // A joining peer must be able to fetch before it is a member; only members may push.
         let hooks = Hooks { welcome: welcome(members.clone()), accept: acceptance(members.clone()) };
         let socket = inner.data_ports.take()?;
         let data_port = socket.address().port();
@@ -317,9 +318,9 @@ impl Node {
         let task = tokio::spawn(async move {
             let outcome = tokio::select! {
                 outcome = driver.run(channels) => outcome,
-                () = revocations => unreachable!("it looks as long as the session runs"),
-                () = keeper.run() => unreachable!("it keeps the list as long as the session runs"),
-                () = acquaintances.run() => unreachable!("it looks as long as the session runs"),
+                () = revocations => unreachable!("this task runs as long as the session"),
+                () = keeper.run() => unreachable!("this task runs as long as the session"),
+                () = acquaintances.run() => unreachable!("this task runs as long as the session"),
             };
             keeper.finish().await;
             data_ports.release(data_port);

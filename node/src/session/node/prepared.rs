@@ -1,4 +1,4 @@
-//! What a session starts with: its options, and everything that is read from disk.
+//! Loads everything that a session needs from disk before it starts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use crate::store::{Options as StoreOptions, SessionStore};
 pub struct SessionOptions {
     /// Contribute, or only follow.
     pub contribute: bool,
-    /// Take a seat if elected, once others dialled this peer.
+    /// Whether to become a candidate once this peer is known to be dialable.
     pub stand: bool,
     /// The invitation's height, and who voted then.
     pub invited: Option<(Height, Vec<PeerKey>)>,
@@ -37,17 +37,17 @@ pub struct SessionOptions {
     pub keep_history: bool,
     /// Stream-0 slots between two checkpoints.
     pub checkpoint_every: u32,
-    /// Bytes that may be written in a day; snapshots and checkpoints are rarer where it takes that.
+    /// Limit on disk writes per day, in bytes; snapshots and checkpoints become less frequent to meet it.
     pub writes_per_day: u64,
     /// Peers to dial and keep.
     pub peers: Vec<(Option<PeerKey>, Multiaddr)>,
-    /// What its engine may use.
+    /// The compute resources for training.
     pub compute: Compute,
-    /// Caps on its data plane.
+    /// Bandwidth limits of its data plane.
     pub caps: Caps,
 }
 
-/// A download that was broken off is gone on with for so long; then its pages are swept up.
+/// How long an interrupted download can be resumed before its pages are deleted.
 const BROKEN_OFF: Duration = Duration::from_secs(24 * 3600);
 
 /// A session that can begin.
@@ -73,7 +73,7 @@ impl SessionSeed {
     pub fn make(self, signer: &Signer, options: &SessionOptions) -> Session {
         let options = Options {
             contribute: options.contribute,
-            // A candidate can be dialled: that is known once somebody did.
+            // A candidate must be dialable, which is known only once a peer has dialled it.
             stand: if options.stand { None } else { Some(false) },
             invited: options.invited.clone(),
             ticket: options.ticket.clone(),
@@ -137,7 +137,7 @@ impl Prepared {
         }
         let at_genesis = recovered.blocks.is_empty()
             && recovered.snapshot.as_ref().is_none_or(|snapshot| snapshot.height() == 0);
-        // Where the learning rate does not warm up, a fresh optimizer has to.
+        // A fresh optimizer needs its own warm-up unless the session's schedule is still warming up.
         let warms_up = charter.manifest.origin.parent().is_none();
         let begins = at_genesis && warms_up && charter.founding_seats().contains(&inner.signer.key());
         if !begins && recovered.checkpoint.is_none() {
@@ -148,8 +148,8 @@ impl Prepared {
     }
 }
 
-/// What stays when the session's blobs are swept up. A slot is decided soon after its deadline, so
-/// what is much older than the longest belongs to none that is open.
+/// The garbage collection settings. A slot is decided soon after its deadline, so a blob much older than the
+/// longest deadline belongs to no open slot.
 fn sweep_of(charter: &Charter) -> Sweep {
     let longest = Duration::from_micros(charter.manifest.deadline.maximum.0);
     Sweep { pinned: founding::named_blobs(charter), grace: 2 * longest + Duration::from_secs(300) }

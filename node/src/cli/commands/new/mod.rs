@@ -1,4 +1,4 @@
-//! `driftless new`: founds a session and trains in it.
+//! `driftless new`: creates a session and trains in it.
 
 mod disclosure;
 pub(super) mod founding;
@@ -168,10 +168,10 @@ pub struct NewArguments {
     pub network: NetworkArguments,
 }
 
-/// Founds a session and runs it until it ends or is stopped.
+/// Creates a session and runs it until it ends or is stopped.
 pub(crate) async fn run(options: &NewArguments, dir: PathBuf, output: Output) -> Result<(), CommandError> {
     let options = &NewArguments { data: driftless_compute::with_labels(&options.data), ..masked(options)? };
-    // A founder that loses its seat wants it back.
+    // The creator stays a candidate, so that it can be elected again.
     let defaults = Settings { stand: Some(true), ..Settings::default() };
     let typed = settings::typed(&options.network)?.or(defaults);
     let config = settings::resolve(dir, typed.clone())?;
@@ -199,7 +199,7 @@ pub(crate) async fn run(options: &NewArguments, dir: PathBuf, output: Output) ->
     kept::promise(&own, founding.manifest.manifest(), options.privacy.terms(), parent.as_ref(), output)?;
     let session = foreground.node().found(&founding.manifest, &founding.files)?;
     foreground.node().adopt_texts(&founding, scratch.path())?;
-    // The files are in the session's folder now; a model's pages would stay in memory as long as it runs.
+    // The files are in the session's folder now. Drop them, or the model's pages would stay in memory.
     let Founding { manifest, files } = founding;
     drop(files);
     let manifest = manifest.manifest();
@@ -216,7 +216,7 @@ pub(crate) async fn run(options: &NewArguments, dir: PathBuf, output: Output) ->
     foreground.run(std::future::pending()).await
 }
 
-/// What secure aggregation means for the other options.
+/// Applies the method and codec that `--secure-aggregation` implies.
 fn masked(options: &NewArguments) -> Result<NewArguments, CommandError> {
     match options.method {
         _ if !options.secure_aggregation => Ok(options.clone()),
@@ -230,7 +230,7 @@ fn masked(options: &NewArguments) -> Result<NewArguments, CommandError> {
     }
 }
 
-/// Numbers that make training diverge are refused, unless the founder insists.
+/// Rejects hyperparameters that make training diverge, unless `--force` is given.
 fn check_stability(options: &NewArguments, manifest: &Manifest, output: Output) -> Result<(), CommandError> {
     match manifest.method.check_stability() {
         Err(unstable) if !options.force => {
@@ -244,7 +244,7 @@ fn check_stability(options: &NewArguments, manifest: &Manifest, output: Output) 
     }
 }
 
-/// A name says which session is meant, so a folder has each once.
+/// Checks that the name is unique in the data folder, since commands select sessions by name.
 fn check_name(folder: &Folder, manifest: &Manifest) -> Result<(), CommandError> {
     let taken = |session: &SessionFolder| {
         session.manifest().is_ok_and(|other| other.manifest().name == manifest.name)
@@ -261,7 +261,7 @@ fn check_name(folder: &Folder, manifest: &Manifest) -> Result<(), CommandError> 
     )))
 }
 
-/// A vocabulary beyond the bytes is a tokenizer's; without one most of it is dead weight.
+/// Warns if a large vocabulary is used without a tokenizer, which leaves most of it unused.
 fn warn_of_bytes(manifest: &Manifest, output: Output) {
     let Some(vocabulary) = manifest.model.vocabulary() else { return };
     if manifest.tokenizer.is_none() && vocabulary > 256 {
@@ -272,16 +272,16 @@ fn warn_of_bytes(manifest: &Manifest, output: Output) {
     }
 }
 
-/// A place for texts that were made plain.
+/// A temporary folder for datasets converted to plain text.
 fn scratch_in(folder: &Folder) -> Result<tempfile::TempDir, CommandError> {
     let made = tempfile::Builder::new().prefix("texts-").tempdir_in(folder.path());
     made.map_err(|source| CommandError::File { path: folder.path().to_owned(), source })
 }
 
-/// With fewer than 4 seats nobody may be missing.
+/// Warns if the session cannot tolerate an offline voter, which is the case with fewer than 4.
 pub(crate) fn warn_of_seats(manifest: &Manifest, output: Output) {
     if let Committee::Elected { .. } = manifest.committee {
-        // In a closed session the founder says who may.
+        // In a closed session, only peers with the vote role qualify.
         let guests = if manifest.data.is_private() && manifest.rules >= TABLE_RULES {
             "were invited with --role vote and "
         } else {

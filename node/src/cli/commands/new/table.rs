@@ -128,7 +128,7 @@ pub(super) fn complete(
     Ok(Manifest { data: Data::Table { schema, rows }, rules: manifest.rules.max(TABLE_RULES), ..manifest })
 }
 
-/// What the columns mean: as a file says, or drawn from the rows.
+/// The schema from `--schema`, or inferred from the data.
 fn schema(
     options: &NewArguments,
     wanted: &Wanted,
