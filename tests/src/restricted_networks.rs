@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use driftless_protocol::agreed::invitation::Invitation;
 use driftless_tests::hosts::{Families, Internet, Person, Ports};
@@ -44,13 +44,23 @@ fn is_counted(site: &Person, invitation: &str, options: &str) -> Running {
 }
 
 #[test]
-fn a_site_with_outgoing_tcp_only_is_counted() {
+fn sites_with_outgoing_tcp_only_are_counted_and_get_each_others_updates() {
     let Some(internet) = Internet::permitted() else { return };
-    let lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
-    lines[1].end.run("nft", &["-f", "-"], TCP_ONLY).unwrap();
-    let (creator, site) = (with_table(&lines[0].end, 0..100), with_table(&lines[1].end, 100..200));
+    let lines = [(); 3].map(|()| internet.line(Families::V4).unwrap());
+    for line in &lines[1..] {
+        line.end.run("nft", &["-f", "-"], TCP_ONLY).unwrap();
+    }
+    let [creator, first, second] = [0, 1, 2].map(|at| with_table(&lines[at as usize].end, at * 100..at * 100 + 100));
     let (_new, invitation) = creates(&creator, "");
-    is_counted(&site, &invitation, "");
+    let mut first = is_counted(&first, &invitation, "");
+    let _second = second.starts(&format!("join {invitation} --data patients.csv --threads 1"));
+    first.until("a block that counts all three", counts(3));
+    // The two cannot connect to each other. A dial times out after ten seconds, and no round may wait for that.
+    let begun = Instant::now();
+    for _ in 0..5 {
+        first.until("another block that counts all three", counts(3));
+    }
+    assert!(begun.elapsed() < Duration::from_secs(20), "five rounds took {:?}", begun.elapsed());
 }
 
 #[test]

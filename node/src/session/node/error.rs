@@ -128,8 +128,8 @@ pub enum NodeError {
     },
     /// Peers answer through a relay, but none can be reached for a download.
     #[error(
-        "cannot fetch {what}: the session answers through a relay, but no peer that has the file is \
-         directly reachable. If this persists, {}",
+        "cannot fetch {what}: the session answers, but no connection for files can be made to a peer that \
+         has it. If this persists, {}",
         crate::session::wait::LET_IN
     )]
     OutOfReach {

@@ -20,7 +20,8 @@ const CONNECTING: Span = Span::seconds(10);
 const REACHING: Span = Span::seconds(20);
 /// What to do where two peers cannot open a connection to each other.
 pub(crate) const LET_IN: &str = "both peers are probably behind NAT: one of them must forward a port and advertise it (`--listen PORT \
-     --advertise PUBLIC-IP:PORT`), or enable UPnP on its router";
+     --advertise PUBLIC-IP:PORT`), or enable UPnP on its router. If a firewall or proxy blocks UDP, the other peer must \
+     accept TCP connections and run a release that can send files over TCP";
 /// Maximum number of voters named in a message.
 const NAMED: usize = 4;
 
