@@ -8,6 +8,7 @@ use driftless_protocol::agreed::invitation::Invitation;
 use driftless_tests::hosts::{Families, Internet, Person, Ports};
 use driftless_tests::peers::namespace::Namespace;
 use driftless_tests::peers::program::Running;
+use serde_json::Value;
 
 use super::houses::patients;
 use super::two_machines::{counts, takes_part};
@@ -50,17 +51,25 @@ fn sites_with_outgoing_tcp_only_are_counted_and_get_each_others_updates() {
     for line in &lines[1..] {
         line.end.run("nft", &["-f", "-"], TCP_ONLY).unwrap();
     }
-    let [creator, first, second] = [0, 1, 2].map(|at| with_table(&lines[at as usize].end, at * 100..at * 100 + 100));
+    let [creator, first_site, second] =
+        [0, 1, 2].map(|at| with_table(&lines[at as usize].end, at * 100..at * 100 + 100));
     let (_new, invitation) = creates(&creator, "");
-    let mut first = is_counted(&first, &invitation, "");
+    let mut first = is_counted(&first_site, &invitation, "");
     let _second = second.starts(&format!("join {invitation} --data patients.csv --threads 1"));
     first.until("a block that counts all three", counts(3));
-    // The two cannot connect to each other. A dial times out after ten seconds, and no round may wait for that.
-    let begun = Instant::now();
-    for _ in 0..5 {
-        first.until("another block that counts all three", counts(3));
+    // The two sites meet through the creator's relay, which carries no blobs. A push that waited for the other site
+    // would take at least two seconds.
+    while first_site.asks("status").object()["connected"] != 2 {
+        first.event("block");
     }
-    assert!(begun.elapsed() < Duration::from_secs(20), "five rounds took {:?}", begun.elapsed());
+    let from = first_site.height();
+    let is_later = |line: &Value| counts(3)(line) && line["height"].as_u64().unwrap() > from;
+    first.until("a later block that counts all three", is_later);
+    let begun = Instant::now();
+    for _ in 0..10 {
+        first.until("another block that counts all three", is_later);
+    }
+    assert!(begun.elapsed() < Duration::from_secs(15), "ten rounds took {:?}", begun.elapsed());
 }
 
 #[test]

@@ -149,7 +149,7 @@ impl Driver {
 
     fn push(&mut self, root: Hash, to: &[PeerKey], copies: usize, within: Span) {
         let within = Duration::from_micros(within.0);
-        let candidates: Vec<Source> = to.iter().map(|peer| self.source(*peer)).collect();
+        let candidates = self.push_targets(to, copies);
         let (plane, answers) = (self.parts.plane.clone(), self.answers.clone());
         let push = tokio::spawn(async move {
             let to = push_copies(plane, root, candidates, copies, within).await;

@@ -17,6 +17,8 @@ use crate::session::node::Neighbourhood;
 /// Delay before the peer that accepted the control connection dials the data plane too. QUIC retransmits its
 /// first packet after one second, then after two more.
 const FOLLOW: Duration = Duration::from_millis(800);
+/// How long a dial in the background may take, including the wait for an earlier one.
+const REDIAL: Duration = Duration::from_secs(10);
 /// Peers whose addresses are remembered.
 const MAX_PEERS: usize = 4096;
 
@@ -92,6 +94,22 @@ impl Driver {
     /// Where to dial a peer for blobs.
     pub(super) fn source(&self, peer: PeerKey) -> Source {
         self.addresses.source(peer, &self.parts.control)
+    }
+
+    /// The peers to push to: those of `candidates` that have a data connection, or all if none has. A peer that is
+    /// connected only through a relay would otherwise delay every push. The first `copies` are dialled for next time.
+    pub(super) fn push_targets(&self, candidates: &[PeerKey], copies: usize) -> Vec<Source> {
+        let connected: BTreeSet<PeerKey> =
+            self.parts.plane.connected().into_iter().map(|(peer, ..)| peer).collect();
+        let mut targets = candidates.to_vec();
+        if candidates.iter().any(|peer| connected.contains(peer)) {
+            targets.retain(|peer| connected.contains(peer));
+            for peer in candidates.iter().take(copies).filter(|peer| !connected.contains(*peer)) {
+                let (plane, source) = (self.parts.plane.clone(), self.source(*peer));
+                tokio::spawn(async move { tokio::time::timeout(REDIAL, plane.connect(&source)).await });
+            }
+        }
+        targets.into_iter().map(|peer| self.source(peer)).collect()
     }
 
     /// Tells a connected peer that this one is in the session.
