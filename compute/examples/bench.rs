@@ -1,4 +1,5 @@
-//! `cargo run --release --example bench -- gpt:tiny 1 5`: model, threads, seconds, and the batch of models that are not tiny.
+//! Benchmarks the CPU engine: `cargo run --release --example bench -- gpt:tiny 1 5`. The arguments are the model,
+//! threads, seconds and, for larger models, the batch size.
 
 use driftless_compute::{GptShape, LlamaShape, Shape, bench};
 

@@ -1,6 +1,8 @@
-//! `cargo run --release -p driftless-compute --example classify -- cnn 2000 0.1 64 1 FILE...`: model (mlp, cnn or logistic),
-//! steps of gradient descent, peak learning rate of a cosine to zero, batch, seed, files of rows; prints loss and accuracy of the
-//! rows for validation, and seconds.
+//! Trains a classifier with SGD and a cosine schedule, and prints its validation loss, accuracy and training time.
+//!
+//! `cargo run --release -p driftless-compute --example classify -- cnn 2000 0.1 64 1 FILE...`
+//!
+//! The arguments are the model (mlp, cnn or logistic), steps, peak learning rate, batch size, seed and data files.
 
 use driftless_compute::{
     CnnShape, CpuEngine, EngineOptions, LogisticShape, MlpShape, Optimizer, Schedule, Sgd, Shape, Table,

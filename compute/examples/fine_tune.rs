@@ -1,7 +1,10 @@
-//! One engine beside another program's loop: `cargo run --release -p driftless-compute --example fine_tune -- DIR TOKENS 8 64 20 5e-5 2 16`:
-//! a Hugging Face folder, a file of tokens (u32, little-endian), samples and tokens of a step, steps, learning rate, threads, and the
-//! rank of adapters if they are trained in the model's place. Step s takes the tokens after those of step s - 1; prints each
-//! loss and the median seconds of a step.
+//! Fine-tunes a model with the engine alone, for comparison with another framework. Prints each loss and the median
+//! step time.
+//!
+//! `cargo run --release -p driftless-compute --example fine_tune -- DIR TOKENS 8 64 20 5e-5 2 16`
+//!
+//! The arguments are a Hugging Face folder, a file of little-endian u32 tokens, the batch size, sequence length,
+//! steps, learning rate, threads and an optional LoRA rank. Each step takes the next tokens of the file.
 
 use driftless_compute::huggingface::import;
 use driftless_compute::{

@@ -1,5 +1,6 @@
-//! `cargo run --release --example learn -- 2000 4e-3 1`: steps of `gpt:tiny` on the embedded text, peak learning rate,
-//! seed; prints the validation loss in nats per byte, with the default schedule.
+//! Trains `gpt:tiny` on the bundled text with the default schedule, and prints the validation loss in nats per byte.
+//!
+//! `cargo run --release --example learn -- 2000 4e-3 1` takes the steps, peak learning rate and seed.
 
 use driftless_compute::{
     Corpus, CpuEngine, EngineOptions, GptShape, Optimizer, Schedule, TINY_SHAKESPEARE, Trainer, rng,

@@ -1,7 +1,7 @@
-//! How fast the engine trains, as a share of what its matrix products alone would take.
+//! Measures training speed, relative to the time that the matrix products alone would take.
 //!
-//! Absolute times say little on a busy machine, so training steps and bare matrix products of the same model's shapes
-//! alternate within one run, and the share is the median of the pairs' ratios.
+//! Absolute times mean little on a busy machine. Training steps therefore alternate with bare matrix products of the
+//! same shapes, and the result is the median ratio of these pairs.
 
 use crate::cpu::Buffer;
 use crate::cpu::CpuEngine;
@@ -13,33 +13,33 @@ use crate::rng;
 use rand_chacha::rand_core::Rng;
 use std::time::{Duration, Instant};
 
-/// What a benchmark measured. Medians over the pairs of one run.
+/// The results of a benchmark, as medians over its pairs.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BenchReport {
     /// Tokens trained per second of wall time.
     pub tokens_per_second: f64,
     /// Tokens trained per second of CPU time, all threads together.
     pub tokens_per_cpu_second: f64,
-    /// Tokens per second over those that the matrix products alone would allow, wall time.
+    /// Training throughput as a fraction of what the matrix products alone would allow, by wall time.
     pub ceiling_share: f64,
-    /// The same by CPU time: steadier where other programs run.
+    /// The same fraction by CPU time, which is steadier on a busy machine.
     pub ceiling_share_cpu: f64,
-    /// Speed of the bare products on all threads, 10^9 operations per second of wall time.
+    /// The speed of the bare products on all threads, in GFLOP/s.
     pub ceiling_gflops: f64,
     /// Threads used.
     pub threads: usize,
-    /// Loss of each step, warm-up included: the same bits for any number of threads.
+    /// The loss of each step, including warm-up. It does not depend on the number of threads.
     pub losses: Vec<f32>,
 }
 
 /// Steps before the first measured one.
 const WARM_UP: usize = 2;
 
-/// Passes of the forward products beside each step: forward and backward have three times their operations, so both
-/// sides of a pair take about as long and other programs disturb them alike.
+/// Passes of the forward products per training step. A step does three times their work, so both halves of a pair take
+/// about as long and are disturbed equally by other programs.
 const PASSES: usize = 3;
 
-/// What the matrix products of a language model's training follow from.
+/// The sizes that determine a language model's matrix products.
 struct Work {
     context: usize,
     vocabulary: usize,
@@ -70,7 +70,7 @@ impl Work {
 /// Trains a language model of `shape` on random tokens for about `seconds`, alternating with bare products.
 ///
 /// # Errors
-/// An impossible shape, batch or number of threads, or a model that is not of texts.
+/// Fails for an invalid shape, batch size or thread count, and for a model that is not a language model.
 pub fn run(
     shape: impl Into<Shape>,
     batch: usize,
@@ -146,7 +146,7 @@ fn measure(products: &mut [Products]) -> Elapsed {
 
 /// The forward products of one training step on one thread, at the model's shapes.
 struct Products {
-    /// (rows, inner, columns) and how often.
+    /// The (rows, inner, columns) of each product, and how often it occurs.
     shapes: Vec<([usize; 3], usize)>,
     a: Buffer,
     b: Buffer,
@@ -157,7 +157,7 @@ struct Products {
 impl Products {
     fn new(work: &Work, batch: usize) -> Products {
         let rows = batch * work.context;
-        // The head is cut as the engine cuts it where the vocabulary is large.
+        // Split the head of a large vocabulary into blocks, as the engine does.
         let head_rows = rows.min((1 << 22) / work.vocabulary).max(1);
         let mut shapes: Vec<_> =
             work.block.iter().map(|[inner, out]| ([rows, *inner, *out], work.layers)).collect();
@@ -200,7 +200,7 @@ impl Clock {
         Clock { cpu: process_cpu_time(), wall: Instant::now() }
     }
 
-    /// Where the system tells no CPU time, wall time stands in for it.
+    /// Falls back to wall time if the system does not report CPU time.
     fn elapsed(&self) -> Elapsed {
         let wall = self.wall.elapsed().as_secs_f64();
         let cpu = self.cpu.zip(process_cpu_time()).map(|(from, to)| (to - from).as_secs_f64());

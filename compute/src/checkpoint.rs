@@ -1,14 +1,18 @@
-//! Checkpoints: parameters and optimizer of an engine as bytes.
+//! Saves and loads checkpoints: an engine's parameters and optimizer state.
 //!
-//! Layout, little-endian: magic (8), version u32, the optimizer's step count u64, the five numbers of the shape as u64,
-//! then parameters, and first and second moments where the optimizer has them, as f32, then the BLAKE3 hash (32) of
-//! everything before it. The length follows from shape and optimizer, so it is checked before anything is read.
+//! The layout is little-endian: 8 magic bytes, the version (u32), the optimizer's step count (u64), five u64 that
+//! identify the shape, the parameters (f32), the first and second moments if the optimizer has them, and a BLAKE3 hash
+//! of everything before it. The length follows from the shape and the optimizer, and is checked first.
 //!
-//! Version 1 is of a GPT (layers, heads, width, context, vocabulary), version 2 of any other model: its first number tells
-//! which, 1 for an MLP (inputs, hidden, layers, classes), 2 for a CNN (side, channels, filters, classes), 3 for logistic
-//! regression (inputs, the bits of the regularization, 0, 0), 4 for a Llama, whose numbers are two of 32 bits each: epsilon
-//! and that 4, layers and heads, heads of keys and width, hidden and context, vocabulary x 2 + 1 if the head is tied and theta;
-//! 5 for a language model with more settings, of which the other numbers are a hash.
+//! Version 1 is a GPT, whose five numbers are layers, heads, width, context and vocabulary. In version 2 the first
+//! number identifies the model:
+//!
+//! - 1: an MLP (inputs, hidden, layers, classes).
+//! - 2: a CNN (side, channels, filters, classes).
+//! - 3: logistic regression (inputs, the bits of the regularization, 0, 0).
+//! - 4: a Llama. Each u64 holds two 32-bit fields: epsilon and this tag; layers and heads; key-value heads and width;
+//!   hidden and context; vocabulary x 2 (plus 1 if the head is tied) and theta.
+//! - 5: any other language model. The other four numbers are a hash of its settings.
 
 use crate::model::{
     CnnShape, DecoderShape, Family, GptShape, LanguageShape, LlamaShape, LogisticShape, MlpShape,
@@ -21,7 +25,7 @@ const VERSIONS: [u32; 2] = [1, 2];
 const HEADER: usize = 8 + 4 + 8 + 5 * 8;
 const HASH: usize = blake3::OUT_LEN;
 
-/// Why a checkpoint was refused; the engine is unchanged.
+/// Why a checkpoint was rejected. The engine is unchanged.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum CheckpointError {
     /// It does not start like a checkpoint.
@@ -36,9 +40,9 @@ pub enum CheckpointError {
     /// It is truncated or too long.
     #[error("the checkpoint has {got} bytes, this model with its optimizer needs {expected}")]
     Length {
-        /// Bytes that a checkpoint of this engine has.
+        /// The length of a checkpoint of this engine.
         expected: usize,
-        /// Bytes given.
+        /// The actual length.
         got: usize,
     },
     /// Its content does not match its hash.
@@ -49,7 +53,7 @@ pub enum CheckpointError {
     NonFinite,
 }
 
-/// The version, and the shape as it stands in the header.
+/// The version and the shape's five numbers, for the header.
 fn header(shape: &Shape) -> (u32, [u64; 5]) {
     let (version, numbers) = match *shape {
         Shape::Gpt(GptShape { layers, heads, width, context, vocabulary }) => {
@@ -68,7 +72,7 @@ fn header(shape: &Shape) -> (u32, [u64; 5]) {
     (version, numbers.map(|number| number as u64))
 }
 
-/// A hash of everything that tells language models from each other.
+/// A hash of all settings that distinguish language models.
 fn language(shape: &LanguageShape) -> [u64; 5] {
     let numbers: Vec<usize> = match shape.family {
         Family::Gpt(GptShape { layers, heads, width, context, vocabulary }) => {
@@ -105,7 +109,7 @@ fn language(shape: &LanguageShape) -> [u64; 5] {
     header
 }
 
-/// A Llama's numbers; those of a checked shape fit.
+/// Packs a Llama's sizes. Those of a valid shape always fit.
 fn llama(shape: &LlamaShape) -> [u64; 5] {
     let two = |high: usize, low: usize| (high as u64) << 32 | low as u64;
     let LlamaShape { layers, heads, kv_heads, width, hidden, context, vocabulary, .. } = *shape;
@@ -119,17 +123,17 @@ fn llama(shape: &LlamaShape) -> [u64; 5] {
     ]
 }
 
-/// Values that are written at once.
+/// The number of values written at a time.
 const PART: usize = 1 << 18;
 
-/// Parameters and both moments, which may be empty, after so many steps of the optimizer.
+/// Encodes the optimizer's step count, the parameters and both moments, which may be empty.
 pub(crate) fn save(shape: &Shape, steps: u64, arrays: [&[f32]; 3]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(length(arrays));
     save_to(shape, steps, arrays, &mut |part| bytes.extend_from_slice(part));
     bytes
 }
 
-/// The same bytes, part after part.
+/// Passes the bytes of [`save`] to `put` in pieces.
 pub(crate) fn save_to(shape: &Shape, steps: u64, arrays: [&[f32]; 3], put: &mut dyn FnMut(&[u8])) {
     let mut hasher = blake3::Hasher::new();
     let mut put_hashed = |part: &[u8]| {

@@ -1,22 +1,22 @@
-//! Whether this process is about to end: a step of a large model takes minutes, and nobody waits for it any more.
+//! A process-wide cancellation flag, so that shutting down does not wait minutes for a step of a large model.
 
 use crate::engine::EngineError;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 static ENDING: AtomicBool = AtomicBool::new(false);
 
-/// From now on whatever a processor computes of a model is given up, with [`EngineError::Ending`]; parameters and optimizers stay as
-/// they were before, and can be saved. There is no way back.
+/// Cancels all current and future CPU passes in this process, which then fail with [`EngineError::Ending`]. Parameters
+/// and optimizer state stay as they were and can still be saved. This cannot be undone.
 pub fn give_up() {
     ENDING.store(true, Ordering::Relaxed);
 }
 
-/// Whether products are still of use: the rest of a pass takes no time.
+/// Whether passes are cancelled. Matrix products are then skipped, so the rest of a pass is quick.
 pub(crate) fn is_near() -> bool {
     ENDING.load(Ordering::Relaxed)
 }
 
-/// What a pass came to, unless it was given up.
+/// Fails if passes are cancelled.
 pub(crate) fn check() -> Result<(), EngineError> {
     if is_near() { Err(EngineError::Ending) } else { Ok(()) }
 }

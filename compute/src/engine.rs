@@ -1,4 +1,4 @@
-//! What trains a model: the processor, or a graphics card. Both take the same samples and parameters, and keep the same checkpoints.
+//! One interface to the CPU and GPU engines. Both take the same samples and parameters, and use the same checkpoints.
 
 mod batch;
 mod error;
@@ -16,21 +16,21 @@ use crate::model::{Shape, Tensor};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// What one training step did.
+/// The result of one training step.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct StepReport {
     /// The mean loss before the step: nats per predicted token or row, regularizer included.
     pub loss: f32,
-    /// 2-norm of the whole gradient, before clipping.
+    /// The L2 norm of the gradient, before clipping.
     pub gradient_norm: f32,
 }
 
-/// A model in training, wherever its parameters are.
+/// Trains a model on the CPU or on a GPU.
 #[derive(Debug)]
 pub enum Engine {
-    /// On the processor.
+    /// The CPU engine.
     Cpu(Box<CpuEngine>),
-    /// On a graphics card.
+    /// The GPU engine.
     Gpu(Box<GpuEngine>),
 }
 
@@ -65,7 +65,7 @@ impl Engine {
         }
     }
 
-    /// Samples of one step (B).
+    /// The batch size (B).
     #[must_use]
     pub fn batch(&self) -> usize {
         self.options().batch
@@ -86,7 +86,7 @@ impl Engine {
         self.shape().parameter_count()
     }
 
-    /// Steps that the optimizer has taken since it was fresh.
+    /// The optimizer's step count.
     #[must_use]
     pub fn optimizer_steps(&self) -> u64 {
         match self {
@@ -95,7 +95,7 @@ impl Engine {
         }
     }
 
-    /// Learning rates are multiplied by min(1, own steps / `steps`) from now on; 0, the default, turns that off.
+    /// Warms up the learning rate by the factor min(1, optimizer steps / `steps`). The default, 0, turns that off.
     pub fn set_ramp(&mut self, steps: u32) {
         match self {
             Engine::Cpu(engine) => engine.set_ramp(steps),
@@ -103,14 +103,14 @@ impl Engine {
         }
     }
 
-    /// The mean loss of any number of samples at the present parameters, and its gradient in `into`.
+    /// Returns the mean loss of any number of samples, and writes its gradient to `into`.
     ///
     /// # Errors
-    /// No samples, samples that are not the model's, a loss or gradient that is not finite, or a card that stopped; what `into`
-    /// holds is of no use then.
+    /// Fails if there are no samples, they do not fit the model, the loss or gradient is not finite, or the GPU is
+    /// lost. The content of `into` is then unspecified.
     ///
     /// # Panics
-    /// If `into` is not as long as the parameters: that is the caller's own number.
+    /// If `into` is not as long as the parameters.
     pub fn gradient(&mut self, batch: Batch<'_>, into: &mut [f32]) -> Result<f32, EngineError> {
         match self {
             Engine::Cpu(engine) => engine.gradient(batch, into),
@@ -118,11 +118,11 @@ impl Engine {
         }
     }
 
-    /// The mean loss of any number of samples at the present parameters, by forward passes alone: nats per predicted token or
-    /// row, regularizer included.
+    /// Returns the mean loss of any number of samples by forward passes only, in nats per token or row, including the
+    /// regularizer.
     ///
     /// # Errors
-    /// No samples, samples that are not the model's, a loss that is not finite, or a card that stopped.
+    /// Fails if there are no samples, they do not fit the model, the loss is not finite, or the GPU is lost.
     pub fn loss(&mut self, batch: Batch<'_>) -> Result<f64, EngineError> {
         match self {
             Engine::Cpu(engine) => engine.loss(batch),
@@ -130,7 +130,7 @@ impl Engine {
         }
     }
 
-    /// What all samples of the batch cost together, the regularizer left out.
+    /// The summed loss of the batch, without the regularizer.
     pub(crate) fn score(&mut self, batch: Batch<'_>) -> Result<Score, EngineError> {
         match self {
             Engine::Cpu(engine) => engine.score(batch),
@@ -138,7 +138,7 @@ impl Engine {
         }
     }
 
-    /// The mean loss of samples that came to `score`, regularizer included.
+    /// The mean loss of `score`, including the regularizer.
     pub(crate) fn mean_loss(&self, score: Score) -> f64 {
         match self {
             Engine::Cpu(engine) => engine.mean_loss(score),
@@ -149,10 +149,10 @@ impl Engine {
     /// Copies a range of the parameters.
     ///
     /// # Errors
-    /// A card that stopped.
+    /// Fails if the GPU is lost.
     ///
     /// # Panics
-    /// If the range is outside of the buffer or its length differs from `into`'s: both are the caller's own numbers.
+    /// If the range is out of bounds or its length differs from that of `into`.
     pub fn read(&mut self, range: Range<usize>, into: &mut [f32]) -> Result<(), EngineError> {
         match self {
             Engine::Cpu(engine) => engine.read(range, into),
@@ -161,10 +161,10 @@ impl Engine {
         Ok(())
     }
 
-    /// Overwrites a range of the parameters; the optimizer's moments stay.
+    /// Overwrites a range of the parameters, and keeps the optimizer's moments.
     ///
     /// # Panics
-    /// If the range is outside of the buffer or its length differs from `values`': both are the caller's own numbers.
+    /// If the range is out of bounds or its length differs from that of `values`.
     pub fn write(&mut self, range: Range<usize>, values: &[f32]) {
         match self {
             Engine::Cpu(engine) => engine.write(range, values),
@@ -172,10 +172,10 @@ impl Engine {
         }
     }
 
-    /// Gives adapters the model that they belong to, in its engine's order.
+    /// Sets the frozen base model of LoRA adapters, in the engine's tensor order.
     ///
     /// # Panics
-    /// If it has another number of parameters, which is the caller's own number.
+    /// If `base` has the wrong number of parameters.
     pub fn set_base(&mut self, base: Arc<Vec<f32>>) {
         match self {
             Engine::Cpu(engine) => engine.set_base(base),
@@ -183,10 +183,10 @@ impl Engine {
         }
     }
 
-    /// Parameters and optimizer as a checkpoint, which either kind of engine can load.
+    /// Saves the parameters and the optimizer as a checkpoint, which either engine can load.
     ///
     /// # Errors
-    /// A card that stopped.
+    /// Fails if the GPU is lost.
     pub fn save(&mut self) -> Result<Vec<u8>, EngineError> {
         match self {
             Engine::Cpu(engine) => Ok(engine.save()),
@@ -194,10 +194,10 @@ impl Engine {
         }
     }
 
-    /// Restores what [`Engine::save`] wrote for a model of this shape.
+    /// Restores a checkpoint that [`Engine::save`] wrote for a model of this shape.
     ///
     /// # Errors
-    /// Bytes that are truncated, oversized, altered, of another version or of another model; nothing is changed then.
+    /// Fails if it is truncated, too long, corrupt, or of another version or model. The engine is then unchanged.
     pub fn load(&mut self, bytes: &[u8]) -> Result<(), CheckpointError> {
         match self {
             Engine::Cpu(engine) => engine.load(bytes),

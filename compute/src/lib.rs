@@ -43,7 +43,7 @@ pub use priority::give_way;
 pub use schedule::Schedule;
 pub use trainer::{TrainError, TrainReport, Trainer};
 
-/// A part of Shakespeare's plays, 1,115,394 bytes, in the public domain: what `driftless demo` trains on.
+/// Tiny Shakespeare (1,115,394 bytes, public domain), the dataset of `driftless demo`.
 pub const TINY_SHAKESPEARE: &[u8] = include_bytes!("../data/tinyshakespeare.txt");
 
 /// 1797 handwritten digits of 8 x 8 values from 0 to 16, as CSV with a header; `compute/data/README.md` names source and

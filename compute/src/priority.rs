@@ -1,24 +1,23 @@
-//! Who has the processor when several want it.
+//! Lowers the scheduling priority of training threads.
 
 use thread_priority::{ThreadPriority, ThreadPriorityValue};
 
-/// Of 0 to 100, where threads begin at 50: on Linux a nice value of 9, which leaves training an eighth of what another thread
-/// gets.
+/// The priority on a scale of 0 to 100, where 50 is the default. On Linux it is nice 9, an eighth of a normal thread's
+/// share.
 const TRAINING: u8 = 25;
 
-/// Lets all others go first from here on: whoever sits at the machine, and this process' own messages, which other peers wait for. For
-/// threads that train.
+/// Lowers the calling thread's priority, so that training does not delay the user's programs or this node's messages.
 pub fn give_way() {
     let priority = ThreadPriorityValue::try_from(TRAINING).map(ThreadPriority::Crossplatform);
-    // Where the system does not allow it, training goes on as it is.
+    // If the system does not allow it, training continues at normal priority.
     let _ = priority.map(ThreadPriority::set_for_current);
 }
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    /// The nice value of the calling thread: more is less.
+    /// The nice value of the calling thread. A higher value is a lower priority.
     fn nice() -> i32 {
-        // SAFETY: it reads a number of the caller's own.
+        // SAFETY: the call takes no pointers and only reads the caller's own priority.
         unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) }
     }
 

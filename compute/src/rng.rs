@@ -16,15 +16,16 @@ pub(crate) fn uniform(rng: &mut ChaCha8Rng) -> f32 {
     (rng.next_u32() >> 8) as f32 / (1 << 24) as f32
 }
 
-/// How the names of matrices end that lead into the residual stream.
+/// The name suffixes of the matrices that write to the residual stream.
 const RESIDUAL: [&str; 3] = ["c_proj.weight", "o_proj.weight", "down_proj.weight"];
 
-/// Starting parameters for tests, benchmarks and experiments on one machine; one stream a tensor. Normals are sums of 12
-/// uniforms, less 6. A language model's matrices are normals x 0.02, those that end in the residual stream divided by sqrt(2 L),
-/// gains 1, biases 0; adapters begin as PEFT's. Weights of an MLP or CNN are normals x sqrt(2 / values that an output is the sum of), biases 0. A
-/// logistic regression starts at 0.
+/// Initial parameters for tests, benchmarks and experiments on one machine. Sessions use the protocol's own
+/// initialization instead.
 ///
-/// A session's genesis is not made here: the protocol pins its own.
+/// Each tensor has its own random stream, and a normal value is a sum of 12 uniforms minus 6. A language model's
+/// matrices have standard deviation 0.02, divided by sqrt(2 L) for those that write to the residual stream. Gains are
+/// 1, biases are 0, and LoRA adapters start as in PEFT. MLP and CNN weights have standard deviation sqrt(2 / fan-in).
+/// A logistic regression starts at 0.
 #[must_use]
 pub fn initialise(shape: impl Into<Shape>, seed: u64) -> Vec<f32> {
     let shape = shape.into();

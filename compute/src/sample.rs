@@ -1,4 +1,4 @@
-//! Text from a model: one token after another, by temperature and top-k.
+//! Generates text from a language model, with temperature and top-k sampling.
 
 use crate::cpu::CpuEngine;
 use crate::cpu::math::exp;
@@ -7,12 +7,12 @@ use crate::rng;
 use rand_chacha::ChaCha8Rng;
 use thiserror::Error;
 
-/// How the next token is drawn.
+/// How the next token is sampled.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sampling {
     /// Logits are divided by it; 0 always takes the likeliest token.
     pub temperature: f32,
-    /// Only this many of the likeliest tokens are drawn from; `None` for all.
+    /// Samples only from this many of the likeliest tokens, or from all if it is `None`.
     pub top_k: Option<usize>,
     /// The same seed, model and prompt give the same text on one machine.
     pub seed: u64,
@@ -24,7 +24,7 @@ impl Default for Sampling {
     }
 }
 
-/// Why no text came out.
+/// Why generation failed.
 #[derive(Debug, Error)]
 pub enum SampleError {
     /// The temperature is negative or not finite.
@@ -41,10 +41,11 @@ pub enum SampleError {
     Engine(#[from] EngineError),
 }
 
-/// Draws `count` tokens after `prompt`, telling each to `each` as it comes. The model sees the last T tokens.
+/// Generates `count` tokens after `prompt`, and passes each to `each`. The model sees the last T tokens.
 ///
 /// # Errors
-/// An empty prompt, a token outside of the vocabulary, a broken number, or logits that are not finite.
+/// Fails if the prompt is empty, a token is outside the vocabulary, a sampling option is invalid, or the logits are
+/// not finite.
 pub fn generate(
     engine: &mut CpuEngine,
     prompt: &[u32],
@@ -78,10 +79,10 @@ pub fn generate(
     Ok(tokens.split_off(prompt.len()))
 }
 
-/// One token from finite logits.
+/// Samples one token from finite logits.
 fn draw(logits: &[f32], sampling: &Sampling, random: &mut ChaCha8Rng) -> u32 {
     let mut order: Vec<u32> = (0..logits.len() as u32).collect();
-    // Likeliest first; equal ones by number, so that the order is one.
+    // Sort by descending logit, and break ties by token ID so that the order is deterministic.
     let by_logit = |a: &u32, b: &u32| logits[*b as usize].total_cmp(&logits[*a as usize]).then(a.cmp(b));
     let kept = if sampling.temperature == 0.0 { 1 } else { sampling.top_k.unwrap_or(logits.len()) };
     if kept < order.len() {

@@ -1,8 +1,8 @@
-//! The learning rate over the progress of a run.
+//! The learning rate schedule.
 
 use crate::cpu::math::cos_pi;
 
-/// Linear warm-up, then a cosine down to a share of the peak. Its cosine is our own: the same bits on every machine.
+/// Linear warm-up, then cosine decay to a fraction of the peak. It gives the same bits on every machine.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Schedule {
     /// The highest learning rate.

@@ -1,18 +1,18 @@
-//! How fast the gradient of a logistic regression can turn: what step sizes of error feedback are made of.
+//! The smoothness constant of a logistic regression, from which EF21's step size is derived.
 
 use crate::model::LogisticShape;
 
-/// What is left of the second largest eigenvalue, and of all smaller ones, when the search ends.
+/// The iteration stops when the smaller eigenvalues have shrunk to this relative size.
 const TOLERANCE: f64 = 1e-13;
 
 impl LogisticShape {
-    /// The smoothness constant L of the regression over some rows, `features` (m, inputs), to a relative 1e-9:
-    /// the largest eigenvalue of X^T X / 4m, plus twice the regularization.
+    /// The smoothness constant L on the rows `features` (m, inputs), to a relative 1e-9: the largest eigenvalue of X^T
+    /// X / 4m, plus twice the regularization.
     ///
-    /// It takes time in the cube of m or of the inputs, whichever is less.
+    /// The time is cubic in the smaller of m and the number of inputs.
     ///
     /// # Panics
-    /// If the features are no whole number of rows, or none: that is the caller's own number.
+    /// If `features` is empty or not a whole number of rows.
     #[must_use]
     pub fn smoothness(&self, features: &[f32]) -> f64 {
         assert!(
@@ -49,7 +49,8 @@ fn gram(features: &[f32], inputs: usize) -> Square {
 /// one eigenvalue is left, and all further factors are 1. Rounding errors of the k-th square count 1 / 2^k.
 fn largest_eigenvalue(mut matrix: Square) -> f64 {
     let (mut logarithm, mut share) = (0.0, 1.0);
-    // Of eigenvalues that are equal no one ever remains; 60 squares leave less than a rounding error of the factors.
+    // With equal eigenvalues the trace never converges, but after 60 squarings the remaining factors are below
+    // rounding error.
     for _ in 0..60 {
         let trace: f64 = matrix.values.iter().step_by(matrix.side + 1).sum();
         if trace == 0.0 {

@@ -1,4 +1,4 @@
-//! An engine with its data: what a node's compute thread and the simulator drive.
+//! Combines an engine with its dataset. The node's compute thread and the simulator drive this type.
 
 use crate::checkpoint::CheckpointError;
 use crate::data::{Data, Evaluation, Gathered, Mismatch, evaluate};
@@ -7,12 +7,12 @@ use crate::model::Tensor;
 use std::ops::Range;
 use thiserror::Error;
 
-/// What some training steps did.
+/// The results of some training steps.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct TrainReport {
     /// The mean loss of each step, before it: nats per predicted token or row, regularizer included.
     pub losses: Vec<f32>,
-    /// 2-norm of each step's gradient, before clipping.
+    /// The L2 norm of each step's gradient, before clipping.
     pub gradient_norms: Vec<f32>,
 }
 
@@ -27,7 +27,7 @@ pub enum TrainError {
     SampleCount {
         /// Learning rates given.
         steps: usize,
-        /// Samples of a step.
+        /// The batch size.
         batch: usize,
         /// Their product.
         expected: usize,
@@ -39,7 +39,7 @@ pub enum TrainError {
     Step {
         /// Index of the step, from 0.
         step: usize,
-        /// Why.
+        /// The cause.
         #[source]
         error: EngineError,
     },
@@ -67,10 +67,11 @@ impl Trainer {
         Ok(Trainer { engine, room: data.room(), data })
     }
 
-    /// One step per learning rate, on the next `batch` of `positions` each.
+    /// Takes one step per learning rate, each on the next batch of `positions`.
     ///
     /// # Errors
-    /// A wrong number of positions, before anything is done; or the step that failed, which changed nothing itself.
+    /// Fails before any step if the number of positions is wrong. Otherwise the error names the failed step, which
+    /// changed nothing.
     pub fn train(&mut self, positions: &[u64], learning_rates: &[f32]) -> Result<TrainReport, TrainError> {
         let (steps, batch) = (learning_rates.len(), self.engine.batch());
         let expected = steps.saturating_mul(batch);
@@ -93,7 +94,7 @@ impl Trainer {
             }
         }
         if let Engine::Gpu(engine) = &mut self.engine {
-            // Steps that were begun are asked for in any case, or a later call would find them.
+            // Always collect the started steps, or a later call would get their results.
             match engine.finish_steps() {
                 Ok(finished) => reports = finished,
                 Err(first) => failed = Some(first),
@@ -107,14 +108,14 @@ impl Trainer {
         Ok(TrainReport { losses, gradient_norms })
     }
 
-    /// The mean loss of the samples at any number of positions, at the present parameters, and its gradient in `into`;
-    /// nothing is updated.
+    /// Returns the mean loss of the samples at `positions`, and writes its gradient to `into`. Nothing is updated.
     ///
     /// # Errors
-    /// No positions, or a loss or gradient that is not finite; what `into` holds is of no use then.
+    /// Fails if there are no positions, or the loss or gradient is not finite. The content of `into` is then
+    /// unspecified.
     ///
     /// # Panics
-    /// If `into` is not as long as the parameters: that is the caller's own number.
+    /// If `into` is not as long as the parameters.
     pub fn gradient(&mut self, positions: &[u64], into: &mut [f32]) -> Result<f32, EngineError> {
         self.data.gather(positions, &mut self.room);
         self.engine.gradient(self.room.batch(), into)
@@ -145,13 +146,13 @@ impl Trainer {
         Ok(self.evaluate(most)?.loss)
     }
 
-    /// As [`Engine::read`].
+    /// See [`Engine::read`].
     ///
     /// # Errors
-    /// A card that stopped.
+    /// Fails if the GPU is lost.
     ///
     /// # Panics
-    /// If the range is outside of the buffer or its length differs from `into`'s.
+    /// If the range is out of bounds or its length differs from that of `into`.
     pub fn read(&mut self, range: Range<usize>, into: &mut [f32]) -> Result<(), EngineError> {
         self.engine.read(range, into)
     }
@@ -164,18 +165,18 @@ impl Trainer {
         self.engine.write(range, values);
     }
 
-    /// As [`Engine::save`].
+    /// See [`Engine::save`].
     ///
     /// # Errors
-    /// A card that stopped.
+    /// Fails if the GPU is lost.
     pub fn save(&mut self) -> Result<Vec<u8>, EngineError> {
         self.engine.save()
     }
 
-    /// As [`Engine::load`].
+    /// See [`Engine::load`].
     ///
     /// # Errors
-    /// Bytes that are no checkpoint of this model; nothing is changed then.
+    /// Fails if `bytes` is not a checkpoint of this model. The engine is then unchanged.
     pub fn load(&mut self, bytes: &[u8]) -> Result<(), CheckpointError> {
         self.engine.load(bytes)
     }
@@ -198,13 +199,13 @@ impl Trainer {
         &self.engine
     }
 
-    /// Takes another engine for the same model, whose parameters are then to be written.
+    /// Replaces the engine by another for the same model. The caller must then write its parameters.
     pub fn set_engine(&mut self, engine: Engine) {
         debug_assert_eq!(engine.shape(), self.engine.shape());
         self.engine = engine;
     }
 
-    /// The engine, to change it.
+    /// Mutable access to the engine.
     pub fn engine_mut(&mut self) -> &mut Engine {
         &mut self.engine
     }

@@ -1,8 +1,8 @@
-//! One body, compiled for several vector widths and chosen at run time.
+//! Compiles a function for several SIMD widths and dispatches at run time.
 //!
-//! The default target of x86-64 is SSE2: four lanes and no fused multiply-add. `vectorised!` compiles a function's
-//! body again with AVX2 and with AVX-512 enabled and calls the widest version that this CPU has. Inside a body the
-//! constant `FMA` says whether [`fused`](crate::cpu::math::fused) may use the instruction.
+//! The default x86-64 target is SSE2, with four lanes and no fused multiply-add. `vectorised!` also compiles a
+//! function's body with AVX2 and with AVX-512, and calls the widest version that the CPU supports. Inside the body,
+//! the constant `FMA` says whether [`fused`](crate::cpu::math::fused) may use the instruction.
 
 /// The vector instructions that the kernels are compiled for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

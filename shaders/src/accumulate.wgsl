@@ -1,4 +1,4 @@
-// Adds VECTORS x 4 values to those of earlier parts of a batch, or puts them there where FIRST is 1.
+// Accumulates VECTORS x 4 values onto those of earlier micro-batches, or overwrites them if FIRST is 1.
 
 @group(0) @binding(0) var<storage, read> values: array<vec4f>;
 @group(0) @binding(1) var<storage, read_write> sums: array<vec4f>;

@@ -1,4 +1,4 @@
-// AdamW over VECTORS x 4 values, of which the first DECAYED vectors are of matrices, which decay.
+// The AdamW update of VECTORS x 4 values. The first DECAYED vectors belong to matrices and get weight decay.
 
 @group(0) @binding(0) var<storage, read_write> parameters: array<vec4f>;
 @group(0) @binding(1) var<storage, read_write> first_moments: array<vec4f>;
@@ -14,7 +14,7 @@ fn main(
     @builtin(local_invocation_index) index: u32,
 ) {
     let place = (group.x + group.y * groups.x) * 256u + index;
-    // A step that was not finite, or came after one, moves nothing.
+    // Skip the update if this step or an earlier one was not finite.
     if place >= VECTORS || outcomes[0] != 0.0 {
         return;
     }

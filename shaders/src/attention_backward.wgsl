@@ -1,19 +1,20 @@
-// What both kernels of attention's backward pass share. With P the probabilities and O the outputs, a gradient is written d:
-// dV = P^T dO, dP = dO V^T, dS = P (dP - mean), dQ = dS K, dK = dS^T Q, where a query's mean is the product of O and dO.
+// Code shared by the two kernels of attention's backward pass. With probabilities P, outputs O and d for a gradient:
+// dV = P^T dO, dP = dO V^T, dS = P (dP - mean), dQ = dS K, dK = dS^T Q, where a query's mean is the dot product of O
+// and dO.
 //
-// Before this text stand also the constants of the forward pass; `store` is a file of its own.
+// The constants of the forward pass are prepended to this file. `store` comes from a separate file.
 
 /// (R, STRIDE4)
 @group(0) @binding(0) var<storage, read> qkv: array<stored_qkv>;
 /// (R, H x D4)
 @group(0) @binding(1) var<storage, read> output_gradients: array<vec4<f32>>;
-/// (sequences, H, T): what the forward pass left.
+/// (sequences, H, T): the base-2 log-sum-exp saved by the forward pass.
 @group(0) @binding(2) var<storage, read> logarithms: array<f32>;
 
 const QKV = 0u;
 const OUTPUT_GRADIENTS = 1u;
 
-/// SCALE turns products into logarithms to base 2, of which this is one in natural units.
+/// SCALE converts products to base-2 logarithms, and this factor converts those back to natural ones.
 const LN_2 = 0.6931471805599453;
 
 fn fetch(source: u32, row: u32, column: u32) -> mat4x4<f32> {

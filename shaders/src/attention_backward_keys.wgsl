@@ -1,10 +1,10 @@
-// The gradients of keys and values: each workgroup has one tile of keys and goes over the queries that see them, head after
-// head where several share the keys. Workgroups: (tiles of keys, K, sequences).
+// Computes the gradients of keys and values. Each workgroup owns one tile of keys and loops over the queries that
+// attend to them, and over all query heads that share those keys. Workgroups: (tiles of keys, K, sequences).
 
-/// (sequences, H, T): the product of each output with its gradient, from the queries' kernel.
+/// (sequences, H, T): the dot product of each output with its gradient, written by the kernel for queries.
 @group(0) @binding(4) var<storage, read> means: array<f32>;
 
-/// The probabilities of a key with four queries from `query` on: none where the query comes earlier, or beyond the end.
+/// The probabilities of one key for four queries from `query` on. They are zero for earlier queries and past the end.
 fn probabilities(products: vec4<f32>, logarithm: vec4<f32>, key: u32, query: u32) -> vec4<f32> {
     let queries = vec4<u32>(query, query + 1u, query + 2u, query + 3u);
     let seen = (queries >= vec4<u32>(key)) & (queries < vec4<u32>(LENGTH));

@@ -1,12 +1,12 @@
-// The queries' gradients: each workgroup has one tile of queries of one head and goes over the keys that they see.
-// Workgroups: (tiles of queries, H, sequences).
+// Computes the gradients of queries. Each workgroup owns one tile of queries of one head and loops over the keys that
+// they attend to. Workgroups: (tiles of queries, H, sequences).
 
 /// (R, H x D4)
 @group(0) @binding(4) var<storage, read> outputs: array<stored_outputs>;
-/// (sequences, H, T): the product of each output with its gradient, for the keys' kernel.
+/// (sequences, H, T): the dot product of each output with its gradient, for the kernel for keys.
 @group(0) @binding(5) var<storage, read_write> means: array<f32>;
 
-/// This lane's part of the product of a row's outputs with their gradients.
+/// This lane's part of the dot product of a row's outputs with their gradients.
 fn mean_part(row: u32, column: u32) -> f32 {
     let place = (sequence + min(row, LENGTH - 1u)) * HEADS * D4 + column;
     var sum = 0.0;
@@ -16,7 +16,7 @@ fn mean_part(row: u32, column: u32) -> f32 {
     return sum;
 }
 
-/// The probabilities of a query's scores with the keys from `key` on: none where the key comes later.
+/// The probabilities of one query for the keys from `key` on. They are zero for later keys.
 fn probabilities(products: vec4<f32>, logarithm: f32, query: u32, key: u32) -> vec4<f32> {
     let keys = vec4<u32>(key, key + 1u, key + 2u, key + 3u);
     return select(exp2(products * SCALE - logarithm), vec4<f32>(), keys > vec4<u32>(query));
@@ -25,7 +25,7 @@ fn probabilities(products: vec4<f32>, logarithm: f32, query: u32, key: u32) -> v
 @compute @workgroup_size(THREADS)
 fn main(@builtin(local_invocation_index) index: u32, @builtin(workgroup_id) id: vec3<u32>) {
     locate(index, id.z);
-    // The last queries see the most keys: they begin first.
+    // The last queries attend to the most keys, so they are scheduled first.
     let first = (TILES - 1u - id.x) * 4u * GROUPS;
     let head = id.y;
     let row = first + 4u * group;

@@ -1,17 +1,17 @@
-// Causal self-attention: each workgroup computes the outputs of one tile of queries of one head (FlashAttention-2,
-// https://arxiv.org/abs/2307.08691: no matrix of scores is ever stored). Workgroups: (tiles of queries, H, sequences).
+// Causal self-attention. Each workgroup computes the outputs of one tile of queries of one head, without storing the
+// matrix of scores (FlashAttention-2, https://arxiv.org/abs/2307.08691). Workgroups: (tiles of queries, H, sequences).
 //
-// Before this text stand also: HEADS (H) and SHARING, how many heads share keys and values; KEYS and VALUES, the vectors of a
-// row before the first key and value; SCALE, which turns products into logarithms to base 2.
+// Further constants: HEADS (H); SHARING, the query heads per key-value head; KEYS and VALUES, the offsets of the first
+// key and value in a row, in vectors; SCALE, which converts products to base-2 logarithms.
 
 /// (R, STRIDE4)
 @group(0) @binding(0) var<storage, read> qkv: array<stored_qkv>;
 /// (R, H x D4)
 @group(0) @binding(1) var<storage, read_write> outputs: array<stored_outputs>;
-/// (sequences, H, T): logarithm to base 2 of the sum over the scores' exponentials.
+/// (sequences, H, T): the base-2 log-sum-exp of the scores.
 @group(0) @binding(2) var<storage, read_write> logarithms: array<f32>;
 
-/// Less than any score, yet finite: infinities are not portable.
+/// The score of masked positions. It is finite because infinities are not portable.
 const HIDDEN = -1e30;
 
 fn fetch(source: u32, row: u32, column: u32) -> mat4x4<f32> {
@@ -19,7 +19,7 @@ fn fetch(source: u32, row: u32, column: u32) -> mat4x4<f32> {
     return mat4x4<f32>(load_qkv(qkv[at.x]), load_qkv(qkv[at.y]), load_qkv(qkv[at.z]), load_qkv(qkv[at.w]));
 }
 
-/// Scores of the queries from `query` on (rows) with the keys from `key` on; hidden where the key comes later.
+/// Applies the causal mask to the scores of the queries from `query` on (rows) and the keys from `key` on.
 fn hide(scores: mat4x4<f32>, query: u32, key: u32) -> mat4x4<f32> {
     let keys = vec4<u32>(key, key + 1u, key + 2u, key + 3u);
     let hidden = vec4<f32>(HIDDEN);
@@ -43,12 +43,12 @@ fn store(row: u32, column: u32, value: vec4<f32>) {
 @compute @workgroup_size(THREADS)
 fn main(@builtin(local_invocation_index) index: u32, @builtin(workgroup_id) id: vec3<u32>) {
     locate(index, id.z);
-    // The last queries see the most keys: they begin first.
+    // The last queries attend to the most keys, so they are scheduled first.
     let first = (TILES - 1u - id.x) * 4u * GROUPS;
     let head = id.y;
     let queries = Rows(0u, first, head * D4);
 
-    // Of each of the four rows: the largest score so far, and this lane's part of the exponentials' sum.
+    // For each of the four rows: the running maximum, and this lane's part of the sum of exponentials.
     var largest = vec4<f32>(HIDDEN);
     var sum = vec4<f32>();
     var weighted = array<mat4x4<f32>, PARTS>();

@@ -1,4 +1,4 @@
-// Where attention's backward pass leaves its gradients.
+// Stores the gradients of attention's backward pass, for models without rotary position embeddings.
 
 /// (R, STRIDE4)
 @group(0) @binding(3) var<storage, read_write> qkv_gradients: array<vec4<f32>>;

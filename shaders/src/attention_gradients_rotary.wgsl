@@ -1,7 +1,7 @@
-// Where attention's backward pass leaves its gradients if queries and keys were turned by their positions (epilogue_rotary.wgsl):
-// turned back, and each channel at its own place, as the weights have them.
+// Stores the gradients of attention's backward pass for models with RoPE (epilogue_rotary.wgsl). It undoes the
+// rotation and restores the channel order of the weights.
 
-/// (R, STRIDE4), in halves.
+/// (R, STRIDE4), in half vectors.
 @group(0) @binding(3) var<storage, read_write> qkv_gradients: array<vec2<f32>>;
 /// (LENGTH, D4): two cosines, then their sines.
 @group(0) @binding(ANGLES) var<storage, read> angles: array<vec4<f32>>;

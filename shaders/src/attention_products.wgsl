@@ -1,22 +1,24 @@
-// Products of tiles, which the three attention kernels are made of.
+// The tile products that the three attention kernels are built from.
 //
-// A workgroup owns a tile of 4 x GROUPS rows (queries, or keys) and goes over tiles of 4 x LANES columns (keys, or queries).
-// The invocation of a lane and a group holds 4 x 4 values of each product: rows 4 x group and on, columns 4 x lane and on.
-// So it reads two vectors from the workgroup's memory for 16 multiplications.
+// A workgroup owns a tile of 4 x GROUPS rows (queries or keys) and loops over tiles of 4 x LANES columns (keys or
+// queries). Each invocation holds a 4 x 4 block of each product, from row 4 x group and column 4 x lane on, so it
+// reads two vectors of workgroup memory per 16 multiplications.
 //
-// Before this text stand: D4 and STRIDE4, the vectors of a head and of a row of `qkv`; LENGTH, the positions of a sequence;
-// LANES and GROUPS, powers of two from 8 on; DEEP, how many vectors of a head are multiplied at once: 1, 2, 4 or 8, a divisor
-// of D4; STEP, how many columns are summed at once: a multiple of 4 that divides 4 x LANES, at most 32.
-// After it stand `fetch(source, row, column)`, one vector of each of four rows of the sequence, so that four loads are under way
-// at a time; and `store(row, column, value)`.
+// Constants: D4 and STRIDE4, the vectors in a head and in a row of `qkv`; LENGTH, the sequence length; LANES and
+// GROUPS, powers of two of at least 8; DEEP, the vectors of a head that are multiplied at once (1, 2, 4 or 8, and a
+// divisor of D4); STEP, the columns that are summed at once (a multiple of 4 that divides 4 x LANES, at most 32).
+//
+// The including kernel defines `store(row, column, value)` and `fetch(source, row, column)`, which reads one vector
+// from each of four rows so that four loads are in flight at a time.
 
 const THREADS = LANES * GROUPS;
 /// Tiles of rows in a sequence.
 const TILES = (LENGTH + 4u * GROUPS - 1u) / (4u * GROUPS);
-/// Vectors of each sum that an invocation holds for each of its rows: those at lane, lane + LANES and so on.
+/// The vectors of each sum that an invocation holds per row: those at lane, lane + LANES and so on.
 const PARTS = (D4 + LANES - 1u) / LANES;
 
-/// Holds one after the other: two turned tiles; a turned tile of weights and the rows they weigh; a vector of each invocation.
+/// Reused in turn for two transposed tiles, for a transposed tile of weights with the rows they apply to, and for one
+/// vector per invocation.
 var<workgroup> tile: array<vec4<f32>, max(max(4u * DEEP * (GROUPS + LANES), STEP * (GROUPS + D4)), THREADS)>;
 
 var<private> thread: u32;
@@ -25,7 +27,7 @@ var<private> group: u32;
 /// The first row of this workgroup's sequence.
 var<private> sequence: u32;
 
-/// Rows of one head, from `first` on in the sequence; rows beyond its end repeat the last.
+/// The rows of one head from position `first` on. Rows past the end of the sequence repeat the last one.
 struct Rows {
     source: u32,
     first: u32,
@@ -33,7 +35,8 @@ struct Rows {
     column: u32,
 }
 
-/// 32 neighbours are eight lanes of four groups: what runs in step reads few different vectors at a time.
+/// 32 neighbouring invocations are eight lanes of four groups, so that a subgroup reads few distinct vectors at a
+/// time.
 fn locate(index: u32, sequence_number: u32) {
     thread = index;
     lane = index % 8u + index / (8u * GROUPS) * 8u;
@@ -41,7 +44,7 @@ fn locate(index: u32, sequence_number: u32) {
     sequence = sequence_number * LENGTH;
 }
 
-/// Where four rows from `row` on of this sequence lie among all rows.
+/// The global indices of four rows of this sequence, from `row` on.
 fn places(row: u32) -> vec4<u32> {
     return sequence + min(row + vec4<u32>(0u, 1u, 2u, 3u), vec4<u32>(LENGTH - 1u));
 }
@@ -54,9 +57,8 @@ fn scale_rows(rows: mat4x4<f32>, by: vec4<f32>) -> mat4x4<f32> {
     return mat4x4<f32>(rows[0] * by.x, rows[1] * by.y, rows[2] * by.z, rows[3] * by.w);
 }
 
-/// Writes a block of 4 x 4 into a tile of `width` slots, each of which holds four rows side by side. `quad` is the block's place
-/// along the rows; slots change places from one to the next, so that neither those who write nor those who read meet in one bank
-/// of the memory.
+/// Writes a 4 x 4 block into a tile of `width` slots, each of which holds four rows side by side. `quad` is the
+/// block's index along the rows. Slots are swizzled to avoid bank conflicts in both writes and reads.
 fn put(width: u32, quad: u32, slot: u32, rows: mat4x4<f32>) {
     let place = 4u * quad * width + (slot ^ quad);
     let turned = transpose(rows);
@@ -66,7 +68,7 @@ fn put(width: u32, quad: u32, slot: u32, rows: mat4x4<f32>) {
     tile[place + 3u * width] = turned[3];
 }
 
-/// The scalar products of the workgroup's `rows` with `columns`: this invocation's 4 x 4.
+/// This invocation's 4 x 4 block of the dot products of the workgroup's `rows` with `columns`.
 fn multiply(rows: Rows, columns: Rows) -> mat4x4<f32> {
     // The rows' groups lie before the columns' lanes.
     const WIDTH = GROUPS + LANES;
@@ -97,7 +99,7 @@ fn multiply(rows: Rows, columns: Rows) -> mat4x4<f32> {
     return products;
 }
 
-/// Adds to the `sums` of the workgroup's rows the other `rows`, weighted: `weights` are this invocation's 4 x 4.
+/// Adds a weighted sum of `rows` to the workgroup's `sums`. `weights` is this invocation's 4 x 4 block.
 fn accumulate(sums: ptr<function, array<mat4x4<f32>, PARTS>>, weights: mat4x4<f32>, rows: Rows) {
     const RIGHT = STEP * GROUPS;
     for (var first = 0u; first < 4u * LANES; first += STEP) {
@@ -121,7 +123,7 @@ fn accumulate(sums: ptr<function, array<mat4x4<f32>, PARTS>>, weights: mat4x4<f3
                 let weight = tile[left + i * GROUPS];
                 let right = RIGHT + (4u * quad + i) * D4;
                 for (var part = 0u; part < PARTS; part++) {
-                    // Lanes beyond the head's width repeat its last vector, and do not store what they get.
+                    // Lanes past the head's width repeat its last vector, and their results are not stored.
                     (*sums)[part] += outer(weight, tile[right + min(lane + part * LANES, D4 - 1u)]);
                 }
             }
@@ -129,7 +131,7 @@ fn accumulate(sums: ptr<function, array<mat4x4<f32>, PARTS>>, weights: mat4x4<f3
     }
 }
 
-/// Shows all lanes of a group the vectors of each: at `group` + lane x GROUPS.
+/// Publishes each lane's vector to its group, at index `group` + lane x GROUPS.
 fn share(value: vec4<f32>) {
     workgroupBarrier();
     tile[lane * GROUPS + group] = value;

@@ -1,4 +1,4 @@
-// Zeros in the place of COUNT vectors.
+// Sets COUNT vectors to zero.
 
 @group(0) @binding(0) var<storage, read_write> values: array<vec4f>;
 

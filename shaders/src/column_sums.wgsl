@@ -1,6 +1,6 @@
-// The sums of an operand's columns as they are stored: a bias' gradient beside that of its weights.
+// Sums the stored columns of an operand, which gives a bias gradient together with the weight gradient.
 //
-// Before this text stands SUMS, 1 for the second operand and 2 for the first.
+// SUMS is 1 for the second operand and 2 for the first.
 
 @group(0) @binding(3) var<storage, read_write> sums_of_columns: array<vec4f>;
 

@@ -1,8 +1,9 @@
-// Softmax cross-entropy of ROWS rows of logits: each row's nats and, where GRADIENT is 1, the gradient in the logits' place.
+// Softmax cross-entropy of ROWS rows of logits. Writes each row's loss in nats and, if GRADIENT is 1, replaces the
+// logits by their gradient.
 //
-// A row holds VECTORS x 4 values, of which the first COLUMNS are logits; the others get a gradient of 0. A target beyond them
-// is none: its row costs nothing. Of a large vocabulary the logits lie in slices of SLICE vectors to a row, all rows of one before the
-// next.
+// A row holds VECTORS x 4 values. The first COLUMNS are logits, and the padding gets a gradient of 0. A row whose
+// target is out of range is ignored. The logits of a large vocabulary are stored in slices of SLICE vectors per row,
+// with all rows of one slice before the next.
 
 @group(0) @binding(0) var<storage, read_write> logits: array<vec4f>;
 @group(0) @binding(1) var<storage, read> targets: array<u32>;
@@ -11,7 +12,7 @@
 
 const LOWEST: f32 = -3.4e38;
 
-// Of some logits the largest, and the sum of exp(logit - largest). The order of the two changes no bit, so that lanes agree.
+// Merges two pairs of (largest logit, sum of exp(logit - largest)). It is commutative bit for bit, so all lanes agree.
 fn combine(a: vec2f, b: vec2f) -> vec2f {
     let larger = select(b, a, a.x > b.x);
     let other = select(a, b, a.x > b.x);
@@ -24,7 +25,7 @@ fn place_of(row: u32, vector: u32) -> u32 {
     return slice * SLICE * ROWS + row * width + vector % SLICE;
 }
 
-// The logits of a vector, without what is behind the last.
+// The logits of a vector, with the padding masked out.
 fn masked(value: vec4f, vector: u32) -> vec4f {
     let column = vec4u(4u * vector) + vec4u(0u, 1u, 2u, 3u);
     return select(vec4f(LOWEST), value, column < vec4u(COLUMNS));
@@ -46,7 +47,7 @@ fn work(group: vec3u, groups: vec3u, index: u32) {
     }
     let expected = targets[row];
     let counts = expected < COLUMNS;
-    // Who owns the target's vector reads it before it is overwritten.
+    // The lane that owns the target's vector reads it before it is overwritten.
     if counts && lane == (expected / 4u) % LANES {
         nats[row] = log(found.y) - (logits[place_of(row, expected / 4u)][expected % 4u] - found.x);
     }

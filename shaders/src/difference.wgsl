@@ -1,11 +1,11 @@
-// What a peer sends is the outer parameters less its own. Kernels that encode it begin with this text.
+// Computes a peer's update: the outer parameters minus its own. The encoding kernels start with this file.
 
 struct Slice {
-    // How many values there are. Those beyond are zero.
+    // The number of values. The rest is zero.
     values: u32,
-    // The number of its first block.
+    // The index of the first block.
     first: u32,
-    // What is random follows from it: the low half, then the high one.
+    // The seed of stochastic rounding: the low half, then the high half.
     key: vec2u,
 }
 

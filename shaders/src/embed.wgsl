@@ -1,6 +1,6 @@
-// The residual stream's beginning: a row of the token table, plus one of the position table where there is one, for ROWS rows.
+// Looks up the token embeddings of ROWS rows, and adds the position embeddings if the model has them.
 //
-// `table` has the rows of TOKENS tokens from FIRST on; what begins with another token is not written.
+// `table` holds TOKENS embeddings from token FIRST on. Rows with other tokens are not written.
 
 @group(0) @binding(0) var<storage, read> tokens: array<u32>;
 @group(0) @binding(1) var<storage, read> table: array<vec4f>;
@@ -18,7 +18,7 @@ fn main(
     }
     let row = place / VECTORS;
     let v = place % VECTORS;
-    // Of a token before FIRST it is huge.
+    // This wraps around to a huge value for a token before FIRST.
     let token = tokens[row] - FIRST;
     if token < TOKENS {
         residual[place] = table[token * VECTORS + v] + position(row, v);

@@ -1,10 +1,11 @@
-// Adds the rows of `running` that came from one token to that token's row of the table's gradient, which holds a tied head's
-// already, or zeros. A workgroup has one token; `order` holds the rows sorted by token, `starts` where each token's begin. So
-// every sum has one order, without atomics. `gradients` has the rows of TOKENS tokens from FIRST on.
+// Adds the rows of `running` to the gradient of their token's embedding, which already holds zeros or the gradient of
+// a tied head. Each workgroup handles one token. `order` lists the rows sorted by token, and `starts` says where each
+// token's rows begin, so every sum has a fixed order and needs no atomics. `gradients` covers TOKENS tokens from FIRST
+// on.
 
 @group(0) @binding(0) var<storage, read> tokens: array<u32>;
 @group(0) @binding(1) var<storage, read> order: array<u32>;
-// As many as there are rows, and one: those beyond the last token are ROWS.
+// One entry more than there are rows. Entries after the last token are ROWS.
 @group(0) @binding(2) var<storage, read> starts: array<u32>;
 @group(0) @binding(3) var<storage, read> running: array<vec4f>;
 @group(0) @binding(4) var<storage, read_write> gradients: array<vec4f>;

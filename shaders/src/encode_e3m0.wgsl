@@ -1,5 +1,5 @@
-// The codec of protocol/src/codec/e3m0.rs, bit for bit: a block is its largest magnitude, then four bits a value. After difference.wgsl
-// and largest.wgsl.
+// The codec of protocol/src/method/codec/e3m0.rs, bit for bit: each block is its largest magnitude, then four bits per
+// value. Follows difference.wgsl and largest.wgsl.
 
 // 2^-119: blocks below it are zeros.
 const SMALLEST: u32 = 0x04000000u;

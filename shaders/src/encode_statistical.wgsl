@@ -1,5 +1,5 @@
-// The codec of protocol/src/codec/statistical.rs: a chunk of 4096 values is the means of its four bins in f16, then two bits a value. Each
-// of 256 lanes has 16 values. After difference.wgsl and the lanes' text.
+// The codec of protocol/src/method/codec/statistical.rs: each chunk of 4096 values is the means of its four bins in
+// f16, then two bits per value. Each of 256 lanes handles 16 values. Follows difference.wgsl and the lane reduction.
 
 fn there(vector: u32) -> vec4f {
     return select(vec4f(), vec4f(1.0), are_there(vector));
@@ -46,7 +46,7 @@ fn work(group: vec3u, groups: vec3u, index: u32) {
     }
     let start = group.x * 258u;
     if index == 0u {
-        // Where a value is not finite, neither is the sum: two means that are no numbers are refused by whoever reads them.
+        // A non-finite value makes the sum non-finite. Two means are then NaN, which the decoder rejects.
         let finite = (bitcast<u32>(all.x) & 0x7f800000u) != 0x7f800000u;
         encoded[start] = select(0x7e007e00u, pack2x16float(means.xy), finite);
         encoded[start + 1u] = pack2x16float(means.zw);

@@ -1,14 +1,15 @@
-// The codec of protocol/src/codec/uniform.rs: a block is a step, then a whole number of steps in BITS bits for each value, rounded by
-// chance. The noise is the same; a card may divide otherwise in the last digit. After difference.wgsl and largest.wgsl.
+// The codec of protocol/src/method/codec/uniform.rs: each block is a step, then each value as a stochastically rounded
+// multiple of it in BITS bits. The random numbers are the CPU's, but a GPU's division may differ in the last bit.
+// Follows difference.wgsl and largest.wgsl.
 
 const LEVELS: f32 = f32((1u << (BITS - 1u)) - 1u);
-// 128 of them are finite.
+// The largest step of which 128 are still finite.
 const LARGEST_STEP: f32 = 0x1.fffffep+120f;
 const SMALLEST_STEP: f32 = 0x1p-126f;
 
 var<workgroup> codes: array<u32, 2048>;
 
-// The product of two numbers of 64 bits: the low half, then the high one.
+// The product of two 64-bit numbers, each as its low and high half.
 fn multiply(a: vec2u, b: vec2u) -> vec2u {
     let a_low = a.x & 0xffffu;
     let a_high = a.x >> 16u;
@@ -24,7 +25,7 @@ fn shifted(a: vec2u, bits: u32) -> vec2u {
     return vec2u((a.x >> bits) | (a.y << (32u - bits)), a.y >> bits);
 }
 
-// The noise of protocol/src/codec/noise.rs: of a block,
+// The seed of a block's random numbers, as in protocol/src/method/codec/noise.rs.
 fn seed(block: u32) -> u32 {
     var word = slice.key ^ multiply(vec2u(block + 1u, 0u), vec2u(0x7f4a7c15u, 0x9e3779b9u));
     word = multiply(word ^ shifted(word, 30u), vec2u(0x1ce4e5b9u, 0xbf58476du));
@@ -32,7 +33,7 @@ fn seed(block: u32) -> u32 {
     return word.x ^ word.y;
 }
 
-// and of four values in it, in [0, 1).
+// The random numbers of four values in a block, in [0, 1).
 fn noise(seed: u32, first: u32) -> vec4f {
     var word = vec4u(seed) + (vec4u(first) + vec4u(0u, 1u, 2u, 3u)) * 0x9e3779b9u;
     word = (word ^ (word >> vec4u(16u))) * 0x7feb352du;
@@ -66,11 +67,11 @@ fn main(@builtin(workgroup_id) group: vec3u, @builtin(local_invocation_index) in
     workgroupBarrier();
     let start = block * (1u + 8u * BITS);
     if lane == 0u {
-        // What is not finite stands there as it is, and is refused by whoever reads it.
+        // A non-finite magnitude is written unchanged, so that the decoder rejects it.
         encoded[start] = select(select(0u, bitcast<u32>(step), kept), scale, scale >= NOT_FINITE);
     }
     for (var word = lane; word < 8u * BITS; word += 32u) {
-        // All codes with a bit in these 32.
+        // All codes that have a bit in this word.
         let first_bit = 32u * word;
         var packed = 0u;
         for (var code = first_bit / BITS; code * BITS < first_bit + 32u; code++) {

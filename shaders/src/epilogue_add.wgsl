@@ -1,4 +1,4 @@
-// A product is added to what is there.
+// Epilogue: adds the product to the destination.
 
 @group(0) @binding(2) var<storage, read_write> into: array<vec4f>;
 

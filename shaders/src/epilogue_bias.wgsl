@@ -1,4 +1,4 @@
-// A product plus a bias for each column.
+// Epilogue: adds a bias to each column.
 
 @group(0) @binding(2) var<storage, read_write> into: array<stored_into>;
 @group(0) @binding(3) var<storage, read> bias: array<vec4f>;

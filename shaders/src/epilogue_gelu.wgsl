@@ -1,4 +1,4 @@
-// A product and its bias, and GELU of that: the backward pass needs both.
+// Epilogue: adds the bias and applies GELU. It stores both results, because the backward pass needs both.
 
 @group(0) @binding(2) var<storage, read_write> expanded: array<stored_expanded>;
 @group(0) @binding(3) var<storage, read> bias: array<vec4f>;

@@ -1,4 +1,4 @@
-// The gradient of GELU's output becomes that of its input.
+// Epilogue: converts the gradient of GELU's output to that of its input.
 
 @group(0) @binding(2) var<storage, read_write> into: array<vec4f>;
 @group(0) @binding(3) var<storage, read> expanded: array<stored_expanded>;

@@ -1,4 +1,4 @@
-// The polynomial of a Newton-Schulz iteration, of the square matrix A and its product with itself.
+// Epilogue: the polynomial of a Newton-Schulz iteration, from the square matrix A and the product A A.
 
 @group(0) @binding(2) var<storage, read_write> into: array<vec4f>;
 @group(0) @binding(3) var<storage, read> square: array<vec4f>;

@@ -1,4 +1,4 @@
-// A product and its bias, after ReLU: what is below zero becomes zero; NaN stays.
+// Epilogue: adds the bias and applies ReLU. NaN is preserved.
 
 @group(0) @binding(2) var<storage, read_write> into: array<vec4f>;
 @group(0) @binding(3) var<storage, read> bias: array<vec4f>;

@@ -1,4 +1,5 @@
-// ReLU's output gives its place to the gradient of its input: that of the output where it is above zero.
+// Epilogue: replaces ReLU's output by the gradient of its input, which is the output's gradient where the output is
+// positive.
 
 @group(0) @binding(2) var<storage, read_write> active_values: array<vec4f>;
 

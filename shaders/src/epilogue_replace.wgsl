@@ -1,4 +1,4 @@
-// A product is written as it is, times SCALE.
+// Epilogue: stores the product times SCALE.
 
 @group(0) @binding(2) var<storage, read_write> into: array<stored_into>;
 

@@ -1,4 +1,4 @@
-// A branch of the residual stream: what was there before it, plus the product and its bias.
+// Epilogue: adds the product and its bias to the residual stream.
 
 @group(0) @binding(2) var<storage, read_write> into: array<vec4f>;
 @group(0) @binding(3) var<storage, read> bias: array<vec4f>;

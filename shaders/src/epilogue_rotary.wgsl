@@ -1,8 +1,7 @@
-// Queries, keys and values, the first two turned by rotary positions: each pair of a head's channels by an angle that grows with
-// the position. A vector holds two pairs, as matmul.wgsl arranges them.
+// Epilogue: stores queries, keys and values, and applies RoPE to the first two. Each pair of a head's channels is
+// rotated by an angle that grows with the position. A vector holds two pairs, as matmul.wgsl arranges them.
 //
-// Before this text stand: LENGTH, the positions of a sequence; D4, the vectors of a head; VALUES, those of a row before its first
-// value.
+// Constants: LENGTH, the sequence length; D4, the vectors in a head; VALUES, the offset of the first value in a row.
 
 @group(0) @binding(2) var<storage, read_write> into: array<stored_into>;
 // (LENGTH, D4): two cosines, then their sines.

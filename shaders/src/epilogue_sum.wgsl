@@ -1,4 +1,5 @@
-// What was there before, plus the product times SCALE: a branch of the residual stream without a bias, or a matrix with its adapter.
+// Epilogue: adds the product times SCALE to another tensor. Used for residual branches without a bias, and to merge a
+// LoRA adapter.
 
 @group(0) @binding(2) var<storage, read_write> into: array<vec4f>;
 @group(0) @binding(3) var<storage, read> before: array<vec4f>;

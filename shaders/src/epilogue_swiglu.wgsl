@@ -1,4 +1,4 @@
-// Gates and what they gate, and SwiGLU of them: the backward pass needs the first.
+// Epilogue: stores the gate and up projections, which the backward pass needs, and their SwiGLU.
 
 @group(0) @binding(2) var<storage, read_write> expanded: array<stored_expanded>;
 @group(0) @binding(3) var<storage, read_write> active_values: array<vec2f>;

@@ -1,5 +1,5 @@
-// The gradient of SwiGLU's output becomes that of its input: in a row of N / 2 vectors the gates', then that of what they gate, as
-// the weights have them. The output itself is computed again.
+// Epilogue: converts the gradient of SwiGLU's output to that of its input. A row of N / 2 vectors holds the gate's
+// gradient and then the up projection's, in the order of the weights. It also recomputes the output.
 
 @group(0) @binding(2) var<storage, read_write> into: array<vec4f>;
 @group(0) @binding(3) var<storage, read> expanded: array<stored_expanded>;

@@ -1,11 +1,11 @@
-// Queries, keys and values as attention reads them, from a product that has each channel at its own place: heads of the first two
-// are normalised where NORMED is 1, and turned by their position, in vectors of two pairs as epilogue_rotary.wgsl has them.
+// Prepares queries, keys and values for attention, from a product with channels in their natural order. Query and key
+// heads are normalised if NORMED is 1, and rotated by RoPE into the paired layout of epilogue_rotary.wgsl.
 //
-// An invocation does one of the HEADS + 2 x KEY_HEADS heads of a row, each of D4 vectors.
+// Each invocation handles one of the HEADS + 2 x KEY_HEADS heads of a row. A head has D4 vectors.
 
-// (ROWS, all heads, D), in halves.
+// (ROWS, all heads, D), in half vectors.
 @group(0) @binding(0) var<storage, read> unturned: array<vec2f>;
-// (2, D), in halves: of queries, then of keys.
+// (2, D), in half vectors: the gains of queries, then of keys.
 @group(0) @binding(1) var<storage, read> gains: array<vec2f>;
 // (LENGTH, D4): two cosines, then their sines.
 @group(0) @binding(2) var<storage, read> angles: array<vec4f>;
@@ -45,7 +45,7 @@ fn main(
     inverses[place] = inverse;
     let gain = select(0u, 2u * D4, head >= HEADS);
     for (var i = 0u; i < D4; i++) {
-        // Pairs lie half a head apart.
+        // The two channels of a pair are half a head apart.
         var one = unturned[2u * first + i] * inverse;
         var other = unturned[2u * first + i + D4] * inverse;
         if NORMED == 1u {

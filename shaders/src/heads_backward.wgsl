@@ -1,4 +1,4 @@
-// From the gradient of a head's norm to that of what went into it, in place. An invocation does a head of a row, as in heads.wgsl.
+// The backward pass of the per-head norm, in place. Each invocation handles one head of one row, as in heads.wgsl.
 
 // (ROWS, all heads, D4)
 @group(0) @binding(0) var<storage, read> unturned: array<vec4f>;

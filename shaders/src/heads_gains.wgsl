@@ -1,5 +1,5 @@
-// The gradients of the gains of heads' norms, before heads_backward.wgsl replaces what they follow from: a workgroup adds up a
-// vector of the queries' or the keys' over all rows.
+// Computes the gradients of the per-head norms' gains. It must run before heads_backward.wgsl overwrites its input.
+// Each workgroup sums one vector of the queries' or keys' gains over all rows.
 
 @group(0) @binding(0) var<storage, read> unturned: array<vec4f>;
 @group(0) @binding(1) var<storage, read> inverses: array<f32>;

@@ -1,8 +1,8 @@
-// Combines what the LANES neighbours that share a row have found, through the workgroup's memory. LANES is a power of two, at most
-// 256. All invocations of the workgroup take part.
+// A reduction over the LANES neighbouring invocations that share a row, through workgroup memory. LANES is a power of
+// two, at most 256. All invocations of the workgroup must take part.
 //
-// After this text stand `combine(a, b)`, the same both ways round, and `work(group, groups, index)`: for each invocation its
-// workgroup, how many of them there are, and its place there.
+// The including kernel defines a commutative `combine(a, b)`, and `work(group, groups, index)`, which receives the
+// workgroup's ID, the number of workgroups and the invocation's index.
 
 const AT_ONCE: u32 = 256u / LANES;
 
@@ -20,7 +20,7 @@ fn main(
 fn combine_lanes(index: u32, value: vec2f) -> vec2f {
     exchange[index] = value;
     workgroupBarrier();
-    // Pairs of neighbours, then pairs of pairs: the order of lanes_subgroups.wgsl.
+    // Combine pairs of neighbours, then pairs of pairs, in the same order as lanes_subgroups.wgsl.
     for (var distance = 1u; distance < LANES; distance *= 2u) {
         if index % (2u * distance) == 0u {
             exchange[index] = combine(exchange[index], exchange[index + distance]);

@@ -1,13 +1,14 @@
-// As lanes.wgsl, and in the same order, by subgroup operations: rows that lie within subgroups need no barrier.
+// The reduction of lanes.wgsl with subgroup operations. It uses the same order, so it gives the same bits. A row that
+// fits in one subgroup needs no barrier instead of 7, and a row of 256 lanes needs 2 to 4 instead of 10.
 
 const AT_ONCE: u32 = 256u / LANES;
 
 var<workgroup> exchange: array<vec2f, 256>;
-// Invocations of a subgroup: a power of two, the same in the whole dispatch.
+// The subgroup size: a power of two that is constant within a dispatch.
 var<private> together: u32;
 
-// Which invocations make a subgroup is the driver's choice. So places are counted along the subgroups, which are all full: 256 is a
-// multiple of their size.
+// The driver decides which invocations form a subgroup, so indices are derived from the subgroups. All of them are
+// full, because 256 is a multiple of their size.
 @compute @workgroup_size(256)
 fn main(
     @builtin(workgroup_id) group: vec3u,
@@ -20,7 +21,8 @@ fn main(
     work(group, groups, subgroup * size + place);
 }
 
-// Over `count` neighbours, or a subgroup where that is fewer. Cards have instructions for distances that are constants.
+// Reduces over `count` neighbours, or over the subgroup if that is smaller. GPUs have fast shuffles for constant
+// distances.
 fn combine_neighbours(value: vec2f, count: u32) -> vec2f {
     let reach = min(count, together);
     var v = value;
@@ -34,7 +36,7 @@ fn combine_neighbours(value: vec2f, count: u32) -> vec2f {
     return v;
 }
 
-// Of a row's `count` values each subgroup has made one. Neighbours take those, and go on.
+// Reduces the partial results that the subgroups have made of a row's `count` values.
 fn combine_subgroups(index: u32, value: vec2f, count: u32) -> vec2f {
     exchange[index] = value;
     workgroupBarrier();
@@ -43,8 +45,8 @@ fn combine_subgroups(index: u32, value: vec2f, count: u32) -> vec2f {
     return combine_neighbours(v, count / together);
 }
 
-// The conditions are the same for all invocations, and gone where a driver knows the subgroups' size when it compiles. The last two
-// are for sizes of 8 and 4.
+// The conditions are uniform, and are compiled away if the driver knows the subgroup size. The last two are for sizes
+// 8 and 4.
 fn combine_lanes(index: u32, value: vec2f) -> vec2f {
     let square = together * together;
     var v = combine_neighbours(value, LANES);

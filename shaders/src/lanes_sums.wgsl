@@ -1,4 +1,4 @@
-// Lanes that add up what they have found.
+// Makes the lane reduction a sum.
 
 fn combine(a: vec2f, b: vec2f) -> vec2f {
     return a + b;

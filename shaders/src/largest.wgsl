@@ -1,11 +1,11 @@
-// Blocks of 256 values, each shared by 32 neighbours with 8 values.
+// Finds the largest magnitude in blocks of 256 values. 32 neighbouring invocations share a block, with 8 values each.
 
-// What comes after the largest number: infinities, and what is no number.
+// Bit patterns from here on are infinities and NaN.
 const NOT_FINITE: u32 = 0x7f800000u;
 
 var<workgroup> largest: array<atomic<u32>, 8>;
 
-// The bits of the largest magnitude of the invocation's block: as integers, magnitudes order like the numbers.
+// The bits of the largest magnitude in the invocation's block. Magnitudes have the same order as their bits.
 fn largest_magnitude(index: u32, values: array<vec4f, 2>) -> u32 {
     let block = index / 32u;
     if index % 32u == 0u {

@@ -1,20 +1,23 @@
-// A tile of a matrix product (M, N) = a b, summed in f32; what becomes of it is the epilogue's, a file of its own.
+// One tile of a matrix product (M, N) = a b, accumulated in f32. An epilogue from a separate file stores the result.
+// Over 95% of a training step's arithmetic is here.
 //
-// `load_a` and `load_b` widen operands that are stored in 16 bits.
+// Operands are vectors of four, with A_VECTORS or B_VECTORS in a stored row and A_SIZE or B_SIZE in a matrix. If
+// A_DEEP or B_DEEP is 1, the vectors run along the depth K: a is (M, K), and b is (N, K). Otherwise a is (K, M), and b
+// is (K, N). `load_a` and `load_b` widen operands that are stored in f16. Workgroup z computes product z of BATCH,
+// whose matrices follow those of z - 1.
 //
-// Operands are vectors of four: A_VECTORS or B_VECTORS in a stored row, A_SIZE or B_SIZE in a matrix. They lie along the depth K
-// where A_DEEP or B_DEEP is 1 (a is (M, K), b is (N, K)), and along the tile's side where it is 0 (a is (K, M), b is (K, N)).
-// Group z is a product of its own, of BATCH: its matrices lie behind those of z - 1.
+// If b runs along the depth, its first PAIRED rows become columns in pairs: within each SPAN rows, vector i holds rows
+// 2i and 2i + 1 and the two that are half a span later. An epilogue then finds both halves of a pair in one vector.
 //
-// Where b lies along the depth, its first PAIRED rows make columns in pairs: of each SPAN rows, vector i has 2i and 2i + 1, then
-// those half a span behind them. What an epilogue does to a pair stays in a vector then.
+// 256 invocations compute a tile of SIDE x SIDE. With 128 each has four 4 x 4 blocks, with 64 it has one, and with 32
+// four invocations split the depth of one block. Tiles of 64 and 128 accumulate in the order of K, so they give the
+// same bits. Tiles of 32 have their own fixed order.
 //
-// 256 invocations make a tile of SIDE x SIDE: 128 with four blocks of 4 x 4 for each, 64 with one, 32 with one whose depth four
-// invocations share. Each brings one vector of either operand for the next DEPTH of K; it is on its way to registers while what
-// is in the workgroup's memory is multiplied. 64 and 128 sum every value in the order of K, so they give the same bits.
+// Each invocation prefetches one vector of each operand for the next DEPTH of K while the current part is multiplied.
+// These reads have no branch around them, because Mesa's compiler would then wait for each one.
 
 const THREADS: u32 = 256u;
-// Vectors along a side, and invocations.
+// The vectors along a tile's side, and the number of invocations.
 const QUADS: u32 = SIDE / 4u;
 const ACROSS: u32 = min(QUADS, 16u);
 const SHARED_BY: u32 = THREADS / (ACROSS * ACROSS);
@@ -24,17 +27,17 @@ const DEEP: u32 = DEPTH / 4u;
 @group(0) @binding(0) var<storage, read> a: array<stored_a>;
 @group(0) @binding(1) var<storage, read> b: array<stored_b>;
 
-// Two parts of a, then two of b: one is multiplied while the other is written, so that one barrier is enough. A part is
-// (DEEP, 4, QUADS) vectors, which are blocks of 4 x 4 as they are stored: in the order of their depth.
+// Two parts of a, then two of b. Double buffering needs only one barrier per part, and the 16 KiB fit every device. A
+// part is (DEEP, 4, QUADS) vectors: 4 x 4 blocks as they are stored, in the order of their depth.
 var<workgroup> parts: array<vec4f, 4u * THREADS>;
 const OF_B: u32 = 2u * THREADS;
 
-// Of vectors along the depth, neighbours bring several of a row, which go to several blocks: this puts them on different banks.
+// Avoids bank conflicts when neighbouring invocations load vectors of one row that belong to different blocks.
 fn spread(quad: u32, vector: u32, deep: u32) -> u32 {
     return vector ^ (deep * quad * (8u / DEEP));
 }
 
-// Four vectors in the order of the depth. Turning a block only gives its registers other names.
+// Four vectors in the order of the depth. Transposing a block is free, because it only renames registers.
 fn block(part: u32, quad: u32, vector: u32, deep: u32) -> mat4x4f {
     let first = part + quad * SIDE + spread(quad, vector, deep);
     let stored = mat4x4f(parts[first], parts[first + QUADS], parts[first + 2u * QUADS], parts[first + 3u * QUADS]);
@@ -58,7 +61,7 @@ fn add_products(sum: mat4x4f, a: mat4x4f, b: mat4x4f) -> mat4x4f {
     return add_product(add_product(half, a[2], b[2]), a[3], b[3]);
 }
 
-// The blocks of an invocation, half a tile apart; the first alone where a tile is small.
+// An invocation's accumulators: blocks half a tile apart. Small tiles use only the first.
 struct Sums {
     c00: mat4x4f,
     c01: mat4x4f,
@@ -66,14 +69,14 @@ struct Sums {
     c11: mat4x4f,
 }
 
-// Where an invocation's first block is, in vectors, and which share of the depth it has.
+// The position of an invocation's first block, in vectors, and its share of the depth.
 struct Place {
     down: u32,
     right: u32,
     share: u32,
 }
 
-// 32 neighbours have 4 x 8 blocks: of all shapes the one that reads least.
+// 32 neighbouring invocations cover 4 x 8 blocks, the shape that needs the fewest reads.
 fn place_of(index: u32) -> Place {
     return Place(
         index / 8u % 4u + index / (4u * ACROSS) % (ACROSS / 4u) * 4u,
@@ -100,8 +103,8 @@ fn add_part(before: Sums, part: u32, at: Place) -> Sums {
     return sums;
 }
 
-// Sums of an operand's columns, which lie along the side, are made once: b's (SUMS is 1) by the first row of tiles, a's (2) by
-// the first column. So x tells which columns a tile has, and y whether it is the first that has them.
+// An operand's column sums are computed once: b's (SUMS is 1) by the first row of tiles, and a's (2) by the first
+// column. In the result, x selects the tile's columns and y says whether an earlier tile has them.
 fn tile_of_sums(group: vec3u) -> vec2u {
     return select(group.xy, group.yx, SUMS == 2u);
 }
@@ -117,14 +120,14 @@ fn add_columns(before: vec4f, part: u32, group: vec3u, index: u32) -> vec4f {
     return total;
 }
 
-// The vector of an operand that an invocation brings first, how far on the next one is, and its place in a part.
+// The first vector that an invocation loads from an operand, the stride to the next, and its index in a part.
 struct Source {
     vector: u32,
     step: u32,
     place: u32,
 }
 
-// The row as stored that makes a row or column of the product, of which the first `paired` are in pairs.
+// The stored row for a row or column of the product, of which the first `paired` are in pairs.
 fn stored(place: u32, paired: u32) -> u32 {
     if place >= paired {
         return place;
@@ -143,7 +146,8 @@ fn source(index: u32, first: u32, vectors: u32, deep: u32, paired: u32) -> Sourc
     return Source(index / QUADS * vectors + first / 4u + index % QUADS, DEPTH * vectors, index);
 }
 
-// What is read beyond a matrix' edge ends up in rows and columns that nobody writes: only the array's end is minded.
+// Reads past a matrix's edge only affect rows and columns that are never stored, so only the end of the array is
+// checked.
 fn a_at(vector: u32) -> vec4f {
     return load_a(a[min(vector, BATCH * A_SIZE - 1u)]);
 }
@@ -165,7 +169,7 @@ fn finish_block(batch: u32, row: u32, vector: u32, block: mat4x4f) {
     finish_row(batch, row + 3u, vector, block[3]);
 }
 
-// Of those who share a block's depth, each finishes a row.
+// Each of the invocations that share a block's depth finishes one row.
 fn finish_shared(batch: u32, row: u32, vector: u32, block: mat4x4f, index: u32) {
     workgroupBarrier();
     for (var i = 0u; i < 4u; i++) {
@@ -230,7 +234,7 @@ fn main(@builtin(workgroup_id) group: vec3u, @builtin(local_invocation_index) in
         workgroupBarrier();
     }
     if K % DEPTH != 0u {
-        // What is beyond K counts as zero.
+        // Values past K count as zero.
         if index >= K % DEPTH * QUADS {
             parts[part + index] = vec4f();
             parts[OF_B + part + index] = vec4f();

@@ -1,4 +1,4 @@
-// theta <- ALPHA x theta + (1 - ALPHA) x outer: what is left of a peer's own steps when its fragment's outer parameters are new.
+// Merges a fragment's new outer parameters into the local ones: theta <- ALPHA x theta + (1 - ALPHA) x outer.
 
 @group(0) @binding(0) var<storage, read> outer: array<vec4f>;
 @group(0) @binding(1) var<storage, read_write> theta: array<vec4f>;

@@ -1,7 +1,7 @@
-// Muon's momentum, and the matrices that are to be orthogonalised, one behind the other, with their squares added up.
+// Updates Muon's momentum, packs the matrices to be orthogonalised, and sums their squares.
 //
-// Matrices of ROWS rows of VECTORS x 4 values; `places` holds for each where it begins in the parameters' arrays, and how far its
-// rows are apart, in vectors.
+// Each matrix has ROWS rows of VECTORS x 4 values. `places` holds its offset and row stride in the parameter arrays,
+// in vectors.
 
 @group(0) @binding(0) var<storage, read> places: array<vec2u>;
 @group(0) @binding(1) var<storage, read> gradients: array<vec4f>;
@@ -19,7 +19,7 @@ fn work(group: vec3u, groups: vec3u, index: u32) {
         let gradient = gradients[at] * outcomes[1];
         let m = MOMENTUM * momentum[at] + gradient;
         u = gradient + MOMENTUM * m;
-        // A step that was not finite, or came after one, moves nothing.
+        // Skip the update if this step or an earlier one was not finite.
         if outcomes[0] == 0.0 {
             momentum[at] = m;
         }

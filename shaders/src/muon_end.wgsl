@@ -1,4 +1,4 @@
-// Moves the parameters along the orthogonalised matrices.
+// Applies Muon's orthogonalised update to the parameters.
 
 @group(0) @binding(0) var<storage, read> places: array<vec2u>;
 @group(0) @binding(1) var<storage, read> matrices: array<vec4f>;

@@ -3,7 +3,7 @@
 @group(0) @binding(0) var<storage, read> squares: array<f32>;
 @group(0) @binding(1) var<storage, read_write> matrices: array<vec4f>;
 
-// What is smaller counts as zero: its squares are not numbers that add up.
+// Smaller norms count as zero, because their squares underflow.
 const SMALLEST: f32 = 1e-15;
 
 fn work(group: vec3u, groups: vec3u, index: u32) {

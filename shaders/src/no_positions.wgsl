@@ -1,4 +1,4 @@
-// Of a model that has no table of positions.
+// Replaces positions.wgsl for models without learned position embeddings.
 
 fn position(row: u32, v: u32) -> vec4f {
     return vec4f();

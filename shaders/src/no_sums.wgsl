@@ -1,4 +1,4 @@
-// Of a product whose operands need no sums.
+// Replaces column_sums.wgsl for products that need no bias gradient.
 
 const SUMS: u32 = 0u;
 

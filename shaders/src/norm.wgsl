@@ -1,11 +1,11 @@
-// Layer norm of ROWS rows of VECTORS x 4 values: out = (x - mean) / deviation x gain + bias. Where CENTRED is 0, RMS norm: there
-// is no mean and no bias.
+// Layer norm of ROWS rows of VECTORS x 4 values: out = (x - mean) / standard deviation x gain + bias. If CENTRED is 0
+// it is RMS norm, which has no mean and no bias.
 
 @group(0) @binding(0) var<storage, read> x: array<vec4f>;
 // Gain, then the layer norm's bias.
 @group(0) @binding(1) var<storage, read> gain_bias: array<vec4f>;
 @group(0) @binding(2) var<storage, read_write> out: array<stored_out>;
-// Mean and 1 / deviation of each row, for the backward pass.
+// The mean and 1 / standard deviation of each row, for the backward pass.
 @group(0) @binding(3) var<storage, read_write> moments: array<vec2f>;
 
 fn work(group: vec3u, groups: vec3u, index: u32) {

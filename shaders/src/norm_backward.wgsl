@@ -1,8 +1,8 @@
-// The backward pass of a layer norm or, where CENTRED is 0, an RMS norm, which has no mean and no bias: adds the gradient of x to
-// `running`, or puts it there where FIRST is 1.
+// The backward pass of layer norm, or of RMS norm if CENTRED is 0. Adds the gradient of x to `running`, or overwrites
+// it if FIRST is 1.
 //
-// A workgroup goes through STEPS x AT_ONCE rows and leaves its share of the gradients of gain and bias in `shares`, which
-// norm_gradients.wgsl adds up.
+// Each workgroup handles STEPS x AT_ONCE rows and writes its partial gradients of gain and bias to `shares`, which
+// norm_gradients.wgsl sums.
 
 @group(0) @binding(0) var<storage, read> x: array<vec4f>;
 @group(0) @binding(1) var<storage, read> moments: array<vec2f>;

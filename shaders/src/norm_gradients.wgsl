@@ -1,8 +1,8 @@
-// Adds up what the workgroups of norm_backward.wgsl left, for all norms at once: the gradients of gains and biases.
+// Sums the partial results of norm_backward.wgsl into the gradients of gains and biases, for all norms at once.
 
-// Of each norm SHARES vectors, which begin with (GROUPS, VECTORS): gain and, of a layer norm, bias.
+// SHARES vectors per norm, starting with (GROUPS, VECTORS): the gain and, for layer norm, the bias.
 @group(0) @binding(0) var<storage, read> shares: array<vec4f>;
-// The same of each norm, STRIDE vectors apart.
+// The gradients of each norm, STRIDE vectors apart.
 @group(0) @binding(1) var<storage, read_write> gradients: array<vec4f>;
 
 @compute @workgroup_size(64)

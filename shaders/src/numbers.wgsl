@@ -1,19 +1,20 @@
-// The numbers of a pass, as `Numbers` in compute/src/gpu/update.rs sends them.
+// The hyperparameters of one pass. Mirrors `Numbers` in compute/src/gpu/update.rs.
 struct Numbers {
-    // What a row's nats count in the loss, and its gradient in the parameters'.
+    // The weight of one row in the loss and the gradient.
     share: f32,
-    // Where the outcome belongs.
+    // The index at which the pass's loss and norm are stored.
     place: f32,
-    // The largest norm of the gradient; a longer one is scaled down.
+    // The gradient clipping norm.
     clip: f32,
-    // AdamW's betas and epsilon; its step, or that of gradient descent; 1 / root of the second moment's bias; what decay leaves.
+    // AdamW's betas and epsilon, the step size of AdamW or SGD, 1 / sqrt of the second moment's bias correction, and
+    // the weight decay factor.
     beta1: f32,
     beta2: f32,
     epsilon: f32,
     step: f32,
     root: f32,
     keep: f32,
-    // Muon's step and what decay leaves.
+    // Muon's step size and weight decay factor.
     muon_step: f32,
     muon_keep: f32,
 }

@@ -1,13 +1,14 @@
-// What a pass came to: its loss and its gradient's norm. A step after one that was not finite changes nothing, and says so.
+// Records the loss and gradient norm of a pass. After a non-finite step, later steps change nothing and are marked as
+// failed.
 
 @group(0) @binding(0) var<storage, read> squares: array<f32>;
 @group(0) @binding(1) var<storage, read> nats: array<f32>;
 @group(0) @binding(2) var<storage, read> numbers: Numbers;
-// 0: 1 where a step has failed, 1: what clipping leaves of the gradient; then loss and norm of each step.
+// Entry 0 is 1 if a step has failed, and entry 1 is the clipping factor. The loss and norm of each step follow.
 @group(0) @binding(3) var<storage, read_write> outcomes: array<f32>;
 
 fn is_finite(value: f32) -> bool {
-    // By its bits: compilers may take it that there is no NaN.
+    // Test the bits, because compilers may assume that there is no NaN.
     return (bitcast<u32>(value) & 0x7f800000u) != 0x7f800000u;
 }
 

@@ -1,16 +1,16 @@
-// parameters = origin + size x a direction, whose values come from the ChaCha8 stream of a key, as in protocol/src/method/one_byte/direction.rs:
-// -1 or 1 by a bit each, or as good as normal ones by how many of 64 bits are 1. Value number i of the direction belongs to the i-th
-// parameter in the order of the session, which is not that of the device.
+// Computes parameters = origin + size x direction. The direction comes from a ChaCha8 stream, as in
+// protocol/src/method/one_byte/direction.rs: either one bit for each value of -1 or 1, or 64 bits for each nearly
+// normal value. Value i belongs to parameter i in the session's order, which differs from the order on the GPU.
 
 struct Perturbation {
     key: array<vec4u, 2>,
     size: f32,
-    // 1 where values are normal.
+    // 1 for Gaussian directions.
     normal: u32,
 }
 
 @group(0) @binding(0) var<storage, read> origin: array<vec4f>;
-// Of each UNIT x 4 values: where in the direction they begin, and how many of them are parameters.
+// For every UNIT x 4 values: their offset in the direction, and how many of them are parameters.
 @group(0) @binding(1) var<storage, read> parts: array<vec2u>;
 @group(0) @binding(2) var<storage, read> perturbation: Perturbation;
 @group(0) @binding(3) var<storage, read_write> parameters: array<vec4f>;
@@ -65,7 +65,7 @@ fn word(index: u32) -> u32 {
     return words(index - index % 4u)[index % 4u];
 }
 
-// Size times the values from number `first` on.
+// `size` times the direction's values from index `first` on.
 fn step_along(first: u32) -> vec4f {
     var steps = vec4f(perturbation.size);
     if perturbation.normal == 0u {

@@ -1,4 +1,4 @@
-// A table of positions (LENGTH, VECTORS), added to the tokens'.
+// Adds learned position embeddings (LENGTH, VECTORS) to the token embeddings.
 
 @group(0) @binding(3) var<storage, read> positions: array<vec4f>;
 

@@ -1,4 +1,5 @@
-// The sum of squares of VECTORS x 4 values: a share by each of GROUPS workgroups, which outcome.wgsl adds up.
+// The sum of squares of VECTORS x 4 values. Each of GROUPS workgroups writes a partial sum, and outcome.wgsl adds
+// them.
 
 @group(0) @binding(0) var<storage, read> values: array<vec4f>;
 @group(0) @binding(1) var<storage, read_write> shares: array<f32>;

@@ -1,4 +1,4 @@
-//! Language models with settings of their own.
+//! Converts the shapes of pretrained language models between the manifest and the engine.
 
 use driftless_compute::{Adapters, DecoderShape, Family, GptShape, LanguageShape, Rope, RopeScaling};
 use driftless_protocol::model;

@@ -6,7 +6,7 @@ mod language;
 use driftless_compute::{CnnShape, GptShape, LlamaShape, LogisticShape, MlpShape, Shape};
 use driftless_protocol::model::{self, Model};
 
-/// A manifest's model as the engine has it.
+/// Converts a manifest's model to the engine's shape.
 #[must_use]
 pub fn shape_of(model: &Model) -> Shape {
     match *model {
@@ -49,8 +49,8 @@ pub fn shape_of(model: &Model) -> Shape {
     }
 }
 
-/// An engine's language model as a manifest has it, `None` for other models. Numbers that do not fit there become ones that the
-/// manifest's check refuses.
+/// Converts the engine's shape of a language model to a manifest's model. Returns `None` for other models. Sizes that
+/// do not fit saturate, so that the manifest's validation rejects them.
 #[must_use]
 pub fn model_of(shape: &Shape) -> Option<Model> {
     match *shape {
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
     use driftless_protocol::model::{Adapters, DecoderShape, LanguageShape, Rope, RopeScaling};
 
-    /// The core cuts a model by names and lengths; the engine has to have the same ones.
+    /// The protocol cuts a model into fragments by tensor name and length, so the engine must have the same tensors.
     #[test]
     fn models_come_back_and_have_the_same_tensors_on_both_sides() {
         let named = |name: &str| Model::named(name).unwrap();

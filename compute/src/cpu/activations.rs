@@ -1,4 +1,5 @@
-//! What one worker keeps between forward and backward of its sequences, allocated once.
+//! The activation buffers of one worker thread, which the forward pass fills and the backward pass reads. They are
+//! allocated once.
 
 use super::Buffer;
 use super::attention::{HeadShape, Heads, Scratch, attention, attention_backward};
@@ -12,7 +13,7 @@ use std::ops::Range;
 pub(crate) struct Rows {
     /// Number of sequences.
     pub sequences: usize,
-    /// Positions of each; at most the model's context.
+    /// The sequence length, at most the model's context.
     pub length: usize,
 }
 
@@ -23,35 +24,35 @@ impl Rows {
     }
 }
 
-/// What a forward pass leaves behind.
+/// Which activations a forward pass keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
-    /// All that a backward pass needs.
+    /// Everything that a backward pass needs.
     Everything,
-    /// What the next stage and the head need: two stages and one block are used over and over, and the other buffers
-    /// are never touched.
+    /// Only what the next stage and the head need. Two stages and one block are reused, and the other buffers are
+    /// never touched.
     Latest,
 }
 
 impl Keep {
-    /// Where a stage of the residual stream lies.
+    /// The buffer index of a stage of the residual stream.
     pub(crate) fn stage(self, stage: usize) -> usize {
         if self == Keep::Everything { stage } else { stage % 2 }
     }
 
-    /// Where a block's values lie.
+    /// The buffer index of a block's activations.
     pub(crate) fn layer(self, layer: usize) -> usize {
         if self == Keep::Everything { layer } else { 0 }
     }
 }
 
-/// What the sizes of the buffers follow from.
+/// The model dimensions that determine the buffer sizes.
 #[derive(Clone, Copy)]
 pub(crate) struct Sizes {
     pub layers: usize,
     /// C
     pub width: usize,
-    /// Length of a row of queries, keys and values is theirs.
+    /// Determines the length of a row of queries, keys and values.
     pub heads: HeadShape,
     /// Length of a row of the feed-forward part before its activation (E): 4C or 2I.
     pub expanded: usize,
@@ -59,11 +60,11 @@ pub(crate) struct Sizes {
     pub active: usize,
     pub context: usize,
     pub vocabulary: usize,
-    /// Whether its norms take the mean off.
+    /// Whether the norms subtract the mean (layer norm rather than RMS norm).
     pub centred: bool,
     /// Whether each head of queries and keys is normalised.
     pub head_norms: bool,
-    /// Of adapters; 0 where there are none.
+    /// The LoRA rank, or 0 without adapters.
     pub rank: usize,
 }
 
@@ -100,19 +101,19 @@ pub(crate) struct Activations {
     layers: usize,
     /// Rows that the buffers hold.
     pub rows: usize,
-    /// What the last forward pass left in them.
+    /// Which activations the last forward pass kept.
     pub keep: Keep,
     /// (2L + 1, R, C): the residual stream at each stage.
     pub residual: Buffer,
     /// (2L + 1, R, C): its norm.
     pub normed: Buffer,
-    /// (2L + 1, R); empty where norms take no mean off.
+    /// (2L + 1, R): the norms' means. Empty for RMS norm.
     pub mean: Buffer,
     /// (2L + 1, R): 1 / standard deviation, or 1 / root mean square.
     pub inverse: Buffer,
     /// (L, R, (H + 2K) D): queries, keys, values.
     pub qkv: Buffer,
-    /// (L, R, (H + K) D): queries and keys before their norms; empty where they have none.
+    /// (L, R, (H + K) D): queries and keys before their per-head norms. Empty if the model has none.
     pub unnormed: Buffer,
     /// (L, R, H + K): 1 / root mean square of each of their heads.
     pub head_inverse: Buffer,
@@ -128,18 +129,18 @@ pub(crate) struct Activations {
     pub active: Buffer,
     /// (R, E or (H + 2K) D): gradients of `expanded`, then of `qkv`.
     pub wide_gradient: Buffer,
-    /// (R, C or H D): a branch's output, or a gradient on its way back.
+    /// (R, C or H D): a branch's output, or an intermediate gradient.
     pub narrow: Buffer,
     /// (R, C): the gradient of the residual stream.
     pub running: Buffer,
     /// (E or (H + 2K) D, R): a transposed operand of a weight's gradient.
     pub turned: Buffer,
-    /// (R, r): between an adapter's two matrices.
+    /// (R, r): the activation between a LoRA adapter's two matrices.
     pub low: Buffer,
-    /// Attention's own.
+    /// Attention's scratch space.
     scratch: Scratch,
     heads: HeadShape,
-    /// The head's own.
+    /// The output head's scratch space.
     pub head: Head,
 }
 

@@ -1,10 +1,10 @@
-//! Adapters (LoRA) beside frozen matrices: what they add to a product, and their gradients.
+//! The forward and backward passes of LoRA adapters on frozen matrices.
 
 use super::gradients::Gradients;
 use super::matmul::{Matrix, Write, multiply};
 use crate::model::{Adapter, BlockAdapters, Family, LanguageShape};
 
-/// Adapters with their values.
+/// LoRA adapters and their parameters.
 #[derive(Clone, Copy)]
 pub(crate) struct Adapted<'a> {
     pub blocks: &'a [BlockAdapters],
@@ -15,7 +15,7 @@ pub(crate) struct Adapted<'a> {
     pub scale: f32,
 }
 
-/// Rows that a product was made of or with, `stride` apart.
+/// A product's outputs or their gradients, in rows `stride` apart.
 #[derive(Clone, Copy)]
 pub(crate) struct Outputs<'a> {
     pub values: &'a [f32],
@@ -28,7 +28,7 @@ impl<'a> Outputs<'a> {
         Outputs { values, rows, stride }
     }
 
-    /// Those of one adapter.
+    /// The columns that belong to one adapter.
     fn of(self, adapter: &Adapter) -> Matrix<'a> {
         let values = &self.values[adapter.outputs.start..];
         Matrix::new(values, self.rows, adapter.outputs.len(), self.stride)
@@ -46,7 +46,8 @@ impl<'a> Adapted<'a> {
         Matrix::new(&self.values[adapter.b.clone()], adapter.outputs.len(), self.rank, self.rank)
     }
 
-    /// Adds what they make of `x` (R, inputs) to `into`, whose rows are `stride` apart; `low` has room for (R, r).
+    /// Adds the adapters' output for `x` (R, inputs) to `into`, whose rows are `stride` apart. `low` is scratch space
+    /// for (R, r).
     pub(crate) fn forward(
         &self,
         adapters: &[Adapter],
@@ -79,7 +80,7 @@ impl<'a> Adapted<'a> {
         }
     }
 
-    /// The adapters' own gradients.
+    /// Computes the gradients of the adapters' matrices.
     pub(crate) fn gradients(
         &self,
         adapters: &[Adapter],
@@ -100,10 +101,10 @@ impl<'a> Adapted<'a> {
     }
 }
 
-/// The parameters of a model with those of its adapters in them: the same model without adapters.
+/// Merges LoRA adapters into their base model, and returns the parameters of an equivalent model without adapters.
 ///
 /// # Panics
-/// If there are not as many of either as the shape has: both are the caller's own numbers.
+/// If either slice does not have the length that `shape` requires.
 #[must_use]
 pub fn merged(shape: &LanguageShape, mut model: Vec<f32>, adapters: &[f32]) -> Vec<f32> {
     assert_eq!((model.len(), adapters.len()), (shape.family.parameter_count(), shape.parameter_count()));

@@ -64,7 +64,7 @@ impl Scratch {
     }
 }
 
-/// What attention reads and writes in one block of the model.
+/// The buffers that attention uses in one transformer block.
 pub(crate) struct Heads<'a> {
     /// (R, (H + 2K) D): queries, keys, values.
     pub qkv: &'a [f32],
@@ -77,7 +77,7 @@ pub(crate) struct Heads<'a> {
     pub shape: HeadShape,
 }
 
-/// One block of query rows `start..end` of one head: where its data lies.
+/// The location of one block of query rows, `start..end`, of one head.
 #[derive(Clone, Copy)]
 struct Tile {
     /// First row of the sequence.
@@ -120,7 +120,7 @@ impl Tile {
         1.0 / (self.shape.depth as f32).sqrt()
     }
 
-    /// Whether it is of the first head of queries that reads its head of keys.
+    /// Whether this is the first query head that uses its key-value head.
     fn is_first_of_group(&self) -> bool {
         self.head.is_multiple_of(self.shape.group())
     }
@@ -161,8 +161,8 @@ vectorised! {
 }
 
 vectorised! {
-    /// The probabilities of [`softmax`] again, from transposed scores (keys, `queries`): key j is seen by the queries
-    /// from j - `start` on, the others get 0.
+    /// Recomputes the probabilities of [`softmax`] from transposed scores (keys, `queries`). Key j is visible to the
+    /// queries from j - `start` on, and the others get 0.
     fn softmax_again(scores: &mut [f32], queries: usize, start: usize, largest: &[f32], inverse_sum: &[f32]) {
         for (key, row) in scores.chunks_exact_mut(queries).enumerate() {
             let first = key.saturating_sub(start);
@@ -267,7 +267,7 @@ pub(crate) fn attention_backward(
         for (part, left, right, scale) in
             [(2, &*scores, out_gradient, 1.0), (1, &*gradient, query_rows, tile.scale())]
         {
-            // Earlier tiles have written to the keys before this one, earlier heads of the group to all; others are new.
+            // Earlier tiles have already written to earlier keys, and earlier heads of the group to all keys.
             let own = if tile.is_first_of_group() { Write::Replace } else { Write::Add };
             for (from, to, write) in [(0, tile.start, Write::Add), (tile.start, keys, own)] {
                 if from < to {

@@ -1,4 +1,4 @@
-//! The backward pass over some sequences, from the head to the embeddings, into one flat gradient buffer.
+//! The backward pass of a GPT, from the head to the embeddings, into one flat gradient buffer.
 
 use super::activations::{Activations, Keep, Rows};
 use super::adapters::Outputs;
@@ -12,8 +12,8 @@ use super::transpose::transpose;
 use crate::model::BlockAdapters;
 use std::ops::Range;
 
-/// After a [`forward`](super::forward()) that kept everything: the gradients of the summed loss times `scale`, but for those of
-/// embeddings, which are the rows of `running` afterwards; returns the sum of nats.
+/// Computes the gradients of the summed loss times `scale`, after a [`forward`](super::forward()) that kept
+/// everything. The embeddings' gradients are left in the rows of `running`. Returns the summed loss in nats.
 pub(crate) fn backward(
     model: Model<'_>,
     targets: &[u32],

@@ -1,4 +1,4 @@
-//! A flat f32 buffer whose first value lies on a cache line, so that sixteen-lane loads never straddle two.
+//! A flat f32 buffer that is aligned to a cache line, so that sixteen-lane loads never straddle two lines.
 
 use std::ops::{Deref, DerefMut};
 
@@ -6,8 +6,8 @@ use std::ops::{Deref, DerefMut};
 const LINE: usize = 16;
 const LINE_BYTES: usize = 64;
 
-/// A zero-initialised slice of f32, 64-byte aligned. Large ones are the operating system's zero pages: what is never
-/// written takes no memory.
+/// A zero-initialised, 64-byte aligned slice of f32. Large buffers use the operating system's zero pages, so parts
+/// that are never written take no memory.
 pub(crate) struct Buffer {
     /// Never grows, so its first value stays where it is.
     values: Vec<f32>,

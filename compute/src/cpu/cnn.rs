@@ -1,4 +1,4 @@
-//! Two convolutions, each with ReLU and a 2 x 2 maximum, and a dense layer, over square images.
+//! A small CNN for square images: two convolutions, each with ReLU and 2 x 2 max pooling, then a dense layer.
 
 use super::convolution::{Scratch, Stage};
 use super::mlp::Turned;
@@ -42,7 +42,7 @@ impl Cnn {
         &self.logits[..rows * self.dense.outputs]
     }
 
-    /// What the images cost.
+    /// The loss and accuracy on these images.
     pub(crate) fn score(&mut self, values: Values<'_>, features: &[f32], labels: &[u32]) -> Score {
         let classes = self.dense.outputs;
         Score::of_logits(self.predict(values, features, labels.len()), classes, labels)

@@ -1,16 +1,16 @@
-//! A 3 x 3 convolution with ReLU and a 2 x 2 maximum, image by image: a product with the neighbourhoods as columns.
+//! A 3 x 3 convolution with ReLU and 2 x 2 max pooling, computed per image as a matrix product (im2col).
 
 use super::math::sum;
 use super::matmul::{Matrix, Write, multiply};
 use super::{Buffer, Gradients, Values};
 use crate::model::{Convolution, KERNEL};
 
-/// A convolution and what it leaves of R images.
+/// A convolution layer and its activations for R images.
 pub(crate) struct Stage {
     layer: Convolution,
     /// (R, out, side^2): its output, bias included.
     maps: Buffer,
-    /// (R, out, (side / 2)^2): after ReLU and maximum.
+    /// (R, out, (side / 2)^2): after ReLU and pooling.
     pub pooled: Buffer,
     /// The gradient of `pooled`.
     pub gradient: Buffer,
@@ -27,7 +27,7 @@ pub(crate) struct Scratch {
 }
 
 impl Scratch {
-    /// For the larger of some convolutions.
+    /// Scratch space that is large enough for each of `layers`.
     pub(super) fn new(layers: &[Convolution]) -> Scratch {
         let largest =
             |size: fn(&Convolution) -> usize| Buffer::zeros(layers.iter().map(size).max().unwrap_or(0));
@@ -118,8 +118,8 @@ impl Stage {
     }
 }
 
-/// Calls `each` for every plane and place of the kernel, in the order of `columns`: the plane, the rows from which and
-/// into which it looks (`from`, count), and the same of the columns.
+/// Calls `each` for every plane and kernel position, in the order of `columns`, with the plane and the shifts of the
+/// rows and columns.
 fn for_each_shift(planes: usize, side: usize, mut each: impl FnMut(usize, Shift, Shift)) {
     for plane in 0..planes {
         for down in 0..KERNEL {
@@ -130,7 +130,7 @@ fn for_each_shift(planes: usize, side: usize, mut each: impl FnMut(usize, Shift,
     }
 }
 
-/// One place of the kernel along one axis: output `at + i` looks at input `from + i`, for i below `count`.
+/// One kernel position along one axis: output `at + i` reads input `from + i`, for i below `count`.
 #[derive(Clone, Copy)]
 struct Shift {
     at: usize,
@@ -140,13 +140,13 @@ struct Shift {
 
 impl Shift {
     fn new(place: usize, side: usize) -> Shift {
-        // The middle place looks straight ahead; what lies outside of the image is zero.
+        // The centre position has no offset, and the image is padded with zeros.
         let (at, from) = (1_usize.saturating_sub(place), place.saturating_sub(1));
         Shift { at, from, count: side - at - from }
     }
 }
 
-/// `into` (9 in, side^2) = what each place of the kernel sees of `image` (in, side^2).
+/// im2col: fills `into` (9 in, side^2) with the values of `image` (in, side^2) under each kernel position.
 fn columns(image: &[f32], side: usize, into: &mut [f32]) {
     let area = side * side;
     let mut rows = into.chunks_exact_mut(area);
@@ -161,7 +161,7 @@ fn columns(image: &[f32], side: usize, into: &mut [f32]) {
     });
 }
 
-/// Adds to each value of `image` (in, side^2) what the `columns` that saw it hold: the transpose of [`columns`].
+/// col2im, the transpose of [`columns`]: adds `columns` onto the values of `image` (in, side^2) that they came from.
 fn add_columns(columns: &[f32], side: usize, image: &mut [f32]) {
     let area = side * side;
     let mut rows = columns.chunks_exact(area);
@@ -176,7 +176,7 @@ fn add_columns(columns: &[f32], side: usize, image: &mut [f32]) {
     });
 }
 
-/// The places of a 2 x 2 square, in the order in which the first of equal values wins.
+/// The indices of a 2 x 2 pooling window. The first of equal values wins.
 fn square(row: usize, column: usize, side: usize) -> [usize; 4] {
     let first = 2 * row * side + 2 * column;
     [first, first + 1, first + side, first + side + 1]

@@ -3,15 +3,15 @@
 use super::math::{LANES, exp, ln, max, sum_lanes};
 use crate::data::chats::UNLEARNED;
 
-/// The target's logit, or NaN for a target that is no column (the engine has checked them).
+/// The target's logit, or NaN if the target is out of range, which the engine has already excluded.
 #[inline(always)]
 fn target_of(logits: &[f32], target: u32) -> f32 {
     logits.get(target as usize).copied().unwrap_or(f32::NAN)
 }
 
 vectorised! {
-    /// Replaces `logits` (R, V) by the gradient of the summed loss times `scale`; returns the sum of nats over the rows. One
-    /// whose target is not learned costs nothing.
+    /// Replaces `logits` (R, V) by the gradient of the summed loss times `scale`, and returns the summed loss in nats.
+    /// Rows with a masked target contribute nothing.
     pub(crate) fn loss_and_gradient(logits: &mut [f32], vocabulary: usize, targets: &[u32], scale: f32) -> f64 {
         let mut total = 0.0;
         for (row, &target) in logits.chunks_exact_mut(vocabulary).zip(targets) {

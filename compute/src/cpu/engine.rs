@@ -1,8 +1,8 @@
-//! One model's parameters and optimizer, and the passes over them, on the CPU.
+//! The CPU training engine: one model's parameters and optimizer, and the passes over them.
 //!
-//! A batch is cut into [`SHARDS`] fixed parts. Each part runs forward and backward on one thread, and the gradients are
-//! added in the order of the parts: the number of threads never changes a bit. Between the parts of a step threads wait
-//! asleep; where they are one, or the model is small, the caller does the work.
+//! A batch is split into [`SHARDS`] fixed parts. Each runs forward and backward on one thread, and their gradients are
+//! added in a fixed order, so the result does not depend on the number of threads. Idle threads sleep. With one thread
+//! or a small model, the calling thread does the work.
 
 #[cfg(test)]
 mod gradient_tests;
@@ -25,30 +25,32 @@ use shard::{Shard, Worker};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Parts that a batch is cut into; so at most this many threads train at once.
+/// The number of shards that a batch is split into, and so the most threads that can train at once.
 pub const SHARDS: usize = 4;
 
-/// Values that one task of a pass over the flat buffers handles: fixed, so that sums are too.
+/// The values per task in a pass over the flat buffers. It is fixed so that sums are deterministic.
 const CHUNK: usize = 1 << 15;
 
-/// A model in training: one flat buffer of f32 parameters, the optimizer's moments, and every buffer that a step needs, so
-/// that a step allocates nothing of size. Buffers that are never needed take no memory where the system allocates as
-/// Linux does: an engine that only evaluates keeps one block's activations and no gradient.
+/// Trains a model on the CPU.
+///
+/// It owns a flat buffer of f32 parameters, the optimizer's moments and all buffers that a step needs, so a step makes
+/// no large allocation. On systems that allocate lazily, such as Linux, unused buffers take no memory: an engine that
+/// only evaluates holds one block's activations and no gradient.
 pub struct CpuEngine {
     shape: Shape,
     options: EngineOptions,
     tensors: Vec<Tensor>,
     decay: Decay,
-    /// The tensors that are Muon's.
+    /// The matrices that Muon updates.
     blocks: Vec<Block>,
     parameters: Buffer,
-    /// The model whose adapters the parameters are; else nothing.
+    /// The frozen base model if the parameters are LoRA adapters, and otherwise empty.
     base: Arc<Vec<f32>>,
-    /// Of the last batch.
+    /// The gradient of the last batch.
     gradients: Buffer,
     first: Buffer,
     second: Buffer,
-    /// Steps that the optimizer has taken since it was fresh.
+    /// The optimizer's step count.
     steps: u64,
     ramp: u32,
     shards: Vec<Shard>,
@@ -69,10 +71,10 @@ impl std::fmt::Debug for CpuEngine {
 }
 
 impl CpuEngine {
-    /// An engine whose parameters are all zero: the caller writes them.
+    /// Creates an engine whose parameters are all zero. The caller initializes them.
     ///
     /// # Errors
-    /// An impossible shape, an option out of its range, or no threads.
+    /// Fails for an invalid shape, an option that is out of range, or zero threads.
     pub fn new(shape: impl Into<Shape>, options: EngineOptions) -> Result<CpuEngine, EngineError> {
         let shape = shape.into();
         shape.check()?;
@@ -129,7 +131,7 @@ impl CpuEngine {
         self.parameters.len()
     }
 
-    /// Samples of one step (B).
+    /// The batch size (B).
     #[must_use]
     pub fn batch(&self) -> usize {
         self.options.batch
@@ -150,44 +152,44 @@ impl CpuEngine {
     /// Copies a range of the parameters.
     ///
     /// # Panics
-    /// If the range is outside of the buffer or its length differs from `into`'s: both are the caller's own numbers.
+    /// If the range is out of bounds or its length differs from that of `into`.
     pub fn read(&self, range: Range<usize>, into: &mut [f32]) {
         into.copy_from_slice(&self.parameters[range]);
     }
 
-    /// Overwrites a range of the parameters; the optimizer's moments stay.
+    /// Overwrites a range of the parameters, and keeps the optimizer's moments.
     ///
     /// # Panics
-    /// If the range is outside of the buffer or its length differs from `values`': both are the caller's own numbers.
+    /// If the range is out of bounds or its length differs from that of `values`.
     pub fn write(&mut self, range: Range<usize>, values: &[f32]) {
         self.parameters[range].copy_from_slice(values);
     }
 
-    /// Gives adapters the model that they belong to, in its engine's order.
+    /// Sets the frozen base model of LoRA adapters, in the engine's tensor order.
     ///
     /// # Panics
-    /// If it has another number of parameters, which is the caller's own number.
+    /// If `base` has the wrong number of parameters.
     pub fn set_base(&mut self, base: Arc<Vec<f32>>) {
         assert_eq!(base.len(), self.shape.base_count(), "the parameters of the adapters' model");
         self.base = base;
     }
 
-    /// Steps that the optimizer has taken since it was fresh.
+    /// The optimizer's step count.
     #[must_use]
     pub fn optimizer_steps(&self) -> u64 {
         self.steps
     }
 
-    /// Learning rates are multiplied by min(1, own steps / `steps`) from now on; 0, the default, turns that off.
+    /// Warms up the learning rate by the factor min(1, optimizer steps / `steps`). The default, 0, turns that off.
     pub fn set_ramp(&mut self, steps: u32) {
         self.ramp = steps;
     }
 
-    /// One training step on a batch of B samples.
+    /// Takes one training step on a batch of B samples.
     ///
     /// # Errors
-    /// Samples that are not the model's, another number of them, a broken learning rate, or a loss or gradient that is not
-    /// finite. In every case parameters and optimizer are as they were.
+    /// Fails if the samples do not fit the model or the batch size, the learning rate is invalid, or the loss or
+    /// gradient is not finite. The parameters and the optimizer are then unchanged.
     pub fn step(&mut self, batch: Batch<'_>, learning_rate: f32) -> Result<StepReport, EngineError> {
         let samples = self.options.check_step(&self.shape, batch, learning_rate)?;
         let (loss, norm) = self.batch_gradient(batch, samples, batch.predictions(&self.shape), true)?;
@@ -195,15 +197,15 @@ impl CpuEngine {
         Ok(StepReport { loss: loss as f32, gradient_norm: norm as f32 })
     }
 
-    /// The mean loss of any number of samples at the present parameters, and its gradient in `into`. With B samples the
-    /// gradient is the very one that a step would take.
+    /// Returns the mean loss of any number of samples, and writes its gradient to `into`. With B samples, it is
+    /// exactly the gradient that a step would use.
     ///
     /// # Errors
-    /// No samples, samples that are not the model's, or a loss or gradient that is not finite; what `into` holds is of no
-    /// use then.
+    /// Fails if there are no samples, they do not fit the model, or the loss or gradient is not finite. The content of
+    /// `into` is then unspecified.
     ///
     /// # Panics
-    /// If `into` is not as long as the parameters: that is the caller's own number.
+    /// If `into` is not as long as the parameters.
     pub fn gradient(&mut self, batch: Batch<'_>, into: &mut [f32]) -> Result<f32, EngineError> {
         assert_eq!(
             into.len(),
@@ -226,11 +228,11 @@ impl CpuEngine {
         Ok(total as f32)
     }
 
-    /// The mean loss of any number of samples at the present parameters: nats per predicted token or row, regularizer
-    /// included. Forward passes only, which keep what one layer needs.
+    /// Returns the mean loss of any number of samples, in nats per predicted token or row, including the regularizer.
+    /// It runs only forward passes, which keep one layer's activations.
     ///
     /// # Errors
-    /// No samples, samples that are not the model's, or a loss that is not finite.
+    /// Fails if there are no samples, they do not fit the model, or the loss is not finite.
     pub fn loss(&mut self, batch: Batch<'_>) -> Result<f64, EngineError> {
         let samples = batch.check(&self.shape)?;
         if samples == 0 {
@@ -240,10 +242,11 @@ impl CpuEngine {
         Ok(self.mean_loss(score))
     }
 
-    /// The logits (V) of the token after `context`, which holds 1 to T tokens; of a language model only.
+    /// Returns a language model's logits (V) for the token after `context`, which holds 1 to T tokens.
     ///
     /// # Errors
-    /// An empty or too long context, a token outside of the vocabulary, logits that are not finite, or another model.
+    /// Fails if the context is empty or too long, a token is outside the vocabulary, the logits are not finite, or
+    /// this is not a language model.
     pub fn logits_last(&mut self, context: &[u32]) -> Result<Vec<f32>, EngineError> {
         let CpuEngine { shape, parameters, base, workers, .. } = self;
         let Some(text) = shape.text() else { return Err(EngineError::Kind { model: shape.name() }) };
@@ -261,10 +264,10 @@ impl CpuEngine {
         }
     }
 
-    /// What a model of rows gives for each: the logits of its classes, or a value; (N, classes).
+    /// Returns a tabular model's outputs (N, classes): the class logits of each row, or its predicted value.
     ///
     /// # Errors
-    /// Features that are not those of whole rows, outputs that are not finite, or a model of texts.
+    /// Fails if `features` is not a whole number of rows, an output is not finite, or this is a language model.
     pub fn predict(&mut self, features: &[f32]) -> Result<Vec<f32>, EngineError> {
         let Some(shape) = self.shape.rows() else {
             return Err(EngineError::Kind { model: self.shape.name() });
@@ -275,7 +278,7 @@ impl CpuEngine {
         }
         let CpuEngine { parameters, base, workers, options, shards, .. } = self;
         let values = values(base, parameters);
-        // As many as the buffers hold.
+        // As many rows as the buffers hold.
         let group = options.batch.div_ceil(shards.len());
         let groups = features.chunks(group * shape.inputs);
         let given =
@@ -294,15 +297,15 @@ impl CpuEngine {
         checkpoint::save(&self.shape, self.steps, [&self.parameters, &self.first, &self.second])
     }
 
-    /// The bytes of [`CpuEngine::save`], part after part.
+    /// Passes the bytes of [`CpuEngine::save`] to `put` in pieces.
     pub fn save_to(&self, put: &mut dyn FnMut(&[u8])) {
         checkpoint::save_to(&self.shape, self.steps, [&self.parameters, &self.first, &self.second], put);
     }
 
-    /// Restores what [`CpuEngine::save`] wrote for a model of this shape.
+    /// Restores a checkpoint that [`CpuEngine::save`] wrote for a model of this shape.
     ///
     /// # Errors
-    /// Bytes that are truncated, oversized, altered, of another version or of another model; nothing is changed then.
+    /// Fails if it is truncated, too long, corrupt, or of another version or model. The engine is then unchanged.
     pub fn load(&mut self, bytes: &[u8]) -> Result<(), CheckpointError> {
         let arrays = [&mut self.parameters[..], &mut self.first, &mut self.second];
         self.steps = checkpoint::load(&self.shape, arrays, bytes)?;
@@ -310,7 +313,7 @@ impl CpuEngine {
     }
 }
 
-/// What passes read: the parameters or, where these are adapters, their model with them beside it.
+/// The values that a pass reads: the parameters, or with LoRA the base model and the adapters.
 fn values<'a>(base: &'a [f32], parameters: &'a [f32]) -> Values<'a> {
     match base.is_empty() {
         true => Values { parameters, adapters: &[] },

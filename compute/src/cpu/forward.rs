@@ -1,4 +1,4 @@
-//! The forward pass over some sequences, up to the norm before the head; the loss without gradients; one row of logits.
+//! The forward pass of a GPT, up to the final norm.
 
 use super::Values;
 use super::activations::{Activations, Keep, Rows, part, two_parts};
@@ -10,7 +10,7 @@ use super::reduce::add_bias;
 use crate::model::{GptShape, Layout};
 use std::ops::Range;
 
-/// A model's parameters with the places of its tensors.
+/// A model's parameters and the offsets of its tensors.
 #[derive(Clone, Copy)]
 pub(crate) struct Model<'a> {
     pub shape: &'a GptShape,
@@ -46,7 +46,8 @@ pub(crate) fn norm_ranges(layout: &Layout, stage: usize) -> (Range<usize>, Range
     }
 }
 
-/// `tokens` (R): runs the blocks and leaves the last norm in stage 2L of `a`, and what is to be kept of the others.
+/// Runs the blocks on `tokens` (R). Leaves the final norm's output in stage 2L of `a`, and the activations that `keep`
+/// asks for.
 pub(crate) fn forward(model: Model<'_>, tokens: &[u32], rows: Rows, keep: Keep, a: &mut Activations) {
     a.keep = keep;
     let c = model.shape.width;

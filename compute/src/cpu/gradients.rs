@@ -1,5 +1,5 @@
-//! The gradient of a batch: one buffer, to which the parts of the batch add tensor by tensor, each in its turn. So it takes no
-//! more memory with more threads, and has the same bits.
+//! Accumulates a batch's gradient in one buffer. The shards add to each tensor in a fixed order, so more threads need
+//! no more memory and give the same bits.
 
 use super::reduce::add;
 use crate::model::Tensor;
@@ -9,16 +9,16 @@ use std::sync::{Condvar, Mutex, PoisonError};
 /// A batch's gradient.
 pub(crate) struct Sum<'v>(Vec<Turns<'v>>);
 
-/// That of a tensor.
+/// One tensor's gradient.
 struct Turns<'v> {
     start: usize,
-    /// The part that adds next, and what those before it came to.
+    /// The shard that adds next, and the sum so far.
     sum: Mutex<(usize, &'v mut [f32])>,
     added: Condvar,
 }
 
 impl<'v> Sum<'v> {
-    /// Of all tensors, one behind the other; what `values` held is overwritten.
+    /// Splits `values` into the gradients of `tensors`. Its previous content is overwritten.
     pub(crate) fn new(tensors: &[Tensor], values: &'v mut [f32]) -> Sum<'v> {
         let mut rest = values;
         let turns = tensors.iter().map(|tensor| {
@@ -29,7 +29,7 @@ impl<'v> Sum<'v> {
         Sum(turns.collect())
     }
 
-    /// Adds a part's gradients of neighbours, of which the first begins at `start`, after those of the parts before it.
+    /// Waits for the earlier shards, then adds this shard's gradients of adjacent tensors from offset `start` on.
     fn add(&self, part: usize, start: usize, mut gradients: &[f32]) {
         let mut tensors = self.0[self.0.partition_point(|tensor| tensor.start < start)..].iter();
         while !gradients.is_empty()
@@ -55,26 +55,26 @@ impl<'v> Sum<'v> {
 pub(crate) struct Gradients<'s, 'v> {
     pub sum: &'s Sum<'v>,
     pub part: usize,
-    /// For as many values as are trained; of it only what the largest tensor takes is ever touched.
+    /// Scratch space as long as the trained parameters. Only as much as the largest tensor needs is ever touched.
     pub room: &'s mut [f32],
-    /// Whether adapters are trained and the model stays as it is: its vectors' gradients are of no use then, and those of its
+    /// Whether the model is frozen, as with LoRA. Gradients of its vectors are then discarded, and those of its
     /// matrices are not computed.
     pub is_frozen: bool,
 }
 
 impl<'v> Gradients<'_, 'v> {
-    /// Room for those of what is trained, a tensor or some neighbours, which the caller overwrites.
+    /// Space for the gradients of one or more adjacent trained tensors, which the caller overwrites.
     pub(crate) fn of(&mut self, range: &Range<usize>) -> Part<'_, 'v> {
         let into = Some((self.sum, self.part, range.start));
         Part { values: &mut self.room[..range.len()], into }
     }
 
-    /// The same for a matrix of the model, where that is trained.
+    /// The same for one of the model's matrices, or `None` if it is frozen.
     pub(crate) fn of_matrix(&mut self, range: &Range<usize>) -> Option<Part<'_, 'v>> {
         if self.is_frozen { None } else { Some(self.of(range)) }
     }
 
-    /// Zeros to which those of a model's vectors are added.
+    /// Zeroed space to which the gradients of the model's vectors are added.
     pub(crate) fn of_vectors<const N: usize>(&mut self, ranges: [&Range<usize>; N]) -> [Part<'_, 'v>; N] {
         let mut rest = &mut *self.room;
         ranges.map(|range| {
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
     use crate::model::MlpShape;
 
-    /// 1e8 + 1 is 1e8 in 32 bits: another order gives another sum.
+    /// In f32, 1e8 + 1 is 1e8, so another order would give another sum.
     #[test]
     fn parts_add_in_their_order_whichever_thread_is_first() {
         let tensors = MlpShape { inputs: 2, hidden: 3, layers: 1, classes: 2 }.tensors();
@@ -132,7 +132,7 @@ mod tests {
                 scope.spawn(move || {
                     let mut room = vec![9.0; 17];
                     let mut own = Gradients { sum, part, room: &mut room, is_frozen: false };
-                    // The last layer first, as a backward pass has it, and two neighbours at once.
+                    // The last layer comes first, as in a backward pass, and two adjacent tensors are added at once.
                     own.of(&(9..17)).fill(value);
                     own.of_vectors([&(0..6), &(6..9)]).iter_mut().for_each(|vector| {
                         vector.iter_mut().for_each(|gradient| *gradient += value);

@@ -1,11 +1,11 @@
-//! The head of a language model: logits, their cross-entropy and its gradients, some rows at a time.
+//! The output head of a language model: logits, cross-entropy and gradients, in blocks of rows.
 
 use super::Buffer;
 use super::cross_entropy::{loss_and_gradient, loss_only};
 use super::matmul::{Matrix, Write, multiply};
 use super::transpose::transpose;
 
-/// Rows handled at once: the logits of a block stay near the cache for a small vocabulary and in bounds for a large
+/// The rows per block, chosen so that the logits stay in cache for a small vocabulary and bounded in size for a large
 /// one.
 fn block_rows(vocabulary: usize) -> usize {
     ((1 << 18) / vocabulary).max(256)

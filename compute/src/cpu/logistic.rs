@@ -11,7 +11,7 @@ fn sign(label: u32) -> f32 {
     if label == 0 { -1.0 } else { 1.0 }
 }
 
-/// ln(1 + e^-m), and the share 1 / (1 + e^m) that is its slope, negated: without overflow on either side.
+/// Returns ln(1 + e^-m) and its negated derivative 1 / (1 + e^m), without overflow for any m.
 fn loss_and_share(margin: f32) -> (f32, f32) {
     let small = exp::<false>(-margin.abs());
     let (above, share) = if margin < 0.0 { (-margin, 1.0) } else { (0.0, small) };
@@ -27,7 +27,7 @@ impl Logistic {
             .collect()
     }
 
-    /// What the rows cost; a margin of zero counts as label 0.
+    /// The loss and accuracy on these rows. A margin of zero predicts label 0.
     pub(crate) fn score(&self, values: Values<'_>, features: &[f32], labels: &[u32]) -> Score {
         let mut score = Score::default();
         for (row, label) in features.chunks_exact(values.parameters.len()).zip(labels) {

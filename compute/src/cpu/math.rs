@@ -1,6 +1,6 @@
-//! Elementary functions as polynomials, so that no libm decides a bit and loops over them vectorise.
+//! Elementary functions as polynomials, so that results do not depend on libm and loops vectorise.
 //!
-//! All keep NaN, so that a broken value reaches the finite checks of the step.
+//! All of them propagate NaN, so that a bad value reaches the step's checks for finiteness.
 
 /// Lanes of the widest vector: reductions keep this many partial sums whatever the CPU.
 pub(crate) const LANES: usize = 16;

@@ -1,4 +1,4 @@
-//! Matrix products: a checked, safe face of the `gemm` crate, always on one thread.
+//! Single-threaded matrix products: a bounds-checked wrapper around the `gemm` crate.
 
 use super::Buffer;
 use super::transpose::transpose;
@@ -14,7 +14,7 @@ const LARGE: usize = 1 << 18;
 const BAND: usize = 384;
 
 thread_local! {
-    /// Room for [`multiply_transposes`]; it grows to the largest that a thread needs.
+    /// Scratch space for [`multiply_transposes`]. It grows to the largest size that the thread needs.
     static ROOM: RefCell<Buffer> = RefCell::new(Buffer::zeros(0));
 }
 
@@ -129,7 +129,7 @@ pub(crate) fn multiply(
     }
 }
 
-/// `into` = scale x a w^T, computed as (w a^T)^T: the library then reads the weights where they lie.
+/// `into` = scale x a w^T, computed as (w a^T)^T so that the library reads the weights without packing them.
 fn multiply_transposes(into: &mut [f32], stride: usize, scale: f32, a: Matrix<'_>, weights: Matrix<'_>) {
     let (rows, depth) = (a.rows, a.columns);
     ROOM.with_borrow_mut(|room| {

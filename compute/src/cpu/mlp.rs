@@ -1,4 +1,4 @@
-//! Dense layers with ReLU between them, over rows of features.
+//! The forward and backward passes of a multilayer perceptron with ReLU.
 
 use super::matmul::{Matrix, Write, multiply};
 use super::reduce::{add_bias, add_column_sums};
@@ -11,16 +11,16 @@ pub(crate) struct Mlp {
     layers: Vec<Dense>,
     /// (R, out) of each layer after its ReLU, the logits last; a backward pass leaves their gradients.
     outputs: Vec<Buffer>,
-    /// (R, widest): the gradient on its way through a layer.
+    /// (R, widest): the gradient between two layers.
     running: Buffer,
     turned: Turned,
 }
 
-/// Room for a layer's weight as its product reads it fastest: with few rows the matrix library would turn it for each of them.
+/// Space for a transposed copy of a layer's weight. With few rows, the matrix library would transpose it once per row.
 pub(crate) struct Turned(Buffer);
 
 impl Turned {
-    /// For the largest of some layers.
+    /// Space for the largest of `layers`.
     pub(crate) fn new(layers: &[Dense]) -> Turned {
         Turned(Buffer::zeros(layers.iter().map(|layer| layer.weight.len()).max().unwrap_or(0)))
     }
@@ -46,19 +46,19 @@ impl Mlp {
         }
     }
 
-    /// Logits or values that the model gives for a row.
+    /// The number of outputs per row.
     fn given(&self) -> usize {
         self.layers.last().map_or(0, |layer| layer.outputs)
     }
 
-    /// What the model gives for the rows: (R, classes).
+    /// The model's outputs (R, classes) for these rows.
     pub(crate) fn predict(&mut self, values: Values<'_>, features: &[f32], rows: usize) -> &[f32] {
         self.forward(values, features, rows);
         let given = rows * self.given();
         self.outputs.last().map_or(&[], |outputs| &outputs[..given])
     }
 
-    /// What the rows cost.
+    /// The loss and accuracy on these rows.
     pub(crate) fn score(&mut self, values: Values<'_>, features: &[f32], labels: &[u32]) -> Score {
         let classes = self.given();
         let given = self.predict(values, features, labels.len());

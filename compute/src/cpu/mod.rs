@@ -1,7 +1,8 @@
-//! The CPU engine (`engine`) and its kernels. Matrices are row-major f32; R = sequences x positions is the number of rows.
+//! The CPU engine (`engine`) and its kernels. Matrices are row-major f32, and R = sequences x positions is the number
+//! of rows.
 //!
-//! Bits do not depend on the number of threads. They do depend on the CPU type (vector width, fused multiply-add),
-//! so nothing that is replicated may come from here.
+//! Results do not depend on the number of threads. They do depend on the CPU's vector width and fused multiply-add, so
+//! no replicated value may be computed here.
 
 mod activations;
 mod adapters;
@@ -50,6 +51,6 @@ pub(crate) use score::Score;
 #[derive(Clone, Copy)]
 pub(crate) struct Values<'a> {
     pub parameters: &'a [f32],
-    /// Where the parameters are frozen: what is trained beside them.
+    /// The LoRA adapters, if the parameters are frozen.
     pub adapters: &'a [f32],
 }

@@ -62,7 +62,7 @@ vectorised! {
         let gain_gradient = &mut gain_gradient[..c];
         let rows = x.chunks_exact(c).zip(out_gradient.chunks_exact(c)).zip(running.chunks_exact_mut(c));
         for (((x, out_gradient), running), inverse) in rows.zip(inverse) {
-            // What the gain does to the gradient, times x, in the lanes of `dot`.
+            // The dot product of (gain x gradient) with x, in the lane order of `dot`.
             let (x16, x_rest) = x.as_chunks::<16>();
             let (g16, g_rest) = gain.as_chunks::<16>();
             let (o16, o_rest) = out_gradient.as_chunks::<16>();

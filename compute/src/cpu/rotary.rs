@@ -1,5 +1,5 @@
-//! Rotary positions (Su et al. 2021, arXiv 2104.09864): channels i and i + D / 2 of a head are turned by an angle that
-//! grows with the position, as Hugging Face's Llama does it.
+//! Rotary position embeddings (RoPE; Su et al. 2021, arXiv 2104.09864). As in Hugging Face's Llama, channels i and i +
+//! D / 2 of a head are rotated by an angle that grows with the position.
 
 use super::Buffer;
 use super::math::{cos_pi, fused, power};
@@ -15,7 +15,7 @@ pub(crate) struct Rotary {
     pairs: usize,
 }
 
-/// Which way: a backward pass turns gradients back.
+/// The direction of the rotation. The backward pass rotates gradients back.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Turn {
     Forward,
@@ -39,7 +39,8 @@ impl Rotary {
         Rotary { cosines, sines, pairs }
     }
 
-    /// Turns the first `heads` heads of every row of `x`, rows `stride` long; positions begin anew every `length` rows.
+    /// Rotates the first `heads` heads of every row of `x`. Rows are `stride` long, and positions restart every
+    /// `length` rows.
     pub(crate) fn turn(&self, x: &mut [f32], stride: usize, heads: usize, length: usize, turn: Turn) {
         let sign = if turn == Turn::Forward { 1.0 } else { -1.0 };
         for sequence in x.chunks_exact_mut(length * stride) {
@@ -48,7 +49,7 @@ impl Rotary {
     }
 }
 
-/// The angle of a position, given what it was before it was changed.
+/// Applies RoPE scaling to the angle per position.
 fn scaled(angle: f64, scaling: Option<RopeScaling>) -> f64 {
     match scaling {
         None => angle,
@@ -75,7 +76,7 @@ fn inverse_root(base: f64, degree: u64) -> f64 {
     loop {
         let below = power(root, degree - 1);
         let next = root - (below * root - 1.0 / base) / (n * below);
-        // It falls until rounding is all that moves it.
+        // The iteration decreases until only rounding moves it.
         if next >= root {
             return root;
         }
@@ -84,7 +85,7 @@ fn inverse_root(base: f64, degree: u64) -> f64 {
 }
 
 vectorised! {
-    /// Turns the rows of one sequence.
+    /// Rotates the rows of one sequence.
     fn turn_rows(
         x: &mut [f32],
         stride: usize,

@@ -1,26 +1,26 @@
-//! What rows cost, and how many of them were told right.
+//! Accumulates the loss and the number of correct predictions.
 
 use super::cross_entropy::loss_only;
 use super::math::max;
 
-/// The sum over some samples.
+/// Totals over some samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Score {
-    /// Nats, all predictions together.
+    /// The summed loss in nats.
     pub nats: f64,
-    /// Rows whose label has the largest logit; 0 for texts.
+    /// Rows whose label has the largest logit. It is 0 for text.
     pub correct: u64,
-    /// Predictions that the mean is over, as the engine counts them.
+    /// The number of predictions that the mean is taken over.
     pub predictions: u64,
 }
 
 impl Score {
-    /// Nats of one prediction, in the mean.
+    /// The mean loss per prediction, in nats.
     pub(crate) fn mean(&self) -> f64 {
         self.nats / self.predictions.max(1) as f64
     }
 
-    /// Of `logits`, at least (R, classes), and R `labels`.
+    /// Scores `logits`, at least (R, classes), against R `labels`.
     pub(crate) fn of_logits(logits: &[f32], classes: usize, labels: &[u32]) -> Score {
         let logits = &logits[..labels.len() * classes];
         let right = |(row, label): (&[f32], &u32)| {

@@ -31,7 +31,7 @@ mod tests {
     use crate::model::MlpShape;
     use crate::optimizer::Optimizer;
 
-    /// Worked out by hand: predictions .1 and 1.85 for 1 and 0.
+    /// Expected values for predictions 0.1 and 1.85 with labels 1 and 0, derived from the formula.
     #[test]
     fn a_linear_model_of_values_has_the_gradient_of_its_squared_error() {
         let shape = MlpShape { inputs: 2, hidden: 1, layers: 0, classes: 1 };

@@ -1,4 +1,4 @@
-//! SwiGLU (Shazeer 2020, arXiv 2002.05202): x sigmoid(x) of the gate, times what it gates.
+//! SwiGLU (Shazeer 2020, arXiv 2002.05202): silu(gate) x up.
 
 use super::math::{fused, sigmoid};
 

@@ -1,24 +1,24 @@
-//! Chats as texts: each as its model's template writes it, with marks around what is to be learned. A first line tells such a
-//! file from others.
+//! The text format of chat datasets. Each chat is rendered by the model's template, with markers around the text that
+//! the loss covers. A special first line identifies the format.
 
 use std::ops::Range;
 
-/// The first line.
+/// The first line of a chat dataset.
 pub const CHATS: &str = "\u{1}driftless chats 1\n";
-/// Stand around what is learned.
+/// The markers before and after text that the loss covers.
 pub(crate) const LEARNED: [char; 2] = ['\u{2}', '\u{3}'];
 /// Ends a chat.
 pub(crate) const END: char = '\u{1e}';
-/// Set in a token that is read and not learned.
+/// The loss mask: this bit is set in tokens that are input but not prediction targets.
 pub(crate) const UNLEARNED: u32 = 1 << 31;
 
-/// A text without what means something here.
+/// Removes the marker characters from `text`.
 pub(crate) fn without_marks(text: &str) -> String {
     let is_mark = |one: char| one == '\u{1}' || one == END || LEARNED.contains(&one);
     text.chars().filter(|one| !is_mark(*one)).collect()
 }
 
-/// The chat as its model reads it, and which bytes of that are learned.
+/// Returns the chat without markers, and the byte ranges that the loss covers.
 pub(super) fn parse(chat: &str) -> (String, Vec<Range<usize>>) {
     let (mut text, mut learned) = (String::with_capacity(chat.len()), Vec::new());
     for part in chat.split(LEARNED[0]) {
@@ -33,8 +33,8 @@ pub(super) fn parse(chat: &str) -> (String, Vec<Range<usize>>) {
     (text, learned)
 }
 
-/// Sets [`UNLEARNED`] in the tokens that are no part of an answer. What ends an answer belongs to it, or the model would never
-/// learn to stop: the next special token, if nothing else comes before it.
+/// Sets [`UNLEARNED`] in tokens outside the assistant's messages. A special token directly after a message counts as
+/// part of it, because otherwise the model would never learn to stop.
 pub(super) fn mark(text: &str, learned: &[Range<usize>], tokens: &mut [Placed]) {
     let ends: Vec<usize> = learned
         .iter()

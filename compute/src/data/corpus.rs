@@ -1,7 +1,7 @@
-//! The corpus: windows of T + 1 tokens over one or more texts.
+//! Text datasets, read as windows of T + 1 tokens.
 //!
-//! Training windows do not overlap in what they predict (stride T), are shifted by an offset that each epoch draws
-//! anew, and come in an order that each epoch permutes anew. Validation windows start at the part's first token.
+//! Training windows have stride T, so their targets do not overlap. Each epoch shifts them by a new random offset and
+//! visits them in a new random order. Validation windows start at the first token of the validation part.
 
 use super::DataError;
 use super::order::Epoch;
@@ -11,19 +11,19 @@ use super::tokenizer::Tokenizer;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// The longest context admitted, as in a model's shape.
+/// The longest allowed context, as in a model's shape.
 const MAX_CONTEXT: usize = 65_536;
 
-/// What a token is made of.
+/// How a text's tokens are stored.
 #[derive(Debug)]
 pub(super) enum Tokens {
     /// A token is a byte.
     Bytes(Text),
     /// A token is a little-endian u32 of a mapped cache file, behind a header of `skip` bytes.
     Words { words: Text, skip: usize },
-    /// A few, in memory.
+    /// A few tokens in memory.
     Listed(Vec<u32>),
-    /// Several texts, each with its place in the whole.
+    /// Several concatenated texts, each with its range of token indices.
     Packed(Vec<(Range<u64>, Tokens)>),
 }
 
@@ -57,7 +57,7 @@ impl Tokens {
     }
 }
 
-/// One text: its tokens and the two parts of them.
+/// One text's tokens, split into a training part and a validation part.
 #[derive(Debug)]
 pub(super) struct Source {
     pub tokens: Tokens,
@@ -79,7 +79,7 @@ impl Source {
         Source { tokens: Tokens::Bytes(text), training: 0..split, validation: split..len, path }
     }
 
-    /// A file's tokens: a tokenizer's, kept in its folder, or bytes.
+    /// Opens a file, tokenizing it into the cache folder if there is a tokenizer.
     fn open(path: &Path, tokenizer: Option<(&Tokenizer, &Path)>) -> Result<Source, DataError> {
         match tokenizer {
             Some((tokenizer, cache)) => token_cache::source(path, tokenizer, cache),
@@ -87,7 +87,7 @@ impl Source {
         }
     }
 
-    /// Texts one after the other, under the name of the first.
+    /// Concatenates texts, under the name of the first.
     fn packed(sources: Vec<Source>, between: &[u32]) -> Option<Source> {
         let path = sources.first()?.path.clone();
         let (mut parts, mut len) = (Vec::new(), 0);
@@ -135,14 +135,15 @@ impl Source {
     }
 }
 
-/// What texts are read for.
+/// Whether texts are read for training or only for evaluation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Training,
     Evaluation,
 }
 
-/// Texts that are too short alone become one, behind the others; with the last of those if they still are.
+/// Concatenates the texts that are too short on their own into one, placed after the others. If that is still too
+/// short, it is joined to the last of the others.
 fn pack(sources: Vec<Source>, between: &[u32], is_enough: impl Fn(&Source) -> bool) -> Vec<Source> {
     let (mut long, short): (Vec<Source>, Vec<Source>) = sources.into_iter().partition(&is_enough);
     let packed = match Source::packed(short, between) {
@@ -155,7 +156,7 @@ fn pack(sources: Vec<Source>, between: &[u32], is_enough: impl Fn(&Source) -> bo
     long
 }
 
-/// Texts as numbered samples; cheap to keep, since texts are mapped.
+/// A text dataset as numbered samples. It is cheap to keep, because the files are memory-mapped.
 #[derive(Debug)]
 pub struct Corpus {
     sources: Vec<Source>,
@@ -169,19 +170,20 @@ pub struct Corpus {
 }
 
 impl Corpus {
-    /// Files whose bytes are the tokens, in the order given, for windows of `context` predicted tokens; `seed` decides
-    /// the order of the samples.
+    /// Opens files whose bytes are the tokens, in the given order, for windows of `context` predicted tokens. `seed`
+    /// determines the order of the samples.
     ///
     /// # Errors
-    /// No, missing, empty or too short files.
+    /// Fails if there are no files, or one is missing, empty or too short.
     pub fn open(paths: &[PathBuf], context: usize, seed: [u8; 32]) -> Result<Corpus, DataError> {
         Corpus::of_files(paths, None, context, seed, Purpose::Training)
     }
 
-    /// Files whose tokens a tokenizer makes: once, into files in `cache` that later runs map.
+    /// Opens files with a tokenizer. They are tokenized once, into files in `cache` that later runs map.
     ///
     /// # Errors
-    /// No, missing, empty, too short or non-UTF-8 files, a tokenizer that fails on them, or a full disk.
+    /// Fails if there are no files, one is missing, empty, too short or not UTF-8, the tokenizer fails, or the disk is
+    /// full.
     pub fn tokenised(
         paths: &[PathBuf],
         tokenizer: &Tokenizer,
@@ -192,10 +194,10 @@ impl Corpus {
         Corpus::of_files(paths, Some((tokenizer, cache)), context, seed, Purpose::Training)
     }
 
-    /// Files that a model was not trained on, to evaluate on all of each; a tokenizer comes with the folder of its cache.
+    /// Opens files as a test set, in which all text is for evaluation. A tokenizer comes with its cache folder.
     ///
     /// # Errors
-    /// As [`Corpus::tokenised`], but one window is enough.
+    /// As [`Corpus::tokenised`], except that one window is enough.
     pub fn unseen(
         paths: &[PathBuf],
         tokenizer: Option<(&Tokenizer, &Path)>,
@@ -274,7 +276,7 @@ impl Corpus {
         self.context
     }
 
-    /// Tokens are below this number: 256 for bytes.
+    /// The vocabulary size, which is 256 for bytes.
     #[must_use]
     pub fn vocabulary(&self) -> usize {
         self.vocabulary
@@ -285,10 +287,10 @@ impl Corpus {
         self.sources.iter().map(|source| source.path.as_path())
     }
 
-    /// Fills `into` (T + 1 tokens) with sample number `global_index`, counted through all epochs.
+    /// Fills `into` with the T + 1 tokens of sample `global_index`, counted across all epochs.
     ///
     /// # Panics
-    /// If `into` does not hold T + 1 tokens: that is the caller's own number.
+    /// If `into` does not hold T + 1 tokens.
     pub fn fill(&self, global_index: u64, into: &mut [u32]) {
         assert_eq!(into.len(), self.context + 1, "a sample has T + 1 tokens");
         let (epoch, place) = (global_index / self.samples(), global_index % self.samples());

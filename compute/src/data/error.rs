@@ -1,11 +1,11 @@
-//! What can be wrong with a text, a tokenizer or a table.
+//! Errors in text datasets, tokenizers and tables.
 
 use super::TableError;
 use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
-/// Why a corpus or a table could not be made; every variant names the file.
+/// Why a dataset could not be opened. Every variant names the file.
 #[derive(Debug, Error)]
 pub enum DataError {
     /// No text was given at all.
@@ -36,7 +36,7 @@ pub enum DataError {
         path: PathBuf,
         /// `text`, `training part` or `validation part (the last tenth)`.
         part: &'static str,
-        /// Tokens of that part.
+        /// The number of tokens in that part.
         tokens: u64,
         /// Tokens needed.
         needed: u64,
@@ -46,7 +46,7 @@ pub enum DataError {
     Io {
         /// The file.
         path: PathBuf,
-        /// Its reason.
+        /// The operating system's error.
         #[source]
         error: io::Error,
     },
@@ -58,14 +58,14 @@ pub enum DataError {
         /// Index of the first invalid byte.
         offset: u64,
     },
-    /// The tokenizer file is larger than this build reads.
+    /// The tokenizer file exceeds the size limit.
     #[error("{}: the tokenizer has {bytes} bytes, at most {maximum} are read", path.display())]
     TokenizerTooLarge {
         /// The file.
         path: PathBuf,
         /// Its length.
         bytes: u64,
-        /// The longest accepted.
+        /// The limit in bytes.
         maximum: u64,
     },
     /// The tokenizer file cannot be parsed.
@@ -73,31 +73,31 @@ pub enum DataError {
     Tokenizer {
         /// The file.
         path: PathBuf,
-        /// What the parser said.
+        /// The parser's error.
         reason: String,
     },
     /// The context is zero or beyond its maximum.
     #[error("a context of {0} positions is not possible")]
     Context(usize),
-    /// What reads the data outside of this crate refuses it.
+    /// A reader outside this crate rejected the data.
     #[error("{0}")]
     Other(Box<dyn std::error::Error + Send + Sync>),
     /// No table was given at all.
     #[error("no file of rows was given")]
     NoTables,
-    /// The file is no table, or does not go with the others.
+    /// The file is not a valid table, or does not match the other files.
     #[error("{}: {error}", path.display())]
     Table {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         error: TableError,
     },
 }
 
 impl DataError {
-    /// Names the file in an error of a table.
+    /// Adds the file's name to a table error.
     pub(super) fn table(path: &Path, error: TableError) -> DataError {
         DataError::Table { path: path.into(), error }
     }

@@ -1,11 +1,12 @@
-//! How much longer a text may get on its way to tokens and back: steps that lengthen it multiply, so that a kilobyte of them can ask
-//! for more memory than there is.
+//! Bounds how much a tokenizer can expand a text. The growth of its steps multiplies, so a kilobyte of configuration
+//! could otherwise exhaust the memory.
 
 use data_encoding::BASE64;
 use serde::Deserialize;
 use serde_json::Value;
 
-/// Tokenizers of language models stay below: a space becomes three bytes, a byte two, and SentencePiece's maps know a letter of 33.
+/// The largest allowed growth factor. Real tokenizers stay below it: a space becomes three bytes, a byte becomes two,
+/// and SentencePiece maps one letter to 33 bytes.
 const MOST: f64 = 160.0;
 
 /// The parts of a `tokenizer.json` that rewrite texts.
@@ -19,7 +20,7 @@ struct Steps {
     decoder: Value,
 }
 
-/// Refuses a `tokenizer.json` whose steps may make a text too long.
+/// Rejects a `tokenizer.json` whose steps could expand a text too much.
 pub(super) fn check(bytes: &[u8]) -> Result<(), String> {
     let steps: Steps = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
     let times = (growth(&steps.normalizer) * growth(&steps.pre_tokenizer)).max(growth(&steps.decoder));
@@ -29,17 +30,18 @@ pub(super) fn check(bytes: &[u8]) -> Result<(), String> {
     Err(format!("its steps make texts up to {times:.0} times as long, at most {MOST} times is accepted"))
 }
 
-/// How many bytes a step makes of one. The library tells steps by their fields where they name no type.
+/// The most bytes that a step can make of one byte. The library identifies a step without a type by its fields.
 fn growth(step: &Value) -> f64 {
     let bytes = |name: &str| step[name].as_str().map_or(0.0, |text| text.len() as f64);
     let lists = ["normalizers", "pretokenizers", "decoders"].map(|name| step[name].as_array());
     let steps: f64 = lists.into_iter().flatten().flatten().map(growth).product();
     let replaced = match step["pattern"]["String"].as_str() {
-        // An expression may find nothing between any two bytes, as no text does.
+        // A regular expression or an empty pattern can match between any two bytes.
         None | Some("") => 1.0 + bytes("content"),
         Some(text) => (bytes("content") / text.len() as f64).max(1.0),
     };
-    // Unicode's longest: one letter of three bytes becomes eighteen of 33 together, one of two bytes three of six.
+    // Unicode's worst cases: a 3-byte letter becomes 18 letters of 33 bytes in total, and a 2-byte letter becomes 6
+    // bytes.
     let normal_form = match step["type"].as_str() {
         Some("NFKC" | "NFKD") => 11.0,
         Some("NFC" | "NFD") => 3.0,
@@ -50,8 +52,9 @@ fn growth(step: &Value) -> f64 {
     steps * replaced * normal_form * mapped * (1.0 + bytes("prepend")) * of_bytes
 }
 
-/// Bytes of the longest text that SentencePiece's map puts in a character's place: behind its tree they stand one after the other, each
-/// ended by a zero. No bound where the tree is said to be longer than the map: the library would make room for it.
+/// The length of the longest replacement in a SentencePiece character map, whose zero-terminated replacements follow
+/// its trie. It is unbounded if the trie claims to be longer than the map, because the library would allocate that
+/// much.
 fn longest(map: &str) -> f64 {
     let map = BASE64.decode(map.as_bytes()).unwrap_or_default();
     let tree = map.first_chunk().map_or(0, |size| u32::from_le_bytes(*size) as usize);

@@ -1,7 +1,7 @@
-//! Texts and tables as training and validation samples.
+//! Datasets: texts and tables as training and validation samples.
 //!
-//! The last tenth of each text by bytes is for validation, the rest for training. Texts are mapped, never read whole. How
-//! tables are read and split, [`table`] tells.
+//! The last tenth of each text, by bytes, is the validation set. Texts are memory-mapped and never read whole. See
+//! [`table`] for how tables are read and split.
 
 pub(crate) mod chats;
 mod corpus;

@@ -1,8 +1,8 @@
-//! The order of an epoch: a permutation of its samples that costs no memory.
+//! Shuffles an epoch's samples with a permutation that needs no memory.
 //!
-//! A Feistel network (Luby and Rackoff 1988) over the smallest even number of bits that holds all samples, keyed by
-//! ChaCha words of (seed, epoch); a value beyond the samples is encrypted again until it falls among them (cycle
-//! walking, Black and Rogaway 2002), at most four times on average.
+//! It is a Feistel network (Luby and Rackoff 1988) over the smallest even number of bits that holds all samples, keyed
+//! by ChaCha words from (seed, epoch). A value outside the range is encrypted again until it is inside (cycle walking,
+//! Black and Rogaway 2002), which takes at most four rounds on average.
 
 use crate::rng;
 use rand_chacha::rand_core::Rng;
@@ -13,7 +13,7 @@ const ROUNDS: usize = 6;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Epoch {
     keys: [u64; ROUNDS],
-    /// Shifts all windows; below the context.
+    /// The shift of all windows, less than the context.
     pub offset: u64,
     samples: u64,
     half_bits: u32,

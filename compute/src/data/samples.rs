@@ -1,4 +1,4 @@
-//! What an engine trains on: texts or rows, by position.
+//! One interface to text and tabular datasets, which gathers samples by position into batches.
 
 use super::{Corpus, DataError, Table, TableOptions};
 use crate::engine::Batch;
@@ -31,7 +31,7 @@ impl From<Table> for Data {
 /// Why data does not fit a model.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum Mismatch {
-    /// Texts for a model of rows, or rows for a language model.
+    /// A tabular model was given text, or a language model a table.
     #[error("a {model} model cannot train on {data}: language models take texts, all others rows of a table")]
     Kind {
         /// The model's kind.
@@ -39,7 +39,7 @@ pub enum Mismatch {
         /// What was given.
         data: &'static str,
     },
-    /// The texts' windows or tokens are not the model's.
+    /// The dataset's context length or vocabulary differs from the model's.
     #[error(
         "the corpus has windows of {corpus_context} and tokens below {corpus_vocabulary}, the model a context of {context} and a vocabulary of {vocabulary}"
     )]
@@ -61,7 +61,7 @@ pub enum Mismatch {
         /// The model's inputs.
         inputs: usize,
     },
-    /// The rows have values and the model classes, or the other way.
+    /// The labels are regression targets and the model is a classifier, or the reverse.
     #[error("rows with values for a model of classes, or the other way")]
     Values,
     /// The rows have labels that the model does not know.
@@ -74,7 +74,7 @@ pub enum Mismatch {
     },
 }
 
-/// Samples in the form that an engine takes.
+/// A reusable buffer of samples in the form that an engine takes.
 #[derive(Debug)]
 pub(crate) enum Gathered {
     Tokens(Vec<u32>),
@@ -91,7 +91,7 @@ impl Gathered {
     }
 }
 
-/// A file that this crate carries.
+/// A dataset that is bundled with this crate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Example {
     /// Its name.
@@ -101,8 +101,8 @@ pub struct Example {
 }
 
 impl Example {
-    /// What a model of this shape can be tried on: a text whose tokens are bytes, digits of 64 pixels in 10 classes, or
-    /// 14 numbers of each of 690 applications for credit. None for other shapes.
+    /// The bundled dataset for this shape, if there is one: a text for byte-level models, digits of 64 pixels in 10
+    /// classes, or 690 credit applications with 14 features.
     #[must_use]
     pub fn of(shape: &Shape) -> Option<Example> {
         match (shape.text(), shape.rows()) {
@@ -119,10 +119,10 @@ impl Example {
 }
 
 impl Data {
-    /// The files that a model of this shape reads: texts whose tokens are bytes, or tables.
+    /// Opens files for a model of this shape: as byte-level texts, or as tables.
     ///
     /// # Errors
-    /// What is wrong with a file.
+    /// Fails if a file cannot be read or is invalid.
     pub fn open(paths: &[PathBuf], shape: &Shape, seed: [u8; 32]) -> Result<Data, DataError> {
         match shape.text() {
             Some(text) => Ok(Corpus::open(paths, text.context, seed)?.into()),
@@ -130,10 +130,10 @@ impl Data {
         }
     }
 
-    /// The same of a file that the program carries.
+    /// Like [`Data::open`], for a dataset that is embedded in the program.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails if the dataset is invalid.
     pub fn embedded(bytes: &'static [u8], shape: &Shape, seed: [u8; 32]) -> Result<Data, DataError> {
         match shape.text() {
             Some(text) => Ok(Corpus::embedded(bytes, text.context, seed)?.into()),
@@ -190,7 +190,7 @@ impl Data {
         }
     }
 
-    /// Room for samples.
+    /// An empty buffer for this dataset's samples.
     pub(crate) fn room(&self) -> Gathered {
         match self {
             Data::Texts(_) => Gathered::Tokens(Vec::new()),
@@ -198,12 +198,12 @@ impl Data {
         }
     }
 
-    /// The training samples at some positions, which are counted through all epochs; `into` is room of this data.
+    /// Gathers the training samples at `positions`, counted across all epochs. `into` must come from [`Data::room`].
     pub(crate) fn gather(&self, positions: &[u64], into: &mut Gathered) {
         self.fill(positions.iter().copied(), into, Corpus::fill, Table::training_row);
     }
 
-    /// The validation samples at some places; `into` is room of this data.
+    /// Gathers the validation samples at `places`. `into` must come from [`Data::room`].
     pub(crate) fn gather_validation(&self, places: impl Iterator<Item = u64>, into: &mut Gathered) {
         self.fill(places, into, Corpus::fill_validation, Table::validation_row);
     }
@@ -233,13 +233,13 @@ impl Data {
                     labels.push(label);
                 }
             }
-            // Room of other data stays as it is; nobody makes any.
+            // Callers never pass a buffer of another kind of dataset.
             _ => {}
         }
     }
 }
 
-/// As sessions read tables.
+/// The options with which sessions read tables.
 fn table_options(shape: &Shape) -> TableOptions {
     TableOptions { inputs: shape.rows().map(|rows| rows.inputs), ..TableOptions::default() }
 }

@@ -1,4 +1,4 @@
-//! A text in memory or mapped from a file.
+//! The bytes of a text, either embedded or memory-mapped.
 
 use super::DataError;
 use memmap2::Mmap;
@@ -38,8 +38,9 @@ impl Text {
         if metadata.len() == 0 {
             return Err(DataError::Empty { path: path.into() });
         }
-        // SAFETY: the map is only read, as bytes, which any bit pattern is. Like every mapping of a user's file it relies
-        // on nobody truncating the file meanwhile: that would end the process by a signal, not read foreign memory.
+        // SAFETY: the map is only read as bytes, for which any bit pattern is valid. Like every mapping of a user's
+        // file, it relies on the file not being truncated meanwhile. That would end the process with a signal, not
+        // expose other memory.
         let map = unsafe { Mmap::map(&file) }.map_err(|error| io_error(path, error))?;
         Ok(Text::Mapped(map))
     }

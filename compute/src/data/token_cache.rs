@@ -1,8 +1,8 @@
-//! A text's tokens as a mapped file, made once and checked before every use.
+//! Caches a text's tokens in a memory-mapped file, which is verified before every use.
 //!
-//! Layout, little-endian: magic (8), tokens of the training part u64, of the validation part u64, BLAKE3 of the tokens
-//! (32), padding to 64; then the tokens as u32. The name is a hash of the text's and the tokenizer's content, so another
-//! text or tokenizer makes another file, and a damaged file is made again.
+//! The layout is little-endian: 8 magic bytes, the token counts of the training and validation parts (u64 each),
+//! BLAKE3 of the tokens, padding to 64 bytes, and the tokens as u32. The file is named by a hash of the text and the
+//! tokenizer. A damaged file is rebuilt.
 
 use super::DataError;
 use super::chats::{self, CHATS, END};
@@ -17,9 +17,10 @@ use std::path::{Path, PathBuf};
 const MAGIC: [u8; 8] = *b"drfttok1";
 const HEADER: usize = 64;
 
-/// Text that is tokenised at once, at least; a piece grows to the next place where cutting does no harm.
+/// The least text that is tokenized at once. A piece extends to the next position where a cut does not change the
+/// tokens.
 const PIECE: usize = 64 << 10;
-/// Where no such place comes, a piece is cut here: a tokenizer may need thousands of times as much memory.
+/// A piece without such a position is cut here, because a tokenizer may need thousands of times its size in memory.
 const LONGEST_PIECE: usize = 256 << 10;
 
 /// The tokens of a text file, from the cache in `folder` or put there now.
@@ -74,7 +75,7 @@ fn write(
     file.write_all(&[0; HEADER]).map_err(failed)?;
     let mut hasher = blake3::Hasher::new();
     let mut counts = [0_u64; 2];
-    // The tokens of what ends at a byte.
+    // Writes the tokens of the piece that ends at byte `end`.
     let mut put = |part: usize, tokens: &[u32], end: usize| {
         let bytes: Vec<u8> = tokens.iter().flat_map(|token| token.to_le_bytes()).collect();
         hasher.update(&bytes);
@@ -149,8 +150,8 @@ fn boundary(text: &[u8], mut at: usize) -> usize {
     at
 }
 
-/// Where the piece that starts at `start` ends: after a line's end with no white space on either side. There no tokenizer
-/// joins what the cut parts, and no blank line comes to stand at a text's end, where GPT-2 has a token of its own for it.
+/// The end of the piece that starts at `start`: after a newline that has no white space on either side. No tokenizer
+/// merges across such a cut, and no piece ends in a blank line, for which GPT-2 has a separate token.
 fn piece_end(text: &[u8], start: usize) -> usize {
     let limit = text.len().min(start + LONGEST_PIECE);
     let mut at = start + PIECE;

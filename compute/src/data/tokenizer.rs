@@ -1,4 +1,4 @@
-//! A Hugging Face `tokenizer.json`, read with care: the file comes from anywhere.
+//! Loads and runs a Hugging Face `tokenizer.json`, which is treated as untrusted input.
 
 use super::chats::Placed;
 use super::text::io_error;
@@ -17,24 +17,24 @@ pub struct Tokenizer {
     path: PathBuf,
     hash: blake3::Hash,
     vocabulary: usize,
-    /// Whether a piece of a text goes on from the one before.
+    /// Whether each piece of a text is tokenized as a continuation of the previous one.
     joins: bool,
     told: Option<Box<Told>>,
 }
 
-/// Hears how far a file is read.
+/// A callback for the progress of tokenization.
 type Told = dyn Fn(Progress<'_>) + Send + Sync;
 
-/// How far a file is read.
+/// The progress of tokenizing a file.
 #[derive(Clone, Copy, Debug)]
 pub struct Progress<'a> {
     /// The file.
     pub path: &'a Path,
     /// Bytes read so far.
     pub read: u64,
-    /// Its bytes.
+    /// The file's length in bytes.
     pub bytes: u64,
-    /// What they came to.
+    /// The number of tokens so far.
     pub tokens: u64,
 }
 
@@ -78,7 +78,7 @@ impl Tokenizer {
         let refused = |reason: String| DataError::Tokenizer { path: path.into(), reason };
         growth::check(bytes).map_err(refused)?;
         let mut inner = guarded(|| tokenizers::Tokenizer::from_bytes(bytes)).map_err(refused)?;
-        // A tokenizer made for a model may cut or fill its texts; a corpus is neither.
+        // A model's tokenizer may be set to truncate or pad, but a dataset must get neither.
         inner.with_truncation(None).map_err(|error| refused(error.to_string()))?;
         inner.with_padding(None);
         let vocabulary = inner.get_vocab(true).values().max().map_or(0, |id| *id as usize + 1);
@@ -101,14 +101,14 @@ impl Tokenizer {
         })
     }
 
-    /// From now on pieces of a long text are read as what follows the piece before: tokenizers that put a mark in front of a text
-    /// put none into it.
+    /// Tokenizes the pieces of a long text as continuations, so that a tokenizer that adds a prefix adds none in the
+    /// middle.
     #[must_use]
     pub fn joining(self) -> Tokenizer {
         Tokenizer { joins: true, ..self }
     }
 
-    /// From now on `told` hears how far each file is, after every piece.
+    /// Calls `told` with the progress after every piece of a file.
     #[must_use]
     pub fn telling(self, told: impl Fn(Progress<'_>) + Send + Sync + 'static) -> Tokenizer {
         Tokenizer { told: Some(Box::new(told)), ..self }
@@ -124,7 +124,7 @@ impl Tokenizer {
         self.vocabulary
     }
 
-    /// The mark that it has for the end of a text.
+    /// The end-of-text token, if the tokenizer has one.
     #[must_use]
     pub fn end_of_text(&self) -> Option<&'static str> {
         let marks = ["<|endoftext|>", "<|end_of_text|>", "</s>", "<eos>", "<|im_end|>"];
@@ -144,7 +144,7 @@ impl Tokenizer {
         *self.hash.as_bytes()
     }
 
-    /// What the tokens of a text follow from, beside the text.
+    /// A hash of everything that determines a text's tokens, other than the text.
     pub(super) fn way(&self) -> [u8; 32] {
         match self.joins {
             true => blake3::derive_key("driftless tokens of joined pieces", self.hash.as_bytes()),
@@ -152,7 +152,7 @@ impl Tokenizer {
         }
     }
 
-    /// The tokens of a piece of a text, behind another that ended with a line.
+    /// Tokenizes a piece that follows one that ended with a newline.
     pub(super) fn encode_on(&self, piece: &str) -> Result<Vec<u32>, DataError> {
         if !self.joins {
             return self.encode(piece);
@@ -164,7 +164,7 @@ impl Tokenizer {
         }
     }
 
-    /// The tokens of a chat, each with its place.
+    /// Tokenizes a chat, and returns each token with its byte range.
     pub(super) fn encode_placed(&self, text: &str) -> Result<Vec<Placed>, DataError> {
         let refused = |reason| DataError::Tokenizer { path: self.path.clone(), reason };
         let encoding = guarded(|| self.inner.encode(text, false)).map_err(refused)?;
@@ -201,7 +201,7 @@ impl Tokenizer {
     }
 }
 
-/// Turns both kinds of failure into words: a hostile file can make the library panic, and that must stay its own error.
+/// Turns both errors and panics into a message, because a malicious file can make the library panic.
 fn guarded<T>(work: impl FnOnce() -> tokenizers::Result<T>) -> Result<T, String> {
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(Ok(value)) => Ok(value),

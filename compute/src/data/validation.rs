@@ -1,4 +1,4 @@
-//! The numbers that runs are compared by.
+//! Evaluates a model on the validation set.
 
 use super::Data;
 use crate::cpu::Score;
@@ -7,21 +7,21 @@ use crate::engine::{Engine, EngineError};
 /// Samples that one call of the engine evaluates.
 const GROUP: u64 = 64;
 
-/// What a model makes of validation samples.
+/// Validation metrics.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Evaluation {
-    /// Mean nats per predicted token (byte, for bytes) or row, regularizer included; of values the mean squared error.
+    /// The mean loss in nats per token or row, including the regularizer. For regression it is the mean squared error.
     pub loss: f64,
-    /// The share of rows whose label the model finds likeliest; of models of rows only.
+    /// The accuracy of a classifier.
     pub accuracy: Option<f64>,
     /// Samples evaluated.
     pub samples: u64,
 }
 
-/// The engine's parameters over the validation samples, or over `most` of them, evenly spread.
+/// Evaluates the engine on all validation samples, or on `most` evenly spaced ones.
 ///
 /// # Errors
-/// Data that does not fit the model, or a loss that is not finite.
+/// Fails if the data does not fit the model, or the loss is not finite.
 pub fn evaluate(engine: &mut Engine, data: &Data, most: Option<u64>) -> Result<Evaluation, EngineError> {
     data.check(engine.shape())?;
     let all = data.validation_samples();

@@ -1,4 +1,4 @@
-//! Samples as an engine takes them.
+//! A batch of token sequences or table rows, and its validation.
 
 use super::EngineError;
 use crate::data::chats::UNLEARNED;
@@ -8,8 +8,8 @@ use std::ops::Range;
 /// Some samples, row-major, of the kind that the model trains on.
 #[derive(Clone, Copy, Debug)]
 pub enum Batch<'a> {
-    /// Texts, (N, T + 1): each row's first T tokens predict its last T. Of a token with its highest bit set it is not learned to
-    /// predict it.
+    /// Token sequences (N, T + 1), whose first T tokens predict the last T. A token with its highest bit set is masked
+    /// out of the loss.
     Tokens(&'a [u32]),
     /// Rows of a table.
     Rows {
@@ -21,7 +21,7 @@ pub enum Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// Some of its `all` samples.
+    /// The given range of its `all` samples.
     pub(crate) fn part(self, samples: Range<usize>, all: usize) -> Batch<'a> {
         let places = |len: usize| samples.start * (len / all)..samples.end * (len / all);
         match self {
@@ -32,7 +32,7 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// How many predictions its mean is over, at least 1.
+    /// The number of predictions that its mean loss is taken over, at least 1.
     pub(crate) fn predictions(self, shape: &Shape) -> usize {
         let count = match (self, shape.text()) {
             (Batch::Tokens(tokens), Some(text)) => {
@@ -45,7 +45,7 @@ impl<'a> Batch<'a> {
         count.max(1)
     }
 
-    /// The number of samples, where they are what a model of this shape trains on.
+    /// Checks that the batch fits a model of this shape, and returns its number of samples.
     pub(crate) fn check(self, shape: &Shape) -> Result<usize, EngineError> {
         match (self, shape.text(), shape.rows()) {
             (Batch::Tokens(tokens), Some(text), _) => {

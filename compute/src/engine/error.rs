@@ -1,4 +1,4 @@
-//! Why an engine refuses.
+//! Errors of the training engines.
 
 use crate::data::Mismatch;
 use crate::gpu::GpuError;
@@ -8,19 +8,19 @@ use thiserror::Error;
 /// Why an engine could not be made or a pass could not run.
 #[derive(Debug, Error)]
 pub enum EngineError {
-    /// The process ends, and [`give_up`](crate::give_up) said so; nothing changed.
+    /// The pass was cancelled by [`give_up`](crate::give_up). Nothing changed.
     #[error("the process is ending")]
     Ending,
-    /// The model's shape is impossible.
+    /// The model's shape is invalid.
     #[error(transparent)]
     Shape(#[from] ShapeError),
     /// The data does not fit the model.
     #[error(transparent)]
     Mismatch(#[from] Mismatch),
-    /// There is no graphics card that does it, or it stopped.
+    /// There is no suitable GPU, or it failed.
     #[error(transparent)]
     Gpu(#[from] GpuError),
-    /// Graphics cards do not train such models.
+    /// The GPU engine does not support this kind of model.
     #[error("graphics cards do not train this {model} model: the processor does (--device cpu)")]
     NotOnGpu {
         /// The model's kind.
@@ -32,13 +32,13 @@ pub enum EngineError {
     /// The engine was made without an optimizer.
     #[error("this engine has no optimizer: it makes forward passes alone, no steps and no gradients")]
     ForwardOnly,
-    /// The operating system gave no threads.
+    /// The operating system could not start the threads.
     #[error("the engine's threads could not be started: {0}")]
     Threads(String),
     /// The slice of tokens has a wrong length.
     #[error("expected {expected} tokens, got {got}")]
     TokenCount {
-        /// What the call needs, in words.
+        /// A description of the required length.
         expected: String,
         /// The length of the slice.
         got: usize,
@@ -71,15 +71,15 @@ pub enum EngineError {
         /// The model's classes.
         classes: usize,
     },
-    /// A step has another number of samples.
+    /// The batch has the wrong number of samples.
     #[error("a step takes {expected} samples, got {got}")]
     SampleCount {
-        /// Samples of a step.
+        /// The engine's batch size.
         expected: usize,
         /// Samples given.
         got: usize,
     },
-    /// There is nothing to take the mean of.
+    /// The batch is empty.
     #[error("no samples were given")]
     NoSamples,
     /// A token is outside of the vocabulary.

@@ -1,4 +1,4 @@
-//! How an engine trains.
+//! The options of a training engine, and their validation.
 
 use super::{Batch, EngineError};
 use crate::model::Shape;
@@ -8,12 +8,13 @@ use crate::optimizer::Optimizer;
 const MAX_BATCH: usize = 1 << 16;
 const MAX_THREADS: usize = 1 << 10;
 
-/// How an engine trains.
+/// The options of a training engine.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct EngineOptions {
-    /// Threads that compute; more than [`SHARDS`](crate::SHARDS) help only the optimizer, and a small model takes one.
+    /// The number of compute threads. More than [`SHARDS`](crate::SHARDS) speed up only the optimizer, and a small
+    /// model uses one.
     pub threads: usize,
-    /// Samples of one step (B).
+    /// The batch size (B).
     pub batch: usize,
     /// The inner optimizer.
     pub optimizer: Optimizer,
@@ -45,12 +46,12 @@ impl EngineOptions {
         }
     }
 
-    /// Refuses gradients where there are forward passes alone.
+    /// Rejects gradient computation on a forward-only engine.
     pub(crate) fn check_gradient(&self) -> Result<(), EngineError> {
         if self.optimizer == Optimizer::None { Err(EngineError::ForwardOnly) } else { Ok(()) }
     }
 
-    /// The samples of a training step, where they are as many as a step takes and the learning rate is one.
+    /// Checks the batch size and the learning rate of a training step, and returns the number of samples.
     pub(crate) fn check_step(
         &self,
         shape: &Shape,

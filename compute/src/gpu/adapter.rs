@@ -1,19 +1,19 @@
-//! Which graphics cards there are, and which one is taken.
+//! Lists the GPUs (wgpu's adapters) and chooses one.
 
 use super::GpuError;
 use std::fmt;
 use std::str::FromStr;
 
-/// What the system tells of an adapter.
+/// A GPU, as the system describes it. This is unrelated to LoRA [`Adapters`](crate::Adapters).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Adapter {
-    /// Its place in the list: what a user types.
+    /// Its number in the list, by which users select it.
     pub number: usize,
-    /// The card's name.
+    /// The GPU's name.
     pub name: String,
     /// `vulkan`, `metal` or `dx12`.
     pub backend: String,
-    /// Whether it only pretends to be a card: the processor computes, far more slowly than our engine for processors does.
+    /// Whether it is a software renderer, which is far slower than the CPU engine.
     pub software: bool,
 }
 
@@ -24,15 +24,15 @@ impl fmt::Display for Adapter {
     }
 }
 
-/// Which adapter to take.
+/// Which GPU to use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum AdapterChoice {
-    /// The fastest kind: a card of its own, then one inside of the processor, then software.
+    /// The fastest kind: discrete, then integrated, then a software renderer.
     #[default]
     Best,
-    /// The one at this place of the list.
+    /// The GPU with this number in the list.
     Number(usize),
-    /// The first whose name holds these words, in whatever case.
+    /// The first GPU whose name contains this text, ignoring case.
     Named(String),
 }
 
@@ -44,17 +44,17 @@ impl FromStr for AdapterChoice {
     }
 }
 
-/// All adapters that can compute, the fastest kind first.
+/// All GPUs that support compute shaders, the fastest kind first.
 #[must_use]
 pub fn adapters() -> Vec<Adapter> {
     enumerate().iter().enumerate().map(|(number, adapter)| describe(number, adapter)).collect()
 }
 
 impl AdapterChoice {
-    /// The adapter that this chooses.
+    /// The GPU that this choice selects.
     ///
     /// # Errors
-    /// There is none.
+    /// Fails if no GPU matches.
     pub fn find(&self) -> Result<Adapter, GpuError> {
         Ok(choose(self)?.1)
     }
@@ -88,7 +88,7 @@ pub(super) fn choose(choice: &AdapterChoice) -> Result<(wgpu::Adapter, Adapter),
 }
 
 fn enumerate() -> Vec<wgpu::Adapter> {
-    // OpenGL is left out: its drivers compute badly.
+    // OpenGL is excluded because its compute support is poor.
     let backends = wgpu::Backends::VULKAN | wgpu::Backends::METAL | wgpu::Backends::DX12;
     let descriptor =
         wgpu::InstanceDescriptor { backends, ..wgpu::InstanceDescriptor::new_without_display_handle() };

@@ -1,5 +1,5 @@
-//! Adapters on a card: before every pass the frozen matrices and their adapters' products are put together, so that the passes are
-//! those of any model; of a matrix' gradient, which is there for a moment, follow the adapters'.
+//! LoRA on the GPU. Before every pass, the adapters are merged into a copy of the frozen matrices, so the passes are
+//! those of an ordinary model. The adapters' gradients are derived from each matrix's temporary gradient.
 
 use super::arrangement::{Arrangement, Place};
 use super::epilogue::Epilogue;
@@ -8,7 +8,7 @@ use super::places::{Dense, Form, Places};
 use super::{Array, Dispatch, Gpu, View};
 use crate::model::{Adapter, LanguageShape};
 
-/// An adapter of some outputs of a product.
+/// The location of a LoRA adapter that covers some outputs of a product.
 #[derive(Clone, Debug)]
 pub(super) struct AdapterPlace {
     /// (r, inputs)
@@ -17,16 +17,16 @@ pub(super) struct AdapterPlace {
     b: Place,
     inputs: usize,
     outputs: usize,
-    /// Where the matrix of these outputs begins in that of all.
+    /// The offset of these outputs' matrix within the whole product's.
     first: usize,
 }
 
-/// The model that adapters belong to, and what they are put together in.
+/// The frozen base model and its merged copy.
 pub(super) struct Base {
     pub arrangement: Arrangement,
-    /// As it was given.
+    /// The base model's parameters.
     pub frozen: Array,
-    /// With the adapters.
+    /// The parameters with the adapters merged in.
     pub merged: Array,
     /// The gradient of one matrix.
     pub gradient: Array,
@@ -34,7 +34,7 @@ pub(super) struct Base {
     scale: f32,
 }
 
-/// Gives adapters their places.
+/// Assigns the adapters their locations.
 pub(super) fn place(shape: &LanguageShape, places: &mut Places, arrangement: &mut Arrangement) {
     let mut place = |adapter: &Adapter, is_turned: bool| AdapterPlace {
         a: arrangement.place(&adapter.a, adapter.a.len()),
@@ -59,7 +59,7 @@ pub(super) fn place(shape: &LanguageShape, places: &mut Places, arrangement: &mu
 }
 
 impl Base {
-    /// Room for a model.
+    /// Allocates the buffers for a base model.
     pub(super) fn new(
         gpu: &Gpu,
         shape: &LanguageShape,
@@ -74,7 +74,7 @@ impl Base {
         Some(Base { arrangement, frozen, merged, gradient, rank: adapters.rank, scale: adapters.scale() })
     }
 
-    /// Puts a matrix together with its adapters, whose values are `trained`.
+    /// Merges a matrix with its adapters, whose values are in `trained`.
     pub(super) fn merge(&self, gpu: &Gpu, dense: &Dense, trained: &Array) -> Vec<Dispatch> {
         let merge = |adapter: &AdapterPlace| {
             let (a, b) = (adapter.a.of(trained), adapter.b.of(trained));
@@ -92,7 +92,7 @@ impl Base {
         dense.adapters.iter().map(merge).collect()
     }
 
-    /// The adapters' gradients of that of their matrix.
+    /// Computes the adapters' gradients from the gradient of their matrix.
     pub(super) fn gradients(&self, gpu: &Gpu, dense: &Dense, trained: &Array, into: &Array) -> Vec<Dispatch> {
         let pair = |adapter: &AdapterPlace| {
             let (a, b) = (adapter.a.of(trained), adapter.b.of(trained));
@@ -117,7 +117,7 @@ impl Base {
 }
 
 impl AdapterPlace {
-    /// The part that makes its outputs of a matrix that begins at `offset`.
+    /// The part of a matrix at `offset` that produces this adapter's outputs.
     fn part(&self, offset: usize) -> Place {
         Place { offset: offset + self.first, len: self.inputs * self.outputs }
     }

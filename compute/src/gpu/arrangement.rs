@@ -1,10 +1,10 @@
-//! Where a model's tensors lie on the device: each at a place that can be bound, whole vectors of four, and those that weight
-//! decay shrinks before all others, so that one dispatch updates them all.
+//! The layout of a model's tensors in GPU memory. Each tensor is aligned for binding and padded to vectors of four.
+//! Tensors with weight decay come first, so that one dispatch updates everything.
 
 use super::{Array, View};
 use std::ops::Range;
 
-/// The place of some neighbouring tensors in every array that has a value for each parameter.
+/// The location of some adjacent tensors in every array that has one value per parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub offset: usize,
@@ -16,13 +16,13 @@ impl Place {
         array.part(self.offset, self.len)
     }
 
-    /// Some rows of a matrix that lies here.
+    /// The location of some rows of this matrix.
     pub(super) fn rows(&self, rows: &Range<usize>, width: usize) -> Place {
         Place { offset: self.offset + rows.start * width, len: rows.len() * width }
     }
 }
 
-/// A range of the flat buffer on the device: rows of `columns` values, of which one begins `stride` behind the other there.
+/// A range of the flat buffer, stored on the GPU as rows of `columns` values that are `stride` apart.
 #[derive(Clone, Debug)]
 struct Piece {
     range: Range<usize>,
@@ -46,24 +46,24 @@ impl Piece {
     }
 }
 
-/// All places, by the engine's flat buffer.
+/// Maps the engine's flat parameter buffer to GPU memory.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Arrangement {
     /// In the order of the flat buffer.
     pieces: Vec<Piece>,
-    /// Values on the device, those between the tensors included; they are zero for good.
+    /// The number of values on the GPU, including the padding, which is always zero.
     pub len: usize,
-    /// What lies before is shrunk by weight decay.
+    /// Values before this offset get weight decay.
     pub decayed: usize,
 }
 
 impl Arrangement {
-    /// Gives a range of the flat buffer a place of at least `len` values.
+    /// Allocates at least `len` values for a range of the flat buffer.
     pub(super) fn place(&mut self, range: &Range<usize>, len: usize) -> Place {
         self.insert(range, len, range.len(), len)
     }
 
-    /// Gives a matrix with rows of `columns` values a place where rows, and their number, are multiples of four.
+    /// Allocates a matrix with rows of `columns` values, padding both dimensions to multiples of four.
     pub(super) fn place_matrix(&mut self, range: &Range<usize>, columns: usize) -> Place {
         let (rows, stride) = ((range.len() / columns).next_multiple_of(4), columns.next_multiple_of(4));
         if columns == stride {
@@ -80,12 +80,12 @@ impl Arrangement {
         place
     }
 
-    /// From here on nothing decays.
+    /// Marks the end of the tensors with weight decay.
     pub(super) fn end_of_matrices(&mut self) {
         self.decayed = self.len;
     }
 
-    /// What all parts of the flat buffer begin at multiples of.
+    /// The alignment that all parts of the flat buffer have on the GPU.
     pub(super) fn unit(&self) -> usize {
         let is_filled_up = |piece: &Piece| piece.columns < piece.range.len();
         if self.pieces.iter().any(is_filled_up) { 4 } else { Array::ALIGNMENT }

@@ -1,10 +1,9 @@
-//! Causal self-attention that stores no scores, for heads that have keys and values of their own or share them.
+//! Causal self-attention on the GPU, including grouped-query attention, without storing the scores.
 //!
-//! Both passes go over tiles in the workgroups' memory. The backward pass computes the scores again, once for the queries'
-//! gradients and once for the keys' and values': so every gradient has one writer, and sums have a fixed order.
+//! Both passes work on tiles in workgroup memory. The backward pass recomputes the scores twice, once for the queries'
+//! gradients and once for those of keys and values, so that every gradient has one writer and sums have a fixed order.
 //!
-//! Registers are what limits such kernels. For D = 64 Mesa's compiler for AMD cards needs 64 in the forward pass, 88 and 96 in
-//! the backward pass; up to D = 128 it spills none (80, 104 and 128).
+//! These kernels are limited by registers. docs/benchmarks.md lists how many they use.
 
 use driftless_shaders as shaders;
 
@@ -13,7 +12,7 @@ use super::{Dispatch, Gpu, Kernel, View};
 /// A workgroup's tile has four times as many rows.
 const GROUPS: usize = 16;
 
-/// Vectors of four that fit into 16 KiB: a workgroup's memory on every device.
+/// The number of vectors in 16 KiB, the workgroup memory that every device has.
 const MEMORY: usize = 1024;
 
 /// Shapes of one attention: R = `sequences` x `length` rows.
@@ -33,7 +32,7 @@ pub(crate) struct Attention {
     pub depth: usize,
 }
 
-/// What the backward pass reads.
+/// The inputs of the backward pass.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Passed<'a> {
     /// (R, (H + 2 K) x D)
@@ -71,8 +70,8 @@ impl Attention {
         gpu.dispatch(&kernel, &[qkv, outputs, logarithms], self.groups(self.heads))
     }
 
-    /// Overwrites `qkv_gradients` (R, (H + 2 K) x D); `means` (sequences, H, T) is scratch. To be run in this order. With `angles`,
-    /// queries and keys were turned by them and are in pairs; their gradients are neither.
+    /// Overwrites `qkv_gradients` (R, (H + 2 K) x D), using `means` (sequences, H, T) as scratch space. The dispatches
+    /// must run in this order. With `angles`, queries and keys are rotated and paired, but their gradients are not.
     pub(crate) fn backward(
         &self,
         gpu: &Gpu,
@@ -111,7 +110,7 @@ impl Attention {
         [self.length.div_ceil(4 * GROUPS), heads, self.sequences].map(|count| count as u32)
     }
 
-    /// With what tells a kernel where queries and keys lie, and at which position.
+    /// Adds the constants that give a kernel the layout and positions of queries and keys.
     pub(super) fn constants(&self, kernel: Kernel) -> Kernel {
         let vectors = self.depth / 4;
         kernel
@@ -133,7 +132,7 @@ impl Attention {
             .with("GROUPS", GROUPS)
             .with("DEEP", 1 << vectors.trailing_zeros().min(3))
             .with("STEP", 1 << (MEMORY / (GROUPS + vectors)).ilog2().min(5))
-            // The softmax is computed with powers of two: what the hardware has.
+            // The softmax uses powers of two, which the hardware computes directly.
             .with_float("SCALE", std::f32::consts::LOG2_E / (depth as f32).sqrt())
     }
 }

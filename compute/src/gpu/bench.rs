@@ -1,4 +1,4 @@
-//! What a card does with a training step: time and arithmetic by kernel, beside the best that it is seen to do.
+//! Benchmarks a training step on a GPU: time and throughput per kernel, next to the GPU's best measured throughput.
 
 use super::epilogue::Epilogue;
 use super::matmul::Product;
@@ -11,43 +11,43 @@ use rand_chacha::rand_core::Rng;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Sides of the square products whose speed is the ceiling: large ones are best on a card, and a driver in software would take
-/// minutes for them.
+/// The sizes of the square products that measure peak throughput. GPUs peak on large ones, which would take minutes on
+/// a software renderer.
 const SIDES: [usize; 4] = [256, 1024, 2048, 4096];
-/// How long one of them may take before larger ones are left out.
+/// If a product takes longer than this, larger ones are skipped.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// What the dispatches of one kernel took in a step.
+/// The cost of one kernel's dispatches in a step.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct KernelReport {
     /// Dispatches in a step.
     pub count: usize,
     /// Seconds that they take, run one kernel after the other.
     pub seconds: f64,
-    /// Floating-point operations in 1e9 a second, of matrix products; 0 of others.
+    /// The GFLOP/s of a matrix product, and 0 for other kernels.
     pub gflops: f64,
 }
 
-/// What a card does.
+/// The results of a GPU benchmark.
 #[derive(Clone, Debug)]
 pub struct GpuBenchReport {
-    /// The card.
+    /// The GPU.
     pub adapter: Adapter,
-    /// Tokens a second in whole steps.
+    /// Tokens per second over whole steps.
     pub tokens_per_second: f64,
-    /// The best matrix product's operations, in 1e9 a second.
+    /// The GFLOP/s of the fastest matrix product.
     pub ceiling_gflops: f64,
-    /// The share of it that whole steps reach.
+    /// The fraction of that which whole steps reach.
     pub ceiling_share: f64,
-    /// Bytes a second that a copy reads and writes together.
+    /// The bytes per second that a copy reads plus writes.
     pub copy_bandwidth: f64,
-    /// Seconds that a kernel without work takes among others.
+    /// The overhead of one dispatch, in seconds.
     pub dispatch_seconds: f64,
-    /// Seconds that the processor takes to submit a step.
+    /// The CPU time to submit a step, in seconds.
     pub submit_seconds: f64,
     /// Dispatches of a step.
     pub dispatches: usize,
-    /// Number of buffers on the card, and their bytes.
+    /// The number of GPU buffers, and their total bytes.
     pub allocated: (u64, u64),
     /// By kernel.
     pub kernels: BTreeMap<&'static str, KernelReport>,
@@ -58,7 +58,7 @@ pub struct GpuBenchReport {
 /// Trains a language model on random tokens for about `seconds`, then measures its kernels one by one.
 ///
 /// # Errors
-/// No such card, or a model that is not of texts or that it cannot train.
+/// Fails if there is no such GPU, or the model is not a language model that it can train.
 pub fn run(shape: Shape, batch: usize, on: &GpuOptions, seconds: f64) -> Result<GpuBenchReport, EngineError> {
     let language = shape.language().ok_or(EngineError::Kind { model: shape.name() })?;
     let flops_per_token = language.training_flops_per_token();
@@ -131,7 +131,7 @@ fn kernels<'a>(
     by_name.into_iter().map(of).collect()
 }
 
-/// The best matrix product's operations, in 1e9 a second.
+/// The GFLOP/s of the fastest matrix product.
 fn ceiling(gpu: &Gpu) -> Result<f64, GpuError> {
     let mut best = 0.0_f64;
     for side in SIDES {
@@ -147,7 +147,7 @@ fn ceiling(gpu: &Gpu) -> Result<f64, GpuError> {
     Ok(best)
 }
 
-/// Bytes a second that a copy of 64 MiB reads and writes together.
+/// The bytes per second that a copy of 64 MiB reads plus writes.
 fn copy_bandwidth(gpu: &Gpu) -> Result<f64, GpuError> {
     let [from, into] = ["from", "into"].map(|name| gpu.array(name, 16 << 20));
     let copies = super::parts::sum(gpu, &from, &into, true);
@@ -155,7 +155,7 @@ fn copy_bandwidth(gpu: &Gpu) -> Result<f64, GpuError> {
     Ok(2.0 * 4.0 * f64::from(16 << 20) / seconds)
 }
 
-/// Seconds that a kernel without work takes among others.
+/// The overhead of one dispatch, in seconds.
 fn dispatch_seconds(gpu: &Gpu) -> Result<f64, GpuError> {
     let [from, into] = ["from", "into"].map(|name| gpu.array(name, 4));
     let nothing = super::parts::sum(gpu, &from, &into, true);

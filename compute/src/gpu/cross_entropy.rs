@@ -6,7 +6,7 @@ use super::kernel::in_a_row;
 use super::update::NUMBERS;
 use super::{Dispatch, Gpu, View, lanes};
 
-/// A target that is none: its row costs nothing.
+/// The target of a row that is ignored.
 pub(crate) const NO_TARGET: u32 = u32::MAX;
 
 /// Rows of logits. A row takes a multiple of four places.
@@ -14,12 +14,13 @@ pub(crate) const NO_TARGET: u32 = u32::MAX;
 pub(crate) struct CrossEntropy {
     pub rows: usize,
     pub vocabulary: usize,
-    /// Of how many tokens the logits lie together, a multiple of four: all rows of one slice before the next.
+    /// The number of vocabulary entries per slice, a multiple of four. All rows of one slice come before the next.
     pub slice: usize,
 }
 
 impl CrossEntropy {
-    /// `nats` (rows) = what each row costs and, with `gradient`, `logits` = the gradient of all of them times their `share` in `numbers`.
+    /// Writes each row's loss to `nats`. With `gradient`, it also replaces `logits` by their gradient times `share` in
+    /// `numbers`.
     pub(crate) fn dispatch(
         &self,
         gpu: &Gpu,
@@ -92,7 +93,7 @@ mod tests {
         assert!(nats[0] == 0.0 && nats[1] > 0.0);
     }
 
-    /// What is not a number must not look like a loss.
+    /// Non-finite logits must not give a finite loss.
     #[test]
     fn infinite_logits_are_not_lost() {
         for broken in [f32::NAN, f32::INFINITY] {

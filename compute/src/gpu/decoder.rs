@@ -1,14 +1,15 @@
-//! The tensors of a model in Llama's form on the device.
+//! Lays out the tensors of a Llama-style model in GPU memory.
 
 use super::arrangement::{Arrangement, Place};
 use super::pairs::Pairs;
 use super::places::{BlockPlaces, Dense, Form, Places, Positions};
 use crate::model::DecoderShape;
 
-/// Arranges such a model that sees `window` positions at once.
+/// Lays out a model with a sequence length of `window`.
 pub(super) fn places(shape: &DecoderShape, window: usize, arrangement: &mut Arrangement) -> Places {
     let (c, hidden, layout) = (shape.width, shape.hidden, shape.table().1);
-    // Queries and keys are turned in pairs, values are not turned. Behind biases or norms another kernel does it.
+    // Queries and keys are rotated in pairs, and values are not. With biases or per-head norms, a separate kernel does
+    // that.
     let turned = match shape.biases || shape.head_norms {
         true => Pairs::NONE,
         false => Pairs { end: (shape.heads + shape.kv_heads) * shape.head_width, span: shape.head_width },

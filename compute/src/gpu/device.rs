@@ -1,4 +1,4 @@
-//! One device: its buffers, its pipelines, and what is submitted to it.
+//! A wgpu device with its buffers, compiled pipelines and submissions.
 
 use super::adapter::{self, Adapter, AdapterChoice};
 use super::matmul::Product;
@@ -25,7 +25,7 @@ pub(crate) struct Gpu {
     /// Bytes and number of the buffers made so far.
     allocated: AtomicU64,
     allocations: AtomicU64,
-    /// The first thing that went wrong: the driver tells it to a callback, whoever waits for results finds it here.
+    /// The first error. The driver reports it to a callback, and callers that wait for results find it here.
     failure: Arc<Mutex<Option<String>>>,
 }
 
@@ -61,12 +61,12 @@ fn bytes_of(values: usize, f16: bool) -> u64 {
     values as u64 * if f16 { 2 } else { 4 }
 }
 
-/// Floating-point operations of one submission: a fifth of a second on the slowest cards that are of use.
+/// The floating-point operations per submission: a fifth of a second on the slowest useful GPU.
 const MOST_FLOPS: f64 = 1e11;
 
 impl Gpu {
-    /// Opens an adapter with all the limits that it has, and with subgroup operations if it has them. `tiles` is where [`Tiles`]
-    /// are kept; `f16` tells whether activations shall have 16 bits.
+    /// Opens a GPU with its full limits, and with subgroup operations if it has them. `tiles` is the file for
+    /// [`Tiles`], and `f16` stores activations in 16 bits.
     pub(crate) fn open(
         choice: &AdapterChoice,
         tiles: Option<&Path>,
@@ -116,7 +116,7 @@ impl Gpu {
         }
     }
 
-    /// A device that does nothing, and checks everything: kernels, their buffers, the adapter's limits.
+    /// A no-op device that only validates kernels, bindings and limits.
     #[cfg(test)]
     pub(crate) fn checking(limits: wgpu::Limits, features: wgpu::Features) -> Arc<Gpu> {
         let descriptor = wgpu::DeviceDescriptor {
@@ -129,7 +129,7 @@ impl Gpu {
         Arc::new(Gpu::of(device, queue, adapter, limits, Tiles::default()))
     }
 
-    /// The same device, as if it could bind no more than so many bytes.
+    /// The same device with a lower limit on the size of a binding.
     #[cfg(test)]
     pub(crate) fn binding(&self, bytes: u64) -> Arc<Gpu> {
         let limits = wgpu::Limits { max_storage_buffer_binding_size: bytes, ..self.limits.clone() };
@@ -184,7 +184,7 @@ impl Gpu {
         Array { buffer: self.device.create_buffer(&descriptor), len, f16 }
     }
 
-    /// Does what allocates, and tells where the device has not the room for it.
+    /// Runs `make`, and reports an error if the GPU runs out of memory.
     pub(crate) fn allocating<T>(&self, make: impl FnOnce() -> T) -> Result<T, GpuError> {
         let memory = self.device.push_error_scope(wgpu::ErrorFilter::OutOfMemory);
         let limits = self.device.push_error_scope(wgpu::ErrorFilter::Validation);
@@ -198,7 +198,7 @@ impl Gpu {
         }
     }
 
-    /// The side of the tiles for a product, where the card is one that is worth trying.
+    /// The tuned tile size for a product, if this GPU is worth tuning.
     pub(super) fn side(
         &self,
         product: &Product,
@@ -207,7 +207,7 @@ impl Gpu {
         self.tiles.lock().unwrap_or_else(PoisonError::into_inner).side(self, product, candidates)
     }
 
-    /// Writes down what was learned of the card.
+    /// Saves the tuned tile sizes.
     pub(super) fn keep_tiles(&self) {
         self.tiles.lock().unwrap_or_else(PoisonError::into_inner).keep();
     }
@@ -223,14 +223,14 @@ impl Gpu {
         self.queue.write_buffer(&array.buffer, offset as u64 * 4, bytemuck::cast_slice(values));
     }
 
-    /// Copies an array on the card to one as long.
+    /// Copies an array to another of the same length on the GPU.
     pub(crate) fn copy(&self, from: &Array, to: &Array) {
         let mut encoder = self.device.create_command_encoder(&wgpu::CommandEncoderDescriptor::default());
         encoder.copy_buffer_to_buffer(&from.buffer, 0, &to.buffer, 0, from.buffer.size());
         self.queue.submit([encoder.finish()]);
     }
 
-    /// Copies values on the card: of each part where it begins in `from` and in `to`, and how long it is.
+    /// Copies values on the GPU. Each part is its offset in `from`, its offset in `to` and its length.
     pub(crate) fn copy_parts(&self, from: &Array, to: &Array, parts: impl IntoIterator<Item = [usize; 3]>) {
         let mut encoder = self.device.create_command_encoder(&wgpu::CommandEncoderDescriptor::default());
         for part in parts {
@@ -250,7 +250,7 @@ impl Gpu {
         self.read_parts(array, std::iter::once(range), into)
     }
 
-    /// As [`Gpu::read`], of several ranges: their values come one behind the other.
+    /// Like [`Gpu::read`] for several ranges, whose values are concatenated.
     pub(crate) fn read_parts<T: bytemuck::Pod>(
         &self,
         array: &Array,
@@ -281,7 +281,7 @@ impl Gpu {
         Ok(())
     }
 
-    /// A kernel over these buffers, which are its bindings 0, 1, 2 and so on; compiled where it is new.
+    /// Binds a kernel to these buffers as bindings 0, 1, 2 and so on, and compiles it if it is new.
     pub(crate) fn dispatch(&self, kernel: &Kernel, buffers: &[View<'_>], groups: [u32; 3]) -> Dispatch {
         let pipeline = self.pipeline(kernel);
         let entries: Vec<_> = (0..)
@@ -303,8 +303,8 @@ impl Gpu {
         Dispatch { name: kernel.name, flops: 0.0, pipeline, bindings, groups }
     }
 
-    /// Submits these dispatches, each of which sees what those before it wrote: at once, unless that would be so much that a slow
-    /// card's driver takes it for a card that hangs.
+    /// Submits these dispatches in order. Long lists are split into several submissions, so that a slow GPU does not
+    /// trigger the driver's hang detection.
     pub(crate) fn run<'a>(
         &self,
         dispatches: impl IntoIterator<Item = &'a Dispatch>,
@@ -337,7 +337,7 @@ impl Gpu {
     /// Waits until a submission and all before it are done.
     pub(crate) fn wait_for(&self, submission: Option<wgpu::SubmissionIndex>) -> Result<(), GpuError> {
         let poll = wgpu::PollType::Wait { submission_index: submission, timeout: None };
-        // Where the driver says that the card is lost, wgpu 30 panics; it holds no lock then.
+        // wgpu 30 panics if the driver reports that the GPU is lost. It holds no lock at that point.
         match catch_unwind(AssertUnwindSafe(|| self.device.poll(poll))) {
             Ok(polled) => polled.map_err(|error| self.lost(&error.to_string()))?,
             Err(_) => return Err(self.lost("the driver lost it")),
@@ -384,9 +384,9 @@ impl Gpu {
         if cfg!(debug_assertions) {
             return self.device.create_shader_module(descriptor);
         }
-        // SAFETY: the text is ours, part of the program, and tests run every kernel with checks at sizes that are no multiples
-        // of its tiles: no loop is endless, and no index beyond its buffer. Checks in the inner loop of a matrix product make it
-        // up to 64% slower.
+        // SAFETY: the shaders are part of this program, and tests run every kernel with checks at sizes that are not
+        // multiples of its tiles, so no loop is endless and no index is out of bounds. Checks in the inner loop of a
+        // matrix product make it up to 64% slower.
         unsafe {
             self.device.create_shader_module_trusted(descriptor, wgpu::ShaderRuntimeChecks::unchecked())
         }

@@ -18,12 +18,12 @@ pub(crate) struct Embedding {
 /// Rows of the token table, or of its gradient: a large table is bound in several parts.
 #[derive(Clone, Debug)]
 pub(crate) struct Slice<'a> {
-    /// Whose rows they are.
+    /// The tokens of these rows.
     pub tokens: Range<usize>,
     pub rows: View<'a>,
 }
 
-/// What a pass reads of a batch, as one array of numbers on the device.
+/// A batch's tokens and targets, as one array on the GPU.
 #[derive(Debug)]
 pub(crate) struct Inputs {
     rows: usize,
@@ -32,7 +32,7 @@ pub(crate) struct Inputs {
 }
 
 impl Inputs {
-    /// Room for `rows` tokens with their targets.
+    /// Allocates space for `rows` tokens and their targets.
     pub(crate) fn new(gpu: &Gpu, rows: usize) -> Inputs {
         let numbers = vec![0; 4 * Inputs::part(rows)];
         Inputs { rows, array: gpu.array("inputs", numbers.len()), numbers }
@@ -42,8 +42,8 @@ impl Inputs {
         (rows + 1).next_multiple_of(Array::ALIGNMENT)
     }
 
-    /// Sends `tokens` and `targets`, both as many as there are rows. Sorting the rows by token here makes every sum of
-    /// the table's gradient one of a fixed order there.
+    /// Uploads `tokens` and `targets`, one per row. The rows are also sorted by token, which gives the sums of the
+    /// embedding's gradient a fixed order.
     pub(crate) fn write(&mut self, gpu: &Gpu, tokens: &[u32], targets: &[u32]) {
         let part = Inputs::part(self.rows);
         self.numbers[..self.rows].copy_from_slice(tokens);
@@ -135,7 +135,7 @@ impl Embedding {
         gpu.dispatch(&kernel, &buffers, in_a_row(self.rows()))
     }
 
-    /// Zeros for a gradient that [`Embedding::backward`] adds to: that of a table which is not the head's, too.
+    /// Zeroes the gradient that [`Embedding::backward`] adds to. This is needed if the table is not tied to the head.
     pub(crate) fn clear(gpu: &Gpu, table_gradient: View<'_>) -> Dispatch {
         let count = table_gradient.len / 4;
         let kernel = Kernel::new("clear", &[shaders::CLEAR]).with("COUNT", count);
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
     use crate::gpu::testing::{array, assert_close, gpu, random, values};
 
-    /// Additions of up to 21 values: the order differs from nobody's, so errors are roundings alone.
+    /// Sums of up to 21 values in the same order as the reference, so the only errors are roundings.
     const TOLERANCE: f32 = 1e-6;
 
     #[test]

@@ -1,4 +1,5 @@
-//! The engine on a GPU: a step is one submission, and nothing is read back before somebody asks what it came to.
+//! The GPU training engine. Steps are submitted without waiting, and results are read back only when the caller asks
+//! for them.
 
 mod allocate;
 mod copies;
@@ -25,17 +26,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Which card trains, and how much of its time.
+/// Which GPU to train on, and how.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GpuOptions {
-    /// The card.
+    /// The GPU.
     pub adapter: AdapterChoice,
-    /// The share of its time that is taken, above 0 to 1: less leaves it to whoever looks at its screen.
+    /// The fraction of the GPU's time to use, above 0 and at most 1. Less leaves time for the desktop.
     pub share: f32,
-    /// Whether a language model's activations are kept in 16 bits: they take half the memory then, and losses differ by some
-    /// ten-thousandths.
+    /// Whether to store a language model's activations in f16. That halves their memory and changes losses by a few
+    /// 1e-4.
     pub f16: bool,
-    /// A file for what is learned of the card's speed, so that it is tried once.
+    /// A file that caches the tuned tile sizes of matrix products.
     pub tiles: Option<PathBuf>,
 }
 
@@ -45,10 +46,10 @@ impl Default for GpuOptions {
     }
 }
 
-/// Steps that are under way at once: the card always has the next one, and nobody waits for long.
+/// The number of steps in flight. Two keep the GPU busy without making callers wait long.
 const AHEAD: usize = 2;
 
-/// A model in training on a graphics card: its parameters and everything that a step needs are there, allocated once.
+/// Trains a model on a GPU. The parameters and all buffers that a step needs are allocated there once.
 pub struct GpuEngine {
     gpu: Arc<Gpu>,
     shape: Shape,
@@ -57,9 +58,9 @@ pub struct GpuEngine {
     tensors: Vec<Tensor>,
     arrangement: Arrangement,
     parameters: Array,
-    /// The model, where the parameters are its adapters.
+    /// The frozen base model, if the parameters are LoRA adapters.
     base: Option<Base>,
-    /// Where there are forward passes alone.
+    /// Present on a forward-only engine.
     perturbed: Option<Perturbed>,
     first: Array,
     second: Array,
@@ -68,16 +69,16 @@ pub struct GpuEngine {
     outcomes: Outcomes,
     passes: Passes,
     exchange: Exchange,
-    /// Where a pass has not all samples of a batch.
+    /// Present if a batch is split into micro-batches.
     parts: Option<Parts>,
-    /// Samples of a pass.
+    /// The number of samples in one pass.
     sequences: usize,
     /// Norm, outcome and optimizer: what a step does after its backward pass.
     update: Vec<Dispatch>,
-    /// Steps that the optimizer has taken since it was fresh.
+    /// The optimizer's step count.
     steps: u64,
     ramp: u32,
-    /// Steps that were begun and not yet asked for, and what earlier ones of them came to.
+    /// Steps whose results have not been read yet, and the results of earlier ones.
     pending: usize,
     done: Vec<StepReport>,
     /// The latest submissions, the oldest first.
@@ -96,10 +97,11 @@ impl std::fmt::Debug for GpuEngine {
 }
 
 impl GpuEngine {
-    /// An engine whose parameters are all zero: the caller writes them.
+    /// Creates an engine whose parameters are all zero. The caller initializes them.
     ///
     /// # Errors
-    /// No such card, a model that it cannot train or has no room for, an impossible shape, or an option out of its range.
+    /// Fails if there is no such GPU, the model is unsupported or does not fit its memory, the shape is invalid, or an
+    /// option is out of range.
     pub fn new(
         shape: impl Into<Shape>,
         options: EngineOptions,
@@ -109,8 +111,9 @@ impl GpuEngine {
             return Err(EngineError::Option("share of the graphics card must be above 0 and at most 1"));
         }
         let shape = shape.into();
-        // How much room there is only trying tells: half as many samples at once take half the activations, and where one is
-        // too much its blocks are computed twice. A device that had not the room may be of no use any more.
+        // Free memory can only be found by trying. Halve the micro-batch until it fits, and use activation
+        // checkpointing if one sample is too much. A device that ran out of memory may be unusable, so each attempt
+        // opens it again.
         let (mut sequences, mut keep) = (options.batch, Keep::Everything);
         if options.optimizer == Optimizer::None {
             keep = Keep::Latest;
@@ -132,7 +135,7 @@ impl GpuEngine {
         }
     }
 
-    /// Whether graphics cards train such a model: language models and MLPs, if their numbers fit.
+    /// Whether the GPU engine supports this model: language models and MLPs with suitable dimensions.
     #[must_use]
     pub fn trains(shape: &Shape) -> bool {
         let trained = match shape {
@@ -143,13 +146,13 @@ impl GpuEngine {
         trained && obstacle(shape).is_none()
     }
 
-    /// The card.
+    /// The GPU.
     #[must_use]
     pub fn adapter(&self) -> &Adapter {
         &self.gpu.adapter
     }
 
-    /// Number of buffers on the card, and their bytes. Training allocates nothing more.
+    /// The number of GPU buffers, and their total bytes. Training allocates nothing more.
     #[must_use]
     pub fn allocated(&self) -> (u64, u64) {
         self.gpu.allocations()
@@ -161,7 +164,7 @@ impl GpuEngine {
         self.step().count()
     }
 
-    /// What a training step runs, where all its samples fit into one pass.
+    /// The dispatches of a training step whose samples fit into one pass.
     pub(super) fn step(&self) -> impl Iterator<Item = &Dispatch> {
         let Passes { forward, backward, .. } = &self.passes;
         forward.iter().chain(backward).chain(&self.update)
@@ -191,7 +194,7 @@ impl GpuEngine {
         self.ramp = steps;
     }
 
-    /// Begins a training step on a batch of B samples. Whether it went well tells [`GpuEngine::finish_steps`].
+    /// Starts a training step on a batch of B samples. [`GpuEngine::finish_steps`] returns its result.
     pub(crate) fn begin_step(&mut self, batch: Batch<'_>, learning_rate: f32) -> Result<(), EngineError> {
         self.options.check_step(&self.shape, batch, learning_rate)?;
         if self.pending == MOST_STEPS {
@@ -215,14 +218,14 @@ impl GpuEngine {
         Ok(())
     }
 
-    /// Leaves the card to others for their share of the time since `begun`.
+    /// Leaves the GPU idle for the others' share of the time since `begun`.
     fn rest(&self, begun: Instant) {
         if self.share < 1.0 {
             std::thread::sleep(begun.elapsed().mul_f32(1.0 / self.share - 1.0));
         }
     }
 
-    /// Submits a step; one whose samples do not fit into one pass in several.
+    /// Submits a step, in several passes if its samples do not fit into one.
     fn submit_step(&mut self, batch: Batch<'_>) -> wgpu::SubmissionIndex {
         if self.parts.is_none() {
             self.send(batch);
@@ -237,8 +240,8 @@ impl GpuEngine {
         self.gpu.run(&self.update)
     }
 
-    /// What the steps that were begun came to; or the place among them of the first that was not finite: that one and all behind
-    /// it changed nothing.
+    /// Returns the results of the started steps, or the index of the first that was not finite. That step and all
+    /// later ones changed nothing.
     pub(crate) fn finish_steps(&mut self) -> Result<Vec<StepReport>, (usize, EngineError)> {
         self.under_way.clear();
         let (mut done, pending) = (std::mem::take(&mut self.done), std::mem::take(&mut self.pending));
@@ -255,7 +258,7 @@ impl GpuEngine {
         Ok(done)
     }
 
-    /// The numbers of the present step. Clipping follows from the norm, which only the device knows.
+    /// The hyperparameters of the current step. The GPU applies clipping itself, because only it knows the norm.
     fn numbers(&self, batch: Batch<'_>, learning_rate: f32) -> Numbers {
         let share = 1.0 / batch.predictions(&self.shape) as f32;
         let of_adamw = |adamw: &AdamW| {
@@ -277,7 +280,7 @@ impl GpuEngine {
         Numbers { place: self.pending, ..numbers }
     }
 
-    /// A batch in parts of as many samples as a pass has.
+    /// Splits a batch into micro-batches.
     fn split<'a>(&self, batch: Batch<'a>, samples: usize) -> impl Iterator<Item = Batch<'a>> + use<'a> {
         let most = self.sequences;
         let part = move |start: usize| batch.part(start..(start + most).min(samples), samples);

@@ -1,11 +1,12 @@
-//! What becomes of a matrix product before it leaves its kernel.
+//! Epilogues: the operations that are fused into the end of a matrix product, such as biases, activations and
+//! residuals.
 
 use driftless_shaders as shaders;
 
 use super::attention::Attention;
 use super::{Kernel, View};
 
-/// What becomes of a product.
+/// The operation that is applied to a product's result.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Epilogue<'a> {
     /// `into` = scale x product.
@@ -14,7 +15,7 @@ pub(crate) enum Epilogue<'a> {
     Add { into: View<'a> },
     /// `into` = product, and `sums` (columns) = the sums of b's columns.
     WithSums { into: View<'a>, sums: View<'a> },
-    /// `into` = product, and `sums` (rows) = the sums of a's rows; a is turned.
+    /// `into` = product, and `sums` (rows) = the sums of a's rows. a is transposed.
     WithRowSums { into: View<'a>, sums: View<'a> },
     /// `into` = product + bias.
     Bias { into: View<'a>, bias: View<'a> },
@@ -24,13 +25,13 @@ pub(crate) enum Epilogue<'a> {
     Merge { into: View<'a>, before: View<'a>, scale: f32 },
     /// `into` = ReLU of product + bias.
     Relu { into: View<'a>, bias: View<'a> },
-    /// `active`, ReLU's output, gives way to the gradient of ReLU's input: the product where it was above zero.
+    /// Replaces `active`, ReLU's output, by the gradient of ReLU's input: the product where `active` was positive.
     ReluBackward { active: View<'a> },
     /// `expanded` = product + bias, `active` = GELU of it.
     Gelu { expanded: View<'a>, bias: View<'a>, active: View<'a> },
-    /// `into` = product x the slope of GELU at `expanded`.
+    /// `into` = product x the derivative of GELU at `expanded`.
     GeluBackward { into: View<'a>, expanded: View<'a> },
-    /// `into` = product in pairs, its queries and keys turned by [`angles`](super::pairs::angles).
+    /// `into` = product in pairs, with queries and keys rotated by [`angles`](super::pairs::angles).
     Rotary { into: View<'a>, angles: View<'a>, heads: Attention },
     /// `expanded` = product in pairs, `active` (half as wide) = SwiGLU of it.
     SwiGlu { expanded: View<'a>, active: View<'a> },
@@ -41,7 +42,7 @@ pub(crate) enum Epilogue<'a> {
 }
 
 impl<'a> Epilogue<'a> {
-    /// Its text, which goes behind the product's.
+    /// The shader sources that are appended to the product's.
     pub(super) fn files(self) -> &'static [&'static str] {
         match self {
             Epilogue::Replace { .. } => &[shaders::EPILOGUE_REPLACE, shaders::NO_SUMS],

@@ -1,57 +1,57 @@
-//! Why a GPU is not used.
+//! Errors in finding, opening and running a GPU.
 
 use thiserror::Error;
 
-/// Why there is no device, or why it did not do what it was told.
+/// Why a GPU is unavailable or failed.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum GpuError {
-    /// The system offers no adapter.
+    /// The system has no GPU.
     #[error(
         "no graphics card was found: install its Vulkan driver, or train on the processor (--device cpu)"
     )]
     NoAdapter,
-    /// No adapter has that name or number.
+    /// No GPU has that name or number.
     #[error(
         "no graphics card is called {wanted:?}; choose one by its number or a part of its name: {present}"
     )]
     Unknown {
-        /// What was asked for.
+        /// The requested name or number.
         wanted: String,
-        /// The names of all.
+        /// The names of all GPUs.
         present: String,
     },
-    /// The driver gave no device.
+    /// The driver could not open the GPU.
     #[error("{adapter} could not be used: {reason}; the processor trains with --device cpu")]
     Refused {
-        /// The adapter's name.
+        /// The GPU's name.
         adapter: String,
-        /// The driver's words.
+        /// The driver's message.
         reason: String,
     },
-    /// No card trains a model of such numbers.
+    /// The GPU engine does not support the model's dimensions.
     #[error("{adapter} cannot train this model: {reason}; the processor can (--device cpu)")]
     Unfit {
-        /// The adapter's name.
+        /// The GPU's name.
         adapter: String,
-        /// Which number.
+        /// The unsupported dimension.
         reason: String,
     },
-    /// The adapter cannot hold or bind what the model needs.
+    /// The model exceeds the GPU's memory or binding limits.
     #[error(
         "{adapter} has no room for this model: {reason}; take a smaller one, or the processor (--device cpu)"
     )]
     TooSmall {
-        /// The adapter's name.
+        /// The GPU's name.
         adapter: String,
         /// What does not fit.
         reason: String,
     },
-    /// The device is gone, or an operation failed on it: what it held is lost.
+    /// The GPU was lost or an operation on it failed. Its contents are gone.
     #[error("{adapter} stopped: {reason}")]
     Lost {
-        /// The adapter's name.
+        /// The GPU's name.
         adapter: String,
-        /// The driver's words.
+        /// The driver's message.
         reason: String,
     },
 }

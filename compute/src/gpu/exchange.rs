@@ -1,5 +1,5 @@
-//! What a card does of an exchange with other peers: it encodes what its parameters differ by from the outer ones, and takes new
-//! outer ones in. Parameters stay where they are: only encoded bytes come back.
+//! The GPU's part of an exchange: encoding an update and merging new outer parameters. The local parameters stay on
+//! the GPU, and only encoded bytes are read back.
 
 use std::ops::Range;
 
@@ -10,10 +10,10 @@ use super::{Array, Gpu, GpuError, Kernel};
 
 /// Values of the largest chunk of an encoding.
 const CHUNK: usize = 4096;
-/// Values that go through the card's buffers at once: 16 MiB.
+/// The values that pass through the GPU's staging buffers at once: 16 MiB.
 const AT_ONCE: usize = 1024 * CHUNK;
 
-/// How differences are encoded: the codecs of `protocol/src/codec/` that send every value.
+/// The codecs that the GPU can encode: those of `protocol/src/method/codec/` that send every value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
     /// `e3m0`
@@ -22,7 +22,7 @@ pub enum Encoding {
     Uniform {
         /// Bits of a value.
         bits: u8,
-        /// What is random follows from it.
+        /// The seed of stochastic rounding.
         key: u64,
     },
     /// `stat2`
@@ -30,7 +30,7 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// Values of a block, bytes before them, and bits of each.
+    /// The values per block, the bytes of its header, and the bits per value.
     fn block(self) -> [usize; 3] {
         match self {
             Encoding::E3M0 => [256, 4, 4],
@@ -70,10 +70,10 @@ impl Encoding {
     }
 }
 
-/// Room for a slice of a fragment on the card.
+/// GPU buffers for one slice of a fragment.
 #[derive(Debug)]
 pub(super) struct Exchange {
-    /// What the slice is: see `difference.wgsl`.
+    /// The slice's description; see `difference.wgsl`.
     slice: Array,
     outer: Array,
     theta: Array,
@@ -151,10 +151,10 @@ impl Exchange {
     }
 }
 
-/// Places on the card whose values come one behind the other, taken slice by slice.
+/// A list of ranges on the GPU, consumed slice by slice.
 struct Places<I> {
     places: I,
-    /// What is left of the present one.
+    /// The rest of the current range.
     rest: Range<usize>,
 }
 
@@ -163,7 +163,7 @@ impl<I: Iterator<Item = Range<usize>>> Places<I> {
         Places { places, rest: 0..0 }
     }
 
-    /// Those of the next `len` values: where each part begins there and in the slice, and how long it is.
+    /// The ranges of the next `len` values, each as its offset on the GPU, its offset in the slice and its length.
     fn next(&mut self, len: usize) -> Vec<[usize; 3]> {
         let (mut parts, mut done) = (Vec::new(), 0);
         while done < len {
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
     use crate::gpu::testing::{array, assert_close, gpu, random, values};
 
-    /// What the bytes say is held against the codecs by the node.
+    /// The node's tests compare the encoded values with the protocol's codecs.
     #[test]
     fn slices_make_one_encoding() {
         let (theta, outer) = (random(1, 20_000), random(2, 9_001));

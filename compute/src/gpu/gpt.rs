@@ -1,11 +1,11 @@
-//! A GPT's tensors on the device.
+//! Lays out the tensors of a GPT in GPU memory.
 
 use super::arrangement::Arrangement;
 use super::places::{BlockPlaces, Dense, Form, Places, Positions};
 use crate::cpu::norm::EPSILON;
 use crate::model::GptShape;
 
-/// Arranges a GPT that sees `window` positions at once.
+/// Lays out a GPT with a sequence length of `window`.
 pub(super) fn places(shape: &GptShape, window: usize, arrangement: &mut Arrangement) -> Places {
     let (c, layout) = (shape.width, shape.table().1);
     let mut place = |range: &std::ops::Range<usize>| arrangement.place(range, range.len());

@@ -1,5 +1,5 @@
-//! Norms of each head of queries and keys, and rotary positions where the product of queries, keys and values has biases or norms
-//! behind it: else the product's own epilogue turns them.
+//! Per-head norms of queries and keys, and RoPE for models whose QKV product is followed by biases or norms. In other
+//! models, the product's epilogue applies RoPE.
 
 use driftless_shaders as shaders;
 
@@ -15,7 +15,7 @@ pub(crate) struct Heads {
     pub epsilon: f32,
 }
 
-/// What the passes of heads read and write.
+/// The buffers of queries, keys and values before RoPE.
 #[derive(Clone, Copy)]
 pub(crate) struct Unturned<'a> {
     /// (R, (H + 2K) D): the product.
@@ -46,20 +46,20 @@ impl Heads {
         in_a_row((self.rows() * all).div_ceil(64))
     }
 
-    /// `qkv` of what the product left.
+    /// Computes `qkv` from the product.
     pub(crate) fn forward(&self, gpu: &Gpu, from: Unturned<'_>, angles: View<'_>, qkv: View<'_>) -> Dispatch {
         let kernel = self
             .kernel("heads", shaders::HEADS)
             .with("NORMED", from.gains.is_some().into())
             .with_float("EPSILON", self.epsilon)
             .with_stored("into", qkv);
-        // Where there are no gains nothing is read of them.
+        // Without gains the binding is never read, so any buffer will do.
         let buffers = [from.values, from.gains.unwrap_or(angles), angles, qkv, from.inverses];
         gpu.dispatch(&kernel, &buffers, self.groups())
     }
 
-    /// From the gradient of norms to that of the product, in place, and `into`, that of the gains, if it is needed; nothing where
-    /// there are no norms.
+    /// The backward pass of the per-head norms, in place. It writes the gains' gradient to `into` if that is given,
+    /// and does nothing if there are no norms.
     pub(crate) fn backward(
         &self,
         gpu: &Gpu,

@@ -1,4 +1,4 @@
-//! Kernels as text, and their dispatches over buffers.
+//! Assembles kernels from WGSL sources and constants, and binds them to buffers.
 
 use super::Array;
 use std::fmt::Write;
@@ -6,13 +6,13 @@ use std::fmt::Write;
 /// A compute shader: constants, then the text of one or more files, whose entry point is `main`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Kernel {
-    /// What profilers and errors call it.
+    /// Its name in profilers and errors.
     pub name: &'static str,
     pub source: String,
 }
 
 impl Kernel {
-    /// A kernel of these files, which are put one behind the other.
+    /// A kernel made of these sources, concatenated.
     pub(crate) fn new(name: &'static str, files: &[&str]) -> Kernel {
         Kernel { name, source: files.concat() }
     }
@@ -32,8 +32,8 @@ impl Kernel {
         self
     }
 
-    /// With what its text needs of `name`, an array of vectors of four whose values may have 16 bits: their type `stored_NAME`, and
-    /// `load_NAME` and `store_NAME` between that and f32. Every driver can do this, also those without arithmetic of 16 bits.
+    /// Declares how the vector array `name` is stored, in f32 or f16: the type `stored_NAME`, and the conversions
+    /// `load_NAME` and `store_NAME`. They work on every driver, even without f16 arithmetic.
     pub(crate) fn with_stored(mut self, name: &str, of: View<'_>) -> Kernel {
         let (stored, load, store) = match of.array.is_f16() {
             false => ("vec4f", "value", "value"),
@@ -63,7 +63,7 @@ pub(crate) struct View<'a> {
 }
 
 impl Array {
-    /// All of it.
+    /// A view of the whole array.
     pub(crate) fn all(&self) -> View<'_> {
         self.part(0, self.len())
     }
@@ -79,17 +79,17 @@ impl Array {
 /// A kernel with its buffers, ready to be recorded any number of times.
 #[derive(Debug)]
 pub(crate) struct Dispatch {
-    /// The kernel's.
+    /// The kernel's name.
     pub name: &'static str,
-    /// Floating-point operations, of matrix products.
+    /// The floating-point operations of a matrix product.
     pub flops: f64,
     pub pipeline: wgpu::ComputePipeline,
     pub bindings: wgpu::BindGroup,
     pub groups: [u32; 3],
 }
 
-/// So many workgroups in a row: as a grid where they are more than one dimension holds. Kernels find their place as
-/// `id.x + id.y * groups.x`, and leave where that is beyond the end.
+/// A row of `groups` workgroups, folded into a grid if it exceeds one dimension's limit. Kernels compute their index
+/// as `id.x + id.y * groups.x`, and return if it is past the end.
 pub(crate) fn in_a_row(groups: usize) -> [u32; 3] {
     const MOST: usize = 65_535;
     let rows = groups.div_ceil(MOST).max(1);

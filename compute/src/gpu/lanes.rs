@@ -1,14 +1,14 @@
-//! Kernels whose invocations share rows and put together what they have found: by subgroup operations where the device has them,
-//! else through the workgroup's memory. Both go in the same order, so the choice changes no bit.
+//! Reductions across the invocations that share a row: by subgroup operations if the device has them, and otherwise
+//! through workgroup memory. Both use the same order, so they give the same bits.
 
 use driftless_shaders as shaders;
 
 use super::{Gpu, Kernel};
 
-/// For kernels whose lanes add up.
+/// The source for kernels whose reduction is a sum.
 pub(super) const SUMS: &str = shaders::LANES_SUMS;
 
-/// Invocations that share a row of `vectors` vectors: few rows' worth of values stay in each one's registers.
+/// The number of invocations per row of `vectors` vectors, chosen so that each one's values fit in its registers.
 pub(super) fn for_vectors(vectors: usize) -> usize {
     (vectors / 8).next_power_of_two().clamp(32, 256)
 }
@@ -27,7 +27,7 @@ mod tests {
     /// Relative to 1 + the sum of up to 256 values; the largest error found is 7e-7.
     const TOLERANCE: f32 = 1e-5;
 
-    /// Few lanes stand for a card whose subgroups are larger than the driver's in software.
+    /// A few lanes simulate a GPU whose subgroups are larger than the software renderer's.
     #[test]
     fn lanes_add_up_to_the_same_bits_with_and_without_subgroups() {
         const WORK: &str = "@group(0) @binding(0) var<storage, read_write> values: array<vec2f>;

@@ -1,4 +1,4 @@
-//! Matrix products: how their operands are stored, and which tiles are taken.
+//! Matrix products on the GPU: operand layouts and the choice of tile size.
 
 use driftless_shaders as shaders;
 
@@ -18,9 +18,9 @@ pub(crate) struct Product {
     pub a_turned: bool,
     /// b is stored (columns, depth).
     pub b_turned: bool,
-    /// Products of this shape, one behind the other.
+    /// The number of consecutive products of this shape.
     pub batch: usize,
-    /// Which columns are in pairs; only where b is turned.
+    /// Which columns are paired. This requires a transposed b.
     pub pairs: Pairs,
 }
 
@@ -50,8 +50,8 @@ impl Product {
         self.rows.div_ceil(side) * self.columns.div_ceil(side) * self.batch
     }
 
-    /// The side of the tiles where none was tried: a larger one reads less, and is worth it where there are enough of them for all of a card's
-    /// processors.
+    /// The tile size to use without tuning. Larger tiles read less memory, and pay off if there are enough of them to
+    /// fill all compute units.
     fn side(&self) -> usize {
         [128, 64].into_iter().find(|side| self.tiles(*side) >= 64).unwrap_or(32)
     }
@@ -144,8 +144,8 @@ mod tests {
         gpu().wait().unwrap();
     }
 
-    /// Sizes beside the tiles' borders, operands stored either way, all tiles. The larger ones sum in one order, so which of them
-    /// is taken changes no bit.
+    /// Covers sizes next to tile borders, both operand layouts and all tile sizes. The two larger tiles sum in the
+    /// same order, so they give the same bits.
     #[test]
     fn products_are_those_of_the_cpu_at_odd_sizes() {
         let cases = [
@@ -192,13 +192,13 @@ mod tests {
             let epilogue = Epilogue::Replace { into: into.all(), scale: 1.0 };
             run(&product.dispatch(gpu(), from.all(), one.all(), epilogue));
         }
-        // Drivers may cut the rest off.
+        // Drivers may truncate instead of rounding.
         let rounded = |x: f32| (x.abs() / 1024.0).max(1e-7);
         let found = values(&back, x.len());
         assert!(found.iter().zip(&x).all(|(found, x)| (found - x).abs() <= rounded(*x)));
         assert_ne!(found, x);
 
-        // As what weights are applied to, and turned as for their gradient.
+        // Once as the input of a layer, and once transposed as for the weights' gradient.
         let weights = random(2, 70 * 68);
         let turned = Product::new(68, 68, 70).a_turned();
         let into = array(&vec![0.0_f32; 68 * 68]);
@@ -303,7 +303,7 @@ mod tests {
         relu_backward(&mut found, &plain);
         assert_close(&values(&active, plain.len()), &found, TOLERANCE, "ReLU backward");
 
-        // What is not a number must not look like a zero.
+        // NaN must not turn into zero.
         gpu().write(&bias_there, 5, &[f32::NAN]);
         run(&product.dispatch(gpu(), a.all(), b.all(), epilogue));
         assert!(values(&active, 76)[5].is_nan());

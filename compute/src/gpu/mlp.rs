@@ -1,4 +1,4 @@
-//! A multilayer perceptron on the device: where its layers lie, and its passes over rows of a table.
+//! A multilayer perceptron on the GPU: its memory layout and its passes.
 
 use super::arrangement::{Arrangement, Place};
 use super::cross_entropy::CrossEntropy;
@@ -9,7 +9,7 @@ use super::samples::Rows;
 use super::{Array, Dispatch, Gpu, View};
 use crate::model::MlpShape;
 
-/// A dense layer. Zeros make its inputs and outputs multiples of four; their gradients are zero, so they stay.
+/// A dense layer, padded with zeros to multiples of four. The padding's gradients are zero, so it stays zero.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Layer {
     /// (outputs, inputs)
@@ -32,14 +32,14 @@ pub(super) fn layers(shape: &MlpShape, arrangement: &mut Arrangement) -> Vec<Lay
     placed.collect()
 }
 
-/// What the dispatches are made of.
+/// Builds the dispatches of the passes.
 pub(super) struct Making<'a> {
     pub gpu: &'a Gpu,
     pub layers: &'a [Layer],
     pub parameters: &'a Array,
     pub gradients: &'a Array,
     pub rows: &'a Rows,
-    /// What [`Outcomes::begin`](super::update::Outcomes::begin) sends.
+    /// The hyperparameters that [`Outcomes::begin`](super::update::Outcomes::begin) uploads.
     pub numbers: View<'a>,
     pub keep: Keep,
 }
@@ -67,11 +67,11 @@ impl Making<'_> {
                 backward.push(self.backward(&values, layer));
             }
         }
-        // What rows cost without a gradient follows from their logits: `Rows::score`.
+        // Without a gradient, `Rows::score` computes the loss from the logits.
         Passes { forward, score: Vec::new(), backward, nats }
     }
 
-    /// What a layer makes of what it reads.
+    /// A layer's forward pass.
     fn forward(&self, values: &[Array], layer: usize) -> Dispatch {
         let Layer { weights, bias, inputs, outputs } = self.layers[layer];
         let (into, bias) = (values[layer + 1].all(), bias.of(self.parameters));
@@ -93,7 +93,7 @@ impl Making<'_> {
         product.dispatch(self.gpu, values[layer + 1].all(), values[layer].all(), epilogue)
     }
 
-    /// From the gradient of a layer's output that of the layer before it, in the place of what that one made.
+    /// Computes the gradient of the previous layer's output, in place of that output.
     fn backward(&self, values: &[Array], layer: usize) -> Dispatch {
         let Layer { weights, inputs, outputs, .. } = self.layers[layer];
         let epilogue = Epilogue::ReluBackward { active: values[layer].all() };

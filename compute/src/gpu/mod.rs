@@ -1,10 +1,11 @@
-//! The GPU engine's parts: adapters, devices, kernels. Everything runs on wgpu, so on Vulkan, Metal and DirectX 12 alike.
+//! The GPU engine and its kernels. It runs on wgpu, which has Vulkan, Metal and DirectX 12 backends.
 //!
-//! A kernel is a file of `shaders/`, whose shapes are constants written before its text, so that loops unroll. Buffers and bind
-//! groups are made once: a step is a list of [`Dispatch`]es that is recorded again and again.
+//! Each kernel is a file in `shaders/`, with its shapes prepended as constants so that loops unroll. Buffers and bind
+//! groups are created once, and a step replays a list of [`Dispatch`]es. Losses and norms stay on the GPU until they
+//! are requested, so a step needs no readback.
 //!
-//! Two runs on one adapter with the same tiles (`tiles.rs`) give the same bits: sums have a fixed order, and there are no float atomics. Other adapters may
-//! round otherwise, so nothing that is replicated may come from here.
+//! Two runs on one GPU with the same tile sizes (`tiles.rs`) give the same bits, because sums have a fixed order and
+//! there are no float atomics. Other GPUs may round differently, so no replicated value may be computed here.
 
 mod adapter;
 mod adapters;

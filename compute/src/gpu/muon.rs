@@ -1,4 +1,4 @@
-//! Muon for the matrices of the blocks: those of one shape are orthogonalised together, whatever the layer.
+//! The Muon optimizer on the GPU. Matrices of the same shape are orthogonalised together, across layers.
 
 use std::collections::BTreeMap;
 
@@ -114,7 +114,8 @@ impl<'a> Group<'a> {
         dispatches
     }
 
-    /// `next` = one Newton-Schulz iteration of `x`. A tall matrix is multiplied from the right, so that nothing is turned.
+    /// `next` = one Newton-Schulz iteration of `x`. A tall matrix is multiplied from the right, so nothing is
+    /// transposed.
     fn iteration(&self, x: &Array, next: &Array) -> [Dispatch; 3] {
         let (gpu, batch) = (self.gpu, self.count);
         let (side, long) = (self.rows.min(self.columns), self.rows.max(self.columns));

@@ -17,7 +17,7 @@ pub(crate) struct Norm {
     pub epsilon: f32,
 }
 
-/// What the backward pass of a norm reads and writes.
+/// The buffers of a norm's backward pass.
 #[derive(Clone, Copy)]
 pub(crate) struct Backward<'a> {
     pub x: View<'a>,
@@ -47,7 +47,8 @@ impl Norm {
         256 / self.lanes()
     }
 
-    /// Steps of a workgroup of the backward pass: at most 256 workgroups, so that their shares are soon added up.
+    /// The loop count per workgroup in the backward pass. It gives at most 256 workgroups, so their partial sums are
+    /// quick to add.
     fn steps(&self) -> usize {
         self.rows.div_ceil(self.at_once()).div_ceil(256)
     }

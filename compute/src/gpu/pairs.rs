@@ -1,8 +1,8 @@
-//! Weights whose results are taken in pairs: the channels of a head that rotary positions turn together, and SwiGLU's gates with
-//! what they gate.
+//! The paired layout of channels: the two that RoPE rotates together, and SwiGLU's gate and up values.
 //!
-//! Both lie half a head or half a matrix apart. What a forward product makes lies as [`Pairs`] has it, so that its epilogue does
-//! what is done to a pair and no kernel of its own does. Weights stay as they are, and gradients come back in their order.
+//! In the weights, the halves of a pair are half a head or half a matrix apart. A forward product writes its output in
+//! the order of [`Pairs`], so that its epilogue can process each pair without a separate kernel. Weights and gradients
+//! keep their natural order.
 
 use crate::cpu::Rotary;
 use crate::model::Rope;
@@ -20,14 +20,14 @@ impl Pairs {
     pub(crate) const NONE: Pairs = Pairs { end: 0, span: 4 };
 }
 
-/// Rotary positions as kernels read them: (T, D / 4) vectors of two cosines and their sines.
+/// RoPE angles in the kernels' layout: (T, D / 4) vectors of two cosines and their sines.
 pub(super) fn angles(rope: &Rope, depth: usize, context: usize) -> Vec<f32> {
     let Rotary { cosines, sines, .. } = Rotary::new(rope, depth, context);
     let pairs = cosines.chunks_exact(2).zip(sines.chunks_exact(2));
     pairs.flat_map(|(cosines, sines)| [cosines[0], cosines[1], sines[0], sines[1]]).collect()
 }
 
-/// The same of positions that change nothing.
+/// The same table for the identity rotation.
 pub(super) fn still(depth: usize, context: usize) -> Vec<f32> {
     [1.0, 1.0, 0.0, 0.0].repeat(depth / 4 * context)
 }

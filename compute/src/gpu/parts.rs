@@ -1,4 +1,4 @@
-//! A batch in parts, where a card has no room for the activations of all of it: gradients and losses are added up.
+//! Gradient accumulation over micro-batches, for GPUs that cannot hold the activations of a whole batch.
 
 use driftless_shaders as shaders;
 
@@ -6,7 +6,7 @@ use super::kernel::in_a_row;
 use super::update::bindable;
 use super::{Array, Dispatch, Gpu, Kernel};
 
-/// Sums over the parts of a batch.
+/// The sums over a batch's micro-batches.
 #[derive(Debug)]
 pub(super) struct Parts {
     pub gradients: Array,
@@ -19,7 +19,7 @@ pub(super) struct Parts {
 }
 
 impl Parts {
-    /// Of passes that leave these behind.
+    /// Accumulates the given outputs of a pass.
     pub(super) fn new(gpu: &Gpu, gradients: &Array, nats: &Array) -> Parts {
         let sums = [gradients, nats].map(|values| gpu.array("sums", values.len()));
         let dispatches = |first: bool| {

@@ -1,7 +1,9 @@
-//! A model's passes as dispatches, made once: forward, the head with or without its gradient, backward.
+//! Builds a language model's passes as lists of dispatches: forward, the head with or without its gradient, and
+//! backward.
 //!
-//! Shapes as in the CPU's engine: R rows (sequences x positions), C channels, V tokens, L blocks. A *stage* is a point of
-//! the residual stream with its norm: 2l before attention of block l, 2l + 1 before its feed-forward part, 2L before the head.
+//! As in the CPU engine there are R rows (sequences x positions), C channels, V tokens and L blocks. A *stage* is a
+//! point of the residual stream with its norm: 2l before the attention of block l, 2l + 1 before its feed-forward
+//! part, and 2L before the head.
 
 mod block;
 mod head;
@@ -16,14 +18,14 @@ use super::{Array, Dispatch, Gpu, View};
 use std::ops::Range;
 use values::{StageValues, Values};
 
-/// What a forward pass leaves behind.
+/// Which activations a forward pass keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Keep {
-    /// All that a backward pass needs.
+    /// Everything that a backward pass needs.
     Everything,
-    /// The residual stream before each block: the backward pass computes the rest of a block again before it needs it.
+    /// Activation checkpointing: only the residual stream before each block. The backward pass recomputes the rest.
     Blocks,
-    /// What the head needs: there is no backward pass.
+    /// Only what the head needs, for an engine without a backward pass.
     Latest,
 }
 
@@ -31,25 +33,25 @@ pub(super) enum Keep {
 pub(super) struct Passes {
     /// From the inputs to the last norm.
     pub forward: Vec<Dispatch>,
-    /// After `forward`: what each row costs.
+    /// Computes each row's loss, after `forward`.
     pub score: Vec<Dispatch>,
-    /// After `forward`: what each row costs, and the gradients of all parameters. Nothing where only the latest values are kept.
+    /// Computes each row's loss and all gradients, after `forward`. It is empty on a forward-only engine.
     pub backward: Vec<Dispatch>,
-    /// What each row cost (R), after a pass.
+    /// Each row's loss (R), after a pass.
     pub nats: Array,
 }
 
-/// What the dispatches are made of.
+/// Builds the dispatches of the passes.
 pub(super) struct Making<'a> {
     pub gpu: &'a Gpu,
     pub places: &'a Places,
-    /// What is trained: the model, or its adapters.
+    /// The trained parameters: the model, or its LoRA adapters.
     pub trained: &'a Array,
     pub gradients: &'a Array,
-    /// The model, where adapters are trained.
+    /// The frozen base model, with LoRA.
     pub base: Option<&'a Base>,
     pub inputs: &'a Inputs,
-    /// What [`Outcomes::begin`](super::update::Outcomes::begin) sends.
+    /// The hyperparameters that [`Outcomes::begin`](super::update::Outcomes::begin) uploads.
     pub numbers: View<'a>,
     pub sequences: usize,
     pub keep: Keep,
@@ -95,7 +97,7 @@ impl Making<'_> {
         backward
     }
 
-    /// What the passes read of the model.
+    /// The model parameters that the passes read.
     fn parameters(&self) -> &Array {
         self.base.map_or(self.trained, |base| &base.merged)
     }
@@ -108,12 +110,13 @@ impl Making<'_> {
         self.sequences * self.places.context
     }
 
-    /// Rows of a table of the vocabulary.
+    /// The padded size of the vocabulary.
     fn columns(&self) -> usize {
         self.places.vocabulary.next_multiple_of(4)
     }
 
-    /// How many of them are bound at once: all, where the driver can.
+    /// How many vocabulary rows are bound at once. Some drivers bind at most 128 MiB, which is less than GPT-2's
+    /// embedding.
     fn slice(&self) -> usize {
         let most = self.gpu.limits.max_storage_buffer_binding_size as usize / (4 * self.places.width);
         (most / Array::ALIGNMENT * Array::ALIGNMENT).max(Array::ALIGNMENT).min(self.columns())

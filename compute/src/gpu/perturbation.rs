@@ -1,4 +1,4 @@
-//! Parameters moved along a random direction for one measurement, as SPSA needs: the direction is made on the device from its key.
+//! Perturbs the parameters along a random direction for SPSA. The GPU generates the direction from its key.
 
 use std::ops::Range;
 
@@ -9,19 +9,19 @@ use super::kernel::in_a_row;
 use super::update::bindable;
 use super::{Array, Dispatch, Gpu, Kernel};
 
-/// A step of all parameters along a direction that follows from a key. Value i of the direction is that of parameter i of the flat
-/// buffer.
+/// A step along a pseudorandom direction. Value i of the direction belongs to parameter i of the flat buffer.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Perturbation {
-    /// That of the ChaCha8 stream which tells the direction's values.
+    /// The key of the ChaCha8 stream that generates the direction.
     pub key: [u8; 32],
-    /// Whether these are as good as normal, 64 bits each; else -1 or 1, a bit each.
+    /// Whether the values are nearly normal, from 64 bits each. Otherwise they are -1 or 1, from one bit each.
     pub normal: bool,
-    /// What the direction is multiplied with. For normal values it counts to 17 binary digits, so that every product is exact.
+    /// The factor of the direction. With normal values it is rounded to 17 significant bits, so that every product is
+    /// exact.
     pub size: f32,
 }
 
-/// What perturbs an engine's parameters.
+/// The buffers and dispatch that perturb an engine's parameters.
 #[derive(Debug)]
 pub(super) struct Perturbed {
     /// The parameters without a perturbation.
@@ -31,7 +31,7 @@ pub(super) struct Perturbed {
 }
 
 impl Perturbed {
-    /// Of these parameters.
+    /// Prepares to perturb `parameters`.
     pub(super) fn new(gpu: &Gpu, arrangement: &Arrangement, parameters: &Array) -> Perturbed {
         let [origin, numbers] =
             [("origin", parameters.len()), ("perturbation", 12)].map(|(name, len)| gpu.array(name, len));
@@ -52,7 +52,7 @@ impl Perturbed {
         Perturbed { origin, numbers, dispatches }
     }
 
-    /// Makes the parameters the origin, moved as `by` says.
+    /// Sets the parameters to the origin plus the perturbation `by`.
     pub(super) fn apply(&self, gpu: &Gpu, by: &Perturbation) {
         let mut numbers = [0; 10];
         for (word, bytes) in numbers.iter_mut().zip(by.key.as_chunks().0) {
@@ -84,8 +84,8 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
     use rand_chacha::rand_core::{Rng, SeedableRng};
 
-    /// Where a step leads: -1 and 1 are a bit each of the stream, from the lowest of its first word on; normal values are told by how
-    /// many of 64 bits are 1.
+    /// The expected result. A value of -1 or 1 takes one bit of the stream, lowest first, and a normal value counts
+    /// the ones among 64 bits.
     fn moved(origin: &[f32], by: &Perturbation) -> Vec<f32> {
         let mut stream = ChaCha8Rng::from_seed(by.key);
         let (mut bits, mut left) = (0, 0);
@@ -102,8 +102,8 @@ mod tests {
         origin.iter().map(step).collect()
     }
 
-    /// To the bit: everybody has to agree on a direction. Tensors begin anywhere in the stream and lie in another order on the device, some
-    /// row by row.
+    /// All peers must get the same direction, bit for bit. Tensors start anywhere in the stream and have another order
+    /// on the GPU, some with padded rows.
     #[test]
     fn directions_are_those_of_the_stream() {
         for columns in [493, 17] {

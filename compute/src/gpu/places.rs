@@ -1,4 +1,4 @@
-//! What the passes know of a model: its sizes, and where its tensors lie on the device.
+//! Describes a model for the GPU passes: its dimensions and the locations of its tensors.
 
 use super::adapters::{self, AdapterPlace};
 use super::arrangement::{Arrangement, Place};
@@ -12,7 +12,7 @@ use crate::model::{Family, LanguageShape, MlpShape, Rope, Shape};
 pub(super) enum Form {
     /// (inputs, outputs), with a bias.
     Biased(Place),
-    /// (outputs, inputs), with a bias or without; what it makes is in pairs.
+    /// (outputs, inputs), with an optional bias. The product's output is paired.
     Turned { pairs: Pairs, bias: Option<Place> },
 }
 
@@ -23,7 +23,7 @@ pub(super) struct Dense {
     pub inputs: usize,
     pub outputs: usize,
     pub form: Form,
-    /// What is trained in its place, if it is frozen.
+    /// Its LoRA adapters, if it is frozen.
     pub adapters: Vec<AdapterPlace>,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct BlockPlaces {
     pub contract: Dense,
     /// (2, D): the gains of the norms of heads of queries, then of keys.
     pub head_gains: Option<Place>,
-    /// Whether queries and keys are turned by their positions.
+    /// Whether the block applies RoPE.
     pub turns: bool,
 }
 
@@ -47,13 +47,13 @@ impl BlockPlaces {
         [&self.qkv, &self.projection, &self.expand, &self.contract]
     }
 
-    /// Whether queries and keys are turned by a kernel of their own.
+    /// Whether a separate kernel applies RoPE.
     pub(super) fn has_unturned(&self) -> bool {
         matches!(self.qkv.form, Form::Turned { bias: Some(_), .. }) || self.head_gains.is_some()
     }
 }
 
-/// What a model knows positions by.
+/// A model's position encoding.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Positions {
     /// A table (T, C).
@@ -62,10 +62,10 @@ pub(super) enum Positions {
     Rotary(Rope),
 }
 
-/// A model that cards train, and where its tensors lie.
+/// A model that the GPU engine supports, with the locations of its tensors.
 #[derive(Debug)]
 pub(super) enum Model {
-    /// A language model, and where it lies by itself if its adapters are trained.
+    /// A language model and, with LoRA, the separate layout of its base model.
     Text(Box<Places>, Option<Box<(LanguageShape, Arrangement)>>),
     /// Dense layers over rows of a table.
     Mlp(MlpShape, Vec<Layer>),
@@ -91,15 +91,15 @@ pub(super) struct Places {
     pub norms: Vec<Place>,
     /// Whether they are layer norms; else RMS norms.
     pub centred: bool,
-    /// What they add to the variance or the mean square.
+    /// The norms' epsilon.
     pub epsilon: f32,
-    /// Where the blocks' matrices end, which Muon may have.
+    /// The end of the blocks' matrices, which Muon can update.
     pub end_of_blocks: usize,
 }
 
 impl Model {
-    /// Arranges a model, matrices first; `None` for one that cards do not train: convolutions, linear models and those of values are
-    /// the processor's.
+    /// Lays out a model with its matrices first. Returns `None` for CNNs, linear models and regression, which only the
+    /// CPU trains.
     pub(super) fn new(shape: &Shape, arrangement: &mut Arrangement) -> Option<Model> {
         if let Some(shape) = shape.language() {
             let arrange = |arrangement: &mut Arrangement| match &shape.family {
@@ -122,7 +122,7 @@ impl Model {
         }
     }
 
-    /// Where the matrices end that Muon may have.
+    /// The end of the matrices that Muon can update.
     pub(super) fn end_of_blocks(&self) -> usize {
         match self {
             Model::Text(places, None) => places.end_of_blocks,
@@ -132,14 +132,14 @@ impl Model {
 }
 
 impl Places {
-    /// Whether the head has the table of the tokens.
+    /// Whether the head is tied to the token embedding.
     pub(super) fn is_tied(&self) -> bool {
         self.head == self.tokens
     }
 }
 
-/// What keeps cards from training a model of a kind that they train: kernels read vectors of four. An MLP's rows are filled up to
-/// them.
+/// Why the GPU cannot train a model of a supported kind, if it cannot. Kernels read vectors of four, and only MLPs are
+/// padded to fit.
 pub(super) fn obstacle(shape: &Shape) -> Option<&'static str> {
     let language = shape.language()?;
     let (depth, width, hidden) = match &language.family {

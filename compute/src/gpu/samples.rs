@@ -1,5 +1,5 @@
-//! The samples of a pass on the device. Every batch takes the place of the one before; where it has fewer samples than a pass,
-//! the others cost nothing.
+//! Uploads batches to the GPU. Each replaces the previous one. If a batch is smaller than a pass, the unused rows are
+//! ignored.
 
 use super::cross_entropy::NO_TARGET;
 use super::embedding::Inputs;
@@ -51,15 +51,14 @@ impl Texts {
         let places = self.tokens.chunks_exact_mut(context).zip(self.targets.chunks_exact_mut(context));
         for (text, (tokens, targets)) in texts.chunks_exact(context + 1).zip(places) {
             tokens.iter_mut().zip(text).for_each(|(into, token)| *into = token & !UNLEARNED);
-            // One that is not learned is beyond the vocabulary, and none.
+            // A masked target is outside the vocabulary, so the kernel ignores it.
             targets.copy_from_slice(&text[1..]);
         }
         self.inputs.write(gpu, &self.tokens, &self.targets);
     }
 }
 
-/// Rows of a table, and what the model makes of them. Zeros behind the features, and places behind the logits, make each row a
-/// whole number of vectors.
+/// Table rows and the model's logits, both padded to whole vectors.
 #[derive(Debug)]
 pub(super) struct Rows {
     pub count: usize,
@@ -104,7 +103,7 @@ impl Rows {
         gpu.write(&self.labels, 0, &self.sent_labels);
     }
 
-    /// What the rows cost, after a forward pass. Their logits are few: the processor reads them.
+    /// The loss and accuracy after a forward pass. There are few logits, so the CPU reads and scores them.
     pub(super) fn score(&self, gpu: &Gpu) -> Result<Score, EngineError> {
         let width = self.classes.next_multiple_of(4);
         let mut logits = vec![0.0_f32; self.count * width];

@@ -1,11 +1,12 @@
-//! What the kernels' tests share: one device for the whole process, random values, and comparisons.
+//! Helpers for the kernels' tests: one shared device, random values and comparisons.
 
 use super::{AdapterChoice, Array, Gpu};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use std::sync::{Arc, OnceLock};
 
-/// The test process' device: software drivers are known to fail with several. `./test` sees to it that there is one.
+/// The one device of the test process, because software drivers can fail with several. `./test` makes sure that there
+/// is a driver.
 pub(crate) fn gpu() -> &'static Arc<Gpu> {
     static GPU: OnceLock<Arc<Gpu>> = OnceLock::new();
     GPU.get_or_init(|| match Gpu::open(&AdapterChoice::Best, None, false) {

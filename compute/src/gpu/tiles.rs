@@ -1,4 +1,5 @@
-//! Which tiles a card multiplies matrices in fastest: tried once for each size of product, and kept in a file.
+//! Autotunes the tile size of matrix products. Each product size is timed once per GPU, and the results are cached in
+//! a file.
 
 use super::matmul::Product;
 use super::{Adapter, Dispatch, Gpu};
@@ -9,13 +10,13 @@ use std::time::{Duration, Instant};
 /// The sides that tiles may have.
 pub(super) const SIDES: [usize; 3] = [128, 64, 32];
 
-/// Sides of tiles by card, backend and size of product: what the file holds.
+/// The cache file's content: tile sizes by GPU, backend and product size.
 type Known = BTreeMap<String, BTreeMap<String, usize>>;
 
-/// What was tried on one card.
+/// The tuning results of one GPU.
 #[derive(Debug, Default)]
 pub(super) struct Tiles {
-    /// `None`: nothing is tried, and products choose by their number of tiles.
+    /// If this is `None`, nothing is tuned and products choose by their number of tiles.
     card: Option<String>,
     sides: BTreeMap<String, usize>,
     file: Option<PathBuf>,
@@ -23,8 +24,7 @@ pub(super) struct Tiles {
 }
 
 impl Tiles {
-    /// What is known of a card with activations in 32 or 16 bits. Drivers in software try nothing: the order of their speeds is
-    /// another.
+    /// Loads the results for a GPU with f32 or f16 activations. Software renderers are not tuned.
     pub(super) fn of(adapter: &Adapter, f16: bool, file: Option<&Path>) -> Tiles {
         if adapter.software {
             return Tiles::default();
@@ -33,7 +33,7 @@ impl Tiles {
         Tiles::read(format!("{} ({}{bits})", adapter.name, adapter.backend), file)
     }
 
-    /// A file that is not there, or of another version, says nothing.
+    /// A missing file, or one of another version, counts as empty.
     fn read(card: String, file: Option<&Path>) -> Tiles {
         let known = file.and_then(read).and_then(|mut known| known.remove(&card));
         let mut sides = known.unwrap_or_default();
@@ -41,7 +41,7 @@ impl Tiles {
         Tiles { card: Some(card), sides, file: file.map(Path::to_owned), changed: false }
     }
 
-    /// The side for a product: known, or that of the fastest of these, one for each of [`SIDES`].
+    /// The cached tile size for a product, or else that of the fastest candidate. There is one for each of [`SIDES`].
     pub(super) fn side(
         &mut self,
         gpu: &Gpu,
@@ -61,7 +61,7 @@ impl Tiles {
         Some(side)
     }
 
-    /// Writes down what is new. Where that fails the next start tries again.
+    /// Saves new results. If that fails, the next start tunes again.
     pub(super) fn keep(&mut self) {
         let (Some(card), Some(file)) = (&self.card, &self.file) else { return };
         if !std::mem::take(&mut self.changed) {
@@ -87,7 +87,7 @@ fn class(product: &Product) -> String {
     format!("{rows} x {columns} x {depth}{}{} x {batch}", turned(a_turned), turned(b_turned))
 }
 
-/// The best of three runs; the first, which compiles, is none of them.
+/// The best time of three runs, after one that compiles the kernel.
 fn time(gpu: &Gpu, dispatch: &Dispatch) -> Option<Duration> {
     let run = || {
         let begun = Instant::now();

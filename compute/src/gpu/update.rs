@@ -1,4 +1,4 @@
-//! From a gradient to new parameters: its norm, whether the step counts, and the optimizer's pass.
+//! The optimizer step on the GPU: the gradient norm, the check for non-finite values, and the parameter update.
 
 use std::ops::Range;
 
@@ -11,13 +11,13 @@ use crate::optimizer::{Coefficients, SgdStep};
 
 pub(super) const NUMBERS: &str = shaders::NUMBERS;
 
-/// Steps whose outcomes are kept on the device until somebody reads them.
+/// The number of steps whose results the GPU can hold before they are read.
 pub(crate) const MOST_STEPS: usize = 512;
 
-/// Workgroups that share the squares of as many values as can be bound.
+/// The workgroups that sum the squares of one binding.
 const SQUARE_GROUPS: usize = 256;
 
-/// The numbers of a pass, in the order of `numbers.wgsl`, which tells what they are.
+/// The hyperparameters of a pass, in the order in which `numbers.wgsl` describes them.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Numbers {
     pub share: f32,
@@ -34,7 +34,7 @@ pub(crate) struct Numbers {
 }
 
 impl Numbers {
-    /// Of a pass that moves nothing.
+    /// For a pass without an optimizer step.
     pub(crate) fn of_gradient(share: f32) -> Numbers {
         Numbers {
             share,
@@ -51,13 +51,13 @@ impl Numbers {
         }
     }
 
-    /// Of AdamW's step; `c` is for a gradient that needs no clipping.
+    /// For an AdamW step. `c` assumes that the gradient needs no clipping.
     pub(crate) fn of_adamw(share: f32, c: &Coefficients) -> Numbers {
         let Coefficients { beta1, beta2, epsilon, step, root, keep, .. } = *c;
         Numbers { beta1, beta2, epsilon, step, root, keep, ..Numbers::of_gradient(share) }
     }
 
-    /// Of a step of gradient descent, for a gradient that needs no clipping.
+    /// For an SGD step, assuming that the gradient needs no clipping.
     pub(crate) fn of_sgd(share: f32, step: &SgdStep) -> Numbers {
         Numbers { step: step.rate, keep: step.keep, ..Numbers::of_gradient(share) }
     }
@@ -69,7 +69,7 @@ impl Numbers {
     }
 }
 
-/// The numbers of a step that its kernels read, and what it came to.
+/// The GPU buffers for a step's hyperparameters and results.
 #[derive(Debug)]
 pub(crate) struct Outcomes {
     numbers: Array,
@@ -77,11 +77,11 @@ pub(crate) struct Outcomes {
     squares: Array,
 }
 
-/// What a step came to.
+/// The result of one step.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Outcome {
     pub loss: f32,
-    /// 2-norm of the gradient, before clipping.
+    /// The L2 norm of the gradient, before clipping.
     pub norm: f32,
 }
 
@@ -101,12 +101,13 @@ impl Outcomes {
         }
     }
 
-    /// Sends what the kernels of the next pass read.
+    /// Uploads the hyperparameters of the next pass.
     pub(crate) fn begin(&self, gpu: &Gpu, numbers: &Numbers) {
         gpu.write(&self.numbers, 0, &numbers.values());
     }
 
-    /// The outcomes of `steps` steps, as far as all was finite; where not all was, the device is ready for others again.
+    /// Reads the results of `steps` steps, up to the first that was not finite. It then clears the failure flag, so
+    /// that later steps run.
     pub(crate) fn read(&self, gpu: &Gpu, steps: usize) -> Result<Vec<Outcome>, GpuError> {
         let mut values = vec![0.0_f32; 2 + 2 * steps];
         gpu.read(&self.outcomes, 0..values.len(), &mut values)?;
@@ -212,7 +213,7 @@ mod tests {
         let nats = array(&[1.0_f32, 2.0, 3.0]);
         let outcomes = Outcomes::new(gpu(), N);
         let mut step_of = outcomes.measure(gpu(), &there[3], nats.all(), 3);
-        // The first 64 and the last 300 values are another optimizer's, and 500 to 800 no matrices.
+        // The first 64 and the last 300 values belong to another optimizer, and values 500 to 800 get no weight decay.
         step_of.extend(outcomes.adamw(gpu(), there.each_ref(), 64..800, 500));
         for step in 1..=3 {
             let gradients = random(10 + step, N);

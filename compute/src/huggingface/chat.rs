@@ -1,4 +1,4 @@
-//! Chats as a model's own template writes them.
+//! Renders conversations with a model's own chat template, and marks the assistant's messages for the loss.
 
 use super::companions::Companions;
 use crate::data::chats::{END, LEARNED, without_marks};
@@ -8,16 +8,16 @@ use minijinja::{Environment, Error, ErrorKind};
 use minijinja_contrib::pycompat::unknown_method_callback;
 use serde_json::{Map, Value, json};
 
-/// Steps that a template may take: it may come from anywhere.
+/// The most instructions that a template may execute, because it is untrusted input.
 const STEPS: u64 = 10_000_000;
 const NAME: &str = "chat";
-/// Tokens that templates name.
+/// The special tokens that templates may refer to.
 const TOKENS: [&str; 4] = ["bos_token", "eos_token", "pad_token", "unk_token"];
 
-/// Who may speak.
+/// The accepted message roles.
 const ROLES: [&str; 7] = ["system", "developer", "user", "assistant", "tool", "function", "ipython"];
 
-/// The template of a model that was made for chats.
+/// A model's Jinja chat template.
 #[derive(Debug)]
 pub struct ChatTemplate {
     environment: Environment<'static>,
@@ -25,13 +25,14 @@ pub struct ChatTemplate {
 }
 
 impl ChatTemplate {
-    /// That of a model's folder, if it has one.
+    /// The chat template of a model, if it has one.
     ///
     /// # Errors
-    /// A template that is none, in words.
+    /// Fails with a message if the template does not parse.
     pub fn of(companions: &Companions) -> Result<Option<ChatTemplate>, String> {
         let Some(source) = companions.chat_template() else { return Ok(None) };
-        // Blocks that tell others what is learned: here the answers themselves are marked.
+        // Remove the blocks that mark the assistant's text for other trainers. Here the messages themselves are
+        // marked.
         let blocks = [
             ("endgeneration", "endif"),
             (" generation %}", " if true %}"),
@@ -51,10 +52,10 @@ impl ChatTemplate {
         Ok(Some(ChatTemplate { environment, tokens: tokens.collect() }))
     }
 
-    /// A chat as a text that a corpus reads, with what the model says in it marked.
+    /// Renders a conversation in the chat dataset format, with the assistant's messages marked.
     ///
     /// # Errors
-    /// An object that is no chat, or one that the template does not take.
+    /// Fails if `chat` is not a conversation, or the template rejects it.
     pub fn write(&self, chat: &Map<String, Value>) -> Result<String, String> {
         let messages = messages_of(chat)?;
         let is_answer = |message: &Map<String, Value>| message["role"] == "assistant";
@@ -62,7 +63,7 @@ impl ChatTemplate {
             return Err("nobody answers in this chat: a message has the role \"assistant\"".into());
         }
         let plain = self.render(&messages, chat)?;
-        // Templates may take off white space around what was said.
+        // A template may trim the white space around a message.
         for trim in [str::to_owned, |said: &str| said.trim().to_owned()] {
             let mut marked = messages.clone();
             for message in marked.iter_mut().filter(|message| is_answer(message)) {
@@ -93,7 +94,7 @@ impl ChatTemplate {
     }
 }
 
-/// Who says what, in either of the usual forms.
+/// The messages of a conversation, in either the `role` and `content` form or the `from` and `value` form.
 fn messages_of(chat: &Map<String, Value>) -> Result<Vec<Map<String, Value>>, String> {
     let said = ["messages", "conversations"].iter().find_map(|name| chat.get(*name)?.as_array());
     let said = said.ok_or("it has no list \"messages\"")?;
@@ -134,7 +135,7 @@ fn messages_of(chat: &Map<String, Value>) -> Result<Vec<Map<String, Value>>, Str
 mod tests {
     use super::*;
 
-    /// As SmolLM2-Instruct and Llama 3 have them.
+    /// Templates like those of SmolLM2-Instruct and Llama 3.
     const CHATML: &str = "{% for message in messages %}{% if loop.first and messages[0]['role'] != 'system' %}{{ '<|im_start|>system\nBe kind<|im_end|>\n' }}{% endif %}{{'<|im_start|>' + message['role'] + '\n' + message['content'] + '<|im_end|>' + '\n'}}{% endfor %}{% if add_generation_prompt %}{{ '<|im_start|>assistant\n' }}{% endif %}";
     const TRIMMED: &str = "{%- for message in messages %}\n    {{- bos_token if loop.first }}<{{ message['role'] }}>\n    {%- if message.role == 'assistant' %}\n        {%- generation %}{{- message['content'] | trim + eos_token }}{%- endgeneration %}\n    {%- else %}{{ message['content'].strip() }}{% endif %}\n{%- endfor %}";
 

@@ -1,5 +1,5 @@
-//! What a folder says beside shape and weights: which tokens begin and end a text, how texts are drawn, how chats are written.
-//! It goes wherever the model goes, as one file.
+//! A model's companion settings: special tokens, generation settings and the chat template. They travel with the model
+//! as one file, and are written into every export.
 
 use super::error::{HuggingFaceError, read_bytes, read_json};
 use super::file::{put, remove};
@@ -14,11 +14,11 @@ use std::path::Path;
 /// Fields of the configuration that name tokens.
 const TOKENS: [&str; 3] = ["bos_token_id", "eos_token_id", "pad_token_id"];
 const GENERATION: &str = "generation_config.json";
-/// What belongs to the tokenizer; the last is no JSON.
+/// The tokenizer's files. The last is not JSON.
 const OF_TOKENIZER: [&str; 3] = [TOKENIZER_CONFIG, "special_tokens_map.json", TEMPLATE];
 const TOKENIZER_CONFIG: &str = "tokenizer_config.json";
 const TEMPLATE: &str = "chat_template.jinja";
-/// Fields that say where somebody kept files, or name code to run.
+/// Fields that hold local paths or name code to run.
 const LEFT_OUT: [&str; 7] = [
     "_name_or_path",
     "name_or_path",
@@ -47,31 +47,31 @@ const KNOWN: [&str; 16] = [
     "truncation_side",
     "truncation_strategy",
 ];
-/// Whatever `tokenizer.json` says.
+/// The tokenizer class that simply follows `tokenizer.json`.
 const TOKENIZER_CLASS: &str = "PreTrainedTokenizerFast";
-/// The longest file of all of them together.
+/// The size limit of the combined file.
 const MAX_BYTES: u64 = 8 * CONFIG_BYTES;
 
-/// The small files of a model's folder, but for its shape and its tokens.
+/// The small settings files of a model's folder, without its shape and vocabulary.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Companions {
-    /// Of the configuration.
+    /// The token IDs from `config.json`.
     tokens: Map<String, Value>,
-    /// By name: an object, or a text.
+    /// The files by name, each a JSON object or a string.
     files: BTreeMap<String, Value>,
 }
 
-/// Whether a file of this name is one of them.
+/// Whether this is the name of a companion file.
 pub(super) fn is_one(name: &str) -> bool {
     name == GENERATION || OF_TOKENIZER.contains(&name)
 }
 
 impl Companions {
-    /// Those of a model's folder.
+    /// Reads the companion files of a model's folder.
     ///
     /// # Errors
-    /// A file that is there and not what it should be.
+    /// Fails if one of them exists but is invalid.
     pub fn of_folder(directory: &Path) -> Result<Companions, HuggingFaceError> {
         let config = read_json(&directory.join(CONFIG), CONFIG_BYTES)?;
         let named = |name: &&str| Some(((*name).to_owned(), config.get(name)?.clone()));
@@ -80,7 +80,7 @@ impl Companions {
         Ok(Companions { tokens, files })
     }
 
-    /// The same with what lies beside another tokenizer, if anything does.
+    /// Takes the tokenizer settings from the files next to another tokenizer, if there are any.
     ///
     /// # Errors
     /// As [`Companions::of_folder`].
@@ -93,7 +93,8 @@ impl Companions {
         Ok(self)
     }
 
-    /// The same with the mark that ends a text, where nothing is said of tokens: `transformers` would take another model's.
+    /// Fills in the end-of-text token if no tokens are configured. Otherwise `transformers` would use another model's
+    /// default.
     #[must_use]
     pub fn with_end_of_text(mut self, tokenizer: &Tokenizer) -> Companions {
         if self.files.contains_key(TOKENIZER_CONFIG) {
@@ -110,12 +111,12 @@ impl Companions {
         self
     }
 
-    /// How chats are written, where the model is for them.
+    /// The chat template, if the model has one.
     pub(super) fn chat_template(&self) -> Option<&str> {
         let beside = self.files.get(TEMPLATE).and_then(Value::as_str);
         beside.or_else(|| match self.files.get(TOKENIZER_CONFIG)?.get("chat_template")? {
             Value::String(text) => Some(text),
-            // Several by name, of which one is the usual.
+            // Several named templates, one of which is the default.
             Value::Array(all) => {
                 let usual = all.iter().find(|one| one.get("name").is_some_and(|name| name == "default"));
                 usual.or(all.first())?.get("template")?.as_str()
@@ -136,10 +137,10 @@ impl Companions {
         self.tokens.is_empty() && self.files.is_empty()
     }
 
-    /// Reads what [`Companions::save`] wrote, here or elsewhere.
+    /// Reads a file that [`Companions::save`] wrote, possibly on another peer.
     ///
     /// # Errors
-    /// The file, or that it is none of these.
+    /// Fails if the file cannot be read or is invalid.
     pub fn load(path: &Path) -> Result<Companions, HuggingFaceError> {
         let wrong = |reason: String| HuggingFaceError::Config { path: path.into(), reason };
         let found: Companions =
@@ -156,10 +157,10 @@ impl Companions {
         }
     }
 
-    /// Writes them as one file.
+    /// Writes all settings as one file.
     ///
     /// # Errors
-    /// The file, or that they are too long.
+    /// Fails if the file cannot be written or would be too large.
     pub fn save(&self, path: &Path) -> Result<(), HuggingFaceError> {
         let text = json!(self).to_string();
         let bytes = text.len() as u64;
@@ -177,7 +178,7 @@ impl Companions {
         }
     }
 
-    /// Writes each file; those of an earlier export would be taken for this model's.
+    /// Writes each companion file, and removes stale ones from an earlier export.
     pub(super) fn write(&self, directory: &Path) -> Result<(), HuggingFaceError> {
         for name in std::iter::once(GENERATION).chain(OF_TOKENIZER) {
             let path = directory.join(name);
@@ -214,7 +215,7 @@ fn is_data(name: &str, value: &Value) -> bool {
     }
 }
 
-/// Those of the files that are there.
+/// Reads those of the files that exist.
 fn read_files<'a>(
     directory: &Path,
     names: impl Iterator<Item = &'a str>,
@@ -235,7 +236,7 @@ fn read_file(name: &str, path: &Path) -> Result<Value, HuggingFaceError> {
             if let Some(class) =
                 fields.get_mut("tokenizer_class").filter(|class| *class == "TokenizersBackend")
             {
-                // Version 5 knows both names, version 4 the older one.
+                // `transformers` 5 knows both names, and version 4 only the older one.
                 *class = TOKENIZER_CLASS.into();
             }
             Ok(Value::Object(fields))
@@ -285,7 +286,7 @@ mod tests {
         let mut config = json!({ "model_type": "llama", "bos_token_id": null, "eos_token_id": null });
         carried.complete(&mut config);
         assert_eq!(config, json!({ "model_type": "llama", "bos_token_id": null, "eos_token_id": [2, 7] }));
-        // An earlier export's.
+        // A stale file from an earlier export.
         fs::write(to.path().join("special_tokens_map.json"), "{}").unwrap();
         carried.write(to.path()).unwrap();
         let read = |name: &str| fs::read_to_string(to.path().join(name)).ok();

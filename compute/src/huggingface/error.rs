@@ -1,4 +1,4 @@
-//! What can be wrong with a Hugging Face folder.
+//! Errors in reading and writing Hugging Face model folders.
 
 use crate::model::ShapeError;
 use serde_json::Value;
@@ -21,11 +21,11 @@ pub enum HuggingFaceError {
     Io {
         /// The file.
         path: PathBuf,
-        /// Its reason.
+        /// The operating system's error.
         #[source]
         error: io::Error,
     },
-    /// A file, or the header of a weights file, is longer than is read.
+    /// A file, or the header of a weights file, exceeds the size limit.
     #[error("{}: its {part} has {bytes} bytes, at most {maximum} are read", path.display())]
     TooLarge {
         /// The file.
@@ -34,10 +34,10 @@ pub enum HuggingFaceError {
         part: &'static str,
         /// Its length.
         bytes: u64,
-        /// The longest accepted.
+        /// The limit in bytes.
         maximum: u64,
     },
-    /// A JSON file is not what it should be.
+    /// A JSON file is invalid.
     #[error("{}: {reason}", path.display())]
     Config {
         /// The file.
@@ -54,10 +54,10 @@ pub enum HuggingFaceError {
         field: &'static str,
         /// Its value.
         found: String,
-        /// What would do.
+        /// The supported values.
         supported: String,
     },
-    /// The model's shape is impossible.
+    /// The model's shape is invalid.
     #[error("{}: {error}", path.display())]
     Shape {
         /// The file.
@@ -71,7 +71,7 @@ pub enum HuggingFaceError {
     Weights {
         /// The file.
         path: PathBuf,
-        /// What the parser said.
+        /// The parser's error.
         reason: String,
     },
     /// A tensor is missing.
@@ -94,7 +94,7 @@ pub enum HuggingFaceError {
         /// Its shape.
         found: Vec<usize>,
     },
-    /// A tensor's numbers are of a type that is not read.
+    /// A tensor has an unsupported data type.
     #[error("{}: tensor {name} holds {found}; supported: F32, F16, BF16", path.display())]
     TensorType {
         /// The file.
@@ -112,24 +112,24 @@ pub enum HuggingFaceError {
         /// Its name.
         name: String,
     },
-    /// The model is none that Hugging Face's folders are of.
+    /// The model is not a language model, so it has no Hugging Face format.
     #[error("a {0} model has no Hugging Face folder: they are of language models")]
     Kind(&'static str),
-    /// There is nothing to write as adapters.
+    /// The model has no LoRA adapters to export.
     #[error("all of this model was trained: it has no adapters")]
     NoAdapters,
-    /// The context to cut a model to is longer than the model's, or nothing.
+    /// The requested sequence length is zero or exceeds the model's context.
     #[error("the model sees 1 to {longest} positions, not {context}")]
     Context {
-        /// What was asked for.
+        /// The requested length.
         context: usize,
-        /// What the model has.
+        /// The model's limit.
         longest: usize,
     },
     /// The parameters to export do not fit the shape.
     #[error("the model needs {expected} parameters, got {got}")]
     ParameterCount {
-        /// What the shape needs.
+        /// The shape's number of parameters.
         expected: usize,
         /// Length of the slice.
         got: usize,

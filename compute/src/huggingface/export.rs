@@ -1,4 +1,4 @@
-//! Writes a folder that `transformers` loads as a `GPT2LMHeadModel`, a `LlamaForCausalLM` or one of its relatives.
+//! Exports a model as a folder that `transformers` loads as `GPT2LMHeadModel`, `LlamaForCausalLM` or a related class.
 
 use super::companions::Companions;
 use super::error::{HuggingFaceError, io_error};
@@ -8,21 +8,21 @@ use crate::model::{Shape, Tensor};
 use std::fs;
 use std::path::Path;
 
-/// The largest weights file, as `transformers` cut them for years: some file systems and hosts take no larger ones.
+/// The size at which weights are split into several files. Some file systems and hosts reject larger ones.
 const LARGEST_FILE: u64 = 5_000_000_000;
 
-/// How numbers are written.
+/// The data type of exported weights.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Precision {
-    /// As they are trained.
+    /// f32, as in training.
     #[default]
     F32,
-    /// Half as long, rounded.
+    /// bfloat16, rounded to nearest.
     Bf16,
 }
 
 impl Precision {
-    /// What `transformers` calls it.
+    /// The type's name in `transformers`.
     fn name(self) -> &'static str {
         match self {
             Precision::F32 => "float32",
@@ -39,16 +39,16 @@ impl Precision {
     }
 }
 
-/// What is written beside shape and parameters, and how.
+/// The options of an export.
 #[derive(Clone, Debug)]
 pub struct ExportOptions<'a> {
     /// A file that becomes `tokenizer.json`.
     pub tokenizer: Option<&'a Path>,
-    /// What the model came with.
+    /// The model's token, generation and chat settings.
     pub companions: Companions,
-    /// How numbers are written.
+    /// The data type of the weights.
     pub precision: Precision,
-    /// Bytes of numbers in a weights file; a tensor is in one file, however large.
+    /// The most bytes of weights per file. A larger tensor still goes into one file.
     pub largest_file: u64,
 }
 
@@ -63,7 +63,7 @@ impl Default for ExportOptions<'_> {
     }
 }
 
-/// As [`export_with`], with 32-bit numbers and no companions.
+/// Like [`export_with`], in f32 and without companion files.
 ///
 /// # Errors
 /// As [`export_with`].
@@ -91,13 +91,15 @@ pub fn export_in_files(
     export_with(directory, shape, parameters, &options)
 }
 
-/// Writes `config.json`, `model.safetensors` and, if there are any, a copy of the tokenizer and the companions to `directory`,
-/// which is made if need be. Each file is written under a temporary name and renamed when it is whole; the weights come last, in
-/// several files with an index where they are long.
+/// Writes `config.json`, `model.safetensors`, the tokenizer and the companion files to `directory`, which is created
+/// if necessary.
+///
+/// Each file is written under a temporary name and then renamed. The weights come last, and are split into several
+/// files with an index if they are large.
 ///
 /// # Errors
-/// A model that is not of texts, a number of parameters that does not fit the shape, a NaN or infinity among them, or
-/// the file that could not be written.
+/// Fails if this is not a language model, the parameters do not fit the shape or are not finite, or a file cannot be
+/// written.
 pub fn export_with(
     directory: &Path,
     shape: &Shape,
@@ -125,7 +127,7 @@ pub fn export_with(
     weights::write(directory, &tensors, parameters, options.precision, options.largest_file)
 }
 
-/// Copies a tokenizer; that of an earlier export would be taken for this model's.
+/// Copies the tokenizer, or removes a stale one from an earlier export.
 pub(super) fn put_tokenizer(into: &Path, tokenizer: Option<&Path>) -> Result<(), HuggingFaceError> {
     match tokenizer {
         Some(tokenizer) if !tokenizer.is_file() => Err(HuggingFaceError::Missing { path: tokenizer.into() }),

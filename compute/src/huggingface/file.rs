@@ -1,4 +1,4 @@
-//! Files that are there whole or not at all.
+//! Atomic file writes for exports.
 
 use super::TEMPORARY;
 use super::error::{HuggingFaceError, io_error};
@@ -14,12 +14,12 @@ pub(super) fn remove(path: &Path) -> Result<(), HuggingFaceError> {
     }
 }
 
-/// Writes a file through a temporary one beside it; what an export that died left of one is replaced.
+/// Writes a file through a temporary file next to it, replacing any that an interrupted export left.
 pub(super) fn put(path: &Path, write: impl FnOnce(&Path) -> io::Result<()>) -> Result<(), HuggingFaceError> {
     let mut name = path.as_os_str().to_owned();
     name.push(TEMPORARY);
     let temporary = PathBuf::from(name);
-    // Whoever writes or copies may choose a mode of its own; the user's umask is what counts.
+    // The writer may set its own file mode, but the user's umask should decide.
     let created = File::create(&temporary).and_then(|file| file.metadata());
     let done = created
         .and_then(|created| {
@@ -29,7 +29,7 @@ pub(super) fn put(path: &Path, write: impl FnOnce(&Path) -> io::Result<()>) -> R
         .and_then(|()| File::options().write(true).open(&temporary)?.sync_all())
         .and_then(|()| fs::rename(&temporary, path));
     done.map_err(|error| {
-        // The first error is the one to tell; the half-written file is of no use.
+        // Report the first error, and discard the half-written file.
         let _ = fs::remove_file(&temporary);
         HuggingFaceError::Io { path: path.into(), error }
     })

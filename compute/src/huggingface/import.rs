@@ -1,4 +1,4 @@
-//! Reads a folder that `transformers` or [`export`](super::export()) wrote for a GPT-2 or a model in Llama's form.
+//! Imports a GPT-2 or Llama-style model from a folder that `transformers` or [`export`](super::export()) wrote.
 
 use super::error::HuggingFaceError;
 use super::export::Precision;
@@ -20,13 +20,15 @@ pub struct Imported {
     pub tokenizer: Option<PathBuf>,
 }
 
-/// Reads `config.json` and `model.safetensors`, or the files that `model.safetensors.index.json` names, of `directory`.
-/// Tensor names may lack the prefix of the whole model (`transformer.`, `model.`); masks and a tied `lm_head.weight` are
-/// left out; f16 and bf16 are widened.
+/// Reads `config.json` and the safetensors files of `directory`, following `model.safetensors.index.json` if there is
+/// one.
+///
+/// Tensor names may lack the prefix `transformer.` or `model.`. Attention masks and a tied `lm_head.weight` are
+/// skipped, and f16 and bf16 are widened to f32.
 ///
 /// # Errors
-/// A missing, truncated, oversized or malformed file, a model that the engine does not run, a tensor that is missing, of
-/// a wrong shape or type or not finite: each names the file and the tensor.
+/// Fails if a file is missing, truncated, too large or malformed, the model is unsupported, or a tensor is missing,
+/// not finite, or of the wrong shape or type. The error names the file and the tensor.
 pub fn import(directory: &Path) -> Result<Imported, HuggingFaceError> {
     let shape = config::read(&directory.join(CONFIG))?;
     let files = WeightFiles::open(directory)?;
@@ -35,29 +37,29 @@ pub fn import(directory: &Path) -> Result<Imported, HuggingFaceError> {
     Ok(Imported { shape, parameters, tokenizer })
 }
 
-/// Writes a language model's parameters as one file, in 16 bits where those are all that they have.
+/// Writes a language model's parameters as one file, in 16 bits if that loses nothing.
 ///
 /// # Errors
-/// The file.
+/// Fails if the file cannot be written.
 pub fn save_weights(path: &Path, shape: &Shape, parameters: &[f32]) -> Result<(), HuggingFaceError> {
     let is_short = parameters.iter().all(|value| value.to_bits() & 0xffff == 0);
     let precision = if is_short { Precision::Bf16 } else { Precision::F32 };
     put(path, |path| write_file(path, &shape.tensors(), parameters, precision))
 }
 
-/// Reads what [`save_weights`] wrote of a model of this shape.
+/// Reads a file that [`save_weights`] wrote for a model of this shape.
 ///
 /// # Errors
-/// As [`import`], but for the configuration.
+/// As [`import`], except that there is no configuration to check.
 pub fn load_weights(path: &Path, shape: &Shape) -> Result<Vec<f32>, HuggingFaceError> {
     read_weights(&WeightFiles::of_file(path)?, shape)
 }
 
 impl Imported {
-    /// The same model with samples of `context` tokens: training keeps something of each. The model keeps all its positions.
+    /// Sets the training sequence length, which determines activation memory. The model keeps all its positions.
     ///
     /// # Errors
-    /// [`HuggingFaceError::Context`] if it knows fewer, or nothing would be left.
+    /// [`HuggingFaceError::Context`] if `context` is zero or exceeds the model's.
     pub fn with_context(self, context: usize) -> Result<Imported, HuggingFaceError> {
         let Some(shape) = self.shape.language() else { return Ok(self) };
         let longest = shape.family.longest_window();
@@ -67,7 +69,7 @@ impl Imported {
         Ok(Imported { shape: LanguageShape { window: context, ..shape }.into(), ..self })
     }
 
-    /// The same model with room for so many tokens, if it has fewer: the new ones begin as the mean of the others.
+    /// Extends the vocabulary to this size if it is smaller. New embeddings start at the mean of the others.
     #[must_use]
     pub fn with_tokens(self, vocabulary: usize) -> Imported {
         let Some(mut language) = self.shape.language() else { return self };
@@ -115,7 +117,8 @@ fn read_weights(files: &WeightFiles, shape: &Shape) -> Result<Vec<f32>, HuggingF
     Ok(parameters)
 }
 
-/// The tensor by either name, with the right shape and a type that can be widened; `path` is named if there is none.
+/// Finds a tensor under either of its names, and checks its shape and type. The error for a missing tensor names
+/// `path`.
 fn find<'a>(
     weights: &Weights<'a>,
     tensor: &Tensor,
@@ -136,10 +139,10 @@ fn find<'a>(
     }
 }
 
-/// What a head of its own is called in either family.
+/// The name of an untied output head in both families.
 pub(super) const HEAD: &str = "lm_head.weight";
 
-/// Where the head is tied, one in the file must be the token table again.
+/// If the head is tied, a head in the file must equal the token embedding.
 fn check_head(
     weights: &Weights<'_>,
     tensor: &Tensor,

@@ -1,5 +1,4 @@
-//! Models as Hugging Face folders: `config.json`, `model.safetensors` and, where the tokens are not bytes,
-//! `tokenizer.json` (or its older form) with the settings beside it, as `transformers` reads and writes them for GPT-2 and Llama.
+//! Imports and exports Hugging Face model folders: `config.json`, safetensors weights, the tokenizer and its settings.
 
 mod chat;
 mod companions;
@@ -23,12 +22,12 @@ pub use peft::export_adapters;
 /// Names of the files of a folder.
 const CONFIG: &str = "config.json";
 const TOKENIZER: &str = "tokenizer.json";
-/// The longest configuration that is read.
+/// The size limit of a configuration file.
 const CONFIG_BYTES: u64 = 1 << 20;
-/// Ends the name of a file that is being written.
+/// The suffix of a file that is being written.
 const TEMPORARY: &str = ".tmp";
 
-/// Whether a file of this name is one that [`export()`] or [`export_adapters`] writes, or what an export that died left.
+/// Whether [`export()`] or [`export_adapters`] writes a file of this name, including their temporary files.
 pub fn is_exported(name: &str) -> bool {
     let name = name.strip_suffix(TEMPORARY).unwrap_or(name);
     [CONFIG, TOKENIZER].contains(&name)
@@ -37,8 +36,7 @@ pub fn is_exported(name: &str) -> bool {
         || peft::is_one(name)
 }
 
-/// What `transformers` calls one of our tensors: first in a model with its head, then in one without. GPT-2's have no
-/// prefix here, as their sessions' pages name them.
+/// A tensor's names in `transformers`: in a model with its head, and in one without. Our GPT-2 names have no prefix.
 fn names_of(tensor: &str) -> [String; 2] {
     match tensor.strip_prefix("model.") {
         Some(bare) => [tensor.into(), bare.into()],

@@ -1,4 +1,4 @@
-//! Adapters as a folder of PEFT, for those who have their model.
+//! Exports LoRA adapters in PEFT's folder format.
 
 use super::error::{HuggingFaceError, io_error};
 use super::export::ExportOptions;
@@ -12,18 +12,18 @@ use std::path::Path;
 
 const CONFIG: &str = "adapter_config.json";
 const WEIGHTS: &str = "adapter_model.safetensors";
-/// Before the model's own names.
+/// PEFT's prefix before the model's tensor names.
 const PREFIX: &str = "base_model.model.";
 
-/// Whether a file of this name is one of such a folder.
+/// Whether this is the name of a file in a PEFT folder.
 pub(super) fn is_one(name: &str) -> bool {
     name == CONFIG || name == WEIGHTS
 }
 
-/// Writes the adapters of a shape that has some, for `base`: a model's name on a hub, or its folder.
+/// Writes a model's LoRA adapters. `base` is the base model's name on a hub, or its folder.
 ///
 /// # Errors
-/// A model without adapters, another number of parameters, or the file that could not be written.
+/// Fails if the model has no adapters, the number of parameters is wrong, or a file cannot be written.
 pub fn export_adapters(
     directory: &Path,
     shape: &Shape,

@@ -1,4 +1,4 @@
-//! Tokenizers of older folders: `vocab.json` and `merges.txt`, as GPT-2's were saved, become a `tokenizer.json`.
+//! Converts an older GPT-2 tokenizer, `vocab.json` and `merges.txt`, to `tokenizer.json`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,11 @@ use super::{Imported, TOKENIZER};
 use crate::data::MAX_TOKENIZER_BYTES;
 
 impl Imported {
-    /// The same with a tokenizer in the folder `into`, if `directory` has none but its vocabulary and merges.
+    /// If `directory` has only a vocabulary and merges, writes a tokenizer for them into the folder `into` and uses
+    /// it.
     ///
     /// # Errors
-    /// Files that are there and not what they should be.
+    /// Fails if those files exist but are invalid.
     pub fn with_vocabulary(mut self, directory: &Path, into: &Path) -> Result<Imported, HuggingFaceError> {
         let [vocabulary, merges] = ["vocab.json", "merges.txt"].map(|name| directory.join(name));
         if self.tokenizer.is_none() && vocabulary.is_file() && merges.is_file() {
@@ -27,7 +28,7 @@ impl Imported {
     }
 }
 
-/// Byte-level pairs, as `GPT2Tokenizer` reads them.
+/// Builds a byte-level BPE tokenizer, as `GPT2Tokenizer` does.
 fn tokenizer(directory: &Path, vocabulary: &Path, merges: &Path) -> Result<Value, HuggingFaceError> {
     let wrong = |path: &Path, reason: String| HuggingFaceError::Config { path: path.into(), reason };
     let tokens: BTreeMap<String, u32> = serde_json::from_value(read_json(vocabulary, MAX_TOKENIZER_BYTES)?)
@@ -58,7 +59,7 @@ fn tokenizer(directory: &Path, vocabulary: &Path, merges: &Path) -> Result<Value
     }))
 }
 
-/// Those that `tokenizer_config.json` names; without it GPT-2's.
+/// The special tokens in `tokenizer_config.json`, or GPT-2's if there is no such file.
 fn special_tokens(directory: &Path) -> Result<Vec<String>, HuggingFaceError> {
     let path = directory.join("tokenizer_config.json");
     let config = if path.is_file() { read_json(&path, MAX_TOKENIZER_BYTES)? } else { Value::Null };
@@ -77,7 +78,7 @@ mod tests {
     use super::*;
     use crate::{GptShape, Shape, Tokenizer};
 
-    /// Merged by hand: spaces are part of the token behind them, and a special token is one whatever stands around it.
+    /// A space belongs to the token after it, and a special token is one token in any context.
     #[test]
     fn vocabulary_and_merges_are_a_tokenizer() {
         let (folder, into) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

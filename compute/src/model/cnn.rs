@@ -1,4 +1,4 @@
-//! A small convolutional network in LeNet's form.
+//! The shape of a small LeNet-style convolutional network.
 
 use super::error::check_bounds;
 use super::mlp::Dense;
@@ -10,13 +10,13 @@ use std::ops::Range;
 /// The side of a convolution's square kernel; images are padded by one, so that they keep their size.
 pub(crate) const KERNEL: usize = 3;
 
-/// The numbers of a convolutional network: 3 x 3 convolution to `filters` maps, ReLU, 2 x 2 maximum; the same to twice as
-/// many maps; a dense layer to `classes` logits. A maximum leaves an odd last row and column out.
+/// The dimensions of a small CNN: a 3 x 3 convolution to `filters` channels with ReLU and 2 x 2 max pooling, the same
+/// to twice as many channels, and a dense layer to `classes` logits. Pooling drops an odd last row and column.
 ///
-/// Images are `channels` planes of `side` x `side` values, as PyTorch's (C, H, W). The tensors are those of
-/// `Sequential(Conv2d, ReLU, MaxPool2d, Conv2d, ReLU, MaxPool2d, Flatten, Linear)`: `0.weight` (out, in, 3, 3), `0.bias`,
-/// `3.weight`, `3.bias`, `7.weight` (out, in), `7.bias`. Weights start as normals of standard deviation
-/// sqrt(2 / (9 in)), or sqrt(2 / in) for the dense layer; biases at zero.
+/// Images are (`channels`, `side`, `side`), as in PyTorch. The tensors are those of `Sequential(Conv2d, ReLU,
+/// MaxPool2d, Conv2d, ReLU, MaxPool2d, Flatten,
+/// Linear)`: `0.weight` (out, in, 3, 3), `0.bias`, `3.weight`, `3.bias`, `7.weight` (out, in) and `7.bias`. Weights
+/// start normal with standard deviation sqrt(2 / fan-in), and biases at zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CnnShape {
     /// Rows and columns of an image.
@@ -29,7 +29,7 @@ pub struct CnnShape {
     pub classes: usize,
 }
 
-/// One convolution with its maximum.
+/// One convolution with its pooling.
 #[derive(Clone, Debug)]
 pub(crate) struct Convolution {
     /// (out, in, 3, 3)
@@ -63,12 +63,12 @@ impl Convolution {
         self.side * self.side
     }
 
-    /// Rows and columns after the maximum.
+    /// The image's side after pooling.
     pub(crate) fn pooled_side(&self) -> usize {
         self.side / 2
     }
 
-    /// Values of one image after the maximum.
+    /// The values of one image after pooling.
     pub(crate) fn pooled_len(&self) -> usize {
         self.outputs * self.pooled_side() * self.pooled_side()
     }

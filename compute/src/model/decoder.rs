@@ -1,5 +1,5 @@
-//! The shape of a transformer with RMS norms, rotary positions, SwiGLU, and keys and values shared by groups of heads: what
-//! Llama, Mistral, Qwen and SmolLM have in common, and the settings by which they differ.
+//! The shape of a Llama-style transformer: RMS norm, RoPE, SwiGLU and grouped-query attention, with the settings in
+//! which Llama, Mistral, Qwen and SmolLM differ.
 
 use super::error::check_bounds;
 use super::shape::MAX_PARAMETERS;
@@ -7,11 +7,10 @@ use super::tensors::Builder;
 use super::{LlamaShape, ShapeError, Tensor};
 use std::ops::Range;
 
-/// The numbers and settings that define such a model.
+/// The dimensions and settings of a Llama-style model.
 ///
-/// Shapes in this crate's comments: B sequences, T positions, C channels (`width`), V tokens (`vocabulary`), L blocks
-/// (`layers`), I channels inside the feed-forward part (`hidden`), H `heads` of D channels (`head_width`), whose queries read
-/// the keys and values of K `kv_heads`.
+/// This crate's comments use B for sequences, T for positions, C for `width`, V for `vocabulary`, L for `layers`, I
+/// for `hidden`, H for `heads`, D for `head_width` and K for `kv_heads`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct DecoderShape {
     /// Transformer blocks (L).
@@ -24,66 +23,66 @@ pub struct DecoderShape {
     pub head_width: usize,
     /// Channels of the residual stream (C).
     pub width: usize,
-    /// Channels of the gate and of what it gates (I).
+    /// The intermediate size of the feed-forward part (I).
     pub hidden: usize,
-    /// Positions that the model was made for.
+    /// The maximum sequence length.
     pub context: usize,
     /// Number of tokens (V).
     pub vocabulary: usize,
-    /// How positions become angles.
+    /// The rotary position embeddings.
     pub rope: Rope,
-    /// What norms add to the mean square, in billionths: 10,000 is 1e-5.
+    /// The norms' epsilon in billionths: 10,000 is 1e-5.
     pub epsilon: u32,
-    /// Whether the head's matrix is that of the token embeddings.
+    /// Whether the output head is tied to the token embedding.
     pub tied: bool,
     /// Whether queries, keys and values have biases, as Qwen2's.
     pub biases: bool,
     /// Whether each head of queries and keys is normalised, as Qwen3's.
     pub head_norms: bool,
-    /// How many positions a token sees of those before it, where these are not all.
+    /// The size of the sliding attention window, if there is one.
     pub sliding: Option<usize>,
 }
 
-/// Rotary positions: pair i of D / 2 turns by theta^(-2i / D) a position, unless that was changed.
+/// Rotary position embeddings (RoPE): pair i of D / 2 rotates by theta^(-2i / D) per position, before scaling.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Rope {
     /// The base.
     pub theta: u32,
-    /// Every so-manieth block knows no positions, as SmolLM3's fourth; 0 where all do.
+    /// Every n-th block has no RoPE, such as every fourth in SmolLM3. It is 0 if all blocks have it.
     pub skipped: usize,
-    /// What was done to the angles so that the model sees more positions.
+    /// The scaling that extends the model's context.
     pub scaling: Option<RopeScaling>,
 }
 
-/// A change of rotary angles.
+/// A RoPE scaling method.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum RopeScaling {
-    /// All are divided by `factor`.
+    /// Divides all frequencies by `factor`.
     Linear {
-        /// By this.
+        /// The divisor.
         factor: f32,
     },
-    /// Slow ones are divided, fast ones are not, and those between are in part: Llama 3's.
+    /// Llama 3's scaling: divides low frequencies, keeps high ones, and interpolates between them.
     Llama3 {
-        /// By this.
+        /// The divisor.
         factor: f32,
-        /// Turns within the original positions up to which an angle is slow.
+        /// A frequency is low if it makes at most this many rotations within the original context.
         low: f32,
-        /// From which on it is fast.
+        /// A frequency is high if it makes at least this many.
         high: f32,
-        /// The original positions.
+        /// The original context length.
         original: usize,
     },
 }
 
 impl Rope {
-    /// The usual ones.
+    /// RoPE without scaling, in every block.
     #[must_use]
     pub fn plain(theta: u32) -> Rope {
         Rope { theta, skipped: 0, scaling: None }
     }
 
-    /// Whether a block turns its queries and keys.
+    /// Whether a block applies RoPE.
     pub(crate) fn turns(&self, layer: usize) -> bool {
         self.skipped == 0 || !(layer + 1).is_multiple_of(self.skipped)
     }
@@ -100,7 +99,7 @@ pub(crate) struct DecoderBlock {
     pub head_gains: Range<usize>,
     /// (C, HD)
     pub projection: Range<usize>,
-    /// (2I, C): the gate, then what it gates.
+    /// (2I, C): the gate projection, then the up projection.
     pub expand: Range<usize>,
     /// (C, I)
     pub contract: Range<usize>,
@@ -145,7 +144,7 @@ impl From<LlamaShape> for DecoderShape {
 }
 
 impl DecoderShape {
-    /// The Llama of these numbers, if it has the usual settings.
+    /// The equivalent [`LlamaShape`], if all other settings are the defaults.
     #[must_use]
     pub fn llama(&self) -> Option<LlamaShape> {
         let DecoderShape {
@@ -200,12 +199,12 @@ impl DecoderShape {
         check_bounds(&[("parameters", self.parameter_count(), 1, MAX_PARAMETERS)])
     }
 
-    /// What norms add to the mean square.
+    /// The norms' epsilon.
     pub(crate) fn norm_epsilon(&self) -> f32 {
         (f64::from(self.epsilon) / 1e9) as f32
     }
 
-    /// Length of a row of what attention leaves, H D.
+    /// The length of a row of attention's output, H D.
     pub(crate) fn attended(&self) -> usize {
         self.heads * self.head_width
     }

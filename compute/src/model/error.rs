@@ -1,8 +1,8 @@
-//! What makes a shape impossible.
+//! Errors in a model's shape.
 
 use thiserror::Error;
 
-/// A shape that no model can have, or that this build refuses to allocate.
+/// Why a shape is invalid or too large.
 #[derive(Debug, Error, Clone, PartialEq)]
 pub enum ShapeError {
     /// A dimension is zero.
@@ -36,7 +36,7 @@ pub enum ShapeError {
         /// Heads of each block.
         heads: usize,
     },
-    /// The heads do not divide the width into pairs of channels, which rotary positions turn.
+    /// The head size is not an even integer, which RoPE requires.
     #[error("model shape: {heads} heads do not divide width {width} into even numbers of channels")]
     RotaryHeads {
         /// Channels of the residual stream.
@@ -52,10 +52,10 @@ pub enum ShapeError {
         /// Heads of keys and of values.
         kv_heads: usize,
     },
-    /// Heads of an odd width.
+    /// The head size is odd.
     #[error("model shape: heads of {0} channels, of which rotary positions turn pairs")]
     OddHeads(usize),
-    /// Numbers by which no angle can be changed.
+    /// The RoPE scaling parameters are invalid.
     #[error(
         "model shape: the factors of rotary positions must be above 0, and the high one above the low one"
     )]

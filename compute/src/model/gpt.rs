@@ -4,10 +4,10 @@ use super::ShapeError;
 use super::error::check_bounds;
 use super::shape::MAX_PARAMETERS;
 
-/// The numbers that define a GPT-2 style model.
+/// The dimensions of a GPT-2 style model.
 ///
-/// Shapes in this crate's comments: B sequences, T positions (`context`), C channels (`width`), V tokens
-/// (`vocabulary`), L blocks (`layers`), H `heads` of D = C / H channels.
+/// This crate's comments use B for sequences, T for `context`, C for `width`, V for `vocabulary`, L for `layers`, H
+/// for `heads` and D for the head size C / H.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct GptShape {
     /// Transformer blocks (L).

@@ -1,4 +1,4 @@
-//! Language models with what is trained of them: all, or adapters beside frozen matrices.
+//! The shape of a language model in training: its family, sequence length and optional LoRA adapters.
 
 use super::error::check_bounds;
 use super::tensors::Builder;
@@ -6,43 +6,43 @@ use super::{DecoderShape, GptShape, ShapeError, Tensor};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// A language model, how many of its positions are trained on at once, and what of it is trained.
+/// A language model with its training sequence length and optional LoRA adapters.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LanguageShape {
     /// The model.
     pub family: Family,
-    /// Tokens of a sample (T): at most the positions that the model knows.
+    /// The training sequence length (T), at most the model's context.
     pub window: usize,
-    /// What is trained in the place of the model's own parameters, which stay as they are.
+    /// LoRA adapters. If they are present, only they are trained.
     pub adapters: Option<Adapters>,
 }
 
-/// Which language model.
+/// A language model's architecture.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Family {
-    /// In GPT-2's form.
+    /// GPT-2.
     Gpt(GptShape),
-    /// In Llama's.
+    /// Llama and related models.
     Decoder(DecoderShape),
 }
 
-/// LoRA (Hu et al. 2021, arXiv 2106.09685): to the product with each matrix of a block comes alpha / rank x that with B A.
+/// The settings of LoRA (Hu et al. 2021, arXiv 2106.09685), which adds (alpha / rank) B A to each matrix of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Adapters {
     /// Rows of A, and columns of B (r).
     pub rank: usize,
-    /// How strongly they count, times the rank.
+    /// LoRA's alpha.
     pub alpha: usize,
 }
 
 impl Adapters {
-    /// What their products are multiplied with.
+    /// The factor alpha / rank.
     pub(crate) fn scale(self) -> f32 {
         self.alpha as f32 / self.rank as f32
     }
 }
 
-/// An adapter of some outputs of a block's product.
+/// The LoRA adapter for some outputs of a block's product.
 #[derive(Clone, Debug)]
 pub(crate) struct Adapter {
     /// (r, inputs)
@@ -67,7 +67,7 @@ pub(crate) struct BlockAdapters {
 type Product = (usize, Vec<(&'static str, usize)>);
 
 impl Family {
-    /// Positions that the model knows.
+    /// The maximum sequence length.
     #[must_use]
     pub fn positions(&self) -> usize {
         match self {
@@ -76,7 +76,7 @@ impl Family {
         }
     }
 
-    /// The most positions of which each sees all before it.
+    /// The longest sequence in which every position attends to all earlier ones.
     #[must_use]
     pub fn longest_window(&self) -> usize {
         match self {
@@ -85,7 +85,7 @@ impl Family {
         }
     }
 
-    /// Tokens that it knows (V).
+    /// The vocabulary size (V).
     #[must_use]
     pub fn vocabulary(&self) -> usize {
         match self {
@@ -158,7 +158,7 @@ impl Family {
         }
     }
 
-    /// What its blocks' matrices are called, whatever part of a block they are in.
+    /// The short names of the blocks' matrices.
     pub(crate) fn matrix_names(&self) -> BTreeSet<&'static str> {
         let names = self.products().into_iter().flat_map(|(_, matrices)| matrices);
         names.map(|(name, _)| name.rsplit('.').next().unwrap_or(name)).collect()
@@ -178,7 +178,7 @@ impl Family {
         }
     }
 
-    /// What names of a block's tensors begin with.
+    /// The prefix of a block's tensor names.
     fn prefix(&self, layer: usize) -> String {
         match self {
             Family::Gpt(_) => format!("h.{layer}"),
@@ -188,7 +188,7 @@ impl Family {
 }
 
 impl LanguageShape {
-    /// All of a model, with all its positions.
+    /// Full training of a model at its maximum sequence length.
     #[must_use]
     pub fn whole(family: Family) -> LanguageShape {
         LanguageShape { family, window: family.positions(), adapters: None }
@@ -205,7 +205,7 @@ impl LanguageShape {
         check_bounds(&[("rank", rank, 1, 1024), ("alpha", alpha, 1, 1 << 14)])
     }
 
-    /// What is trained, in buffer order.
+    /// The trained tensors, in buffer order.
     #[must_use]
     pub fn tensors(&self) -> Vec<Tensor> {
         match self.adapters {
@@ -214,7 +214,7 @@ impl LanguageShape {
         }
     }
 
-    /// How much is trained.
+    /// The number of trained parameters.
     #[must_use]
     pub fn parameter_count(&self) -> usize {
         let Some(Adapters { rank, .. }) = self.adapters else { return self.family.parameter_count() };
@@ -224,7 +224,7 @@ impl LanguageShape {
         self.family.layers() * of_block.sum::<usize>()
     }
 
-    /// The adapters' table, and the same ranges by block; none where the model itself is trained.
+    /// The ranges of the LoRA adapters by block. It is empty without LoRA.
     pub(crate) fn adapter_blocks(&self) -> Vec<BlockAdapters> {
         self.adapters.map_or_else(Vec::new, |adapters| self.adapter_table(adapters).1)
     }

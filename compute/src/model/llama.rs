@@ -3,11 +3,10 @@
 use super::error::check_bounds;
 use super::{DecoderShape, Family, LanguageShape, ShapeError, Tensor};
 
-/// The numbers that define a Llama style model.
+/// The dimensions of a Llama model.
 ///
-/// Shapes in this crate's comments: B sequences, T positions (`context`), C channels (`width`), V tokens
-/// (`vocabulary`), L blocks (`layers`), I channels inside the feed-forward part (`hidden`), H `heads` of D = C / H
-/// channels, whose queries read the keys and values of K `kv_heads`.
+/// This crate's comments use B for sequences, T for `context`, C for `width`, V for `vocabulary`, L for `layers`, I
+/// for `hidden`, H for `heads`, D for the head size C / H and K for `kv_heads`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LlamaShape {
     /// Transformer blocks (L).
@@ -18,17 +17,17 @@ pub struct LlamaShape {
     pub kv_heads: usize,
     /// Channels of the residual stream (C).
     pub width: usize,
-    /// Channels of the gate and of what it gates (I).
+    /// The intermediate size of the feed-forward part (I).
     pub hidden: usize,
     /// Positions that the model sees at once (T).
     pub context: usize,
     /// Number of tokens (V): 256 for bytes.
     pub vocabulary: usize,
-    /// The base of the rotary positions: pair i of D / 2 turns by theta^(-2i / D) a position.
+    /// The RoPE base: pair i of D / 2 rotates by theta^(-2i / D) per position.
     pub theta: u32,
-    /// What norms add to the mean square, in billionths: 10,000 is 1e-5.
+    /// The norms' epsilon in billionths: 10,000 is 1e-5.
     pub epsilon: u32,
-    /// Whether the head's matrix is that of the token embeddings.
+    /// Whether the output head is tied to the token embedding.
     pub tied: bool,
 }
 

@@ -1,11 +1,11 @@
-//! Logistic regression without a bias, plain or with a regularizer that is not convex.
+//! The shape of a logistic regression without a bias, with an optional non-convex regularizer.
 
 use super::error::check_bounds;
 use super::tensors::Builder;
 use super::{ShapeError, Tensor};
 
-/// The numbers of a logistic regression of labels y = -1 (label 0) and y = 1 (label 1):
-/// mean of ln(1 + e^(-y x.w)), plus `regularization` times the sum of w^2 / (1 + w^2).
+/// A logistic regression with labels y = -1 (label 0) and y = 1 (label 1). Its loss is the mean of ln(1 + e^(-y x.w)),
+/// plus `regularization` times the sum of w^2 / (1 + w^2).
 ///
 /// Its one tensor is that of PyTorch's `Linear(inputs, 1, bias=False)`: `weight` (1, inputs). It starts at zero.
 #[derive(Clone, Copy, Debug, PartialEq)]

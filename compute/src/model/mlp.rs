@@ -1,4 +1,4 @@
-//! Dense layers with ReLU between them.
+//! The shape of a multilayer perceptron with ReLU.
 
 use super::error::check_bounds;
 use super::shape::MAX_PARAMETERS;
@@ -6,12 +6,13 @@ use super::tensors::Builder;
 use super::{ShapeError, Tensor};
 use std::ops::Range;
 
-/// The numbers of a multilayer perceptron: `layers` hidden layers of `hidden` units, ReLU after each, and a dense layer
-/// to `classes` logits. Without hidden layers it is a linear model. One logit is no class but a value, and the loss its
-/// squared error.
+/// The dimensions of a multilayer perceptron: `layers` hidden layers of `hidden` units with ReLU, and a dense layer to
+/// `classes` logits. Without hidden layers it is a linear model. With one output it is a regression with squared
+/// error.
 ///
 /// Its tensors are those of PyTorch's `Sequential(Linear, ReLU, Linear, ...)`: `0.weight` (out, in), `0.bias`,
-/// `2.weight`, and so on. Weights start as normals of standard deviation sqrt(2 / in) (He et al. 2015), biases at zero.
+/// `2.weight`, and so on. Weights start normal with standard deviation sqrt(2 / in) (He et al. 2015), and biases at
+/// zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct MlpShape {
     /// Features of a row.
@@ -85,7 +86,7 @@ impl MlpShape {
     pub(crate) fn table(&self) -> (Vec<Tensor>, Vec<Dense>) {
         let mut builder = Builder::default();
         let layers = self.sizes().enumerate().map(|(layer, (inputs, outputs))| {
-            // ReLU has the odd places.
+            // The odd indices are the ReLU layers.
             Dense::push(&mut builder, 2 * layer, inputs, outputs)
         });
         let layers = layers.collect();

@@ -1,4 +1,4 @@
-//! Which model: one of a closed list, each with its own numbers.
+//! The enum of all model shapes that the engines support.
 
 use super::{
     CnnShape, DecoderShape, Family, GptShape, LanguageShape, LlamaShape, LogisticShape, MlpShape, ShapeError,
@@ -8,9 +8,9 @@ use super::{
 /// The shape of a model that an engine can train.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Shape {
-    /// A language model over texts, in GPT-2's form.
+    /// A GPT-2 style language model.
     Gpt(GptShape),
-    /// A language model over texts, in Llama's form.
+    /// A Llama language model.
     Llama(LlamaShape),
     /// Dense layers over rows of a table.
     Mlp(MlpShape),
@@ -18,11 +18,11 @@ pub enum Shape {
     Cnn(CnnShape),
     /// Logistic regression over rows of a table with two labels.
     Logistic(LogisticShape),
-    /// A language model with settings of its own, or of which a part is trained.
+    /// A language model with further settings, a shorter sequence length, or LoRA adapters.
     Language(LanguageShape),
 }
 
-/// What a language model needs of texts.
+/// The dimensions that a language model requires of its dataset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TextShape {
     /// Positions that the model sees at once (T).
@@ -31,17 +31,17 @@ pub struct TextShape {
     pub vocabulary: usize,
 }
 
-/// What a model of rows needs of them.
+/// The dimensions that a tabular model requires of its dataset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowShape {
     /// Features of a row.
     pub inputs: usize,
-    /// Labels are below this number; where it is 1 they are values, as the bits of f32.
+    /// The number of classes. If it is 1, labels are regression targets, as the bits of an f32.
     pub classes: usize,
 }
 
 impl RowShape {
-    /// Whether rows have values instead of classes.
+    /// Whether the task is regression.
     #[must_use]
     pub fn is_of_values(&self) -> bool {
         self.classes == 1
@@ -93,21 +93,21 @@ impl Shape {
         }
     }
 
-    /// What the model needs of the texts that it trains on; `None` for a model of rows.
+    /// The dimensions that a language model requires of its dataset, or `None` for a tabular model.
     #[must_use]
     pub fn text(&self) -> Option<TextShape> {
         let shape = self.language()?;
         Some(TextShape { context: shape.window, vocabulary: shape.family.vocabulary() })
     }
 
-    /// Parameters of the model whose adapters are trained; 0 where all of a model is.
+    /// The number of parameters of the frozen base model, or 0 without LoRA.
     #[must_use]
     pub fn base_count(&self) -> usize {
         let adapted = self.language().filter(|language| language.adapters.is_some());
         adapted.map_or(0, |language| language.family.parameter_count())
     }
 
-    /// A language model with all its settings, the usual ones too.
+    /// The general description of a language model, or `None` for a tabular model.
     #[must_use]
     pub fn language(&self) -> Option<LanguageShape> {
         match *self {
@@ -123,7 +123,7 @@ impl Shape {
         self.text().map_or(1, |text| text.context)
     }
 
-    /// What the model needs of the rows that it trains on; `None` for a model of texts.
+    /// The dimensions that a tabular model requires of its dataset, or `None` for a language model.
     #[must_use]
     pub fn rows(&self) -> Option<RowShape> {
         match *self {
@@ -140,7 +140,7 @@ impl Shape {
         if let Shape::Gpt(shape) = self { Some(shape) } else { None }
     }
 
-    /// What the model is called in messages.
+    /// The model's name in messages.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -166,7 +166,7 @@ impl From<LlamaShape> for Shape {
 }
 
 impl From<LanguageShape> for Shape {
-    /// By its plain name, if it has one.
+    /// Uses the simpler `Gpt` or `Llama` variant if one is equivalent.
     fn from(shape: LanguageShape) -> Shape {
         let plain = match shape.family {
             Family::Gpt(shape) => Some(Shape::Gpt(shape)),

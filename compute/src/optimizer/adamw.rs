@@ -6,7 +6,7 @@ use crate::model::Tensor;
 use crate::optimizer::muon::Block;
 use std::ops::Range;
 
-/// The numbers of the inner optimizer.
+/// The hyperparameters of AdamW.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct AdamW {
     /// Decay of the first moment.
@@ -18,7 +18,7 @@ pub struct AdamW {
     /// Decoupled decay per unit of learning rate. It applies to matrices, embeddings included, and not to gains and
     /// biases.
     pub weight_decay: f32,
-    /// The largest 2-norm of the whole gradient; a longer one is scaled down to it. Infinity turns clipping off.
+    /// The L2 clipping norm of the whole gradient. Infinity turns clipping off.
     pub clip: f32,
 }
 
@@ -41,19 +41,19 @@ impl AdamW {
     }
 }
 
-/// The numbers of one step, shared by all values.
+/// The coefficients of one step, shared by all values.
 #[derive(Clone, Copy)]
 pub(crate) struct Coefficients {
     pub beta1: f32,
     pub beta2: f32,
     pub epsilon: f32,
-    /// Learning rate over the first moment's bias.
+    /// The learning rate divided by the first moment's bias correction.
     pub step: f32,
-    /// 1 / root of the second moment's bias.
+    /// 1 / sqrt of the second moment's bias correction.
     pub root: f32,
-    /// What weight decay leaves of a decayed value.
+    /// The weight decay factor.
     pub keep: f32,
-    /// What clipping leaves of the gradient.
+    /// The gradient clipping factor.
     pub scale: f32,
 }
 
@@ -101,7 +101,7 @@ pub(crate) struct Decay {
 }
 
 impl Decay {
-    /// All but `others`, which another optimizer moves.
+    /// All ranges except `others`, which another optimizer updates.
     pub(crate) fn new(tensors: &[Tensor], others: &[Block]) -> Decay {
         let mut ranges: Vec<(Range<usize>, bool)> = Vec::new();
         let is_ours = |tensor: &&Tensor| others.iter().all(|block| block.range != tensor.range());

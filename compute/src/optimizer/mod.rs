@@ -1,4 +1,4 @@
-//! Inner optimizers: what turns a gradient into a change of the parameters.
+//! The inner optimizers: AdamW, Muon and SGD.
 
 mod adamw;
 pub(crate) mod muon;
@@ -10,21 +10,22 @@ pub use muon::Muon;
 pub use sgd::Sgd;
 pub(crate) use sgd::{SgdStep, descend};
 
-/// Which optimizer, with its numbers.
+/// An optimizer with its hyperparameters.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Optimizer {
     /// AdamW for everything.
     AdamW(AdamW),
-    /// Muon for the matrices of a language model's blocks, whose weight decay is AdamW's number at Muon's rate; AdamW for the rest.
+    /// Muon for the matrices of a language model's blocks, and AdamW for the rest. Muon uses AdamW's weight decay at
+    /// its own learning rate.
     Muon {
         /// The matrices' optimizer.
         muon: Muon,
-        /// That of everything else.
+        /// The optimizer of all other tensors.
         adamw: AdamW,
     },
     /// Gradient descent for everything.
     Sgd(Sgd),
-    /// None: there are forward passes alone, and whoever reads their losses moves the parameters.
+    /// No optimizer: the engine runs only forward passes, and the caller updates the parameters.
     None,
 }
 

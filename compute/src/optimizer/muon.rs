@@ -20,10 +20,10 @@ pub(crate) const ITERATIONS: usize = 5;
 pub(crate) const COEFFICIENTS: [f32; 3] = [3.4445, -4.7750, 2.0315];
 /// The root mean square of an update's values, per unit of rate: about AdamW's.
 pub(crate) const SCALE: f32 = 0.2;
-/// What is smaller counts as zero: its squares are not numbers that add up.
+/// Smaller norms count as zero, because their squares underflow.
 const SMALLEST_NORM: f64 = 1e-15;
 
-/// The numbers of the optimizer of the blocks' matrices.
+/// The hyperparameters of Muon.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Muon {
     /// Its learning rate, as a multiple of AdamW's.
@@ -91,14 +91,14 @@ fn gpt_blocks(shape: &GptShape) -> Vec<Block> {
     of.collect()
 }
 
-/// The numbers of one step.
+/// The coefficients of one step.
 #[derive(Clone, Copy)]
 pub(crate) struct MuonStep {
     pub momentum: f32,
     pub rate: f32,
-    /// What weight decay leaves.
+    /// The weight decay factor.
     pub keep: f32,
-    /// What clipping leaves of the gradient.
+    /// The gradient clipping factor.
     pub scale: f32,
 }
 
@@ -263,7 +263,7 @@ mod tests {
             // Powers of two scale without rounding.
             let larger: Vec<f32> = x.iter().map(|value| value * 1024.0).collect();
             assert_eq!(ns5(&larger, rows, columns), o);
-            // Five steps do not lift what is a thousandth.
+            // Five iterations are not enough to raise a singular value of 0.001.
             let (x, u, v) = with_condition(rows, columns, 1000.0);
             let last = rows.min(columns) - 1;
             let smallest = between(&ns5(&x, rows, columns), &u[last], &v[last]);
@@ -296,7 +296,7 @@ mod tests {
         assert_eq!((left(&both), left(&both_momentum)), (alone, alone_momentum));
     }
 
-    /// A gradient of rank one is known through and through: u v^T becomes f(1) u v^T.
+    /// A rank-one gradient has a closed form: u v^T becomes f(1) u v^T.
     #[test]
     fn a_step_is_the_formulas() {
         let (rows, columns) = (2, 8);

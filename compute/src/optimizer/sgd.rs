@@ -2,13 +2,12 @@
 
 use crate::cpu::math::fused;
 
-/// The numbers of gradient descent.
+/// The hyperparameters of SGD.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sgd {
     /// Decay per unit of learning rate, of matrices; 0, the default, for none.
     pub weight_decay: f32,
-    /// The largest 2-norm of the whole gradient; a longer one is scaled down to it. Infinity, the default, turns clipping
-    /// off.
+    /// The L2 clipping norm of the whole gradient. The default, infinity, turns clipping off.
     pub clip: f32,
 }
 
@@ -25,12 +24,12 @@ impl Sgd {
     }
 }
 
-/// The numbers of one step.
+/// The coefficients of one step.
 #[derive(Clone, Copy)]
 pub(crate) struct SgdStep {
-    /// Learning rate times what clipping leaves.
+    /// The learning rate times the gradient clipping factor.
     pub rate: f32,
-    /// What weight decay leaves of a decayed value.
+    /// The weight decay factor.
     pub keep: f32,
 }
 

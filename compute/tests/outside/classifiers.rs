@@ -1,4 +1,5 @@
-//! Models of rows from outside: learning, bits for any number of threads, gradients and losses without a step, errors.
+//! Tests tabular models through the public API: learning, determinism across thread counts, gradients, losses and
+//! errors.
 
 use driftless_compute::{
     AUSTRALIAN, AdamW, Batch, CheckpointError, CnnShape, Corpus, CpuEngine, DIGITS, EngineError,
@@ -85,7 +86,7 @@ fn bits(values: &[f32]) -> Vec<u32> {
     values.iter().map(|value| value.to_bits()).collect()
 }
 
-/// The largest batch of the neural networks is more than the caller does alone.
+/// The largest batch of the neural networks is big enough to use the thread pool.
 #[test]
 fn any_number_of_threads_gives_the_same_bits() {
     for (batch, optimizer) in [(1, sgd()), (3, Optimizer::default()), (90, sgd())] {
@@ -179,7 +180,7 @@ fn logistic_regression_on_raw_rows_from_zero() {
     for (found, expected) in gradient.iter().zip(expected) {
         assert!((f64::from(*found) - expected).abs() < 1e-6 * expected.abs().max(1.0), "{found}, {expected}");
     }
-    // Whatever is not above zero counts as label 0, which 383 rows have.
+    // A margin that is not positive predicts label 0, which 383 rows have.
     let evaluation = trainer.evaluate(None).unwrap();
     assert_eq!(evaluation.accuracy, Some(383.0 / 690.0));
 
@@ -216,7 +217,7 @@ fn checkpoints_continue_and_those_of_other_models_are_refused() {
             }
         }
     }
-    // What another optimizer wrote has another length.
+    // A checkpoint of another optimizer has a different length.
     let [mut mlp, ..] = trainers(1, 4, sgd());
     let [mut other, ..] = trainers(1, 4, Optimizer::default());
     assert!(matches!(mlp.load(&other.save().unwrap()), Err(CheckpointError::Length { .. })));
@@ -271,7 +272,7 @@ fn batches_that_are_not_the_models_are_refused_and_change_nothing() {
     assert!(mlp.save() == before);
 }
 
-/// NaN and infinities pass through ReLU, maximum and the logistic loss to where they are found.
+/// NaN and infinities propagate through ReLU, pooling and the logistic loss to the check that detects them.
 #[test]
 fn a_loss_that_is_not_finite_changes_nothing() {
     let optimizer = Optimizer::default();

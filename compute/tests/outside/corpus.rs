@@ -1,4 +1,4 @@
-//! Texts as samples: what is read, in which order, and what is refused.
+//! Tests text datasets: their windows, sample order and errors.
 
 use data_encoding::BASE64;
 use driftless_compute::{Corpus, DataError, TINY_SHAKESPEARE, Tokenizer};
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 const SEED: [u8; 32] = [7; 32];
 
-/// A file whose bytes count up, so that a token tells its place.
+/// A file whose bytes count up, so that a token reveals its position.
 fn file(folder: &Path, name: &str, bytes: &[u8]) -> PathBuf {
     let path = folder.join(name);
     fs::write(&path, bytes).unwrap();
@@ -224,13 +224,13 @@ fn bad_tokenizers_are_typed_errors() {
     fs::File::create(&large).unwrap().set_len((64 << 20) + 1).unwrap();
     assert!(matches!(Tokenizer::load(&large), Err(DataError::TokenizerTooLarge { .. })));
     let text = String::from_utf8(good).unwrap();
-    // Sixteen times as long, ten times: no memory holds that.
+    // Ten steps that each expand the text sixteenfold would exhaust any memory.
     let longer = r#"{"pattern":{"String":"a"},"content":"aaaaaaaaaaaaaaaa"}"#;
     let all = format!(r#""normalizer":{{"normalizers":[{}]}}"#, [longer; 10].join(","));
     let hostile = text.replacen(r#""normalizer":null"#, &all, 1);
     let error = load(hostile.as_bytes()).unwrap_err().to_string();
     assert!(error.contains("times as long"), "{error}");
-    // SentencePiece's map: its tree's size, no tree, and what takes a character's place.
+    // A SentencePiece character map: the size of its trie, an empty trie, and one replacement.
     let map = [vec![0; 4], vec![b'a'; 1000], vec![0]].concat();
     let map =
         format!(r#""normalizer":{{"type":"Precompiled","precompiled_charsmap":"{}"}}"#, BASE64.encode(&map));

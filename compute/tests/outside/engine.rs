@@ -1,4 +1,5 @@
-//! The engine from outside: bits for any number of threads, errors that change nothing, checkpoints.
+//! Tests the engine through the public API: determinism across thread counts, errors that change nothing, and
+//! checkpoints.
 
 use driftless_compute::{
     AdamW, Batch, CheckpointError, CpuEngine, EngineError, EngineOptions, GptShape, Muon, Optimizer, Sgd, rng,
@@ -33,7 +34,7 @@ fn bits(values: &[f32]) -> Vec<u32> {
     values.iter().map(|value| value.to_bits()).collect()
 }
 
-/// The largest batch is more than the caller does alone.
+/// The largest batch is big enough to use the thread pool.
 #[test]
 fn any_number_of_threads_gives_the_same_bits() {
     for (batch, optimizer) in

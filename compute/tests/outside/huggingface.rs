@@ -1,4 +1,4 @@
-//! Hugging Face folders: what is written reads back, and everything else is its own error.
+//! Tests that exported Hugging Face folders can be imported again, and that each kind of damage has its own error.
 
 use driftless_compute::huggingface::{HuggingFaceError, export, import};
 use driftless_compute::{GptShape, Shape, rng};
@@ -32,7 +32,7 @@ fn write(folder: &Path, tensors: &HashMap<String, Stored>) {
     fs::write(folder.join("model.safetensors"), serialize(views, None).unwrap()).unwrap();
 }
 
-/// A good folder to spoil.
+/// A valid folder for tests to damage.
 fn folder() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     export(folder.path(), &Shape::Gpt(SHAPE), &rng::initialise(SHAPE, 3), None).unwrap();

@@ -1,4 +1,4 @@
-//! Golden learning: language models learn tiny shakespeare as fast as independent PyTorch models did.
+//! Tests that language models learn Tiny Shakespeare as fast as independent PyTorch models.
 
 use driftless_compute::{
     Corpus, CpuEngine, EngineOptions, GptShape, LlamaShape, Optimizer, Schedule, Shape, TINY_SHAKESPEARE,

@@ -1,4 +1,5 @@
-//! The Llama family from outside: bits for any number of threads, both optimizers, checkpoints, sampling.
+//! Tests Llama models through the public API: determinism across thread counts, both optimizers, checkpoints and
+//! sampling.
 
 use driftless_compute::{
     AdamW, Batch, CheckpointError, CpuEngine, EngineOptions, LlamaShape, Muon, Optimizer, rng,

@@ -1,16 +1,16 @@
-//! Engines, data and Hugging Face folders as other crates use them. One program, so that what takes long runs beside the rest.
+//! Tests of the crate's public API. They are one program, so that slow tests run in parallel with the others.
 //!
 //! | module | behaviour |
 //! |---|---|
-//! | `engine` | bits for any number of threads, checkpoints, errors |
-//! | `llama` | the same of the Llama family |
+//! | `engine` | determinism across thread counts, checkpoints, errors |
+//! | `llama` | the same for the Llama family |
 //! | `learning` | both families learn as fast as in PyTorch |
-//! | `trainer` | engine and texts together, sampling |
-//! | `classifiers` | models of rows |
+//! | `trainer` | an engine with a text dataset, and sampling |
+//! | `classifiers` | tabular models |
 //! | `small_gradients` | their gradients against central differences |
-//! | `smoothness` | constants of logistic regressions |
-//! | `corpus`, `table` | texts and files of rows |
-//! | `huggingface`, `transformers` | folders written, read, refused; losses of `transformers` |
+//! | `smoothness` | smoothness constants of logistic regressions |
+//! | `corpus`, `table` | text and tabular datasets |
+//! | `huggingface`, `transformers` | import and export, and losses compared with `transformers` |
 
 mod classifiers;
 mod corpus;

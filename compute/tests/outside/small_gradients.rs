@@ -1,4 +1,4 @@
-//! Losses and gradients of the models of rows against independent models in f64 and their finite differences.
+//! Checks the losses and gradients of tabular models against independent f64 models and their finite differences.
 
 use driftless_compute::{
     Batch, CnnShape, CpuEngine, EngineOptions, LogisticShape, MlpShape, Optimizer, Shape,

@@ -1,4 +1,4 @@
-//! Rows of features: what is read, how it is split and scaled, and what is refused.
+//! Tests numeric tables: parsing, splitting, scaling and errors.
 
 use driftless_compute::{
     AUSTRALIAN, Batch, DIGITS, DataError, IdxError, LineError, RowShape, Scaling, Split, Table, TableError,
@@ -100,14 +100,14 @@ fn idx_pairs_are_found_and_formats_told_by_content() {
         assert_eq!(all(&table), (scaled.to_vec(), vec![7, 0, 2]));
         assert_eq!(table.shape(), RowShape { inputs: 4, classes: 8 });
     };
-    // Names that say nothing, and one compressed.
+    // File names that give no hint of the format, and one compressed file.
     let pair = [file(folder.path(), "x", &gzip(&images)), file(folder.path(), "y.csv", &labels)];
     check(&pair);
     // Beside each other, one compressed and one not.
     let images_path = file(folder.path(), "train-images-idx3-ubyte.gz", &gzip(&images));
     let labels_path = file(folder.path(), "train-labels-idx1-ubyte", &labels);
     check(std::slice::from_ref(&images_path));
-    // Whoever copies the images takes the labels along, once.
+    // A caller that copies the images gets the labels too, exactly once.
     let both = [images_path.clone(), labels_path];
     assert_eq!(with_labels(&[images_path]), both);
     assert_eq!(with_labels(&both), both);
@@ -217,7 +217,7 @@ fn files_that_are_no_table_are_named() {
     assert!(matches!(both(&sparse), TableError::Mixed));
 }
 
-/// Every row carries its number, so that it can be told where it went.
+/// Every row contains its own number, so that it can be traced through the shuffle.
 #[test]
 fn four_fifths_are_for_training_and_the_shuffle_is_always_the_same() {
     let folder = tempfile::tempdir().unwrap();
@@ -321,7 +321,7 @@ fn files_cut_or_changed_anywhere_do_no_harm() {
     }
 }
 
-/// Of 80 training rows 8 are of class 1 or so: each comes as often as makes both classes alike.
+/// About 8 of the 80 training rows are of class 1. They are repeated until both classes are about equally frequent.
 #[test]
 fn rare_classes_come_as_often_as_others_if_they_are_balanced() {
     let labels: Vec<u32> = (0..100).map(|row| u32::from(row % 10 == 0)).collect();

@@ -1,4 +1,4 @@
-//! Engine and corpus together: training, its errors, and text.
+//! Tests an engine with a text dataset: training, its errors, and text generation.
 
 use driftless_compute::sample::{SampleError, Sampling, generate};
 use driftless_compute::{

@@ -1,4 +1,5 @@
-//! Folders that `transformers` wrote, with the losses that it computes: `data/transformers/make.py` made and printed both.
+//! Compares losses with those of `transformers`. `data/transformers/make.py` generated the models and the expected
+//! values.
 
 use driftless_compute::{Batch, CpuEngine, EngineOptions, Optimizer, huggingface};
 use std::fs;
@@ -32,7 +33,7 @@ fn losses_are_those_of_transformers() {
     ] {
         let found = loss(&folder(name));
         assert!((found - expected).abs() < 1e-5, "{name}: {found} instead of {expected}");
-        // And of the folder that is written of it.
+        // The same loss after exporting and importing again.
         let imported = huggingface::import(&folder(name)).unwrap();
         let written = tempfile::tempdir().unwrap();
         huggingface::export(written.path(), &imported.shape, &imported.parameters, None).unwrap();
@@ -55,7 +56,7 @@ fn norms_add_what_the_configuration_says() {
     let parameters = huggingface::import(copy.path()).unwrap().parameters;
     huggingface::export(written.path(), &shape, &parameters, None).unwrap();
     assert_eq!(huggingface::import(written.path()).unwrap().shape, shape);
-    // What `transformers` takes where the field is left out, and what some files hold: an f32 written as a double.
+    // Covers the default of `transformers` for a missing field, and an f32 that was written as a double.
     assert_eq!(with(serde_json::Value::Null).1, with(1e-6.into()).1);
     assert_eq!(with(f64::from(1e-6_f32).into()).1, with(1e-6.into()).1);
 }

@@ -1,4 +1,4 @@
-//! The backward pass over some sequences, from the head to the embeddings, into one flat gradient buffer.
+//! The backward pass of a Llama-style model, from the head to the embeddings, into one flat gradient buffer.
 
 use super::{Decoder, heads};
 use crate::cpu::activations::{Activations, Keep, Rows};
@@ -10,8 +10,8 @@ use crate::cpu::rms_norm::rms_norm_backward;
 use crate::cpu::swiglu::swiglu_backward;
 use crate::model::BlockAdapters;
 
-/// After a [`forward`](super::forward()) that kept everything: the gradients of the summed loss times `scale`, but for those of
-/// embeddings, which are the rows of `running` afterwards; returns the sum of nats.
+/// Computes the gradients of the summed loss times `scale`, after a [`forward`](super::forward()) that kept
+/// everything. The embeddings' gradients are left in the rows of `running`. Returns the summed loss in nats.
 pub(crate) fn backward(
     model: Decoder<'_>,
     targets: &[u32],

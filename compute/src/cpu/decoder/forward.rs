@@ -1,4 +1,4 @@
-//! The forward pass over some sequences, up to the norm before the head.
+//! The forward pass of a Llama-style model, up to the final norm.
 
 use super::{Decoder, heads};
 use crate::cpu::activations::{Activations, Keep, Rows, part, two_parts};
@@ -6,7 +6,8 @@ use crate::cpu::matmul::{Matrix, Write, multiply};
 use crate::cpu::rms_norm::{residual_rms_norm, rms_norm};
 use crate::cpu::swiglu::swiglu;
 
-/// `tokens` (R): runs the blocks and leaves the last norm in stage 2L of `a`, and what is to be kept of the others.
+/// Runs the blocks on `tokens` (R). Leaves the final norm's output in stage 2L of `a`, and the activations that `keep`
+/// asks for.
 pub(crate) fn forward(model: Decoder<'_>, tokens: &[u32], rows: Rows, keep: Keep, a: &mut Activations) {
     a.keep = keep;
     let (c, r) = (model.shape.width, rows.count());

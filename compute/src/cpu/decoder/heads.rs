@@ -1,4 +1,4 @@
-//! What happens to queries and keys between their product and attention: biases, norms of each head, rotary positions.
+//! Applies biases, per-head norms and RoPE to queries and keys before attention.
 
 use super::Decoder;
 use crate::cpu::activations::{Activations, Rows};

@@ -1,5 +1,5 @@
-//! The passes of a model in Llama's form. Its matrices are stored (out, in): forward products read their transposes, as the
-//! backward products of a GPT do.
+//! The forward and backward passes of Llama-style models. Their matrices are stored (out, in), so forward products
+//! read them transposed, as a GPT's backward products do.
 
 mod backward;
 mod forward;
@@ -14,7 +14,7 @@ use super::{Adapted, Values};
 use crate::model::{DecoderLayout, DecoderShape};
 use std::ops::Range;
 
-/// A model's parameters with the places of its tensors.
+/// A model's parameters and the offsets of its tensors.
 #[derive(Clone, Copy)]
 pub(crate) struct Decoder<'a> {
     pub shape: &'a DecoderShape,

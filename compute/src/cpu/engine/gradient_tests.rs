@@ -1,4 +1,4 @@
-//! Every gradient of the engine against finite differences of an independent model in f64.
+//! Checks every gradient of the engine against finite differences of an independent f64 model.
 
 mod decoder;
 
@@ -108,7 +108,7 @@ impl Reference<'_> {
     }
 }
 
-/// Mean loss of the reference model. Of adapters it is that of their model, `base`, with their products added to its matrices.
+/// The reference model's mean loss. With LoRA, the adapters are merged into the matrices of `base`.
 fn reference_loss(shape: LanguageShape, base: &[f64], parameters: &[f64], tokens: &[u32]) -> f64 {
     let rows = tokens.chunks_exact(shape.window + 1);
     let count = rows.len() * shape.window;
@@ -139,7 +139,7 @@ fn merged(shape: LanguageShape, adapters: Adapters, base: &[f64], parameters: &[
     merged
 }
 
-/// Parameters of every kind away from their special values: gains off 1, biases off 0.
+/// Parameters that avoid special values: gains are not 1, and biases are not 0.
 fn parameters(shape: Shape) -> Vec<f32> {
     let mut random = rng::stream([9; 32], 1);
     let mut values = rng::initialise(shape, 3);
@@ -235,7 +235,7 @@ fn gradients_of_a_llama_whose_heads_share_nothing_or_everything() {
     check(LlamaShape { kv_heads: 1, tied: true, ..LLAMA }, 2);
 }
 
-/// Qwen2's, Qwen3's, SmolLM3's and Llama 3's, with heads that do not divide the width.
+/// Covers the settings of Qwen2, Qwen3, SmolLM3 and Llama 3, with a head size that does not divide the width.
 #[test]
 fn gradients_with_every_setting_of_the_families() {
     let plain = DecoderShape { head_width: 10, ..LLAMA.into() };
@@ -272,7 +272,7 @@ fn gradients_of_a_llama_over_several_tiles_of_attention() {
     check(LlamaShape { layers: 1, heads: 4, width: 32, context: 70, vocabulary: 19, ..LLAMA }, 2);
 }
 
-/// What is learned of some tokens and what is learned of the others is what is learned of all.
+/// The gradients under a loss mask and under its complement add up to the unmasked gradient.
 #[test]
 fn tokens_that_are_not_learned_cost_nothing() {
     let shape = GptShape { layers: 1, heads: 2, width: 8, context: 6, vocabulary: 11 };

@@ -1,11 +1,11 @@
-//! One thread's buffers and the passes over them, for each kind of model.
+//! Dispatches one thread's forward and backward passes by the kind of model.
 
 use super::Batch;
 use super::text::TextPasses;
 use crate::cpu::{self, Gradients, Score, Values};
 use crate::model::{Family, LanguageShape, Shape};
 
-/// The passes of one model on one thread. A batch of another kind than the model's gives NaN: the engine has checked it.
+/// The passes of one model on one thread. A batch of the wrong kind, which the engine has already excluded, gives NaN.
 pub(super) enum Passes {
     Text(Box<TextPasses>),
     Mlp(cpu::Mlp),
@@ -32,7 +32,8 @@ impl Passes {
         Passes::Text(Box::new(TextPasses::new(shape, samples)))
     }
 
-    /// The gradients of the batch's summed loss times `scale`, but for embeddings; returns the sum.
+    /// Computes the gradients of the batch's summed loss times `scale`, except for the embeddings. Returns the summed
+    /// loss.
     pub(super) fn gradient(
         &mut self,
         values: Values<'_>,
@@ -58,7 +59,7 @@ impl Passes {
         }
     }
 
-    /// Adds those of embeddings to a batch's gradient, given what [`Passes::gradient`] left of each part.
+    /// Adds the embeddings' gradients, from what [`Passes::gradient`] left for each shard.
     pub(super) fn embed<'a>(
         &self,
         parts: impl Iterator<Item = (Batch<'a>, &'a [f32])>,
@@ -70,7 +71,7 @@ impl Passes {
         }
     }
 
-    /// What the batch's samples cost.
+    /// The loss and accuracy on the batch.
     pub(super) fn score(&mut self, values: Values<'_>, batch: Batch<'_>) -> Score {
         match (self, batch) {
             (Passes::Text(text), Batch::Tokens(tokens)) => {
@@ -85,7 +86,7 @@ impl Passes {
         }
     }
 
-    /// What the model gives for some rows: (R, classes).
+    /// The model's outputs (R, classes) for these rows.
     pub(super) fn predict(&mut self, values: Values<'_>, features: &[f32], rows: usize) -> Vec<f32> {
         match self {
             Passes::Mlp(mlp) => mlp.predict(values, features, rows).to_vec(),
@@ -104,7 +105,7 @@ impl Passes {
     }
 }
 
-/// Values that a sample leaves for the gradients of embeddings: some where those are trained.
+/// The number of values that a sample leaves for the embeddings' gradients, or 0 if embeddings are not trained.
 pub(super) fn embedded(shape: &Shape) -> usize {
     let whole = shape.language().filter(|language| language.adapters.is_none());
     whole.map_or(0, |language| language.window * language.family.width())
@@ -126,7 +127,7 @@ mod tests {
         let mut engine = CpuEngine::new(shape, options).unwrap();
         engine.write(0..shape.parameter_count(), &rng::initialise(shape, 1));
         let tokens: Vec<u32> = (0..14).map(|i| i % 11).collect();
-        // What lies behind two stages, one block and the head.
+        // Looks at the buffers beyond two stages, one block and the head.
         let touched = |engine: &CpuEngine| {
             let Passes::Text(text) = &engine.workers[0].passes else { panic!("a language model") };
             let a = &text.activations;

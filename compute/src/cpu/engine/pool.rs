@@ -1,20 +1,21 @@
-//! The threads of an engine, or the caller's own where waking others would take longer than the work.
+//! The engine's thread pool. For small models the calling thread does the work, because waking others would take
+//! longer.
 
 use super::{EngineError, EngineOptions};
 
-/// Products of parameters and samples of a step up to which the caller does all of it: about 100 microseconds.
+/// Up to this many parameters times samples per step (about 100 microseconds), the calling thread does all the work.
 const SMALL: usize = 1 << 17;
 
-/// Who works on an engine's tasks.
+/// Where an engine's tasks run.
 pub(super) enum Pool {
     /// The calling thread.
     Caller,
-    /// Threads that sleep in between.
+    /// Worker threads, which sleep between tasks.
     Threads(rayon::ThreadPool),
 }
 
 impl Pool {
-    /// Threads for a model of so many parameters.
+    /// A pool that suits a model with this many parameters.
     pub(super) fn new(options: &EngineOptions, parameters: usize) -> Result<Pool, EngineError> {
         if options.threads == 1 || parameters.saturating_mul(options.batch) <= SMALL {
             return Ok(Pool::Caller);

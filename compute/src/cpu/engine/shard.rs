@@ -1,4 +1,4 @@
-//! The parts of a batch and the threads that work on them.
+//! Splits a batch into shards, runs them on the worker threads, and combines their losses and gradients.
 
 use super::passes::Passes;
 use super::{Batch, CHUNK, CpuEngine, EngineError, passes, values};
@@ -9,7 +9,7 @@ use crate::optimizer::muon::Scratch;
 
 /// One part of the batch.
 pub(super) struct Shard {
-    /// What the gradients of its embeddings follow from.
+    /// The gradient of the embeddings' output.
     pub embedded: Buffer,
     pub nats: f64,
 }
@@ -18,13 +18,13 @@ pub(super) struct Shard {
 pub(super) struct Worker {
     pub passes: Passes,
     pub scratch: Scratch,
-    /// Where a pass leaves gradients before they are added to the batch's.
+    /// Scratch space for gradients before they are added to the batch's.
     pub room: Buffer,
 }
 
 impl CpuEngine {
-    /// The gradient of the batch's share of the mean over so many `predictions`, in `gradients`: returns that share of
-    /// the loss and the gradient's norm. `with_penalty`: that of the regularizer belongs to it.
+    /// Computes this batch's contribution to the mean loss over `predictions`, and leaves its gradient in `gradients`.
+    /// Returns that contribution and the gradient's norm. `with_penalty` includes the regularizer.
     pub(super) fn batch_gradient(
         &mut self,
         batch: Batch<'_>,
@@ -73,7 +73,7 @@ impl CpuEngine {
         shards[..parts].iter().map(|shard| shard.nats).sum()
     }
 
-    /// That of the gradient.
+    /// The gradient's sum of squares.
     fn sum_of_squares(&mut self) -> f64 {
         let CpuEngine { gradients, squares, pool, .. } = self;
         pool.run(gradients.chunks(CHUNK).zip(&mut *squares), |(gradients, square)| {
@@ -82,7 +82,7 @@ impl CpuEngine {
         squares.iter().sum()
     }
 
-    /// What all samples of the batch cost together, the regularizer left out: forward passes only.
+    /// The summed loss of the batch without the regularizer, by forward passes only.
     pub(crate) fn score(&mut self, batch: Batch<'_>) -> Result<Score, EngineError> {
         let samples = batch.check(&self.shape)?;
         // Groups are as large as a shard, whatever the number of threads.
@@ -104,7 +104,7 @@ impl CpuEngine {
         if total.nats.is_finite() { Ok(total) } else { Err(EngineError::NonFinite("loss")) }
     }
 
-    /// The mean loss of samples that came to `score`, regularizer included.
+    /// The mean loss of `score`, including the regularizer.
     pub(crate) fn mean_loss(&self, score: Score) -> f64 {
         score.mean() + self.penalty()
     }

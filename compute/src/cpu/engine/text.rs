@@ -1,4 +1,4 @@
-//! The passes of language models on one thread: what their families share.
+//! One thread's passes for language models: the code that all model families share.
 
 use crate::cpu::decoder::{self, Decoder};
 use crate::cpu::matmul::Matrix;
@@ -18,19 +18,19 @@ pub(super) struct TextPasses {
     targets: Vec<u32>,
 }
 
-/// What is read of a model at every pass.
+/// The model description that every pass reads.
 struct Model {
     family: Laid,
     adapters: Option<(Adapters, Vec<BlockAdapters>)>,
 }
 
-/// A model with the places of its tensors.
+/// A model's shape and tensor offsets.
 enum Laid {
     Gpt(GptShape, Layout),
     Decoder(DecoderShape, DecoderLayout, Rotary),
 }
 
-/// A model with its values.
+/// A model with its parameter values.
 enum Valued<'a> {
     Gpt(cpu::Model<'a>),
     Decoder(Decoder<'a>),
@@ -53,8 +53,8 @@ impl TextPasses {
         TextPasses { model, context, activations: Activations::new(sizes, rows), tokens, targets }
     }
 
-    /// The gradients of the summed loss of (N, T + 1) tokens times `scale`; returns the sum. Those of embeddings follow from
-    /// `embedded` (N T, C), which is overwritten.
+    /// Computes the gradients of the summed loss of (N, T + 1) tokens times `scale`, and returns the summed loss. The
+    /// gradient of the embeddings' output is written to `embedded` (N T, C).
     pub(super) fn gradient(
         &mut self,
         values: Values<'_>,
@@ -75,8 +75,8 @@ impl TextPasses {
         nats
     }
 
-    /// Adds to a batch's gradient those of the embeddings: of each part its (N, T + 1) tokens and what [`TextPasses::gradient`]
-    /// left of them.
+    /// Adds the embeddings' gradients, given each shard's (N, T + 1) tokens and the `embedded` of
+    /// [`TextPasses::gradient`].
     pub(super) fn embed<'a>(
         &self,
         parts: impl Iterator<Item = (&'a [u32], &'a [f32])>,

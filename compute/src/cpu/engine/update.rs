@@ -1,4 +1,4 @@
-//! The optimizer's pass over the parameters.
+//! Applies the optimizer's update to the parameters.
 
 use super::{CHUNK, CpuEngine};
 use crate::optimizer::muon::{self, Block, MuonStep, MuonValues};
@@ -25,7 +25,7 @@ impl CpuEngine {
         }
     }
 
-    /// AdamW's pass, over fixed chunks; returns what clipping leaves of the gradient.
+    /// Applies AdamW in fixed chunks, and returns the gradient clipping factor.
     fn update_adamw(&mut self, adamw: &AdamW, learning_rate: f32, gradient_norm: f64) -> f32 {
         let coefficients = Coefficients::new(adamw, self.steps, learning_rate, gradient_norm);
         let CpuEngine { gradients, parameters, first, second, pool, decay, .. } = self;
@@ -42,7 +42,7 @@ impl CpuEngine {
         coefficients.scale
     }
 
-    /// Muon's pass: a matrix is one thread's.
+    /// Applies Muon, with one task per matrix.
     fn update_blocks(&mut self, step: MuonStep) {
         let CpuEngine { gradients, parameters, first, blocks, workers, pool, .. } = self;
         let gradients: &[f32] = gradients;
@@ -64,7 +64,7 @@ impl CpuEngine {
         });
     }
 
-    /// Gradient descent's pass: little work, so one thread's.
+    /// Applies SGD, which is cheap enough for one thread.
     fn update_sgd(&mut self, sgd: &Sgd, learning_rate: f32, gradient_norm: f64) {
         let step = SgdStep::new(sgd, learning_rate, gradient_norm);
         let CpuEngine { gradients, parameters, decay, .. } = self;

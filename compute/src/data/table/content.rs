@@ -1,4 +1,4 @@
-//! A file's content, decompressed where it is compressed, and its format.
+//! Opens a table file, decompresses it if necessary, and detects its format.
 
 use super::error::TableError;
 use super::idx;
@@ -9,10 +9,10 @@ use std::io::Read;
 use std::ops::Deref;
 use std::path::Path;
 
-/// The most bytes that a compressed file may become.
+/// The largest allowed decompressed size.
 const MAX_INFLATED: u64 = 1 << 30;
 
-/// How gzip files start.
+/// The magic bytes of gzip.
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 
 /// The bytes of a file.
@@ -56,7 +56,7 @@ fn inflate(compressed: &[u8], maximum: u64) -> Result<Vec<u8>, TableError> {
     if bytes.len() as u64 > maximum { Err(TableError::TooLong { maximum }) } else { Ok(bytes) }
 }
 
-/// What a file is.
+/// A table file's format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
     Csv,
@@ -64,7 +64,7 @@ pub(super) enum Format {
     Idx,
 }
 
-/// Recognises a format: by its first bytes, or by the first comma or colon of a text.
+/// Detects the format from the first bytes, or from the first comma or colon of a text.
 pub(super) fn recognise(content: &[u8]) -> Result<Format, TableError> {
     if idx::is_idx(content) {
         return Ok(Format::Idx);

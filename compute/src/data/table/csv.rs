@@ -1,11 +1,11 @@
-//! CSV: lines of numbers with commas between them, the label last; the first line may name the columns.
+//! Reads numeric CSV files, with the label in the last column and an optional header.
 
 use super::error::{LineError, TableError};
 use super::line::{at, feature, label, lines, number};
 use super::parts::Part;
 use super::{MAX_INPUTS, MAX_VALUES};
 
-/// Fields without blanks and quotes around them.
+/// The fields of a line, without surrounding spaces and quotes.
 fn fields(line: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
     line.split(|byte| *byte == b',').map(|field| {
         let field = field.trim_ascii();

@@ -1,9 +1,9 @@
-//! What can be wrong with a table.
+//! Errors in numeric tables.
 
 use std::io;
 use thiserror::Error;
 
-/// Why a file is not a table; whoever reports it names the file.
+/// Why a file is not a valid table. The caller adds the file's name.
 #[derive(Debug, Error)]
 pub enum TableError {
     /// A line cannot be read.
@@ -11,7 +11,7 @@ pub enum TableError {
     Line {
         /// Its number, from 1.
         line: u64,
-        /// Why.
+        /// The cause.
         #[source]
         error: LineError,
     },
@@ -28,19 +28,19 @@ pub enum TableError {
         /// Rows needed.
         needed: usize,
     },
-    /// There are more values than this build reads.
+    /// The table has too many values.
     #[error("more than {maximum} values, zeros included: use fewer rows or features")]
     TooLarge {
-        /// The most accepted.
+        /// The limit.
         maximum: usize,
     },
-    /// The compressed file becomes more than this build reads.
+    /// The decompressed file is too large.
     #[error("more than {maximum} bytes once decompressed: use fewer rows or features")]
     TooLong {
-        /// The most accepted.
+        /// The limit in bytes.
         maximum: u64,
     },
-    /// The rows are of another size than asked for, or than those of the file before.
+    /// The number of features differs from the model's, or from that of the previous file.
     #[error(
         "rows of {found} features, {expected} are needed: choose a model with {found} inputs, or other files"
     )]
@@ -53,10 +53,10 @@ pub enum TableError {
     /// The files of one table are of several formats.
     #[error("of another format than the file before it: give files of one format")]
     Mixed,
-    /// A label is no class.
+    /// A label is not a valid class.
     #[error("label {0}: labels are 0, 1, 2, ... below 65536, or -1 and 1 only: number the classes from 0")]
     Label(i32),
-    /// An IDX file is damaged or alone.
+    /// An IDX file is damaged, or its counterpart is missing.
     #[error(transparent)]
     Idx(#[from] IdxError),
     /// A compressed file is damaged.
@@ -64,42 +64,42 @@ pub enum TableError {
     Gzip(#[source] io::Error),
 }
 
-/// Why a line of a CSV or LIBSVM file cannot be read; `text` is the beginning of what stands there.
+/// Why a line of a CSV or LIBSVM file cannot be read. `text` is the start of the offending field.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum LineError {
     /// A CSV line has more or fewer fields than the first.
     #[error("{found} fields, the first line has {expected}")]
     Fields {
-        /// Its fields.
+        /// The number of fields in this line.
         found: usize,
-        /// The first line's.
+        /// The number of fields in the first line.
         expected: usize,
     },
     /// A CSV line is a single field.
     #[error("a single field: at least one feature and, last, the label are needed, with commas between them")]
     SingleField,
-    /// There are more features than this build reads.
+    /// The line has too many features.
     #[error("more than {maximum} features")]
     Features {
-        /// The most accepted.
+        /// The limit.
         maximum: usize,
     },
     /// A feature is not a finite number.
     #[error("\"{text}\" is not a finite number")]
     Number {
-        /// What stands there.
+        /// The field's text.
         text: String,
     },
     /// A label is not an integer.
     #[error("the label \"{text}\" is not an integer from -1 to 65535")]
     Label {
-        /// What stands there.
+        /// The field's text.
         text: String,
     },
     /// A LIBSVM entry is not `index:value`.
     #[error("\"{text}\" is not index:value")]
     Entry {
-        /// What stands there.
+        /// The entry's text.
         text: String,
     },
     /// A LIBSVM index is zero, too large, or not above the one before it.
@@ -121,7 +121,7 @@ pub enum IdxError {
     /// The values are not bytes.
     #[error("IDX values of type {0:#04x}: only bytes (0x08) are read")]
     Type(u8),
-    /// The sizes say nothing, or more than this build reads.
+    /// The dimensions are empty or too large.
     #[error("IDX sizes {0:?} are not possible here")]
     Sizes(Vec<u32>),
     /// The file is shorter or longer than its sizes say.
@@ -141,7 +141,7 @@ pub enum IdxError {
     /// Labels without images.
     #[error("labels without images: give the file of images before it")]
     NoImages,
-    /// What was taken for labels is something else.
+    /// The label file holds something else.
     #[error("not an IDX file of labels")]
     NotLabels,
     /// There are more or fewer labels than images.

@@ -11,9 +11,9 @@ const BYTES: u8 = 0x08;
 
 /// An array of bytes.
 pub(super) struct Array<'a> {
-    /// Its first size: images or labels.
+    /// The first dimension: the number of images or labels.
     pub count: usize,
-    /// Its further sizes, multiplied: values of an image; `None` for labels.
+    /// The product of the other dimensions, or `None` for labels.
     pub inputs: Option<usize>,
     values: &'a [u8],
 }
@@ -23,7 +23,7 @@ pub(super) fn is_idx(content: &[u8]) -> bool {
     content.starts_with(&[0, 0])
 }
 
-/// How many sizes an IDX file's array has: images have several, labels one.
+/// The number of dimensions of an IDX file: several for images, and one for labels.
 pub(super) fn axes(content: &[u8]) -> Option<u8> {
     content.get(3).copied().filter(|_| is_idx(content))
 }
@@ -68,7 +68,7 @@ pub(super) fn join(images: &Array<'_>, labels: &Array<'_>) -> Result<Part, Table
     Ok(Part::dense_idx(images.inputs.unwrap_or(0), features, labels))
 }
 
-/// The labels beside a file of images, if they are named as usual, compressed as it is or the other way; else the name that they
+/// Finds the label file next to an image file, with or without `.gz`. If there is none, returns the name that it
 /// should have.
 pub(super) fn labels_beside(images: &Path) -> Result<PathBuf, String> {
     let name = images.file_name().unwrap_or_default().to_string_lossy();

@@ -1,4 +1,4 @@
-//! Lines of a text, and the numbers in them.
+//! Splits a text into lines and parses the numbers in them.
 
 use super::MAX_CLASSES;
 use super::error::{LineError, TableError};
@@ -18,7 +18,7 @@ pub(super) fn at(line: u64) -> impl Fn(LineError) -> TableError {
     move |error| TableError::Line { line, error }
 }
 
-/// The beginning of what stands in the file.
+/// The start of a field, for an error message.
 pub(super) fn quote(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(&text[..text.len().min(4 * QUOTED)]);
     text.chars().take(QUOTED).collect()
@@ -30,7 +30,7 @@ pub(super) fn number(text: &[u8]) -> Option<f32> {
     number.is_finite().then_some(number)
 }
 
-/// A finite number, or why not.
+/// Parses a finite number, with an error if it is not one.
 pub(super) fn feature(text: &[u8]) -> Result<f32, LineError> {
     number(text).ok_or_else(|| LineError::Number { text: quote(text) })
 }

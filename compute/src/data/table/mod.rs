@@ -1,8 +1,9 @@
-//! Rows of features with a label, from CSV, LIBSVM and IDX files, each plain or compressed by gzip.
+//! The simple reader for numeric tables without a schema: CSV, LIBSVM and IDX files, optionally compressed with gzip.
+//! Tables with a schema are read by `driftless-tables`.
 //!
-//! The format is recognised by content. Several files are one table, in the order given. Unless the whole table is asked
-//! for, its rows are shuffled once, always in the same way, and the first floor(4 n / 5) are for training, the rest for
-//! validation: so runs with different seeds are compared on the same rows.
+//! The format is detected from the content, and several files form one table in the given order. By default the rows
+//! are shuffled once with a constant seed, and the first floor(4 n / 5) are the training set. Runs with different
+//! seeds are therefore validated on the same rows.
 
 mod content;
 mod csv;
@@ -32,35 +33,35 @@ const MAX_INPUTS: usize = 1 << 20;
 /// Labels are below this number, as in a model's shape.
 const MAX_CLASSES: i32 = 1 << 16;
 
-/// What decides the one shuffle of every table. Which rows are tested on moves accuracies by more than anything that is
-/// compared: nine shuffles of the digits gave .958 to .976 where peers are averaged. This one's test rows are as hard
-/// as those of the reference that `driftless-sim table digits` is held against.
+/// The seed of every table's train-validation split. The split affects accuracy more than the methods being compared:
+/// nine splits of the digits gave 0.958 to 0.976 with averaged peers. This one is as hard as that of the reference
+/// that `driftless-sim table digits` is compared with.
 const SHUFFLE_SEED: [u8; 32] = *b"driftless: the rows of a table 5";
 
 /// How a table is read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TableOptions {
-    /// Features of a row, where the model says so: LIBSVM files leave out zeros, so that their largest index may be below
-    /// it. Without it, the largest index of all rows counts.
+    /// The number of features, if the model fixes it. LIBSVM files omit zeros, so their largest index may be lower.
+    /// Without it, the largest index of all rows is used.
     pub inputs: Option<usize>,
-    /// What becomes of the features.
+    /// How features are scaled.
     pub scaling: Scaling,
-    /// Which rows are for what.
+    /// How rows are split into training and validation sets.
     pub split: Split,
 }
 
-/// What becomes of the features.
+/// How features are scaled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Scaling {
-    /// Those of IDX files are divided by 255; those of CSV files by the largest absolute value among the training rows;
-    /// each of LIBSVM files by its own such value, since what they measure may be years and dollars.
+    /// IDX features are divided by 255, and CSV features by the largest absolute value in the training rows. Each
+    /// LIBSVM feature is divided by its own largest absolute value, because their units may differ widely.
     #[default]
     ByFormat,
-    /// They stay as they are in the file.
+    /// Features are not scaled.
     Raw,
 }
 
-/// Which rows are for what.
+/// How rows are split into training and validation sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Split {
     /// Four fifths of the shuffled rows are for training, in an order that each epoch permutes anew, one for validation.
@@ -77,13 +78,14 @@ impl Split {
         if self == Split::Shuffled { 2 } else { 1 }
     }
 
-    /// How many of so many rows are for training.
+    /// The number of training rows among `count`.
     fn training(self, count: usize) -> usize {
         if self == Split::Shuffled { count * 4 / 5 } else { count }
     }
 }
 
-/// These files, with the labels that lie beside an IDX file of images and do not follow it: whoever passes files on needs both.
+/// Returns these paths plus the label files that are found next to IDX image files. A caller that copies the dataset
+/// needs both.
 #[must_use]
 pub fn with_labels(paths: &[PathBuf]) -> Vec<PathBuf> {
     let axes = |path: &Path| Content::open(path).ok().and_then(|content| idx::axes(&content));
@@ -109,18 +111,20 @@ pub struct Table {
     shape: RowShape,
     /// Rows for training.
     training: usize,
-    /// Which of them an epoch has, some of them several times; each once if it is empty.
+    /// The rows of an epoch with oversampling. If it is empty, each row occurs once.
     repeated: Vec<u32>,
     split: Split,
     seed: [u8; 32],
 }
 
 impl Table {
-    /// Reads files, in the order given; `seed` decides the order of the samples. Of an IDX pair the labels may follow their
-    /// images, or are found beside them: `train-labels-idx1-ubyte` for `train-images-idx3-ubyte`, with or without `.gz`.
+    /// Reads files in the given order. `seed` determines the order of the samples. IDX labels may follow their images
+    /// in the list, or are found next to them: `train-labels-idx1-ubyte` for `train-images-idx3-ubyte`, with or
+    /// without `.gz`.
     ///
     /// # Errors
-    /// No, missing, empty, damaged or too large files, or files that do not go together; it names file and line.
+    /// Fails if there are no files, or one is missing, empty, damaged, too large or unlike the others. The error names
+    /// the file and line.
     pub fn open(paths: &[PathBuf], options: TableOptions, seed: [u8; 32]) -> Result<Table, DataError> {
         let mut parts = Parts::default();
         let mut paths = paths.iter().peekable();
@@ -142,13 +146,14 @@ impl Table {
         Table::new(parts, options, seed)
     }
 
-    /// Rows that are numbers already, (rows, inputs) with a label each: classes, or the bits of f32 values.
+    /// Makes a table from encoded features (rows, inputs) and one label per row: a class, or the bits of an f32
+    /// target.
     ///
     /// # Errors
-    /// Too few rows.
+    /// Fails if there are too few rows.
     ///
     /// # Panics
-    /// If features and labels are not of as many rows: they are the caller's own.
+    /// If `features` and `labels` have different numbers of rows.
     pub fn of_rows(
         mut features: Vec<f32>,
         mut labels: Vec<u32>,
@@ -168,8 +173,8 @@ impl Table {
         Ok(Table { features, labels, shape, training, repeated, split, seed })
     }
 
-    /// The same with rows of rare classes several times in an epoch, until all classes are about as frequent; one is there
-    /// twenty times at most.
+    /// Oversamples the rows of rare classes, up to twenty times per epoch, until all classes are about equally
+    /// frequent.
     #[must_use]
     pub fn balanced(mut self) -> Table {
         const MOST: usize = 20;
@@ -236,10 +241,10 @@ impl Table {
         self.shape
     }
 
-    /// Some rows as they lie in the table, training rows first.
+    /// Returns rows in storage order, where the training rows come first.
     ///
     /// # Panics
-    /// If the range is beyond the last row: that is the caller's own number.
+    /// If the range is out of bounds.
     #[must_use]
     pub fn rows(&self, rows: Range<usize>) -> Batch<'_> {
         let places = rows.start * self.shape.inputs..rows.end * self.shape.inputs;
@@ -282,7 +287,7 @@ fn permuted(features: &[f32], labels: &[u32], inputs: usize, order: &[usize]) ->
     (all, order.iter().map(|from| labels[*from]).collect())
 }
 
-/// The shuffle of so many rows (Fisher and Yates): which row comes at each place.
+/// A Fisher-Yates shuffle of `count` rows: the row at each position.
 fn shuffled(count: usize) -> Vec<usize> {
     let mut random = rng::stream(SHUFFLE_SEED, 0);
     let mut order: Vec<usize> = (0..count).collect();

@@ -1,4 +1,4 @@
-//! The files of a table, and what becomes of them together.
+//! Combines several table files into one dense, scaled table.
 
 use super::content::{Content, Format, recognise};
 use super::error::{IdxError, TableError};
@@ -6,7 +6,7 @@ use super::{MAX_CLASSES, MAX_VALUES, csv, idx, libsvm};
 use crate::data::DataError;
 use std::path::{Path, PathBuf};
 
-/// Rows that leave out zeros.
+/// Sparse rows, which omit zeros.
 #[derive(Debug, Default)]
 pub(super) struct Sparse {
     /// (index from 1, value), row after row.
@@ -55,7 +55,7 @@ impl Part {
         Part { format: Format::Libsvm, values: Values::Sparse(sparse), labels }
     }
 
-    /// Features of a row as far as this file knows: dense rows have just so many, sparse ones at least.
+    /// The number of features in this file: exact for dense rows, and a lower bound for sparse ones.
     fn inputs(&self) -> usize {
         match &self.values {
             Values::Dense { inputs, .. } => *inputs,
@@ -174,7 +174,7 @@ impl Rows {
         Ok(())
     }
 
-    /// Divides all features as the format asks for, by what the first `training` rows say.
+    /// Scales the features as the format requires, using the first `training` rows.
     pub(super) fn scale(&mut self, training: usize) {
         let divisor = match self.format {
             Format::Libsvm => return self.scale_columns(training),
@@ -189,8 +189,8 @@ impl Rows {
         }
     }
 
-    /// Divides each feature by its largest absolute value among the first `training` rows, if it has any: what is 0
-    /// stays so, and a maximum and a division have the same bits everywhere.
+    /// Divides each feature by its largest absolute value in the first `training` rows, unless that is zero. Zeros
+    /// stay zero, and the result has the same bits on every machine.
     fn scale_columns(&mut self, training: usize) {
         let mut largest = vec![0.0_f32; self.inputs];
         for row in self.features[..training * self.inputs].chunks_exact(self.inputs.max(1)) {
@@ -204,7 +204,7 @@ impl Rows {
     }
 }
 
-/// Images with their labels, from the next file or from one beside; and whether it was the next.
+/// Reads images with their labels, from `next` or from a file next to them. Also returns whether `next` was used.
 fn read_images(path: &Path, content: &[u8], next: Option<&PathBuf>) -> Result<(Part, bool), DataError> {
     let refused = |path: &Path, error: IdxError| DataError::table(path, error.into());
     let images = idx::array(content).map_err(|error| refused(path, error))?;

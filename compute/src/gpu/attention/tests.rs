@@ -2,8 +2,8 @@ use super::{Attention, Passed};
 use crate::cpu::{HeadShape, Heads, Rows, Scratch, attention, attention_backward};
 use crate::gpu::testing::{array, assert_close, gpu, random, values};
 
-/// For sums in another order and other exponentials. The largest errors found are 1.1e-6 (outputs), 2.6e-7 (logarithms) and
-/// 9.1e-7 (gradients), all from the definition in f64; 4.7e-7 and 5.7e-7 from the engine for processors.
+/// Allows for a different summation order and exponential. The largest errors seen against the f64 definition are
+/// 1.1e-6 (outputs), 2.6e-7 (logarithms) and 9.1e-7 (gradients), and against the CPU engine 4.7e-7 and 5.7e-7.
 const TOLERANCE: f32 = 5e-6;
 
 /// What both passes compute.
@@ -44,7 +44,7 @@ fn inputs(shape: &Attention) -> (Vec<f32>, Vec<f32>) {
     (qkv, random(2, rows * shape.heads * shape.depth))
 }
 
-/// Both passes by the engine for processors.
+/// Both passes on the CPU engine.
 fn on_the_processor(shape: &Attention, qkv: &[f32], output_gradients: &[f32]) -> (Vec<f32>, Vec<f32>) {
     let &Attention { sequences, length, heads, depth, .. } = shape;
     let (rows, width) = (Rows { sequences, length }, heads * depth);

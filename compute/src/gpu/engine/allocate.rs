@@ -1,4 +1,4 @@
-//! Everything that training needs on a card, allocated once.
+//! Allocates all GPU buffers and dispatches that training needs.
 
 use super::*;
 use crate::gpu::passes::{Keep, Making};
@@ -8,7 +8,8 @@ use crate::gpu::{mlp, muon};
 use crate::optimizer::muon::blocks;
 
 impl GpuEngine {
-    /// As [`GpuEngine::new`], on an open device and with passes of `sequences` samples, which leave behind what `keep` says.
+    /// Like [`GpuEngine::new`] on an open device, with micro-batches of `sequences` samples that keep the activations
+    /// in `keep`.
     pub(super) fn in_parts(
         gpu: &Arc<Gpu>,
         shape: Shape,
@@ -87,7 +88,7 @@ impl GpuEngine {
     }
 }
 
-/// Room for so many samples, and the passes over them: of parameters and gradients.
+/// Allocates the sample buffers, and builds the passes over the parameters and gradients.
 fn passes(
     gpu: &Gpu,
     model: &Model,

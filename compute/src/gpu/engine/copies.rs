@@ -1,17 +1,17 @@
-//! What goes to a card and comes back: samples, parameters, checkpoints.
+//! Transfers samples, parameters and checkpoints to and from the GPU.
 
 use super::*;
 use crate::checkpoint;
 use crate::gpu::Encoding;
 
 impl GpuEngine {
-    /// As [`Engine::read`](crate::Engine::read).
+    /// See [`Engine::read`](crate::Engine::read).
     ///
     /// # Errors
-    /// A card that stopped.
+    /// Fails if the GPU is lost.
     ///
     /// # Panics
-    /// If the range's length differs from `into`'s: both are the caller's own numbers.
+    /// If the range's length differs from that of `into`.
     pub fn read(&self, range: Range<usize>, into: &mut [f32]) -> Result<(), GpuError> {
         self.copy_out(&self.parameters, range, into)
     }
@@ -23,10 +23,10 @@ impl GpuEngine {
         self.gpu.copy(&perturbed.origin, &self.parameters);
     }
 
-    /// As [`CpuEngine::set_base`](crate::CpuEngine::set_base).
+    /// See [`CpuEngine::set_base`](crate::CpuEngine::set_base).
     ///
     /// # Panics
-    /// As that.
+    /// If `values` has the wrong number of parameters.
     pub fn set_base(&mut self, values: &[f32]) {
         assert_eq!(values.len(), self.shape.base_count(), "the parameters of the adapters' model");
         let Some(base) = &self.base else { return };
@@ -36,11 +36,11 @@ impl GpuEngine {
         self.gpu.copy(&base.frozen, &base.merged);
     }
 
-    /// Encodes `outer` less the parameters at these ranges, whose values come one behind the other. Where one of them is not finite,
-    /// neither is what a block of the encoding begins with.
+    /// Encodes `outer` minus the parameters in `ranges`, whose values are concatenated. A non-finite value makes the
+    /// header of its block non-finite.
     ///
     /// # Errors
-    /// A card that stopped.
+    /// Fails if the GPU is lost.
     pub fn encode(
         &self,
         ranges: &[Range<usize>],
@@ -50,7 +50,7 @@ impl GpuEngine {
         self.exchange.encode(&self.gpu, &self.parameters, self.places(ranges), outer, encoding)
     }
 
-    /// `theta <- alpha theta + (1 - alpha) outer` at these ranges, whose values come one behind the other in `outer`.
+    /// Merges `theta <- alpha theta + (1 - alpha) outer` in `ranges`, whose values are concatenated in `outer`.
     pub fn merge(&mut self, ranges: &[Range<usize>], outer: &[f32], alpha: f32) {
         self.exchange.merge(&self.gpu, &self.parameters, self.places(ranges), outer, alpha);
     }

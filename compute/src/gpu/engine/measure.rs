@@ -1,4 +1,4 @@
-//! Losses and gradients without a step.
+//! Computes losses and gradients on the GPU without an optimizer step.
 
 use super::*;
 use crate::cpu::{Score, reduce};
@@ -34,10 +34,11 @@ impl GpuEngine {
         Ok(self.score(batch)?.mean())
     }
 
-    /// Moves all parameters along a direction: from where they were written last, not from where the last perturbation left them.
+    /// Moves all parameters along a direction, starting from their last written values rather than from the previous
+    /// perturbation.
     ///
     /// # Errors
-    /// An engine with an optimizer, which keeps no copy of them.
+    /// Fails on an engine with an optimizer, which keeps no copy of the parameters.
     pub fn perturb(&mut self, by: &Perturbation) -> Result<(), EngineError> {
         let perturbed = self.perturbed.as_ref();
         let perturbed = perturbed.ok_or(EngineError::Option("optimizer has to be none for perturbations"))?;
@@ -45,7 +46,7 @@ impl GpuEngine {
         Ok(())
     }
 
-    /// What all samples of the batch cost together, and how many rows were told right.
+    /// The summed loss of the batch, and the number of correct predictions.
     pub(crate) fn score(&mut self, batch: Batch<'_>) -> Result<Score, EngineError> {
         let samples = batch.check(&self.shape)?;
         let mut total = Score::default();
@@ -67,7 +68,7 @@ impl GpuEngine {
         }
     }
 
-    /// What the samples of the last pass came to.
+    /// Reads the loss and accuracy of the last pass.
     fn read_score(&self) -> Result<Score, EngineError> {
         match &self.samples {
             Samples::Texts(_) => Ok(Score { nats: self.read_nats()?, ..Score::default() }),
@@ -75,7 +76,7 @@ impl GpuEngine {
         }
     }
 
-    /// The sum of what the rows of the last pass cost.
+    /// Reads the summed loss of the last pass.
     fn read_nats(&self) -> Result<f64, EngineError> {
         let mut nats = vec![0.0_f32; self.sequences * self.shape.predictions()];
         self.gpu.read(&self.passes.nats, 0..nats.len(), &mut nats)?;

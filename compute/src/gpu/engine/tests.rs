@@ -9,7 +9,7 @@ use crate::optimizer::{Muon, Sgd};
 use crate::rng;
 
 const GPT: GptShape = GptShape { layers: 2, heads: 2, width: 32, context: 16, vocabulary: 67 };
-/// Heads share keys, and no width is one of another.
+/// Uses grouped-query attention, and all its widths differ.
 const LLAMA: LlamaShape = LlamaShape {
     layers: 2,
     heads: 4,
@@ -62,7 +62,7 @@ fn texts(step: u64, batch: usize) -> Vec<u32> {
 fn engines(gpu: &Arc<Gpu>, shape: Shape, options: EngineOptions, times: f32) -> (CpuEngine, GpuEngine) {
     let start: Vec<f32> = match shape.base_count() {
         0 => rng::initialise(shape, 1).iter().map(|value| times * value).collect(),
-        // Adapters begin as nothing, and half of their gradient is nothing then.
+        // Adapters start at zero, which would make half of their gradient zero.
         _ => random(3, shape.parameter_count()).iter().map(|value| 0.1 * value).collect(),
     };
     let mut cpu = CpuEngine::new(shape, options).unwrap();
@@ -119,7 +119,7 @@ fn llamas_have_the_loss_and_the_gradient_of_the_cpu_engine() {
     }
 }
 
-/// Qwen2's, Qwen3's, SmolLM3's; heads that do not divide the width; fewer tokens than positions.
+/// Covers the settings of Qwen2, Qwen3 and SmolLM3, a head size that does not divide the width, and a short window.
 #[test]
 fn every_setting_has_the_loss_and_the_gradient_of_the_cpu_engine() {
     let plain = DecoderShape { head_width: 12, ..LLAMA.into() };
@@ -146,7 +146,7 @@ fn adapters_have_the_loss_and_the_gradient_of_the_cpu_engine() {
     }
 }
 
-/// Activations of 11 binary digits. The largest error found is 5e-5 of a loss, 1.4e-3 of a gradient.
+/// f16 activations have 11 significant bits. The largest errors seen are 5e-5 in a loss and 1.4e-3 in a gradient.
 #[test]
 fn activations_of_16_bits_bring_a_loss_and_a_gradient_near_to_those_of_the_cpu_engine() {
     for shape in [GPT.into(), LLAMA.into()] {
@@ -228,12 +228,11 @@ fn an_mlp_learns_as_on_the_cpu_engine() {
     same_curve(MLP.into(), Optimizer::Sgd(Sgd { weight_decay: 0.1, clip: 1.0 }), 0.3, 50);
 }
 
-/// No driver is needed for this: every kernel's text is checked, and how its buffers are bound, under the limits that all cards
-/// keep.
+/// Needs no driver: validates every kernel and its bindings under the limits that all GPUs support.
 #[test]
 fn kernels_are_valid_and_few() {
     let (without, with) = (wgpu::Features::empty(), wgpu::Features::SUBGROUP);
-    // Muon's engine has all kernels that are others where there are subgroups.
+    // Muon's engine has every kernel that differs with subgroups.
     let devices = [
         (Optimizer::default(), with),
         (muon(), with),
@@ -273,7 +272,7 @@ fn kernels_are_valid_and_few() {
     }
 }
 
-/// As on cards that have less and less room.
+/// Simulates GPUs with less and less memory.
 #[test]
 fn a_batch_in_parts_trains_like_a_whole_one() {
     let options = EngineOptions { threads: 1, batch: 5, optimizer: Optimizer::default() };
@@ -295,7 +294,7 @@ fn a_batch_in_parts_trains_like_a_whole_one() {
     }
 }
 
-/// What fills up rows on the card is in no checkpoint.
+/// The GPU's padding is not part of a checkpoint.
 #[test]
 fn engines_go_on_from_each_others_checkpoints() {
     let options = EngineOptions { threads: 1, batch: 4, optimizer: Optimizer::default() };
@@ -331,7 +330,7 @@ fn widths_that_are_no_vectors_are_refused() {
     assert!(GpuEngine::trains(&LLAMA.into()) && GpuEngine::trains(&MLP.into()));
 }
 
-/// A step whose loss is not finite is named; it moves nothing, and neither do those that were begun after it.
+/// A step with a non-finite loss is reported. It changes nothing, and neither do the steps started after it.
 #[test]
 fn a_broken_step_is_found_when_it_is_asked_for() {
     let options = EngineOptions { threads: 1, batch: 1, optimizer: Optimizer::Sgd(Sgd::default()) };
@@ -348,7 +347,7 @@ fn a_broken_step_is_found_when_it_is_asked_for() {
     assert_eq!(there.finish_steps().unwrap().len(), 1);
 }
 
-/// As one byte per sample measures: only forward passes, at parameters that are moved on the card.
+/// As in SPSA: only forward passes, with parameters that are perturbed on the GPU.
 #[test]
 fn forward_passes_alone_have_the_loss_of_the_cpu_engine() {
     let options = EngineOptions { threads: 1, batch: 3, optimizer: Optimizer::None };

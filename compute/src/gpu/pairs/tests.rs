@@ -62,7 +62,7 @@ fn queries_and_keys_are_turned_by_their_positions_and_gradients_back() {
     gpu().run(&heads.backward(gpu(), passed, Some(angles.all()), means.all(), back.all()));
     assert_close(&values(&qkv, rows * width), &in_pairs(&expected, width, pairs), TOLERANCE, "turned");
 
-    // Those of a model without positions, put in order and turned back.
+    // The gradients of a model without RoPE, reordered and rotated back.
     let straight = values(&straight, rows * width);
     let mut plain = vec![0.0; rows * width];
     let order = in_pairs(&(0..width).map(|i| i as f32).collect::<Vec<_>>(), width, pairs);

@@ -1,4 +1,4 @@
-//! The passes of one block.
+//! The forward and backward dispatches of one transformer block.
 
 use super::values::{BlockValues, UnturnedValues};
 use super::{Making, Values};
@@ -47,10 +47,10 @@ impl Making<'_> {
         [self.apply(&places.qkv, &before.normed, qkv)].into_iter().chain(turn).chain(rest).collect()
     }
 
-    /// What [`Making::block_backward`] needs of a block whose residual stream alone was kept.
+    /// Recomputes the activations that [`Making::block_backward`] needs, from the block's residual stream.
     pub(super) fn block_again(&self, values: &Values, layer: usize) -> Vec<Dispatch> {
         let mut again = vec![self.norm_forward(values, 2 * layer)];
-        // But for what only the next block needs.
+        // Drop the dispatches whose results only the next block needs.
         let mut block = self.block_forward(values, layer);
         block.truncate(block.len() - 2);
         again.extend(block);
@@ -99,14 +99,14 @@ impl Making<'_> {
         Heads { attention: self.attention(), epsilon: self.places.epsilon }
     }
 
-    /// Where queries and keys are turned by a kernel of their own: what it reads.
+    /// The inputs of the separate RoPE kernel, if the block has one.
     fn unturned<'a>(&'a self, places: &BlockPlaces, block: &'a BlockValues) -> Option<Unturned<'a>> {
         let UnturnedValues { values, inverses } = block.unturned.as_ref()?;
         let gains = places.head_gains.map(|gains| gains.of(self.parameters()));
         Some(Unturned { values: values.all(), inverses: inverses.all(), gains })
     }
 
-    /// By how much a block turns queries and keys.
+    /// The RoPE angles of a block.
     fn angles_of<'a>(&self, values: &'a Values, places: &BlockPlaces) -> Option<View<'a>> {
         let angles = if places.turns { &values.angles } else { &values.still };
         angles.as_ref().map(Array::all)

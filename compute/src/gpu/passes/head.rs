@@ -1,4 +1,4 @@
-//! The head, and the gradients of what is not in a block.
+//! The dispatches of the output head, and the gradients of the embeddings and norms.
 
 use super::{Making, Values};
 use crate::gpu::cross_entropy::CrossEntropy;
@@ -21,8 +21,8 @@ impl Making<'_> {
             .clamp(Array::ALIGNMENT, self.rows().max(Array::ALIGNMENT))
     }
 
-    /// The head, a part of the rows at a time: what they cost and, with `gradient`, that of the last norm in `narrow` and of the
-    /// head's matrix. Each slice of the vocabulary has products of its own.
+    /// Runs the head in blocks of rows and slices of the vocabulary. It computes the losses and, with `gradient`, the
+    /// gradients of the head's matrix and of the last norm's output, in `narrow`.
     pub(super) fn head(&self, values: &Values, gradient: bool) -> Vec<Dispatch> {
         let (gpu, c, vocabulary) = (self.gpu, self.places.width, self.places.vocabulary);
         let (table, normed) = (self.places.head, &values.stages[2 * self.layers()].normed);

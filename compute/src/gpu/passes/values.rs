@@ -1,16 +1,16 @@
-//! What passes read and write beside the parameters, allocated once.
+//! The activation and scratch buffers of the GPU passes, allocated once.
 
 use super::{Keep, Making};
 use crate::gpu::Array;
 use crate::gpu::pairs;
 use crate::gpu::places::{BlockPlaces, Form, Positions};
 
-/// What a block keeps for its backward pass.
+/// The activations that a block keeps for its backward pass.
 #[derive(Clone)]
 pub(super) struct BlockValues {
     /// (R, (H + 2K) D)
     pub qkv: Array,
-    /// The same before it was turned, where another kernel than the product's does that.
+    /// The same before RoPE, if a separate kernel applies it.
     pub unturned: Option<UnturnedValues>,
     /// (R, H D)
     pub attended: Array,
@@ -18,11 +18,11 @@ pub(super) struct BlockValues {
     pub logarithms: Array,
     /// Before GELU (R, 4C), or before SwiGLU (R, 2I).
     pub expanded: Array,
-    /// What follows, (R, 4C) or (R, I).
+    /// After the activation: (R, 4C) or (R, I).
     pub active: Array,
 }
 
-/// What is kept of a product of queries, keys and values.
+/// The QKV product before per-head norms and RoPE.
 #[derive(Clone)]
 pub(super) struct UnturnedValues {
     /// (R, (H + 2K) D)
@@ -31,7 +31,7 @@ pub(super) struct UnturnedValues {
     pub inverses: Array,
 }
 
-/// What a stage keeps.
+/// The activations of one stage.
 pub(super) struct StageValues {
     /// (R, C)
     pub residual: Array,
@@ -47,7 +47,7 @@ pub(super) struct Values {
     pub blocks: Vec<BlockValues>,
     /// (T, D): rotary positions.
     pub angles: Option<Array>,
-    /// The same for blocks that know none.
+    /// The identity rotation, for blocks without RoPE.
     pub still: Option<Array>,
     /// Gradients of `expanded`, then of `qkv`.
     pub wide: Array,
@@ -59,9 +59,9 @@ pub(super) struct Values {
     pub logits: Array,
     /// (R)
     pub nats: Array,
-    /// (sequences, H, T): attention's own.
+    /// (sequences, H, T): attention's scratch space.
     pub means: Array,
-    /// Of each stage, what [`Norm::gradients`] adds up.
+    /// The partial sums of each stage that [`Norm::gradients`] adds up.
     pub shares: Array,
 }
 
@@ -87,8 +87,8 @@ impl Making<'_> {
         }
     }
 
-    /// What a forward pass writes and its backward pass reads: in 16 bits, where those are asked for. Where there is no backward pass
-    /// losses are told from each other by their last digits.
+    /// Allocates activations, in f16 if that is enabled. A forward-only engine always uses f32, because SPSA depends
+    /// on small differences between losses.
     fn activations(&self, name: &'static str, len: usize) -> Array {
         match self.keep {
             Keep::Latest => self.gpu.array(name, len),
@@ -96,7 +96,7 @@ impl Making<'_> {
         }
     }
 
-    /// Where a stage is not kept, the next but one has its place.
+    /// Stages that are not kept alternate between two buffers.
     fn stage_values(&self) -> Vec<StageValues> {
         let (r, c) = (self.rows(), self.places.width);
         let mut stages: Vec<StageValues> = Vec::new();
@@ -127,7 +127,8 @@ impl Making<'_> {
                 before => BlockValues {
                     qkv: array("qkv", r * qkv.outputs),
                     unturned: places.has_unturned().then(|| match before {
-                        // Biases are added for good: only norms need it on the way back.
+                        // Only the norms need these values in the backward pass, so blocks without norms share one
+                        // buffer.
                         Some(BlockValues { unturned: Some(before), .. }) if places.head_gains.is_none() => {
                             before.clone()
                         }

@@ -1,4 +1,4 @@
-//! The configurations of models in Llama's form: one list of settings, and what each family calls or leaves out of them.
+//! Reads and writes `config.json` for Llama-style models: Llama, Mistral, Qwen2, Qwen3 and SmolLM3.
 
 use super::{ConfigFile, differs};
 use crate::huggingface::HuggingFaceError;
@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 
 const BILLION: f64 = 1e9;
 
-/// What `transformers` takes where a file says nothing; and what is always so in a family.
+/// A family's fixed properties, and the defaults that `transformers` uses for missing fields.
 #[derive(Clone, Copy)]
 struct Family {
     name: &'static str,
-    /// For people.
+    /// The family's display name.
     title: &'static str,
-    /// What `transformers` builds.
+    /// The `transformers` class.
     class: &'static str,
-    /// Where it is not that of queries.
+    /// The default number of key-value heads, if it differs from that of query heads.
     kv_heads: Option<usize>,
     head_width: Option<usize>,
     theta: f64,
@@ -24,7 +24,7 @@ struct Family {
     sliding: Option<usize>,
     biases: bool,
     head_norms: bool,
-    /// Every so-manieth block knows no positions.
+    /// Every n-th block has no RoPE.
     skipped: usize,
 }
 
@@ -97,19 +97,19 @@ struct Config {
     use_sliding_window: Option<bool>,
     no_rope_layers: Option<Vec<usize>>,
     no_rope_layer_interval: Option<usize>,
-    /// Up to version 4 of `transformers`; what changes the angles is in `rope_scaling`.
+    /// Used up to `transformers` 4, together with `rope_scaling`.
     rope_theta: Option<f64>,
     rope_scaling: Option<Angles>,
-    /// From version 5 on: both.
+    /// Replaces both from `transformers` 5 on.
     rope_parameters: Option<Angles>,
 }
 
-/// How positions become angles.
+/// The RoPE settings.
 #[derive(Deserialize)]
 struct Angles {
     rope_theta: Option<f64>,
     rope_type: Option<String>,
-    /// What it was called before; many files have both.
+    /// The older name of `rope_type`. Many files have both.
     r#type: Option<String>,
     factor: Option<f32>,
     low_freq_factor: Option<f32>,
@@ -117,7 +117,7 @@ struct Angles {
     original_max_position_embeddings: Option<usize>,
 }
 
-/// Whether a configuration of this type is read here.
+/// Whether this module reads the given `model_type`.
 pub(super) fn is_one(model_type: &str) -> bool {
     FAMILIES.iter().any(|family| family.name == model_type)
 }
@@ -134,13 +134,13 @@ fn family_of(shape: &DecoderShape) -> Family {
     }
 }
 
-/// What people call models with these settings.
+/// The display name of the family that has these settings.
 pub(super) fn title(shape: &DecoderShape) -> &'static str {
     family_of(shape).title
 }
 
-/// The configuration of a shape, from which `transformers` builds the model. What a family takes for granted is said too: other
-/// defaults would make another model of it.
+/// The configuration from which `transformers` builds this shape. It spells out the family's defaults too, in case
+/// they change.
 pub(super) fn to_json(shape: &DecoderShape) -> Value {
     let family = family_of(shape);
     let theta = f64::from(shape.rope.theta);
@@ -203,7 +203,7 @@ pub(super) fn read(
     value: Value,
 ) -> Result<DecoderShape, HuggingFaceError> {
     let family = FAMILIES.into_iter().find(|family| family.name == model_type).unwrap_or(LLAMA);
-    // Null says that there is none, nothing that it is the family's.
+    // `null` means no sliding window, and a missing field means the family's default.
     let sliding = match value.get("sliding_window") {
         None => family.sliding,
         Some(window) => window.as_u64().and_then(|window| usize::try_from(window).ok()),
@@ -230,12 +230,12 @@ pub(super) fn read(
         tied: config.tie_word_embeddings.unwrap_or(family.tied),
         biases: family.biases,
         head_norms: family.head_norms,
-        // Others than Mistral have to ask for it, which is refused.
+        // Other families than Mistral must enable it explicitly, which is rejected.
         sliding: sliding.filter(|_| family.sliding.is_some()),
     })
 }
 
-/// The base of the angles, a whole number in every published model.
+/// The RoPE base, which is an integer in every published model.
 fn theta(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<u32, HuggingFaceError> {
     let of_rope = config.rope_parameters.as_ref().and_then(|rope| rope.rope_theta);
     let theta = of_rope.or(config.rope_theta).unwrap_or(family.theta);
@@ -244,7 +244,7 @@ fn theta(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<u32, H
     Ok(theta as u32)
 }
 
-/// Which blocks know no positions.
+/// Which blocks have no RoPE.
 fn skipped(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<usize, HuggingFaceError> {
     if family.skipped == 0 {
         return Ok(0);
@@ -261,7 +261,7 @@ fn skipped(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<usiz
     Ok(0)
 }
 
-/// What was done to the angles.
+/// The RoPE scaling.
 fn scaling(config: &Config, file: ConfigFile<'_>) -> Result<Option<RopeScaling>, HuggingFaceError> {
     for (field, angles) in
         [("rope_parameters", &config.rope_parameters), ("rope_scaling", &config.rope_scaling)]
@@ -288,7 +288,7 @@ fn scaling(config: &Config, file: ConfigFile<'_>) -> Result<Option<RopeScaling>,
     Ok(None)
 }
 
-/// What norms add to the mean square, in billionths, which every published model has a whole number of.
+/// The norms' epsilon in billionths, which is an integer in every published model.
 fn epsilon(config: &Config, file: ConfigFile<'_>) -> Result<u32, HuggingFaceError> {
     let epsilon = config.rms_norm_eps.unwrap_or(1e-6);
     let billionths = (epsilon * BILLION).round();

@@ -1,4 +1,4 @@
-//! The configuration of a GPT-2.
+//! Reads and writes `config.json` for GPT-2.
 
 use super::{ConfigFile, differs};
 use crate::huggingface::HuggingFaceError;

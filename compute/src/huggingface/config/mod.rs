@@ -1,4 +1,5 @@
-//! `config.json`: which family a folder is of, and its shape. Every field is checked that changes what the model computes.
+//! Reads and writes `config.json`, which gives a model's family and shape. Every field that affects the model's output
+//! is checked.
 
 mod decoder;
 mod gpt2;
@@ -10,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::path::Path;
 
-/// What people call the family that a model's settings are of.
+/// The display name of a model's family.
 #[must_use]
 pub fn family_name(family: &Family) -> &'static str {
     match family {
@@ -19,7 +20,7 @@ pub fn family_name(family: &Family) -> &'static str {
     }
 }
 
-/// Tokens of a training sample, where they are fewer than the model's positions: a field of our own.
+/// Our own field for the training sequence length, if it is shorter than the model's context.
 const WINDOW: &str = "driftless_context";
 
 /// The configuration of a language model, from which `transformers` builds it; `None` for other models.
@@ -35,7 +36,7 @@ pub(super) fn to_json(shape: &Shape) -> Option<Value> {
     Some(config)
 }
 
-/// Positions that are trained on at once unless somebody says otherwise: each takes memory for all of a block's values.
+/// The default limit of the training sequence length, because activation memory grows with it.
 const LONGEST_WINDOW: usize = 2048;
 
 /// Reads the shape from a configuration file.
@@ -73,7 +74,7 @@ impl ConfigFile<'_> {
         serde_json::from_value(value).map_err(broken)
     }
 
-    /// Refuses a field whose value was found to be another than what is `supported`.
+    /// Rejects a field whose value is not `supported`.
     fn refuse(
         self,
         field: &'static str,
@@ -89,7 +90,7 @@ impl ConfigFile<'_> {
     }
 }
 
-/// A setting that is there and not what is needed.
+/// Returns a setting if it is present and differs from `needed`.
 fn differs<T: PartialEq>(value: Option<T>, needed: T) -> Option<T> {
     value.filter(|value| *value != needed)
 }

@@ -1,4 +1,4 @@
-//! The weights of a folder: one file, or several that an index names.
+//! The safetensors weights of a model folder: one file, or several with an index.
 
 mod read;
 mod write;

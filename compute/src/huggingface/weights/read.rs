@@ -1,4 +1,4 @@
-//! Reads the weights of a folder.
+//! Memory-maps and parses the safetensors files of a model folder.
 
 use super::{INDEX, WEIGHTS};
 use crate::huggingface::error::{HuggingFaceError, io_error, read_json};
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// The longest header of a weights file, and the longest index, that is read.
+/// The size limit of a weights file's header, and of an index.
 const MAX_HEADER: u64 = 4 << 20;
 const MAX_INDEX: u64 = 4 << 20;
 /// The most files that an index may name.
@@ -17,7 +17,7 @@ const MAX_FILES: usize = 1 << 10;
 
 /// Weights files, mapped into memory.
 pub(in crate::huggingface) struct WeightFiles {
-    /// What errors name that no single file is to blame for.
+    /// The path to report in errors that concern no single file.
     pub path: PathBuf,
     files: Vec<(PathBuf, Mmap)>,
 }
@@ -61,7 +61,7 @@ impl<'a> Weights<'a> {
     }
 }
 
-/// The files that an index names; each has to be one of its own folder.
+/// The files that an index lists, all of which must be in its own folder.
 fn listed(index: &Path) -> Result<BTreeSet<String>, HuggingFaceError> {
     let refused = |reason: String| HuggingFaceError::Config { path: index.into(), reason };
     let value = read_json(index, MAX_INDEX)?;
@@ -88,8 +88,9 @@ fn listed(index: &Path) -> Result<BTreeSet<String>, HuggingFaceError> {
 
 fn map(path: &Path) -> Result<Mmap, HuggingFaceError> {
     let file = File::open(path).map_err(|error| io_error(path, error))?;
-    // SAFETY: the map is only read, as bytes, which any bit pattern is. Like every mapping of a user's file it relies on
-    // nobody truncating the file meanwhile: that would end the process by a signal, not read foreign memory.
+    // SAFETY: the map is only read as bytes, for which any bit pattern is valid. Like every mapping of a user's file,
+    // it relies on the file not being truncated meanwhile. That would end the process with a signal, not expose other
+    // memory.
     unsafe { Mmap::map(&file) }.map_err(|error| io_error(path, error))
 }
 

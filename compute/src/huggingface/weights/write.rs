@@ -1,4 +1,4 @@
-//! Writes the weights of a folder.
+//! Writes the safetensors files of a model folder.
 
 use super::{INDEX, WEIGHTS, is_of_weights};
 use crate::huggingface::error::{HuggingFaceError, io_error};
@@ -44,13 +44,13 @@ impl View for Values<'_> {
     }
 }
 
-/// The upper half of a finite number, rounded to the nearest, of two to the even one.
+/// Converts a finite number to bfloat16, rounding to nearest even.
 fn bf16(value: f32) -> u16 {
     let bits = value.to_bits();
     ((bits + 0x7fff + (bits >> 16 & 1)) >> 16) as u16
 }
 
-/// Writes one file, or an index last where there are several; then what an earlier export left of others goes.
+/// Writes one file, or several and then their index. Afterwards it removes stale weights of an earlier export.
 pub(in crate::huggingface) fn write(
     directory: &Path,
     tensors: &[Tensor],
@@ -88,7 +88,7 @@ pub(in crate::huggingface) fn write(
     Ok(())
 }
 
-/// Neighbours together, as many as `largest` bytes hold, at least one.
+/// Groups adjacent tensors into files of at most `largest` bytes, with at least one tensor in each.
 fn parts(tensors: &[Tensor], each: usize, largest: u64) -> Vec<&[Tensor]> {
     let (mut parts, mut start, mut bytes) = (Vec::new(), 0, 0);
     for (index, tensor) in tensors.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! A plain model in Llama's form in f64, written for reading: one sequence, loops, the system's functions.
+//! A simple f64 reference implementation of Llama-style models, for gradient checks.
 
 use crate::model::{DecoderShape, RopeScaling};
 use std::f64::consts::TAU;
@@ -40,7 +40,7 @@ impl Reference<'_> {
         rows
     }
 
-    /// As `transformers` tells them, by wavelengths.
+    /// The RoPE frequency of a pair, computed by wavelength as in `transformers`.
     fn frequency(&self, pair: usize) -> f64 {
         let rope = &self.shape.rope;
         let plain = f64::from(rope.theta).powf(-2.0 * pair as f64 / self.shape.head_width as f64);
@@ -74,7 +74,7 @@ impl Reference<'_> {
         x.iter().map(row).collect()
     }
 
-    /// Turns each head's pairs (i, i + D / 2) by the row's position.
+    /// Rotates each head's pairs (i, i + D / 2) by the row's position.
     fn rotate(&self, x: &mut Rows) {
         let d = self.shape.head_width;
         for (position, row) in x.iter_mut().enumerate() {
@@ -123,7 +123,7 @@ impl Reference<'_> {
         self.linear(&gate, &format!("{name}.down_proj"))
     }
 
-    /// What the last T of T + 1 tokens cost together.
+    /// The summed loss of predicting the last T of T + 1 tokens.
     pub fn nats(&self, row: &[u32]) -> f64 {
         let add = |x: &mut Rows, y: Rows| {
             x.iter_mut().flatten().zip(y.into_iter().flatten()).for_each(|(x, y)| *x += y);
