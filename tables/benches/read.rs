@@ -1,4 +1,4 @@
-//! `cargo bench -p driftless-tables`: how fast a large table is read, and in how much memory.
+//! Measures the time and memory that reading a large table takes: `cargo bench -p driftless-tables`.
 
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -54,7 +54,7 @@ fn write(path: &Path, rows: usize) -> std::io::Result<()> {
     file.flush()
 }
 
-/// The most memory that this process had, where the system tells it as Linux does.
+/// The peak memory of this process, if the system reports it as Linux does.
 fn most_memory() -> Option<String> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;

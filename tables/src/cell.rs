@@ -1,21 +1,21 @@
-//! What stands in a cell.
+//! The value of one table cell, and the detection of missing values.
 
 use crate::number;
 
 /// One cell; texts are trimmed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Cell<'a> {
-    /// Nothing, or a word for it such as NA.
+    /// An empty cell, or a missing-value marker such as NA.
     Empty,
-    /// A number of a format that has such.
+    /// A number from a format with typed cells.
     Number(f64),
     /// Days since 1970.
     Date(f64),
-    /// Anything written.
+    /// Any text.
     Text(&'a str),
 }
 
-/// Words for what is missing, as statistics programs and spreadsheets write them.
+/// The missing-value markers of statistics programs and spreadsheets.
 const MISSING: [&str; 15] =
     ["NA", "N/A", "#N/A", "NaN", "nan", "n/a", "na", "null", "NULL", "Null", "None", "<NA>", "?", "-", "."];
 
@@ -30,7 +30,7 @@ impl<'a> Cell<'a> {
         if text.is_empty() || MISSING.contains(&text) { Cell::Empty } else { Cell::Text(text) }
     }
 
-    /// Whether it is a value, and no word that could name a column.
+    /// Whether it is a value rather than a word that could name a column.
     pub(crate) fn is_value(&self) -> bool {
         match self {
             Cell::Empty => false,
@@ -39,7 +39,7 @@ impl<'a> Cell<'a> {
         }
     }
 
-    /// As people would write it.
+    /// The cell as text for people.
     #[must_use]
     pub fn to_text(&self) -> String {
         match self {

@@ -1,4 +1,4 @@
-//! Parquet.
+//! Reads tables and text columns from Parquet files.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -50,7 +50,7 @@ impl Columnar {
         u64::try_from(self.reader.metadata().file_metadata().num_rows()).unwrap_or(0)
     }
 
-    /// Each text of a column.
+    /// Passes each string of a column to the callback.
     pub(crate) fn texts(
         &self,
         column: usize,
@@ -102,7 +102,7 @@ fn cell(field: &Field) -> Cell<'_> {
         Field::Date(days) => Cell::Date(f64::from(*days)),
         Field::TimestampMillis(millis) => Cell::Date(*millis as f64 / MILLIS_OF_DAY),
         Field::TimestampMicros(micros) => Cell::Date(*micros as f64 / (1000.0 * MILLIS_OF_DAY)),
-        // Lists, maps and bytes are no values of a table.
+        // Lists, maps and bytes are not table values.
         _ => Cell::Empty,
     }
 }

@@ -1,4 +1,4 @@
-//! What a file is, by its first bytes, and how its text is encoded.
+//! Detects a file's format, compression and text encoding from its content.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -21,7 +21,7 @@ const GUESSED_FROM: u64 = 1 << 24;
 /// The most values that are read: 1 GiB of f32.
 pub(crate) const MAX_VALUES: u64 = 1 << 28;
 
-/// What a file holds.
+/// A file's format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
     Text(Text),
@@ -29,7 +29,7 @@ pub(crate) enum Content {
     Parquet,
 }
 
-/// How a file is packed.
+/// A file's compression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Packing {
     None,
@@ -47,7 +47,7 @@ impl Packing {
     }
 }
 
-/// How a text is to be read.
+/// How to decode a text file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Text {
     packing: Packing,
@@ -61,7 +61,7 @@ pub(crate) struct Text {
 }
 
 impl Content {
-    /// Looks at a whole file.
+    /// Inspects a whole file.
     pub(crate) fn of(path: &Path) -> Result<Content, TableError> {
         let failed = |error| TableError::io(path, error);
         let mut start = Vec::new();
@@ -87,13 +87,13 @@ impl Content {
     }
 }
 
-/// Whether a file, compressed or not, is of images or their labels as MNIST's are (IDX): they have no columns to describe.
+/// Whether a file, compressed or not, holds images or labels in MNIST's IDX format, which has no columns to describe.
 #[must_use]
 pub fn is_idx(path: &Path) -> bool {
     starts_of(path).is_ok_and(|start| start.starts_with(&[0, 0, 8]))
 }
 
-/// The first bytes of a file, unpacked.
+/// The first bytes of a file, after decompression.
 pub(crate) fn starts_of(path: &Path) -> Result<Vec<u8>, TableError> {
     let start = |packing| {
         let mut start = Vec::new();
@@ -123,7 +123,7 @@ fn bytes(path: &Path, packing: Packing) -> std::io::Result<Box<dyn Read>> {
 }
 
 impl Text {
-    /// A file of texts, however long.
+    /// Inspects a text dataset, which has no size limit.
     pub(crate) fn of_texts(path: &Path) -> Result<Text, TableError> {
         let mut start = Vec::new();
         let file = File::open(path).and_then(|file| file.take(4).read_to_end(&mut start));
@@ -143,7 +143,7 @@ impl Text {
             let new = &buffer[kept..kept + read];
             if std::mem::take(&mut first) {
                 if let Some(encoding) = wide(new) {
-                    // Its lines are not counted: they are fewer than half its bytes.
+                    // Lines are not counted here, and the file's length is an upper bound.
                     let lines = std::fs::metadata(path).map_err(failed)?.len();
                     return Ok(Text { packing, returns: true, encoding, quotes: true, lines });
                 }
@@ -169,7 +169,7 @@ impl Text {
                 false => line.renew(),
             }
             if utf8 {
-                // A character may go on in the next piece.
+                // A character may continue in the next chunk.
                 let all = kept + read;
                 let valid = Encoding::utf8_valid_up_to(&buffer[..all]);
                 kept = all - valid;
@@ -192,7 +192,7 @@ impl Text {
         Ok(Box::new(Lines::new(self.utf8(path)?)))
     }
 
-    /// The same with nothing behind the last line.
+    /// The same without a line feed after the last line.
     pub(crate) fn decoded(&self, path: &Path) -> Result<impl BufRead + use<>, TableError> {
         Ok(BufReader::with_capacity(CHUNK, Lines::as_they_end(self.utf8(path)?)))
     }
@@ -204,14 +204,15 @@ impl Text {
         Ok(builder.build(bytes))
     }
 
-    /// Whether the file, which begins so, is what `decoded` gives.
+    /// Whether the file, which begins with `start`, needs no decoding.
     pub(crate) fn is_clean(&self, start: &[u8]) -> bool {
         let marked = start.starts_with(b"\xef\xbb\xbf");
         self.packing == Packing::None && self.encoding == UTF_8 && !self.returns && !marked
     }
 }
 
-/// As many as a file has if it goes on as it begins: what is far too large is not read to its end first.
+/// Extrapolates the number of values from the start of a file, so that a far too large one is rejected without being
+/// read.
 fn estimated_values(path: &Path, start: &[u8]) -> std::io::Result<u64> {
     let count = |byte: u8| count(start, byte);
     let cells = [b',', b';', b'\t', b'|'].into_iter().map(count).max().unwrap_or(0) + count(b'\n');
@@ -222,7 +223,7 @@ fn count(bytes: &[u8], byte: u8) -> u64 {
     memchr::memchr_iter(byte, bytes).count() as u64
 }
 
-/// UTF-16, with a byte-order mark or by its zeros.
+/// Detects UTF-16 by its byte-order mark or its zero bytes.
 fn wide(start: &[u8]) -> Option<&'static Encoding> {
     if let Some((encoding, _)) = Encoding::for_bom(start) {
         return (encoding != UTF_8).then_some(encoding);

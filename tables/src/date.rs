@@ -1,23 +1,23 @@
-//! Dates as people and programs write them, in days since 1970.
+//! Parses dates in common formats into days since 1970.
 
 use time::{Date, Month};
 
 /// 1 January 1970 as a Julian day.
 const EPOCH: i32 = 2_440_588;
 
-/// What comes first in 01/02/2024.
+/// Whether the day or the month comes first in 01/02/2024.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     Day,
     Month,
 }
 
-/// What a date says.
+/// The possible readings of a date.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Reading {
-    /// Just this.
+    /// The date is unambiguous.
     Sure(f64),
-    /// This, and it tells what comes first.
+    /// The date is unambiguous, and shows whether the day or the month comes first.
     Ordered(f64, Order),
     /// With the day first, and with the month first.
     Either(f64, f64),
@@ -50,7 +50,7 @@ pub(crate) fn date(text: &str) -> Option<Reading> {
         let [day_first, month_first] =
             [(0, 1), (1, 0)].map(|(day, month)| days(year, number(month), number(day)));
         return match (day_first, month_first) {
-            // Where points are between, the day is first.
+            // With dots as separators, the day comes first.
             (Some(days), _) if day.contains('.') => Some(Reading::Sure(days + time)),
             (Some(a), Some(b)) if a == b => Some(Reading::Sure(a + time)),
             (Some(a), Some(b)) => Some(Reading::Either(a + time, b + time)),
@@ -72,7 +72,7 @@ fn split(text: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// 13:45, 13:45:10.5 or 1:45 PM, as a share of a day; a zone is left out.
+/// Parses 13:45, 13:45:10.5 or 1:45 PM as a fraction of a day. A time zone is ignored.
 fn time_of_day(text: &str) -> Option<f64> {
     let text = text.split(['Z', '+']).next()?.trim();
     let lower = text.to_lowercase();
@@ -116,7 +116,7 @@ fn month(text: &str) -> Option<i32> {
     NAMES.iter().position(known).map(|at| at as i32 + 1)
 }
 
-/// Of two digits, 69 to 99 are of the last century, as POSIX has it.
+/// Two-digit years 69 to 99 are in the 1900s, as in POSIX.
 fn year(text: &str) -> Option<i32> {
     match (text.len(), text.parse().ok()?) {
         (4, year) => Some(year),

@@ -1,4 +1,4 @@
-//! CSV and its kin: text with separators between the cells.
+//! Reads CSV and similar delimited text, and detects its separator.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -11,9 +11,9 @@ use crate::error::TableError;
 use crate::limits::{Budget, Limited, MAX_ROW_BYTES, MAX_ROW_CELLS};
 use crate::sheet::{Each, Stop};
 
-/// What may stand between cells. A comma comes last: it may stand in numbers as well.
+/// The supported separators. The comma is tried last, because it also occurs in numbers.
 const SEPARATORS: [u8; 4] = *b"\t;|,";
-/// Bytes that the separator is found in.
+/// The number of bytes from which the separator is detected.
 const SAMPLE: u64 = 1 << 18;
 
 /// A text with separators.
@@ -69,7 +69,7 @@ impl Delimited {
             if record.len() > MAX_ROW_CELLS {
                 return Err(TableError::too_wide(&self.path, record.len() - 1).into());
             }
-            // The reader stands behind the record, whose cells may go over several lines.
+            // The reader is positioned after the record, whose cells may span several lines.
             let inside = record.as_slice().bytes().filter(|byte| *byte == b'\n').count() as u64;
             let line = reader.position().line() - 1 - inside;
             let cells: Vec<Cell<'_>> = record.iter().map(Cell::written).collect();
@@ -85,7 +85,7 @@ fn builder(separator: u8) -> ReaderBuilder {
     builder
 }
 
-/// Whether nearly all lines have as many of these cells, and several.
+/// Whether this separator splits nearly all lines into the same number of cells, and more than one.
 fn separates(separator: u8, sample: &[u8]) -> bool {
     let mut counts: Vec<usize> = builder(separator)
         .from_reader(sample)
@@ -97,6 +97,6 @@ fn separates(separator: u8, sample: &[u8]) -> bool {
     counts.sort_unstable();
     let usual = counts.get(counts.len() / 2).copied().unwrap_or(0);
     let alike = counts.iter().filter(|count| **count == usual).count();
-    // The last is taken for what it is: its lines may be broken, which is told by line.
+    // The comma is accepted even with uneven lines, which are then reported by line number.
     usual > 1 && (10 * alike >= 8 * counts.len() || separator == b',')
 }

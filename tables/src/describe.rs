@@ -1,4 +1,4 @@
-//! A schema from a founder's own files: what each column holds, its scale, and what is learned.
+//! Infers a schema from the creator's files: each column's type and scaling, and the label.
 
 use std::path::PathBuf;
 
@@ -10,9 +10,9 @@ use crate::sheet::Sheet;
 use crate::spelling;
 use crate::survey::{self, Moments, survey};
 
-/// The most words of a category that is found by itself.
+/// The most distinct values of an inferred categorical column.
 const WORDS: usize = 64;
-/// The most classes with numbers for names that are found by themselves: more are values.
+/// The most distinct integers in a label that is inferred as classes. With more, the task is regression.
 const NUMBERED: usize = 20;
 /// The most different numbers of a column that also holds words, such as 0, 1, 2 and 3+.
 const CODES: usize = 16;
@@ -20,56 +20,56 @@ const CODES: usize = 16;
 /// How numbers are scaled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Scaling {
-    /// Each column by its mean and its deviation.
+    /// Standardizes each column by its mean and standard deviation.
     #[default]
     Standard,
-    /// Each column by its largest value; what is 0 stays so.
+    /// Divides each column by its largest value, so zeros stay zero.
     Largest,
-    /// All columns by the largest value of them all: they are of one kind, such as an image's.
+    /// Divides all columns by their common largest value, which suits pixels.
     Alike,
 }
 
-/// What a founder says of a table.
+/// The options of schema inference.
 #[derive(Clone, Debug, Default)]
 pub struct Wishes {
-    /// The column that is learned.
+    /// The label column.
     pub label: Option<String>,
-    /// Classes that others have, beside those of these rows.
+    /// Further classes that occur only at other sites.
     pub classes: Vec<String>,
-    /// What becomes of rows with gaps.
+    /// The treatment of rows with missing values.
     pub gaps: Gaps,
-    /// Classes that the model tells apart; 1 for a value.
+    /// The model's number of classes, or 1 for regression.
     pub outputs: Option<usize>,
-    /// How its columns are scaled.
+    /// How numeric columns are scaled.
     pub scaling: Scaling,
-    /// Whether all classes are to count the same.
+    /// Whether to balance the classes by oversampling.
     pub balanced: bool,
 }
 
-/// A table as its founder will have it.
+/// The result of schema inference.
 #[derive(Clone, Debug)]
 pub struct Described {
-    /// What its columns mean.
+    /// The inferred schema.
     pub schema: Schema,
-    /// Its rows.
+    /// The number of rows.
     pub rows: u64,
-    /// Columns that nothing is learned from.
+    /// The columns that were dropped.
     pub left_out: Vec<LeftOut>,
 }
 
-/// A column that nothing is learned from.
+/// A column that is not used as a feature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeftOut {
     /// Its name.
     pub name: String,
-    /// Why.
+    /// Why it was dropped.
     pub reason: String,
 }
 
-/// Draws the schema of some files, which are one table.
+/// Infers the schema of some files, which form one table.
 ///
 /// # Errors
-/// Files that cannot be read, or whose columns say nothing clear: which one, and where.
+/// Fails if a file cannot be read or a column is ambiguous. The error names the file, and the line where there is one.
 pub fn describe(paths: &[PathBuf], wishes: &Wishes) -> Result<Described, TableError> {
     describe_with(paths, wishes, false)
 }
@@ -144,7 +144,7 @@ impl Table<'_> {
         TableError::cell(self.sheet.path(), line, error)
     }
 
-    /// Where the label stands.
+    /// The index of the label column.
     fn label(&self, wishes: &Wishes) -> Result<usize, TableError> {
         let names = self.sheet.names();
         if let Some(name) = &wishes.label {
@@ -157,7 +157,7 @@ impl Table<'_> {
         if let Some(first) = usual.first() {
             return Ok(*usual.iter().find(|at| self.is_label(**at, wishes)).unwrap_or(first));
         }
-        // Remarks that are the same everywhere may stand behind it.
+        // Constant columns, such as remarks, may follow the label.
         let says = |at: &usize| self.says_something(*at);
         let last = (0..names.len()).rev().find(says).unwrap_or(names.len() - 1);
         if self.is_label(last, wishes) {
@@ -170,7 +170,7 @@ impl Table<'_> {
         Err(TableError::file(self.sheet.path(), reason))
     }
 
-    /// Whether a column is not the same in all rows.
+    /// Whether a column varies between rows.
     fn says_something(&self, at: usize) -> bool {
         let column = &self.columns[at];
         let many = |count: Option<usize>| count.is_none_or(|count| count > 1);
@@ -178,7 +178,7 @@ impl Table<'_> {
         words || many(column.few.as_ref().map(Vec::len)) || column.dates.count > 0 || column.truths > 0
     }
 
-    /// Whether a column could be what is learned.
+    /// Whether a column could be the label.
     fn is_label(&self, at: usize, wishes: &Wishes) -> bool {
         let column = &self.columns[at];
         match wishes.outputs {
@@ -209,7 +209,7 @@ impl Table<'_> {
         Some(classes)
     }
 
-    /// What is learned of the label.
+    /// The label's classes, or its scale for regression.
     fn target(&self, at: usize, wishes: &Wishes) -> Result<Target, TableError> {
         let (column, name) = (&self.columns[at], &self.sheet.names()[at]);
         if column.filled == 0 {
@@ -252,7 +252,7 @@ impl Table<'_> {
                 _ => Ok(Target::Classes(classes)),
             };
         };
-        // This house may lack some of the numbers that others have.
+        // This site may lack some of the class numbers that others have.
         let numbered = |name: &String| name.parse::<usize>().is_ok_and(|class| class < outputs);
         if classes.len() < outputs && classes.iter().all(numbered) {
             classes = (0..outputs).map(|class| class.to_string()).collect();
@@ -268,7 +268,7 @@ impl Table<'_> {
         }
     }
 
-    /// What a column holds, or why nothing is learned from it.
+    /// A column's type, or the reason to drop it.
     fn kind(&self, at: usize, scaling: Scaling) -> Result<Result<Kind, String>, TableError> {
         let (column, name) = (&self.columns[at], &self.sheet.names()[at]);
         let out = |reason: &str| Ok(Err(reason.to_owned()));
@@ -289,7 +289,7 @@ impl Table<'_> {
         }
         let mut words = column.spellings();
         if numbers > 0 || dates > 0 {
-            // A word that stands there once is a slip.
+            // A word that occurs only once is a typo.
             let counts = column.words.iter().flatten().all(|(_, count)| *count > 1);
             let few = |few: &&Vec<f32>| few.len() + words.len() <= CODES && dates == 0 && counts;
             let codes = column.few.as_ref().filter(few);
@@ -332,9 +332,9 @@ fn scale_by(scaling: Scaling, numbers: &Moments) -> Scale {
     }
 }
 
-/// The scale of some numbers: mean and deviation, rounded, since everybody in the session sees them.
+/// The mean and standard deviation of a column, rounded because every member of the session sees them.
 ///
-/// Where nearly all are the same, other houses may have others: a tenth of the range is the least deviation.
+/// The standard deviation is at least a tenth of the range, because other sites may have more varied values.
 fn scale(numbers: &Moments) -> Scale {
     let range = f64::from(numbers.most) - f64::from(numbers.least);
     let spread = match numbers.deviation().max(range / 10.0) {
@@ -343,7 +343,7 @@ fn scale(numbers: &Moments) -> Scale {
     };
     let digit = 10_f64.powf(spread.log10().floor() - 1.0);
     let round = |value: f64| ((value / digit).round() * digit) as f32;
-    // What is left of a decimal fraction that f32 cannot hold is no figure of anybody's.
+    // Remove the digits that only come from representing a decimal fraction in f32.
     let short = |value: f32| format!("{value:.6e}").parse().unwrap_or(value);
     Scale { middle: short(round(numbers.mean())), spread: short(round(spread)) }
 }

@@ -1,4 +1,4 @@
-//! Rows as the numbers that a model takes, by a schema.
+//! Encodes rows as a model's numeric inputs, according to a schema.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -12,22 +12,23 @@ use crate::marks::Mark;
 use crate::sheet::Sheet;
 use crate::{matching, spelling};
 
-/// No input is farther from 0: a misplaced point in one row does not ruin what all houses learn.
+/// Standardized inputs are clamped to this magnitude, so that one misplaced decimal point cannot ruin the shared
+/// model.
 pub const LIMIT: f32 = 10.0;
 
-/// A table as numbers.
+/// An encoded table.
 #[derive(Debug, Default, PartialEq)]
 pub struct Encoded {
     /// (rows, inputs)
     pub features: Vec<f32>,
-    /// A class each, or the bits of a value in the label's scale.
+    /// One label per row: a class, or the bits of a standardized regression target.
     pub labels: Vec<u32>,
 }
 
-/// Reads the rows of some files, which are one table.
+/// Reads and encodes the rows of some files, which form one table.
 ///
 /// # Errors
-/// What does not fit the schema: file, line and column.
+/// Fails if a value does not fit the schema. The error names the file, line and column.
 pub fn read(paths: &[PathBuf], schema: &Schema) -> Result<Encoded, TableError> {
     if paths.is_empty() {
         return Err(TableError::NoFiles);
@@ -54,18 +55,18 @@ pub fn read(paths: &[PathBuf], schema: &Schema) -> Result<Encoded, TableError> {
     Ok(encoded)
 }
 
-/// The words of a list, however they are written.
+/// Looks up the values of a category, tolerating different spellings.
 #[derive(Debug, Default)]
 struct Words {
     exact: HashMap<String, u32>,
-    /// By what their spellings have in common.
+    /// Indices by normalized spelling.
     folded: HashMap<String, u32>,
     /// Numbers by their bits: 1.0 is 1, and so is true.
     numbers: HashMap<u32, u32>,
 }
 
 fn bits(number: f32) -> u32 {
-    // Of the two zeros one.
+    // Treats -0 as 0.
     (number + 0.0).to_bits()
 }
 
@@ -93,16 +94,16 @@ impl Words {
     }
 }
 
-/// Turns a file's rows into numbers.
+/// Encodes one file's rows.
 #[derive(Debug)]
 pub struct Encoder<'s> {
     sheet: &'s Sheet,
     schema: &'s Schema,
-    /// Where the schema's columns stand in the file.
+    /// The file's column index for each of the schema's columns.
     places: Vec<usize>,
     label: Option<usize>,
     marks: Vec<Mark>,
-    /// Of each column that is a category.
+    /// The lookup table of each categorical column.
     words: Vec<Words>,
     classes: Words,
 }
@@ -111,7 +112,7 @@ impl<'s> Encoder<'s> {
     /// Finds the schema's columns in a file. The label may be missing.
     ///
     /// # Errors
-    /// Columns that are not there.
+    /// Fails if a feature column is missing.
     pub fn new(sheet: &'s Sheet, schema: &'s Schema) -> Result<Encoder<'s>, TableError> {
         let (places, label) = matching::places(sheet, schema)?;
         let words = schema.columns.iter().map(|column| match &column.holds {
@@ -133,10 +134,10 @@ impl<'s> Encoder<'s> {
         })
     }
 
-    /// Refuses a file without the label's column.
+    /// Checks that the file has the label column.
     ///
     /// # Errors
-    /// It names the column.
+    /// Fails if it does not, and names the column.
     pub fn needs_label(&self) -> Result<(), TableError> {
         let name = &self.schema.label.name;
         let missing = || {
@@ -145,10 +146,11 @@ impl<'s> Encoder<'s> {
         if self.label.is_some() { Ok(()) } else { Err(TableError::file(self.sheet.path(), missing())) }
     }
 
-    /// Appends a row's inputs. False if it has gaps and is to be left out: then they are not whole.
+    /// Appends a row's inputs. Returns false if the row has missing values and must be dropped; `into` then holds a
+    /// partial row.
     ///
     /// # Errors
-    /// A cell that is not what its column holds.
+    /// Fails if a cell does not fit its column's type.
     pub fn features(&self, line: u64, cells: &[Cell<'_>], into: &mut Vec<f32>) -> Result<bool, TableError> {
         for ((column, place), words) in self.schema.columns.iter().zip(&self.places).zip(&self.words) {
             let (cell, mark, name) = (&cells[*place], self.marks[*place], &column.name);
@@ -184,10 +186,10 @@ impl<'s> Encoder<'s> {
         Ok(true)
     }
 
-    /// A row's label as engines take it, if it has one.
+    /// A row's label in the engine's encoding, if it has one.
     ///
     /// # Errors
-    /// A class that is not known, or no number.
+    /// Fails for an unknown class, or a regression target that is not a number.
     pub fn label(&self, line: u64, cells: &[Cell<'_>]) -> Result<Option<u32>, TableError> {
         let Some(place) = self.label else { return Ok(None) };
         let (cell, mark, column) = (&cells[place], self.marks[place], self.schema.label.name.clone());

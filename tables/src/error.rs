@@ -1,4 +1,4 @@
-//! What can be wrong with a table: file, line and column, and what helps.
+//! Errors in tables. Each names the file, and where possible the line, the column and a remedy.
 
 use std::path::{Path, PathBuf};
 
@@ -12,43 +12,43 @@ pub enum TableError {
     /// No file was given.
     #[error("no table was given")]
     NoFiles,
-    /// The system refused to read it.
+    /// The file could not be read.
     #[error("{}: {error}", path.display())]
     Io {
         /// The file.
         path: PathBuf,
-        /// Its reason.
+        /// The operating system's error.
         #[source]
         error: std::io::Error,
     },
-    /// The file is no table.
+    /// The file is not a usable table.
     #[error("{}: {reason}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// Why, and what helps.
+        /// The cause and the remedy.
         reason: String,
     },
-    /// It has more columns than can be described.
+    /// The table has more columns than a schema can describe.
     #[error("{}: {found} columns, at most {maximum} can be described", path.display())]
     TooWide {
         /// The file.
         path: PathBuf,
-        /// Its columns.
+        /// The number of columns.
         found: usize,
-        /// The most.
+        /// The limit.
         maximum: usize,
     },
-    /// Something stands in a row that does not belong there.
+    /// A row is invalid.
     #[error("{place}: {error}")]
     Cell {
-        /// Where.
+        /// The file and line.
         place: Place,
-        /// What.
+        /// The problem.
         #[source]
         error: Box<CellError>,
     },
-    /// The schema that follows from it is none.
+    /// The inferred schema is invalid.
     #[error(transparent)]
     Schema(#[from] ManifestError),
 }
@@ -58,7 +58,7 @@ pub enum TableError {
 pub struct Place {
     /// The file.
     pub path: PathBuf,
-    /// The line, from 1; of a workbook the row.
+    /// The line, or a workbook's row, counted from 1.
     pub line: u64,
 }
 
@@ -71,18 +71,18 @@ impl std::fmt::Display for Place {
 /// What is wrong in a row.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum CellError {
-    /// It has another number of cells than the others.
+    /// The row has a different number of cells than the others.
     #[error("{found} cells, the others have {expected}")]
     Cells {
-        /// Its cells.
+        /// The number of cells in this row.
         found: usize,
-        /// Theirs.
+        /// The number of cells in the other rows.
         expected: usize,
     },
-    /// A lone text between the rows.
+    /// A row in the middle of the table holds only one text.
     #[error("{0:?} stands alone between the rows: delete that line")]
     Alone(String),
-    /// No number where the others have one.
+    /// A cell of a numeric column is not a number.
     #[error("{column} is {text:?}, which is no number{hint}", hint = if text.starts_with(['<', '>']) {
         ": write the number that it should count as"
     } else {
@@ -91,54 +91,54 @@ pub enum CellError {
     Number {
         /// The column.
         column: String,
-        /// What stands there.
+        /// The cell's text.
         text: String,
     },
-    /// No date.
+    /// A cell of a date column is not a date.
     #[error("{column} is {text:?}, which is no date; 2024-02-01 is one")]
     Date {
         /// The column.
         column: String,
-        /// What stands there.
+        /// The cell's text.
         text: String,
     },
-    /// A number that can be read in two ways.
+    /// A number is ambiguous.
     #[error("{column} is {text:?}, which may be {} or {}: write one of them everywhere", readings.0, readings.1)]
     TwoNumbers {
         /// The column.
         column: String,
-        /// What stands there.
+        /// The cell's text.
         text: String,
-        /// What it may be.
+        /// Its two readings.
         readings: (String, String),
     },
-    /// A date that can be read in two ways.
+    /// A date is ambiguous.
     #[error("{column} is {text:?}: is the day or the month first? Write dates as 2024-02-01")]
     TwoDates {
         /// The column.
         column: String,
-        /// What stands there.
+        /// The cell's text.
         text: String,
     },
-    /// A text with what is no character to be read.
+    /// A cell contains control characters.
     #[error("{column} is {text:?}: save the table without colours and other control characters")]
     Control {
         /// The column.
         column: String,
-        /// What stands there.
+        /// The cell's text.
         text: String,
     },
-    /// A word that is not in the list.
+    /// A value is not one of the column's categories.
     #[error("{column} is {text:?}, and here it is one of {known}")]
     Word {
         /// The column.
         column: String,
-        /// What stands there.
+        /// The cell's text.
         text: String,
-        /// The list.
+        /// The known categories.
         known: String,
     },
-    /// Nothing stands there.
+    /// A value is missing.
     #[error(
         "{column} is empty: --gaps fill takes the column's middle for it, --gaps drop leaves such rows out"
     )]

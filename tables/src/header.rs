@@ -1,4 +1,4 @@
-//! Where a table begins in its file, and which row names the columns.
+//! Finds where a table begins in its file, and which row is the header.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use crate::cell::Cell;
 use crate::sheet::Stop;
 use crate::spelling;
 
-/// Rows that tell.
+/// The number of rows that are inspected.
 const SAMPLE: usize = 200;
 /// The sample ends early when its rows take this much memory.
 const SAMPLE_BYTES: usize = 128 << 20;
@@ -84,7 +84,7 @@ impl Sample {
         }
     }
 
-    /// The cells of a row: as many as a tenth of the rows have, and more than one.
+    /// The table's width: a number of cells, more than one, that at least a tenth of the rows have.
     fn width(&self) -> usize {
         let mut widths: Vec<usize> = self.rows.iter().map(|(_, row)| row.len()).collect();
         widths.sort_unstable_by(|a, b| b.cmp(a));
@@ -93,7 +93,7 @@ impl Sample {
     }
 }
 
-/// The names in a row, if it is one of names: no values, and nothing that comes again below.
+/// The column names, if `first` is a header: it has no values, and none of its cells recurs below.
 fn names(first: &[Option<Seen>], rest: &[(u64, Vec<Option<Seen>>)], width: usize) -> Option<Vec<String>> {
     let numbered = |from: usize| {
         let counts = |(at, cell): (usize, &Option<Seen>)| {
@@ -102,7 +102,7 @@ fn names(first: &[Option<Seen>], rest: &[(u64, Vec<Option<Seen>>)], width: usize
         };
         first.len() > 3 && first.iter().enumerate().all(counts)
     };
-    // Files that were put together have the names several times.
+    // Concatenated files repeat the header.
     let others = || rest.iter().filter(|(_, row)| row != first);
     let again = |(at, cell): (usize, &Option<Seen>)| {
         cell.is_some() && others().any(|(_, row)| row.get(at).is_some_and(|below| below == cell))
@@ -124,7 +124,7 @@ fn names(first: &[Option<Seen>], rest: &[(u64, Vec<Option<Seen>>)], width: usize
         let cell = at.checked_sub(missing).and_then(|at| first.get(at)?.as_ref());
         cell.map_or_else(|| format!("column {}", at + 1), |cell| clean(&cell.text))
     };
-    // A column that has a name and no values is one, too.
+    // A column with a name and no values still counts.
     Some((0..width.max(first.len())).map(name).collect())
 }
 
@@ -135,7 +135,7 @@ fn numbered_after(first: &[Option<Seen>]) -> bool {
         .all(|(at, cell)| cell.as_ref().is_some_and(|cell| cell.text == at.to_string()))
 }
 
-/// A name in one line, no longer than a manifest takes.
+/// A column name on one line, shortened to the manifest's limit.
 fn clean(name: &str) -> String {
     let mut clean = spelling::in_one_line(name);
     clean.retain(|one| !one.is_control());

@@ -1,4 +1,4 @@
-//! Lines that all end alike: with a line feed, the last one too.
+//! Normalizes line endings to line feeds, including after the last line.
 
 use std::io::{self, Read};
 
@@ -8,7 +8,7 @@ pub(crate) struct Lines<R> {
     /// The last byte was a carriage return.
     returned: bool,
     ended: bool,
-    /// Whether the last line gets an end.
+    /// Whether to add a line feed after the last line.
     closes: bool,
 }
 
@@ -17,12 +17,12 @@ impl<R: Read> Lines<R> {
         Lines { inner, returned: false, ended: false, closes: true }
     }
 
-    /// The last one ends as it does.
+    /// Leaves the end of the last line as it is.
     pub(crate) fn as_they_end(inner: R) -> Lines<R> {
         Lines { closes: false, ..Lines::new(inner) }
     }
 
-    /// Turns the ends of lines in place; returns how much is left.
+    /// Converts line endings in place, and returns the new length.
     fn turn(&mut self, bytes: &mut [u8]) -> usize {
         if !self.returned && !bytes.contains(&b'\r') {
             return bytes.len();
@@ -66,7 +66,7 @@ impl<R: Read> Read for Lines<R> {
 mod tests {
     use super::*;
 
-    /// Whatever the pieces are that it comes in.
+    /// The result does not depend on how the input is chunked.
     #[test]
     fn every_end_of_a_line_is_a_line_feed() {
         for size in 1..6 {

@@ -1,6 +1,6 @@
-//! How a column writes its numbers and dates: 6.9 or 6,9; the day or the month first.
+//! Detects each column's number and date conventions: 6.9 or 6,9, and whether the day or the month comes first.
 //!
-//! A single cell may be read in two ways; the others of its column, or of its file, tell.
+//! A single cell can be ambiguous, so the rest of its column or file decides.
 
 use crate::cell::{Cell, truth};
 use crate::date::{self, Order, Reading};
@@ -8,17 +8,17 @@ use crate::error::{CellError, TableError};
 use crate::number::{self, Decimal, Evidence};
 use crate::sheet::{Sheet, Stop};
 
-/// Rows that tell whether a text has any dates.
+/// The number of rows that are inspected for dates.
 const SAMPLE: usize = 200;
 
-/// How one column is written, as far as it says.
+/// One column's conventions, as far as they are known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Mark {
     decimal: Option<Decimal>,
     order: Option<Order>,
 }
 
-/// What a column's cells say.
+/// The evidence from a column's cells.
 #[derive(Clone, Copy, Default)]
 struct Said {
     point: bool,

@@ -1,4 +1,4 @@
-//! Which column of a file is which of the schema's: by name, or by place where nobody named them.
+//! Matches a file's columns to the schema's: by name, or by position if the file has no header.
 
 use driftless_protocol::agreed::manifest::Schema;
 
@@ -6,23 +6,24 @@ use crate::error::{TableError, some};
 use crate::sheet::Sheet;
 use crate::spelling::key;
 
-/// Names that a label has by custom; `y` only at either end, since elsewhere it stands beside an `x`.
+/// Conventional names of a label. `y` counts only as the first or last column, because elsewhere it is usually a
+/// coordinate.
 const LABELS: [&str; 6] = ["label", "target", "class", "diagnosis", "outcome", "y"];
 
-/// The place of a name.
+/// The index of the column with this name.
 pub(crate) fn find(sheet: &Sheet, name: &str) -> Option<usize> {
     let exact = sheet.names().iter().position(|known| known == name);
     exact.or_else(|| sheet.names().iter().position(|known| key(known) == key(name)))
 }
 
-/// Where columns stand that are called like labels, the most telling name first.
+/// The columns with a conventional label name, best first.
 pub(crate) fn usual_labels(sheet: &Sheet) -> Vec<usize> {
     let last = sheet.names().len() - 1;
     let found = LABELS.iter().filter_map(|label| Some((*label, find(sheet, label)?)));
     found.filter(|(label, at)| *label != "y" || *at == 0 || *at == last).map(|(_, at)| at).collect()
 }
 
-/// Where the schema's columns stand in a file, and its label, if it has one.
+/// The file's indices of the schema's columns, and of the label if it has one.
 pub(crate) fn places(sheet: &Sheet, schema: &Schema) -> Result<(Vec<usize>, Option<usize>), TableError> {
     let by_place = |name: &String| name.strip_prefix('x')?.parse::<usize>().ok()?.checked_sub(1);
     let numbered: Option<Vec<usize>> = schema.columns.iter().map(|column| by_place(&column.name)).collect();
@@ -30,7 +31,7 @@ pub(crate) fn places(sheet: &Sheet, schema: &Schema) -> Result<(Vec<usize>, Opti
     if let Some(places) = &numbered
         && !schema.columns.iter().all(|column| find(sheet, &column.name).is_some() && sheet.has_header())
     {
-        // The founder's label came last.
+        // The creator's label was the last column.
         let label = if sheet.has_header() {
             usual_labels(sheet).first().copied().unwrap_or(width - 1)
         } else {
@@ -67,7 +68,7 @@ pub(crate) fn places(sheet: &Sheet, schema: &Schema) -> Result<(Vec<usize>, Opti
     Ok((places, find(sheet, &schema.label.name)))
 }
 
-/// Where the first file's columns stand in another.
+/// The indices of the first file's columns in another file.
 pub(crate) fn same_columns(first: &Sheet, other: &Sheet) -> Result<Vec<usize>, TableError> {
     let place = |name: &String| match first.has_header() && other.has_header() {
         true => find(other, name),

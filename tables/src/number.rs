@@ -1,28 +1,28 @@
-//! Numbers as people and programs write them.
+//! Parses numbers with decimal points or commas and thousands separators.
 
 use crate::spelling;
 
-/// What separates the fraction.
+/// The decimal separator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Decimal {
     Point,
     Comma,
 }
 
-/// What a written number says about that.
+/// What one number reveals about the decimal separator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Evidence {
     /// It is the same either way.
     None,
-    /// It can only be so.
+    /// Only this separator is possible.
     Only(Decimal),
     /// 1,234 or 1.234.
     Unsure,
 }
 
-/// A number as programs write it.
+/// Parses a number without thousands separators or decimal commas.
 pub(crate) fn plain(text: &str) -> Option<f32> {
-    // Not "inf" and "nan", which Rust reads as well.
+    // Exclude "inf" and "nan", which Rust would parse.
     let number = matches!(text.as_bytes().last(), Some(b'0'..=b'9' | b'.'));
     text.parse().ok().filter(|value: &f32| number && value.is_finite())
 }
@@ -52,7 +52,7 @@ pub(crate) fn looks_like_one(text: &str) -> bool {
     plain(text).is_some() || [Decimal::Point, Decimal::Comma].iter().any(|mark| number(text, *mark).is_some())
 }
 
-/// What a number says about its separators.
+/// What a number reveals about its separators.
 pub(crate) fn evidence(text: &str) -> Evidence {
     if !text.contains([',', '.']) {
         return Evidence::None;

@@ -1,4 +1,4 @@
-//! Objects of a JSON file, one after another: a line each, or in a list.
+//! Streams the objects of a JSON Lines file or a JSON list.
 
 use std::fmt;
 use std::io::{BufRead, BufReader, Read};
@@ -13,7 +13,7 @@ use crate::limits::{self, Budget, Limited};
 
 /// The most bytes of an object. A file whose first line is longer is treated as plain text.
 const LONGEST: u64 = 64 << 20;
-/// Lines in front of it, at most.
+/// The most lines that may precede the first object.
 const LINES: usize = 8;
 
 /// A file of objects.
@@ -23,11 +23,11 @@ pub(crate) struct Objects {
     pub first: Map<String, Value>,
 }
 
-/// What stops the reading.
+/// Why reading stopped.
 pub(crate) enum Wrong {
-    /// The object.
+    /// The object is invalid.
     Content(String),
-    /// Whatever is written of it.
+    /// Writing the result failed.
     Disk(std::io::Error),
 }
 
@@ -97,12 +97,12 @@ impl Objects {
     }
 }
 
-/// Whether a line is no JSON but what a page or a person put around it.
+/// Whether a line is markup around the JSON, such as a code fence.
 fn is_mark(line: &str) -> bool {
     ["```", "#", "//"].iter().any(|mark| line.trim_start().starts_with(mark))
 }
 
-/// A list that is never whole in memory.
+/// Reads a JSON list without holding all of it in memory.
 struct List<'a, 'e> {
     each: &'a mut Each<'e>,
     budget: &'a Budget,

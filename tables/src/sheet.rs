@@ -1,4 +1,4 @@
-//! A file as a table: its columns, and its rows one after the other, never all at once.
+//! A table file of any supported format: its column names, and a stream of its rows.
 
 use std::path::{Path, PathBuf};
 
@@ -14,9 +14,9 @@ use crate::sparse::Sparse;
 use crate::spelling;
 use crate::workbook::Workbook;
 
-/// Takes a row: its line and its cells.
+/// A callback that receives a row's line number and cells.
 pub type TakeRow<'t, E> = dyn FnMut(u64, &[Cell<'_>]) -> Result<(), E> + 't;
-/// The same until there is enough.
+/// A row callback that can stop early.
 pub(crate) type Each<'e> = dyn FnMut(u64, &[Cell<'_>]) -> Result<(), Stop> + 'e;
 
 /// Why no further row is read.
@@ -36,7 +36,7 @@ impl From<Stop> for TableError {
     fn from(stop: Stop) -> TableError {
         match stop {
             Stop::Error(error) => error,
-            // Whoever has enough does not ask for an error.
+            // Callers that stop early never convert this to an error.
             Stop::Enough => TableError::NoFiles,
         }
     }
@@ -74,10 +74,11 @@ pub struct Sheet {
 }
 
 impl Sheet {
-    /// Looks at a file: CSV with any separator and encoding, LIBSVM, a workbook or Parquet; texts also compressed by gzip.
+    /// Opens a table: CSV with any separator and encoding, LIBSVM, a workbook or Parquet. Text formats may be
+    /// compressed.
     ///
     /// # Errors
-    /// A file that cannot be read or is no table.
+    /// Fails if the file cannot be read or is not a table.
     pub fn open(path: &Path) -> Result<Sheet, TableError> {
         let source = match Content::of(path)? {
             Content::Parquet => Source::Columnar(Columnar::open(path)?),
@@ -129,7 +130,7 @@ impl Sheet {
         self.layout.has_header
     }
 
-    /// At least as many as it has rows.
+    /// An upper bound on the number of rows.
     pub(crate) fn most_rows(&self) -> u64 {
         match &self.source {
             Source::Delimited(source) => source.most_rows(),
@@ -139,7 +140,7 @@ impl Sheet {
         }
     }
 
-    /// Whether numbers can only be written as programs write them.
+    /// Whether numbers cannot contain decimal commas or thousands separators.
     pub(crate) fn is_plain(&self) -> bool {
         match &self.source {
             Source::Delimited(source) => source.is_plain(),
@@ -148,10 +149,10 @@ impl Sheet {
         }
     }
 
-    /// Gives each row to `with`: its line, and as many cells as there are names.
+    /// Passes each row to `with`: its line number, and one cell per column.
     ///
     /// # Errors
-    /// What `with` says, a file that cannot be read, or a row of another size.
+    /// Fails if `with` fails, the file cannot be read, or a row has the wrong number of cells.
     pub fn rows<E: From<TableError>>(&self, with: &mut TakeRow<'_, E>) -> Result<(), E> {
         let mut failed = None;
         self.scan(&mut |line, cells| {
@@ -163,17 +164,17 @@ impl Sheet {
         failed.map_or(Ok(()), Err)
     }
 
-    /// Whether a row names the columns again, as where files were put together.
+    /// Whether a row repeats the header, as in concatenated files.
     fn are_names(&self, cells: &[Cell<'_>]) -> bool {
         let is_name = |(cell, name): (&Cell<'_>, &String)| matches!(cell, Cell::Text(text) if text == name);
         self.layout.has_header && cells.iter().zip(&self.layout.names).all(is_name)
     }
 
-    /// The same until `with` has enough.
+    /// Like [`Sheet::rows`], but `with` can stop early.
     pub(crate) fn scan(&self, with: &mut Each<'_>) -> Result<(), TableError> {
         let width = self.layout.names.len();
         let wrong = |line, error| Err(Stop::Error(TableError::cell(&self.path, line, error)));
-        // What is below the table is none of its rows: a note, or the sum of them. Only what follows tells.
+        // A note or a total below the table is not a row, but only the following rows show whether this is the end.
         let mut last: Option<(u64, Vec<Kept>)> = None;
         self.source.each(&mut |line, cells| {
             let filled = cells.iter().rposition(|cell| *cell != Cell::Empty).map_or(0, |last| last + 1);
@@ -206,7 +207,7 @@ fn is_note(cells: &[Cell<'_>], width: usize) -> bool {
     width > 2 && others.iter().all(|cell| *cell == Cell::Empty) && *first != Cell::Empty && !first.is_value()
 }
 
-/// A row that begins like those that spreadsheets put below others.
+/// Whether a row starts like a spreadsheet's total.
 fn is_total(cells: &[Cell<'_>]) -> bool {
     const NAMES: [&str; 10] =
         ["total", "totals", "grand total", "sum", "subtotal", "average", "mean", "summe", "gesamt", "somme"];

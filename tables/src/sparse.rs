@@ -11,7 +11,7 @@ use crate::error::{CellError, TableError};
 use crate::limits::{self, MAX_ROW_BYTES};
 use crate::sheet::{Each, Stop};
 
-/// Lines that tell whether a text is one.
+/// The number of lines that are inspected to detect the format.
 const SAMPLE: usize = 20;
 
 /// Takes a line: its number, its label and its entries.
@@ -33,7 +33,7 @@ fn entry(word: &str) -> Option<(usize, f64)> {
     Some((index.parse().ok()?, value.parse().ok().filter(|value: &f64| value.is_finite())?))
 }
 
-/// What stands before a comment, if anything does.
+/// The part of a line before its comment, unless that is empty.
 fn content(line: &str) -> Option<&str> {
     Some(line.split('#').next().unwrap_or_default().trim()).filter(|line| !line.is_empty())
 }

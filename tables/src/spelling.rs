@@ -1,10 +1,11 @@
-//! One word in several spellings: letter case, accents as one character or two, wide letters, a full stop behind it.
+//! Normalizes the spelling of categorical values: letter case, Unicode composition, full-width letters and a trailing
+//! full stop.
 
 use std::borrow::Cow;
 
 use unicode_normalization::UnicodeNormalization;
 
-/// The characters of a text in the one form that stands for all of its kind.
+/// The Unicode-normalized form of a text.
 pub(crate) fn plain(text: &str) -> Cow<'_, str> {
     if text.is_ascii() { Cow::Borrowed(text) } else { Cow::Owned(text.nfkc().collect()) }
 }
@@ -14,7 +15,7 @@ pub(crate) fn in_one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// What all spellings of a word have in common.
+/// The key that all spellings of a word share.
 pub(crate) fn key(text: &str) -> String {
     let parts: Vec<&str> = text.split(|one: char| one.is_whitespace() || one == '_').collect();
     let text = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ").to_lowercase();

@@ -1,4 +1,4 @@
-//! What stands in each column, by one look at every row.
+//! Collects statistics of each column in one pass over all rows, for schema inference.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::marks::Mark;
 use crate::sheet::Sheet;
 use crate::spelling;
 
-/// So many different words or numbers of a column are kept.
+/// The most distinct words or numbers that are kept per column.
 const KEPT: usize = 1024;
 /// A column with a longer text than this is free text, not a category.
 const MAX_WORD_BYTES: usize = 4096;
@@ -16,9 +16,9 @@ const MAX_WORD_BYTES: usize = 4096;
 /// One column.
 #[derive(Debug, Default)]
 pub(crate) struct Column {
-    /// Rows where something stands.
+    /// The number of rows with a value.
     pub filled: u64,
-    /// The first line where nothing does.
+    /// The first line with a missing value.
     pub gap: Option<u64>,
     pub numbers: Moments,
     pub dates: Moments,
@@ -26,7 +26,7 @@ pub(crate) struct Column {
     pub truths: u64,
     /// Different numbers, ascending, unless they are many.
     pub few: Option<Vec<f32>>,
-    /// Words with how often each stands there, unless they are many.
+    /// The count of each word, unless there are too many.
     pub words: Option<BTreeMap<String, u64>>,
     /// Cells that are neither number nor date, and the first of them.
     pub others: u64,
@@ -42,7 +42,7 @@ pub(crate) struct Moments {
     pub count: u64,
     pub least: f32,
     pub most: f32,
-    /// Sums are taken from here: the first of them.
+    /// The first number, which is subtracted from all others for numerical stability.
     origin: f64,
     sum: f64,
     squares: f64,
@@ -125,7 +125,7 @@ impl Column {
         self.words = self.words.take().filter(|words| words.len() <= KEPT);
     }
 
-    /// Words that are one but for their case have the spelling that is most frequent.
+    /// The column's words, each in its most frequent spelling.
     pub(crate) fn spellings(&self) -> Vec<String> {
         let mut spellings: BTreeMap<String, (u64, &String)> = BTreeMap::new();
         for (word, count) in self.words.iter().flatten() {

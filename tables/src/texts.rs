@@ -1,4 +1,5 @@
-//! Texts as people have them: packed, in other encodings, in JSON or Parquet with a column of them, in a folder.
+//! Converts text datasets to plain UTF-8. They may be compressed, in other encodings, a column of JSON or Parquet,
+//! chats, or a folder of files.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -11,28 +12,29 @@ use crate::content::{Text, starts_of};
 use crate::error::TableError;
 use crate::objects::{Objects, Wrong};
 
-/// What a column of texts is called, the likeliest first.
+/// The names of a text column, likeliest first.
 const NAMES: [&str; 4] = ["text", "content", "document", "body"];
-/// What the list of messages is called.
+/// The names of a conversation's list of messages.
 const CHATS: [&str; 2] = ["messages", "conversations"];
 
-/// What becomes of texts that stood apart.
+/// How documents and chats are written to the plain text.
 pub struct Forms<'a> {
-    /// Stands between them.
+    /// The separator between documents.
     pub between: &'a str,
-    /// Begins a file of chats.
+    /// The first line of a chat dataset.
     pub chats: &'a str,
-    /// A chat as such a file has it, or why it cannot be.
+    /// Renders a conversation.
     pub chat: &'a ChatWriter<'a>,
 }
 
-/// Makes a text of a chat.
+/// Renders a conversation as text, or says why it cannot.
 pub type ChatWriter<'a> = dyn Fn(&Map<String, Value>) -> Result<String, String> + 'a;
 
-/// The file as plain UTF-8 with line feeds: itself if it is that, else a new one in `folder`. All files of a folder become one.
+/// Returns the path of the dataset as plain UTF-8 with line feeds: `path` itself if it already is, or else a new file
+/// in `folder`. All files of a folder become one.
 ///
 /// # Errors
-/// A file that holds no texts, with what it is and what helps.
+/// Fails if a file holds no text. The error names its type and a remedy.
 pub fn plain(path: &Path, forms: &Forms<'_>, folder: &Path) -> Result<PathBuf, TableError> {
     let files = if path.is_dir() { files_of(path)? } else { vec![path.to_owned()] };
     let mut sources = files.iter().map(|file| Source::of(file)).collect::<Result<Vec<_>, _>>()?;
@@ -67,7 +69,7 @@ pub fn plain(path: &Path, forms: &Forms<'_>, folder: &Path) -> Result<PathBuf, T
     }
 }
 
-/// What is not hidden, in the order of the names.
+/// The files that are not hidden, sorted by name.
 fn files_of(folder: &Path) -> Result<Vec<PathBuf>, TableError> {
     let failed = |error| TableError::io(folder, error);
     let (mut files, mut left) = (Vec::new(), vec![folder.to_owned()]);
@@ -85,7 +87,7 @@ fn files_of(folder: &Path) -> Result<Vec<PathBuf>, TableError> {
     if files.is_empty() { Err(TableError::file(folder, "it has no files")) } else { Ok(files) }
 }
 
-/// What is written, text by text.
+/// Writes the output, document by document.
 struct Texts<'b, W> {
     out: W,
     forms: &'b Forms<'b>,
@@ -112,11 +114,11 @@ impl<W: Write> Texts<'_, W> {
 
 /// How a file holds texts.
 enum Source {
-    /// As they are trained on.
+    /// Plain text that needs no conversion.
     Plain,
     Text(Text),
     Objects(Objects),
-    /// The same, each a chat.
+    /// JSON objects that are conversations.
     Chats(Objects),
     Columnar(Columnar),
 }
@@ -198,7 +200,7 @@ fn is_chat(object: &Map<String, Value>) -> bool {
     column_of(object).is_err() && CHATS.iter().any(|name| object.get(*name).is_some_and(Value::is_array))
 }
 
-/// The column of texts of some objects like this one.
+/// The name of the text column, judging by this object.
 fn column_of(object: &Map<String, Value>) -> Result<String, String> {
     let is_text = |name: &&str| object.get(*name).is_some_and(Value::is_string);
     // The first may be empty.
@@ -235,7 +237,7 @@ mod tests {
         },
     };
 
-    /// What becomes of a file.
+    /// The converted text of a file, or its error.
     fn read(name: &str, bytes: &[u8]) -> Result<String, String> {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(name);

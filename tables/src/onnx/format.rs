@@ -1,4 +1,4 @@
-//! The messages of an ONNX file, as far as models of tables need them. Numbers are those of `onnx.proto`.
+//! The protobuf messages of ONNX that tabular models need. Field numbers are those of `onnx.proto`.
 
 use prost::Message;
 
@@ -127,7 +127,7 @@ pub(super) struct TensorShape {
     pub dim: Vec<Dimension>,
 }
 
-/// One of both.
+/// Exactly one of the two fields is set.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Dimension {
     #[prost(int64, optional, tag = "1")]

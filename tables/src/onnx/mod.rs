@@ -1,8 +1,8 @@
-//! A model with its columns as an ONNX file: one input for each column, as it stands in a table; scales, categories and the names of
-//! the classes are inside.
+//! Exports a tabular model to ONNX, including its preprocessing. The graph has one input per column and takes raw
+//! values.
 //!
-//! Numbers and dates (days since 1970) are `float`, NaN where nothing stands; categories are `string`. All are of shape (N, 1).
-//! Classes come as `class` and `probabilities`, values as `value`.
+//! Numbers and dates (days since 1970) are `float`, with NaN for missing values, and categories are `string`. All have
+//! shape (N, 1). A classifier's outputs are `class` and `probabilities`, and a regression's is `value`.
 
 mod format;
 
@@ -15,12 +15,12 @@ use format::{
     TensorShape, Value,
 };
 
-/// The operators of ONNX 1.12, which every runtime of the last years has.
+/// The operator set of ONNX 1.12, which all recent runtimes support.
 const OPERATORS: i64 = 17;
 const LEARNING_OPERATORS: i64 = 3;
 const LEARNING: &str = "ai.onnx.ml";
 
-/// One step from inputs to outputs.
+/// One layer of the model.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Layer {
     /// A product with a weight (outputs, inputs), plus a bias.
@@ -30,9 +30,9 @@ pub enum Layer {
         /// One for each output.
         bias: Vec<f32>,
     },
-    /// What is below zero becomes zero.
+    /// ReLU.
     Relu,
-    /// Rows are images of (channels, side, side).
+    /// Reshapes rows to images of (channels, side, side).
     Image {
         /// Planes.
         channels: usize,
@@ -46,13 +46,13 @@ pub enum Layer {
         /// One for each output.
         bias: Vec<f32>,
     },
-    /// The largest of each 2 x 2.
+    /// 2 x 2 max pooling.
     Pool,
-    /// Images are rows again.
+    /// Flattens images to rows.
     Flat,
 }
 
-/// The file's bytes; `about` is what a reader should know of it.
+/// Encodes the model as an ONNX file. `about` becomes its metadata.
 #[must_use]
 pub fn onnx(schema: &Schema, layers: &[Layer], about: &[(&str, String)]) -> Vec<u8> {
     let mut writer = Writer::default();
@@ -159,7 +159,7 @@ impl Writer {
             Kind::Category(words) => words,
         };
         self.graph.input.push(value(name, STRING, &[None, Some(1)]));
-        // However it is written, as far as that is clear.
+        // Include the other spellings of each category, where they are unambiguous.
         let mut keys: Vec<(String, f32)> =
             words.iter().cloned().zip((0..).map(|place: u16| f32::from(place))).collect();
         for (word, place) in keys.clone() {
@@ -251,7 +251,7 @@ mod tests {
     use super::*;
     use driftless_protocol::agreed::manifest::{Column, Gaps, Label};
 
-    /// Against the format's own numbers, decoded by hand: tag and length, then the field.
+    /// Compares with the format's own field numbers: tag and length, then the field.
     #[test]
     fn a_file_begins_as_onnx_does_and_names_its_columns() {
         let scale = Scale { middle: 1.0, spread: 2.0 };
@@ -271,7 +271,7 @@ mod tests {
         let inputs: Vec<&str> = graph.input.iter().map(|input| input.name.as_str()).collect();
         let outputs: Vec<&str> = graph.output.iter().map(|output| output.name.as_str()).collect();
         assert_eq!((inputs, outputs), (vec!["age", "sex"], vec!["class", "probabilities"]));
-        // Whatever a node takes is there before it.
+        // Every node's inputs are defined before it.
         let mut known: Vec<&str> = graph.input.iter().map(|input| input.name.as_str()).collect();
         known.extend(graph.initializer.iter().map(|tensor| tensor.name.as_str()));
         for node in &graph.node {

@@ -1,4 +1,4 @@
-//! Forms of one table: each gives the same numbers.
+//! Tests that one table gives the same numbers in every file format.
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -62,7 +62,7 @@ fn workbooks_and_parquet() {
     check(vec![
         ("patients.xlsx", include_bytes!("data/patients.xlsx").into()),
         ("titled.xlsx", include_bytes!("data/titled.xlsx").into()),
-        // As it lies among a session's blobs.
+        // Without a file extension, as in a session's blob store.
         ("f00d", include_bytes!("data/patients.xlsx").into()),
         ("patients.ods", include_bytes!("data/patients.ods").into()),
         ("patients.parquet", include_bytes!("data/patients.parquet").into()),

@@ -1,4 +1,4 @@
-//! Whatever a file holds: a table or an error, never a panic.
+//! Tests that arbitrary bytes give a table or an error, and never a panic.
 
 use proptest::prelude::*;
 

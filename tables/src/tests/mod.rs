@@ -1,4 +1,4 @@
-//! One table, saved in all the ways that people, laboratories and spreadsheets save it.
+//! Test fixtures: one table, and helpers that save it in many formats.
 
 mod forms;
 mod garbage;

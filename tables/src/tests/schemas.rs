@@ -1,4 +1,4 @@
-//! What becomes of each kind of column, and what is refused with which words.
+//! Tests schema inference for each kind of column, and its error messages.
 
 use driftless_protocol::agreed::manifest::{Kind, Target};
 
@@ -86,7 +86,7 @@ fn gaps_are_named_filled_or_left_out() {
     }
 }
 
-/// The first row has no label: it is no header.
+/// The first row lacks a label, but is still not a header.
 #[test]
 fn a_first_row_of_data_is_none_of_names() {
     let rows = "55,108,6.9,\n62,123,5.9,1\n47,128,4.2,0\n54,125,4.5,1\n";
@@ -130,7 +130,7 @@ fn broken_rows_are_named() {
     assert!(refused("%PDF-1.4 ...", &Wishes::default()).contains("save the table as CSV"));
 }
 
-/// One slip is no word of a category, however few numbers the column has.
+/// One typo does not make a column categorical, however few distinct numbers it has.
 #[test]
 fn slips_are_named_and_codes_are_words() {
     let rows = |cell: fn(usize) -> &'static str| -> String {
@@ -146,7 +146,7 @@ fn slips_are_named_and_codes_are_words() {
     assert!(error.contains("line 7: nodes is \"#DIV/0!\", which is no number"), "{error}");
 }
 
-/// Somebody pressed Alt and Enter in a cell, or copied one from a terminal.
+/// Cells with a line break from a spreadsheet, or with colour codes from a terminal.
 #[test]
 fn a_word_in_several_lines_is_one_and_colours_are_none() {
     let wards = |ward: &str| table("a,b,c,ward\n", |at| [ward, "surgery"][at % 2].to_owned());
