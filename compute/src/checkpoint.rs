@@ -29,13 +29,13 @@ const HASH: usize = blake3::OUT_LEN;
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum CheckpointError {
     /// It does not start like a checkpoint.
-    #[error("not a checkpoint: its first bytes are wrong")]
+    #[error("not a checkpoint: the magic bytes are wrong")]
     Magic,
     /// It was written by another version.
     #[error("checkpoint version {0} is not supported, this build reads versions 1 and 2")]
     Version(u32),
     /// It belongs to another model.
-    #[error("the checkpoint is of another model shape")]
+    #[error("the checkpoint belongs to a model of another shape")]
     Shape,
     /// It is truncated or too long.
     #[error("the checkpoint has {got} bytes, this model with its optimizer needs {expected}")]

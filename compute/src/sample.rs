@@ -28,7 +28,7 @@ impl Default for Sampling {
 #[derive(Debug, Error)]
 pub enum SampleError {
     /// The temperature is negative or not finite.
-    #[error("temperature {0} is not a finite number of at least zero")]
+    #[error("temperature {0} must be finite and not negative")]
     Temperature(f32),
     /// Top-k leaves no token.
     #[error("top-k must be at least 1")]

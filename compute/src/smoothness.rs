@@ -17,7 +17,7 @@ impl LogisticShape {
     pub fn smoothness(&self, features: &[f32]) -> f64 {
         assert!(
             !features.is_empty() && features.len().is_multiple_of(self.inputs),
-            "smoothness of no rows, or of a part of one"
+            "the features must be one or more whole rows"
         );
         let rows = features.len() / self.inputs;
         largest_eigenvalue(gram(features, self.inputs)) / (4.0 * rows as f64)

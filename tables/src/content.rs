@@ -76,11 +76,11 @@ impl Content {
             [b'P', b'A', b'R', b'1', ..] => Ok(Content::Parquet),
             [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => Ok(Content::Workbook),
             [b'B', b'Z', b'h', ..] | [0xfd, b'7', b'z', ..] | [b'7', b'z', ..] => {
-                no("a compressed file: decompress it first, or use gzip or zstd")
+                no("unsupported compression: decompress the file first, or use gzip or zstd")
             }
-            [b'%', b'P', b'D', b'F', ..] => no("a PDF: save the table as CSV or as a workbook"),
+            [b'%', b'P', b'D', b'F', ..] => no("this is a PDF: save the table as CSV or as a workbook"),
             _ if is_page(&start) => {
-                no("a web page: open it in a spreadsheet and save it as CSV or as a workbook")
+                no("this is a web page: open it in a spreadsheet and save it as CSV or as a workbook")
             }
             _ => Text::of(path, Packing::of(&start), true).map(Content::Text),
         }
@@ -156,8 +156,8 @@ impl Text {
                 return Err(TableError::file(
                     path,
                     match is_table {
-                        true => "neither a text nor a workbook: save the table as CSV",
-                        false => "no text",
+                        true => "this is neither text nor a workbook: save the table as CSV",
+                        false => "this is not a text file",
                     },
                 ));
             }

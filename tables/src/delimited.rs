@@ -38,7 +38,7 @@ impl Delimited {
         let Some(separator) = SEPARATORS.into_iter().find(|one| separates(*one, &sample)) else {
             return Err(TableError::file(
                 path,
-                "no table: its lines have no columns with commas, semicolons or tabs between them",
+                "not a table: its lines have no columns separated by commas, semicolons or tabs",
             ));
         };
         Ok(Delimited { path: path.to_owned(), text, separator })

@@ -166,7 +166,7 @@ impl Table<'_> {
         let fits = |at: &usize| self.is_label(*at, wishes) || *at == last;
         let fitting: Vec<String> = (0..=last).filter(fits).map(|at| names[at].clone()).collect();
         let fitting = some(&fitting);
-        let reason = format!("which column is to be learned? Say --label NAME; it may be one of {fitting}");
+        let reason = format!("cannot tell which column is the label; choose one with --label NAME from {fitting}");
         Err(TableError::file(self.sheet.path(), reason))
     }
 
@@ -214,13 +214,13 @@ impl Table<'_> {
         let (column, name) = (&self.columns[at], &self.sheet.names()[at]);
         if column.filled == 0 {
             let what = if self.rows == 0 {
-                "there are no rows below the names of its columns"
+                "there are no rows below the header"
             } else {
                 "it is empty"
             };
             return Err(TableError::file(
                 self.sheet.path(),
-                format!("{name}, which is to be learned: {what}"),
+                format!("the label {name} cannot be used: {what}"),
             ));
         }
         if let (Some(line), Gaps::Refused) = (column.gap, wishes.gaps) {
@@ -238,7 +238,8 @@ impl Table<'_> {
                     Ok(Target::Value(scale(&column.numbers)))
                 }
                 None => Err(file(format!(
-                    "{name} holds no classes: name another column with --label, or learn a value"
+                    "the label {name} does not hold classes: choose another column with --label, or use a \
+                         regression model"
                 ))),
             };
         };
@@ -248,7 +249,7 @@ impl Table<'_> {
         }
         let Some(outputs) = wishes.outputs else {
             return match classes.len() {
-                0 | 1 => Err(file(format!("{name} is the same in all rows: nothing can be learned"))),
+                0 | 1 => Err(file(format!("the label {name} is the same in all rows, so there is nothing to learn"))),
                 _ => Ok(Target::Classes(classes)),
             };
         };
@@ -260,8 +261,8 @@ impl Table<'_> {
         match classes.len() == outputs {
             true => Ok(Target::Classes(classes)),
             false => Err(file(format!(
-                "{name} has {} classes ({}), the model tells {outputs} apart: leave its sizes out, or name another \
-                 column with --label",
+                "the label {name} has {} classes ({}), but the model has {outputs}: omit the model's \
+                     sizes, or choose another column with --label",
                 classes.len(),
                 some(&classes)
             ))),
@@ -279,7 +280,7 @@ impl Table<'_> {
         if numbers == column.filled {
             let ids = self.sheet.has_header() && column.counts && numbers >= 10 && column.gap.is_none();
             return if ids {
-                out("it numbers the rows")
+                out("it is a row counter")
             } else {
                 Ok(Ok(Kind::Number(scale_by(scaling, &column.numbers))))
             };
@@ -304,10 +305,10 @@ impl Table<'_> {
             words = codes.iter().map(f32::to_string).chain(words).collect();
         }
         match words.len() {
-            _ if column.words.is_none() => out("nearly every row has another text"),
+            _ if column.words.is_none() => out("nearly every row has a different text"),
             1 => out("it is the same in all rows"),
             many if many > WORDS || 2 * many as u64 > column.filled => {
-                out("nearly every row has another text")
+                out("nearly every row has a different text")
             }
             _ => Ok(Ok(Kind::Category(words))),
         }

@@ -141,7 +141,7 @@ impl<'s> Encoder<'s> {
     pub fn needs_label(&self) -> Result<(), TableError> {
         let name = &self.schema.label.name;
         let missing = || {
-            format!("it has no column {name}, which is to be learned; it has {}", some(self.sheet.names()))
+            format!("the label column {name} is missing; the columns are {}", some(self.sheet.names()))
         };
         if self.label.is_some() { Ok(()) } else { Err(TableError::file(self.sheet.path(), missing())) }
     }

@@ -30,7 +30,7 @@ pub enum TableError {
         reason: String,
     },
     /// The table has more columns than a schema can describe.
-    #[error("{}: {found} columns, at most {maximum} can be described", path.display())]
+    #[error("{}: the table has {found} columns, but the limit is {maximum}", path.display())]
     TooWide {
         /// The file.
         path: PathBuf,
@@ -72,7 +72,7 @@ impl std::fmt::Display for Place {
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum CellError {
     /// The row has a different number of cells than the others.
-    #[error("{found} cells, the others have {expected}")]
+    #[error("the row has {found} cells, but the others have {expected}")]
     Cells {
         /// The number of cells in this row.
         found: usize,
@@ -80,11 +80,11 @@ pub enum CellError {
         expected: usize,
     },
     /// A row in the middle of the table holds only one text.
-    #[error("{0:?} stands alone between the rows: delete that line")]
+    #[error("the line holds only {0:?}, in the middle of the table: delete that line")]
     Alone(String),
     /// A cell of a numeric column is not a number.
-    #[error("{column} is {text:?}, which is no number{hint}", hint = if text.starts_with(['<', '>']) {
-        ": write the number that it should count as"
+    #[error("{column} is {text:?}, which is not a number{hint}", hint = if text.starts_with(['<', '>']) {
+        ": replace it by the number that it should count as"
     } else {
         ""
     })]
@@ -95,7 +95,7 @@ pub enum CellError {
         text: String,
     },
     /// A cell of a date column is not a date.
-    #[error("{column} is {text:?}, which is no date; 2024-02-01 is one")]
+    #[error("{column} is {text:?}, which is not a date: write dates as 2024-02-01")]
     Date {
         /// The column.
         column: String,
@@ -103,7 +103,7 @@ pub enum CellError {
         text: String,
     },
     /// A number is ambiguous.
-    #[error("{column} is {text:?}, which may be {} or {}: write one of them everywhere", readings.0, readings.1)]
+    #[error("{column} is {text:?}, which could mean {} or {}: use one number format in the whole column", readings.0, readings.1)]
     TwoNumbers {
         /// The column.
         column: String,
@@ -129,7 +129,7 @@ pub enum CellError {
         text: String,
     },
     /// A value is not one of the column's categories.
-    #[error("{column} is {text:?}, and here it is one of {known}")]
+    #[error("{column} is {text:?}, but must be one of {known}")]
     Word {
         /// The column.
         column: String,
@@ -140,7 +140,8 @@ pub enum CellError {
     },
     /// A value is missing.
     #[error(
-        "{column} is empty: --gaps fill takes the column's middle for it, --gaps drop leaves such rows out"
+        "{column} is missing: --missing fill replaces missing values by the column's mean, and --missing \
+             drop skips their rows"
     )]
     Gap {
         /// The column.
@@ -148,7 +149,7 @@ pub enum CellError {
     },
     /// The label is missing.
     #[error(
-        "{column}, which is to be learned, is empty: fill it in, or leave such rows out with --gaps drop"
+        "the label {column} is missing: fill it in, or skip such rows with --missing drop"
     )]
     NoLabel {
         /// The column.

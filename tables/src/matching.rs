@@ -45,13 +45,13 @@ pub(crate) fn places(sheet: &Sheet, schema: &Schema) -> Result<(Vec<usize>, Opti
             // Rows to predict have no label.
             None if width == needed => Ok((places.clone(), None)),
             None => {
-                Err(TableError::file(sheet.path(), format!("{width} columns, {} are needed", needed + 1)))
+                Err(TableError::file(sheet.path(), format!("the table has {width} columns, but {} are needed", needed + 1)))
             }
         };
     }
     if !sheet.has_header() {
         let names: Vec<String> = schema.columns.iter().map(|column| column.name.clone()).collect();
-        let reason = format!("its first line names no columns; the session's are {}", some(&names));
+        let reason = format!("it has no header; the session's columns are {}", some(&names));
         return Err(TableError::file(sheet.path(), reason));
     }
     let missing: Vec<String> = schema
@@ -77,7 +77,7 @@ pub(crate) fn same_columns(first: &Sheet, other: &Sheet) -> Result<Vec<usize>, T
     let places: Option<Vec<usize>> = first.names().iter().map(place).collect();
     places.ok_or_else(|| {
         let reason = format!(
-            "its columns are {}, those of {} are {}",
+            "its columns are {}, but those of {} are {}",
             some(other.names()),
             first.path().display(),
             some(first.names())

@@ -77,7 +77,7 @@ impl Objects {
             let mut list = List { each, budget: &budget, count: 0, wrong: None };
             let file = BufReader::new(Limited(file, &budget));
             let read = (&mut list).deserialize(&mut serde_json::Deserializer::from_reader(file));
-            let unread = |error| Wrong::Content(format!("no JSON object: {error}"));
+            let unread = |error| Wrong::Content(format!("not a JSON object: {error}"));
             return match (list.wrong, read) {
                 (None, Ok(())) => Ok(()),
                 (Some(wrong), _) => Err(told(format!("object {}", list.count), wrong)),
@@ -90,7 +90,7 @@ impl Objects {
                 continue;
             }
             let object = serde_json::from_str(&line);
-            let object = object.map_err(|error| Wrong::Content(format!("no JSON object: {error}")));
+            let object = object.map_err(|error| Wrong::Content(format!("not a JSON object: {error}")));
             object.and_then(|object| each(&object)).map_err(|wrong| told(format!("line {number}"), wrong))?;
         }
         Ok(())

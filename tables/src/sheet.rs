@@ -96,7 +96,7 @@ impl Sheet {
                 source.each(&mut |line, cells| sample.add(line, cells))?;
                 sample
                     .layout()
-                    .ok_or_else(|| TableError::file(path, "no table: it has no rows of several cells"))?
+                    .ok_or_else(|| TableError::file(path, "not a table: no row has more than one cell"))?
             }
         };
         let sheet = Sheet { path: path.to_owned(), source, layout };

@@ -52,7 +52,7 @@ pub fn plain(path: &Path, forms: &Forms<'_>, folder: &Path) -> Result<PathBuf, T
     let is_chat = |source: &Source| matches!(source, Source::Chats(_));
     if sources.iter().any(is_chat) {
         if !sources.iter().all(is_chat) {
-            return Err(TableError::file(path, "it has chats and other texts: give them as two folders"));
+            return Err(TableError::file(path, "it mixes chats with other text: put them in two separate folders"));
         }
         out.out.write_all(forms.chats.as_bytes()).map_err(failed)?;
     }
@@ -65,7 +65,7 @@ pub fn plain(path: &Path, forms: &Forms<'_>, folder: &Path) -> Result<PathBuf, T
             out.out.flush().and_then(|()| out.out.get_ref().sync_all()).map_err(failed)?;
             Ok(into.clone())
         }
-        false => Err(TableError::file(path, "it has no texts")),
+        false => Err(TableError::file(path, "it contains no text")),
     }
 }
 
@@ -84,7 +84,7 @@ fn files_of(folder: &Path) -> Result<Vec<PathBuf>, TableError> {
         }
     }
     files.sort();
-    if files.is_empty() { Err(TableError::file(folder, "it has no files")) } else { Ok(files) }
+    if files.is_empty() { Err(TableError::file(folder, "the folder contains no files")) } else { Ok(files) }
 }
 
 /// Writes the output, document by document.
@@ -131,12 +131,12 @@ impl Source {
             [] => return no("the file is empty"),
             [b'P', b'A', b'R', b'1', ..] => return Columnar::open(path).map(Source::Columnar),
             [b'P', b'K', 3, 4, ..] => {
-                return no("a ZIP, a Word document or a workbook: unpack it, or save its text as .txt");
+                return no("this is a ZIP archive, a Word document or a workbook: unpack it, or save its text as .txt");
             }
-            [0xd0, 0xcf, 0x11, 0xe0, ..] => return no("an Office document: save its text as .txt"),
-            [b'%', b'P', b'D', b'F', ..] => return no("a PDF: save its text as .txt"),
+            [0xd0, 0xcf, 0x11, 0xe0, ..] => return no("this is an Office document: save its text as .txt"),
+            [b'%', b'P', b'D', b'F', ..] => return no("this is a PDF: save its text as .txt"),
             [b'B', b'Z', b'h', ..] | [0xfd, b'7', b'z', ..] | [b'7', b'z', ..] => {
-                return no("packed in a way that is not read: unpack it, or use gzip or zstd");
+                return no("unsupported compression: decompress the file first, or use gzip or zstd");
             }
             _ => {}
         }
@@ -177,7 +177,7 @@ impl Source {
                     match object.get(column) {
                         Some(Value::String(text)) => out.add(text).map_err(Wrong::Disk),
                         Some(Value::Null) | None => Ok(()),
-                        Some(_) => Err(Wrong::Content(format!("{column} is no text"))),
+                        Some(_) => Err(Wrong::Content(format!("{column} is not a string"))),
                     }
                 })?;
             }
@@ -185,7 +185,7 @@ impl Source {
                 let names = columnar.names();
                 let found = NAMES.iter().find_map(|name| names.iter().position(|known| known == name));
                 let none = || match names.iter().any(|name| CHATS.contains(&name.as_str())) {
-                    true => TableError::file(path, "chats in Parquet: save them as JSON Lines"),
+                    true => TableError::file(path, "chats in Parquet are not supported: save them as JSON Lines"),
                     false => TableError::file(path, no_column(names.iter())),
                 };
                 columnar.texts(found.ok_or_else(none)?, &mut |text| out.add(text).map_err(failed))?;
@@ -233,7 +233,7 @@ mod tests {
         chats: "chats: ",
         chat: &|chat| match chat["messages"].as_array() {
             Some(all) if !all.is_empty() => Ok(format!("{};", all.len())),
-            _ => Err("nobody answers".into()),
+            _ => Err("no assistant message".into()),
         },
     };
 
@@ -273,7 +273,7 @@ mod tests {
             "{\"id\": 1, \"text\": \"one\\ntwo\"}\n\n{\"id\": 2, \"text\": \"\"}\n{\"text\": \"three\"}";
         assert_eq!(read("a.jsonl", lines.as_bytes()).as_deref(), Ok("one\ntwo|three"));
         let error = |name: &str, text: &str| read(name, text.as_bytes()).unwrap_err();
-        assert!(error("a.jsonl", "{\"text\": \"a\"}\n{\"text\": 3}").ends_with("line 2: text is no text"));
+        assert!(error("a.jsonl", "{\"text\": \"a\"}\n{\"text\": 3}").ends_with("line 2: text is not a string"));
         assert!(
             error("a.jsonl", "{\"title\": \"a\", \"id\": 1}")
                 .contains("no column \"text\"; it has id, title")
@@ -282,7 +282,7 @@ mod tests {
             read("a.jsonl", b"{\"messages\": [1]}\n{\"messages\": [2, 3]}").as_deref(),
             Ok("chats: 1;2;")
         );
-        assert!(error("a.jsonl", "{\"messages\": []}").ends_with("line 1: nobody answers"));
+        assert!(error("a.jsonl", "{\"messages\": []}").ends_with("line 1: no assistant message"));
         // An empty one first, marks of a page that it was copied from, and a list as programs write it.
         assert_eq!(read("a.jsonl", b"{\"text\": null}\n{\"text\": \"b\"}").as_deref(), Ok("b"));
         assert_eq!(
@@ -295,8 +295,8 @@ mod tests {
         ] {
             assert_eq!(read("a.json", list.as_bytes()).as_deref(), Ok("a|b"), "{list}");
         }
-        assert!(error("a.json", "[{\"text\": \"a\"}, {\"text\": 1}]").ends_with("object 2: text is no text"));
-        assert!(error("a.json", "[{\"text\": \"a\"}, {\"text\"").contains("object 2: no JSON object"));
+        assert!(error("a.json", "[{\"text\": \"a\"}, {\"text\": 1}]").ends_with("object 2: text is not a string"));
+        assert!(error("a.json", "[{\"text\": \"a\"}, {\"text\"").contains("object 2: not a JSON object"));
         assert_eq!(read("a.txt", b"[a] said\n{\"text\": 1}").as_deref(), Ok("[a] said\n{\"text\": 1}"));
         assert_eq!(read("a.txt", b"{ is a brace").as_deref(), Ok("{ is a brace"));
     }
@@ -313,7 +313,7 @@ mod tests {
         for (bytes, what) in [
             (&b"%PDF-1.7"[..], "a PDF"),
             (b"PK\x03\x04....", "a ZIP"),
-            (b"\x7fELF\0\0\0\x01", "no text"),
+            (b"\x7fELF\0\0\0\x01", "not a text file"),
             (b"", "empty"),
         ] {
             assert!(read("a.txt", bytes).unwrap_err().contains(what), "{what}");

@@ -170,7 +170,7 @@ impl CpuEngine {
     /// # Panics
     /// If `base` has the wrong number of parameters.
     pub fn set_base(&mut self, base: Arc<Vec<f32>>) {
-        assert_eq!(base.len(), self.shape.base_count(), "the parameters of the adapters' model");
+        assert_eq!(base.len(), self.shape.base_count(), "the base model has the wrong number of parameters");
         self.base = base;
     }
 

@@ -9,7 +9,7 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 pub enum DataError {
     /// No text was given at all.
-    #[error("no text was given")]
+    #[error("no text file was given")]
     NoTexts,
     /// There is no such file.
     #[error("{}: no such file", path.display())]
@@ -30,7 +30,8 @@ pub enum DataError {
         path: PathBuf,
     },
     /// The text does not hold one window for training and one for validation.
-    #[error("{}: too short: its {part} has {tokens} tokens, {needed} are needed: give more text, or found the session with a shorter context", path.display())]
+    #[error("{}: too short: its {part} has {tokens} tokens, but {needed} are needed; provide more text, or create \
+         the session with a shorter context", path.display())]
     TooShort {
         /// The file.
         path: PathBuf,
@@ -59,7 +60,7 @@ pub enum DataError {
         offset: u64,
     },
     /// The tokenizer file exceeds the size limit.
-    #[error("{}: the tokenizer has {bytes} bytes, at most {maximum} are read", path.display())]
+    #[error("{}: the tokenizer has {bytes} bytes, but the limit is {maximum}", path.display())]
     TokenizerTooLarge {
         /// The file.
         path: PathBuf,
@@ -77,13 +78,13 @@ pub enum DataError {
         reason: String,
     },
     /// The context is zero or beyond its maximum.
-    #[error("a context of {0} positions is not possible")]
+    #[error("a context length of {0} is out of range")]
     Context(usize),
     /// A reader outside this crate rejected the data.
     #[error("{0}")]
     Other(Box<dyn std::error::Error + Send + Sync>),
     /// No table was given at all.
-    #[error("no file of rows was given")]
+    #[error("no table file was given")]
     NoTables,
     /// The file is not a valid table, or does not match the other files.
     #[error("{}: {error}", path.display())]

@@ -27,7 +27,7 @@ pub(super) fn check(bytes: &[u8]) -> Result<(), String> {
     if times <= MOST {
         return Ok(());
     }
-    Err(format!("its steps make texts up to {times:.0} times as long, at most {MOST} times is accepted"))
+    Err(format!("it could make a text {times:.0} times as long, but the limit is {MOST} times"))
 }
 
 /// The most bytes that a step can make of one byte. The library identifies a step without a type by its fields.

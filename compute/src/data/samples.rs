@@ -32,7 +32,7 @@ impl From<Table> for Data {
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum Mismatch {
     /// A tabular model was given text, or a language model a table.
-    #[error("a {model} model cannot train on {data}: language models take texts, all others rows of a table")]
+    #[error("a {model} model cannot train on {data}: language models need text, and other models need a table")]
     Kind {
         /// The model's kind.
         model: &'static str,
@@ -41,7 +41,8 @@ pub enum Mismatch {
     },
     /// The dataset's context length or vocabulary differs from the model's.
     #[error(
-        "the corpus has windows of {corpus_context} and tokens below {corpus_vocabulary}, the model a context of {context} and a vocabulary of {vocabulary}"
+        "the dataset has a context length of {corpus_context} and a vocabulary of {corpus_vocabulary}, \
+             but the model has {context} and {vocabulary}"
     )]
     Texts {
         /// Predicted tokens of a sample.
@@ -54,7 +55,7 @@ pub enum Mismatch {
         vocabulary: usize,
     },
     /// The rows have more or fewer features than the model.
-    #[error("rows of {found} features, the model takes {inputs}")]
+    #[error("the rows have {found} features, but the model takes {inputs}")]
     Inputs {
         /// Features of a row.
         found: usize,
@@ -62,10 +63,10 @@ pub enum Mismatch {
         inputs: usize,
     },
     /// The labels are regression targets and the model is a classifier, or the reverse.
-    #[error("rows with values for a model of classes, or the other way")]
+    #[error("the table and the model disagree on whether the task is classification or regression")]
     Values,
     /// The rows have labels that the model does not know.
-    #[error("labels from 0 to {largest}, the model has {classes} classes: number them from 0 to {}", classes - 1)]
+    #[error("the labels range from 0 to {largest}, but the model has {classes} classes: number them from 0 to {}", classes - 1)]
     Labels {
         /// The largest label.
         largest: usize,

@@ -34,7 +34,7 @@ pub(super) fn source(path: &Path, tokenizer: &Tokenizer, folder: &Path) -> Resul
         return Ok(source);
     }
     write(&text, path, tokenizer, folder, &cache)?;
-    let lost = || std::io::Error::other("the file just written does not read back");
+    let lost = || std::io::Error::other("the token cache could not be read back after writing it");
     open(&cache, path)?.ok_or_else(|| io_error(&cache, lost()))
 }
 

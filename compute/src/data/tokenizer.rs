@@ -87,7 +87,7 @@ impl Tokenizer {
         }
         if vocabulary > 1 << 20 {
             return Err(refused(format!(
-                "it has token ids up to {}, at most 1048575 are read",
+                "it has token IDs up to {}, but the limit is 1048575",
                 vocabulary - 1
             )));
         }
@@ -187,7 +187,7 @@ impl Tokenizer {
         let ids = encoding.get_ids();
         match ids.iter().find(|id| **id as usize >= self.vocabulary) {
             None => Ok(ids.to_vec()),
-            Some(id) => Err(refused(format!("it made token {id}, beyond its vocabulary"))),
+            Some(id) => Err(refused(format!("it produced token {id}, which is outside its vocabulary"))),
         }
     }
 
@@ -206,6 +206,6 @@ fn guarded<T>(work: impl FnOnce() -> tokenizers::Result<T>) -> Result<T, String>
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("the tokenizer library gave up on it".into()),
+        Err(_) => Err("the tokenizer library failed on it".into()),
     }
 }

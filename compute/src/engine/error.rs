@@ -21,16 +21,16 @@ pub enum EngineError {
     #[error(transparent)]
     Gpu(#[from] GpuError),
     /// The GPU engine does not support this kind of model.
-    #[error("graphics cards do not train this {model} model: the processor does (--device cpu)")]
+    #[error("this {model} model cannot train on a GPU; use --device cpu")]
     NotOnGpu {
         /// The model's kind.
         model: &'static str,
     },
     /// An option is out of its range.
-    #[error("engine option {0}")]
+    #[error("invalid engine option: {0}")]
     Option(&'static str),
     /// The engine was made without an optimizer.
-    #[error("this engine has no optimizer: it makes forward passes alone, no steps and no gradients")]
+    #[error("this engine has no optimizer, so it can run forward passes but cannot train or compute gradients")]
     ForwardOnly,
     /// The operating system could not start the threads.
     #[error("the engine's threads could not be started: {0}")]
@@ -45,14 +45,15 @@ pub enum EngineError {
     },
     /// The batch is of another kind than the model trains on.
     #[error(
-        "this batch is not what a {model} model trains on: language models take texts, all others rows of a table"
+        "a {model} model cannot train on this batch: language models need tokens, and other models need \
+             table rows"
     )]
     Kind {
         /// The model's kind.
         model: &'static str,
     },
     /// The number of features is not that of the labels' rows.
-    #[error("{labels} rows of {inputs} features each, but {features} features")]
+    #[error("the batch has {features} features in total, which is not {labels} rows of {inputs} features each")]
     RowCount {
         /// Labels given.
         labels: usize,
@@ -62,7 +63,7 @@ pub enum EngineError {
         features: usize,
     },
     /// A label is not one of the model's classes.
-    #[error("label {label} of row {row} is not below the model's {classes} classes")]
+    #[error("label {label} in row {row} is out of range for the model's {classes} classes")]
     Label {
         /// The label.
         label: u32,
@@ -93,7 +94,7 @@ pub enum EngineError {
         vocabulary: usize,
     },
     /// The learning rate is negative or not finite.
-    #[error("learning rate {0} is not a finite number of at least zero")]
+    #[error("learning rate {0} must be finite and not negative")]
     LearningRate(f32),
     /// The loss or the gradient is NaN or infinite; parameters and optimizer are unchanged.
     #[error("the {0} is not finite; parameters and optimizer are unchanged")]

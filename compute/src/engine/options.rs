@@ -31,16 +31,16 @@ impl EngineOptions {
         }
         match self.optimizer {
             Optimizer::AdamW(adamw) | Optimizer::Muon { adamw, .. } if !adamw.is_valid() => {
-                Err(EngineError::Option("adamw has a number out of its range"))
+                Err(EngineError::Option("a hyperparameter of adamw is out of range"))
             }
             Optimizer::Muon { muon, .. } if !muon.is_valid() => {
-                Err(EngineError::Option("muon has a number out of its range"))
+                Err(EngineError::Option("a hyperparameter of muon is out of range"))
             }
             Optimizer::Muon { .. } if shape.text().is_none() => {
-                Err(EngineError::Option("muon is for the blocks of language models: use adamw or sgd"))
+                Err(EngineError::Option("muon works only with language models: use adamw or sgd"))
             }
             Optimizer::Sgd(sgd) if !sgd.is_valid() => {
-                Err(EngineError::Option("sgd has a number out of its range"))
+                Err(EngineError::Option("a hyperparameter of sgd is out of range"))
             }
             _ => Ok(()),
         }

@@ -20,7 +20,7 @@ pub struct Adapter {
 impl fmt::Display for Adapter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Adapter { number, name, backend, software } = self;
-        write!(f, "{number}: {name} ({backend}{})", if *software { ", in software" } else { "" })
+        write!(f, "{number}: {name} ({backend}{})", if *software { ", software renderer" } else { "" })
     }
 }
 

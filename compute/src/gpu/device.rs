@@ -340,7 +340,7 @@ impl Gpu {
         // wgpu 30 panics if the driver reports that the GPU is lost. It holds no lock at that point.
         match catch_unwind(AssertUnwindSafe(|| self.device.poll(poll))) {
             Ok(polled) => polled.map_err(|error| self.lost(&error.to_string()))?,
-            Err(_) => return Err(self.lost("the driver lost it")),
+            Err(_) => return Err(self.lost("the driver reported that the GPU was lost")),
         };
         self.check()
     }

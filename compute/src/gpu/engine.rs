@@ -108,7 +108,7 @@ impl GpuEngine {
         on: &GpuOptions,
     ) -> Result<GpuEngine, EngineError> {
         if !(on.share > 0.0 && on.share <= 1.0) {
-            return Err(EngineError::Option("share of the graphics card must be above 0 and at most 1"));
+            return Err(EngineError::Option("the GPU share must be above 0 and at most 1"));
         }
         let shape = shape.into();
         // Free memory can only be found by trying. Halve the micro-batch until it fits, and use activation

@@ -7,12 +7,12 @@ use thiserror::Error;
 pub enum GpuError {
     /// The system has no GPU.
     #[error(
-        "no graphics card was found: install its Vulkan driver, or train on the processor (--device cpu)"
+        "no GPU was found: install a Vulkan driver, or use --device cpu"
     )]
     NoAdapter,
     /// No GPU has that name or number.
     #[error(
-        "no graphics card is called {wanted:?}; choose one by its number or a part of its name: {present}"
+        "no GPU matches {wanted:?}; choose one by its number or by part of its name: {present}"
     )]
     Unknown {
         /// The requested name or number.
@@ -21,7 +21,7 @@ pub enum GpuError {
         present: String,
     },
     /// The driver could not open the GPU.
-    #[error("{adapter} could not be used: {reason}; the processor trains with --device cpu")]
+    #[error("cannot open {adapter}: {reason}; use --device cpu")]
     Refused {
         /// The GPU's name.
         adapter: String,
@@ -29,7 +29,7 @@ pub enum GpuError {
         reason: String,
     },
     /// The GPU engine does not support the model's dimensions.
-    #[error("{adapter} cannot train this model: {reason}; the processor can (--device cpu)")]
+    #[error("{adapter} cannot train this model: {reason}; use --device cpu")]
     Unfit {
         /// The GPU's name.
         adapter: String,
@@ -38,7 +38,8 @@ pub enum GpuError {
     },
     /// The model exceeds the GPU's memory or binding limits.
     #[error(
-        "{adapter} has no room for this model: {reason}; take a smaller one, or the processor (--device cpu)"
+        "{adapter} does not have enough memory for this model: {reason}; choose a smaller model, or use \
+             --device cpu"
     )]
     TooSmall {
         /// The GPU's name.

@@ -147,15 +147,15 @@ pub(super) fn obstacle(shape: &Shape) -> Option<&'static str> {
         Family::Decoder(shape) => (shape.head_width, shape.width, shape.hidden),
     };
     if !depth.is_multiple_of(4) || depth > 256 {
-        return Some("heads have to be a multiple of 4 channels wide, 256 at most");
+        return Some("the head size must be a multiple of 4 and at most 256");
     }
     if !hidden.is_multiple_of(4) {
-        return Some("the feed-forward part has to be a multiple of 4 channels wide");
+        return Some("the feed-forward width must be a multiple of 4");
     }
     let adapters = language.adapters?;
     let begins_anywhere = |rows: usize| !(rows * width).is_multiple_of(Array::ALIGNMENT);
     if matches!(language.family, Family::Decoder(_)) && (begins_anywhere(depth) || begins_anywhere(hidden)) {
-        return Some("with adapters the width has to be a multiple of 16 channels");
+        return Some("with LoRA, the model's width must be a multiple of 16");
     }
-    (!adapters.rank.is_multiple_of(4)).then_some("the rank of adapters has to be a multiple of 4")
+    (!adapters.rank.is_multiple_of(4)).then_some("the LoRA rank must be a multiple of 4")
 }

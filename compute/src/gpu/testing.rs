@@ -12,7 +12,7 @@ pub(crate) fn gpu() -> &'static Arc<Gpu> {
     GPU.get_or_init(|| match Gpu::open(&AdapterChoice::Best, None, false) {
         Ok(gpu) => gpu,
         Err(error) => {
-            panic!("{error}; for tests a driver in software will do: apt-get install mesa-vulkan-drivers")
+            panic!("{error}; a software renderer is enough for tests: apt-get install mesa-vulkan-drivers")
         }
     })
 }

@@ -60,7 +60,7 @@ impl ChatTemplate {
         let messages = messages_of(chat)?;
         let is_answer = |message: &Map<String, Value>| message["role"] == "assistant";
         if !messages.iter().any(is_answer) {
-            return Err("nobody answers in this chat: a message has the role \"assistant\"".into());
+            return Err("the conversation has no \"assistant\" message".into());
         }
         let plain = self.render(&messages, chat)?;
         // A template may trim the white space around a message.
@@ -76,7 +76,7 @@ impl ChatTemplate {
                 return Ok(text);
             }
         }
-        Err("the model's chat template changes what was answered: leave thoughts and tools out".into())
+        Err("the model's chat template alters the assistant's messages: remove reasoning and tool calls from them".into())
     }
 
     fn render(&self, messages: &[Map<String, Value>], chat: &Map<String, Value>) -> Result<String, String> {
@@ -89,7 +89,7 @@ impl ChatTemplate {
         let template = self.environment.get_template(NAME);
         let template = template.and_then(|template| template.render(Serde(known)));
         template.map_err(|error| {
-            format!("the model's chat template does not take it: {}", error.detail().unwrap_or("it fails"))
+            format!("the model's chat template rejected the conversation: {}", error.detail().unwrap_or("no reason was given"))
         })
     }
 }
@@ -97,7 +97,7 @@ impl ChatTemplate {
 /// The messages of a conversation, in either the `role` and `content` form or the `from` and `value` form.
 fn messages_of(chat: &Map<String, Value>) -> Result<Vec<Map<String, Value>>, String> {
     let said = ["messages", "conversations"].iter().find_map(|name| chat.get(*name)?.as_array());
-    let said = said.ok_or("it has no list \"messages\"")?;
+    let said = said.ok_or("the conversation has no \"messages\" list")?;
     let text_of = |message: &Value| {
         let content = message.get("content").or(message.get("value"))?;
         match content {
@@ -120,7 +120,7 @@ fn messages_of(chat: &Map<String, Value>) -> Result<Vec<Map<String, Value>>, Str
             "gpt" | "bot" | "model" => "assistant",
             role if ROLES.contains(&role) => role,
             role => {
-                return Err(format!("message {number} is of {role:?}, who is none of {}", ROLES.join(", ")));
+                return Err(format!("message {number} has the unknown role {role:?}; use one of {}", ROLES.join(", ")));
             }
         };
         let mut known = message.as_object().cloned().unwrap_or_default();
@@ -173,18 +173,18 @@ mod tests {
 
     #[test]
     fn what_is_no_chat_is_refused_in_words() {
-        let strict = template("{{ raise_exception('roles take turns') }}");
+        let strict = template("{{ raise_exception('roles must alternate') }}");
         let said = |role: &str| json!({ "messages": [{ "role": role, "content": "Hi" }] });
         for (template, chat, expected) in [
-            (&strict, said("assistant"), "does not take it: roles take turns"),
-            (&strict, said("user"), "nobody answers"),
+            (&strict, said("assistant"), "rejected the conversation: roles must alternate"),
+            (&strict, said("user"), "has no \"assistant\" message"),
             (&strict, json!({ "messages": ["Hi"] }), "message 1 is not"),
-            (&strict, said("usér"), "\"usér\", who is none of system"),
-            (&template("{{ messages[0].content[:1] }}"), said("assistant"), "changes what was answered"),
+            (&strict, said("usér"), "unknown role \"usér\"; use one of system"),
+            (&template("{{ messages[0].content[:1] }}"), said("assistant"), "alters the assistant's messages"),
             (
                 &template("{% for i in range(9999999) %}{{ i }}{% endfor %}"),
                 said("assistant"),
-                "does not take",
+                "rejected the conversation",
             ),
         ] {
             let refused = write(template, chat).unwrap_err();

@@ -153,7 +153,7 @@ impl Companions {
             && found.files.iter().all(expected)
         {
             true => Ok(found),
-            false => Err(wrong("it has files that no model has".into())),
+            false => Err(wrong("it lists files that are not part of a model's settings".into())),
         }
     }
 
@@ -241,7 +241,7 @@ fn read_file(name: &str, path: &Path) -> Result<Value, HuggingFaceError> {
             }
             Ok(Value::Object(fields))
         }
-        _ => Err(wrong("it is no object".into())),
+        _ => Err(wrong("it is not a JSON object".into())),
     }
 }
 

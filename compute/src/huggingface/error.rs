@@ -26,7 +26,7 @@ pub enum HuggingFaceError {
         error: io::Error,
     },
     /// A file, or the header of a weights file, exceeds the size limit.
-    #[error("{}: its {part} has {bytes} bytes, at most {maximum} are read", path.display())]
+    #[error("{}: its {part} has {bytes} bytes, but the limit is {maximum}", path.display())]
     TooLarge {
         /// The file.
         path: PathBuf,
@@ -83,7 +83,7 @@ pub enum HuggingFaceError {
         name: String,
     },
     /// A tensor has another shape than the configuration says.
-    #[error("{}: tensor {name} has shape {found:?}, the configuration needs {expected:?}", path.display())]
+    #[error("{}: tensor {name} has shape {found:?}, but the configuration needs {expected:?}", path.display())]
     TensorShape {
         /// The file.
         path: PathBuf,
@@ -113,13 +113,13 @@ pub enum HuggingFaceError {
         name: String,
     },
     /// The model is not a language model, so it has no Hugging Face format.
-    #[error("a {0} model has no Hugging Face folder: they are of language models")]
+    #[error("a {0} model cannot be exported in Hugging Face's format, which is for language models")]
     Kind(&'static str),
     /// The model has no LoRA adapters to export.
-    #[error("all of this model was trained: it has no adapters")]
+    #[error("this model was trained in full, so it has no LoRA adapters")]
     NoAdapters,
     /// The requested sequence length is zero or exceeds the model's context.
-    #[error("the model sees 1 to {longest} positions, not {context}")]
+    #[error("the context length must be 1 to {longest} for this model, not {context}")]
     Context {
         /// The requested length.
         context: usize,

@@ -33,14 +33,14 @@ fn tokenizer(directory: &Path, vocabulary: &Path, merges: &Path) -> Result<Value
     let wrong = |path: &Path, reason: String| HuggingFaceError::Config { path: path.into(), reason };
     let tokens: BTreeMap<String, u32> = serde_json::from_value(read_json(vocabulary, MAX_TOKENIZER_BYTES)?)
         .map_err(|error| {
-        wrong(vocabulary, format!("it is no list of tokens with their numbers: {error}"))
+        wrong(vocabulary, format!("it is not a map from tokens to IDs: {error}"))
     })?;
     let text = String::from_utf8(read_bytes(merges, MAX_TOKENIZER_BYTES)?);
     let text = text.map_err(|error| wrong(merges, error.to_string()))?;
     let pairs = text.lines().filter(|line| !line.starts_with("#version") && !line.trim().is_empty());
     let pairs: Vec<&str> = pairs.collect();
     if let Some(line) = pairs.iter().find(|line| line.split(' ').count() != 2) {
-        return Err(wrong(merges, format!("{line:?} is no pair of tokens")));
+        return Err(wrong(merges, format!("{line:?} is not a pair of tokens")));
     }
     let special = special_tokens(directory)?;
     let special = special.iter().filter_map(|content| {
@@ -94,6 +94,6 @@ mod tests {
         write("merges.txt", "a b c\n");
         let imported = Imported { shape, parameters: Vec::new(), tokenizer: None };
         let error = imported.with_vocabulary(folder.path(), into.path()).unwrap_err().to_string();
-        assert!(error.contains("merges.txt") && error.contains("no pair"), "{error}");
+        assert!(error.contains("merges.txt") && error.contains("not a pair"), "{error}");
     }
 }

@@ -37,7 +37,7 @@ pub enum ShapeError {
         heads: usize,
     },
     /// The head size is not an even integer, which RoPE requires.
-    #[error("model shape: {heads} heads do not divide width {width} into even numbers of channels")]
+    #[error("model shape: width {width} divided by {heads} heads must be an even integer")]
     RotaryHeads {
         /// Channels of the residual stream.
         width: usize,
@@ -45,7 +45,7 @@ pub enum ShapeError {
         heads: usize,
     },
     /// Heads of keys and values do not divide those of queries.
-    #[error("model shape: {heads} heads cannot share {kv_heads} heads of keys and values evenly")]
+    #[error("model shape: {heads} heads are not a multiple of {kv_heads} key-value heads")]
     SharedHeads {
         /// Heads of queries of each block.
         heads: usize,
@@ -53,15 +53,15 @@ pub enum ShapeError {
         kv_heads: usize,
     },
     /// The head size is odd.
-    #[error("model shape: heads of {0} channels, of which rotary positions turn pairs")]
+    #[error("model shape: the head size is {0}, but RoPE needs an even one")]
     OddHeads(usize),
     /// The RoPE scaling parameters are invalid.
     #[error(
-        "model shape: the factors of rotary positions must be above 0, and the high one above the low one"
+        "model shape: the RoPE scaling factors must be above 0, and the high one above the low one"
     )]
     Scaling,
     /// The regularization is negative or not finite.
-    #[error("model shape: a regularization of {0} is not a finite number of at least zero")]
+    #[error("model shape: the regularization {0} must be finite and not negative")]
     Regularization(f32),
 }
 

@@ -244,7 +244,7 @@ fn data_that_does_not_fit_is_refused() {
 
     let muon = Optimizer::Muon { muon: Muon::new(5.0), adamw: AdamW::default() };
     let options = EngineOptions { threads: 1, batch: 1, optimizer: muon };
-    assert!(CpuEngine::new(MLP, options).unwrap_err().to_string().contains("muon is for"));
+    assert!(CpuEngine::new(MLP, options).unwrap_err().to_string().contains("muon works only"));
     let sgd = Optimizer::Sgd(Sgd { clip: -1.0, ..Sgd::default() });
     assert!(CpuEngine::new(MLP, EngineOptions { optimizer: sgd, ..options }).is_err());
 }

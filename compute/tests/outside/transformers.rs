@@ -148,7 +148,7 @@ fn files_of_an_index_that_are_missing_cut_or_elsewhere_are_refused() {
     for elsewhere in ["../llama/x.safetensors", "/etc/x.safetensors", "..", "C:x.safetensors", "config.json"]
     {
         let text = format!("{{\"weight_map\": {{\"model.norm.weight\": {elsewhere:?}}}}}");
-        assert!(refused(index, |_| Some(text.into())).contains("beside it"), "{elsewhere}");
+        assert!(refused(index, |_| Some(text.into())).contains("in the same folder"), "{elsewhere}");
     }
     // Without the file that it does not name, a tensor is missing.
     let one = "{\"weight_map\": {\"lm_head.weight\": \"model-00003-of-00003.safetensors\"}}";
@@ -179,7 +179,7 @@ fn configurations_of_other_llamas_are_refused() {
         let error = with("rope_parameters", serde_json::json!({ "rope_theta": theta }));
         assert!(error.contains("rope_theta is"), "{error}");
     }
-    assert!(with("num_key_value_heads", 3.into()).contains("4 heads cannot share 3"));
+    assert!(with("num_key_value_heads", 3.into()).contains("4 heads are not a multiple of 3"));
     assert!(with("num_attention_heads", 0.into()).contains("heads"));
     assert!(with("num_hidden_layers", u64::MAX.into()).contains("layers"));
     assert!(

@@ -60,7 +60,7 @@ fn a_row_of_too_many_cells_is_refused() {
 #[test]
 fn the_largest_sparse_index_is_refused() {
     let error = refusal(format!("1 0:1 {}:1\n", usize::MAX).as_bytes());
-    assert!(error.contains("columns, at most"), "{error}");
+    assert!(error.contains("columns, but the limit"), "{error}");
 }
 
 #[test]

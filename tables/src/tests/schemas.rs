@@ -27,7 +27,7 @@ fn the_label_is_found_by_name_or_at_the_end() {
     assert_eq!(label(&table("x,y,c,risk\n", classes)), "risk");
     assert_eq!(label(&table("x,class,c,diagnosis\n", |at| (at % 2).to_string())), "diagnosis");
     let first = table("risk,a,b,c\n", |at| format!("{}.5", at * 3));
-    assert!(refused(&first, &Wishes::default()).contains("--label NAME; it may be one of b"));
+    assert!(refused(&first, &Wishes::default()).contains("--label NAME from b"));
     let named = Wishes { label: Some("B".into()), ..Wishes::default() };
     assert_eq!(described(&first, &named).schema.label.name, "b");
 }
@@ -77,7 +77,7 @@ fn gaps_are_named_filled_or_left_out() {
     let content = table("a,b,c,label\n", |at| (at % 2).to_string()).replace("75,", "NA,");
     let line = content.lines().position(|line| line.starts_with("NA")).unwrap() + 1;
     let error = refused(&content, &Wishes::default());
-    assert!(error.contains(&format!("line {line}: a is empty")) && error.contains("--gaps fill"), "{error}");
+    assert!(error.contains(&format!("line {line}: a is missing")) && error.contains("--missing fill"), "{error}");
     for (rule, rows) in [(Gaps::Filled, 20), (Gaps::Dropped, 19)] {
         let folder = Folder::new();
         let schema = folder.describe("table.csv", &content, &gaps(rule)).unwrap().schema;
@@ -90,7 +90,7 @@ fn gaps_are_named_filled_or_left_out() {
 #[test]
 fn a_first_row_of_data_is_none_of_names() {
     let rows = "55,108,6.9,\n62,123,5.9,1\n47,128,4.2,0\n54,125,4.5,1\n";
-    assert!(refused(rows, &Wishes::default()).contains("line 1: x4, which is to be learned, is empty"));
+    assert!(refused(rows, &Wishes::default()).contains("line 1: the label x4 is missing"));
     assert_eq!(described(&rows.replacen(",\n", ",0\n", 1), &Wishes::default()).rows, 4);
 }
 
@@ -113,7 +113,7 @@ fn what_can_be_read_in_two_ways_is_refused() {
         let rows: String = (0..6).map(|at| format!("{cell};{at};{}\n", at % 2)).collect();
         refused(&format!("a;b;label\n{rows}"), &Wishes::default())
     };
-    assert!(two("1.234").contains("line 2: a is \"1.234\", which may be 1.234 or 1234"), "{}", two("1.234"));
+    assert!(two("1.234").contains("line 2: a is \"1.234\", which could mean 1.234 or 1234"), "{}", two("1.234"));
     assert!(two("01/02/2024").contains("Write dates as 2024-02-01"));
 }
 
@@ -121,12 +121,12 @@ fn what_can_be_read_in_two_ways_is_refused() {
 fn broken_rows_are_named() {
     let content = table("a,b,c,label\n", |at| (at % 2).to_string());
     let broken = |from: &str, to: &str| refused(&content.replacen(from, to, 1), &Wishes::default());
-    assert!(broken("47,113", "47;113").contains("line 3: 3 cells, the others have 4"));
+    assert!(broken("47,113", "47;113").contains("line 3: the row has 3 cells, but the others have 4"));
     assert!(
-        broken("47,113", "<50,113").contains("line 3: a is \"<50\", which is no number: write the number")
+        broken("47,113", "<50,113").contains("line 3: a is \"<50\", which is not a number: replace it")
     );
-    assert!(broken("47,113", "47,113,5").contains("line 3: 5 cells"));
-    assert!(refused("one column\nis no table\n", &Wishes::default()).contains("no columns with commas"));
+    assert!(broken("47,113", "47,113,5").contains("line 3: the row has 5 cells"));
+    assert!(refused("one column\nis no table\n", &Wishes::default()).contains("no columns separated by commas"));
     assert!(refused("%PDF-1.4 ...", &Wishes::default()).contains("save the table as CSV"));
 }
 
@@ -143,7 +143,7 @@ fn slips_are_named_and_codes_are_words() {
     assert_eq!(codes.schema.columns[0].holds, Kind::Category(["0", "1", "2", "3+"].map(String::from).into()));
     let slip = rows(|at| if at == 5 { "#DIV/0!" } else { ["0", "1", "2"][at % 3] });
     let error = refused(&format!("nodes,b,label\n{slip}"), &Wishes::default());
-    assert!(error.contains("line 7: nodes is \"#DIV/0!\", which is no number"), "{error}");
+    assert!(error.contains("line 7: nodes is \"#DIV/0!\", which is not a number"), "{error}");
 }
 
 /// Cells with a line break from a spreadsheet, or with colour codes from a terminal.
@@ -168,7 +168,7 @@ fn a_header_alone_is_no_table() {
     let unlabelled: String = (0..9).map(|at| format!("{at},{},\n", at * 3)).collect();
     assert!(
         refused(&format!("a,b,label\n{unlabelled}"), &Wishes::default())
-            .contains("to be learned: it is empty")
+            .contains("cannot be used: it is empty")
     );
 }
 

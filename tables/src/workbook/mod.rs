@@ -103,7 +103,7 @@ fn open_book(bytes: &[u8], limit: u64) -> Result<Book<'_>, &'static str> {
     (Xlsx::new(Cursor::new(bytes)).map(Sheets::Xlsx).ok())
         .or_else(|| Xlsb::new(Cursor::new(bytes)).map(Sheets::Xlsb).ok())
         .or_else(|| Ods::new(Cursor::new(bytes)).map(Sheets::Ods).ok())
-        .ok_or("an archive or a document, but no workbook: save the table as CSV or xlsx")
+        .ok_or("this is an archive or a document, not a workbook: save the table as CSV or xlsx")
 }
 
 /// The filled cells of a sheet, if they take at most `limit` bytes of memory.

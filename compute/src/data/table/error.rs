@@ -17,11 +17,12 @@ pub enum TableError {
     },
     /// The content is of no known format.
     #[error(
-        "neither CSV (numbers and commas, the label last), LIBSVM (label index:value ...) nor IDX: convert it to one of them"
+        "unknown format: convert the file to numeric CSV with the label last, LIBSVM (label index:value \
+             ...) or IDX"
     )]
     Unknown,
     /// There is no row, or only one where some are for validation.
-    #[error("{found} rows, at least {needed} are needed")]
+    #[error("the table has {found} rows, but at least {needed} are needed")]
     TooFewRows {
         /// Rows found.
         found: usize,
@@ -42,7 +43,8 @@ pub enum TableError {
     },
     /// The number of features differs from the model's, or from that of the previous file.
     #[error(
-        "rows of {found} features, {expected} are needed: choose a model with {found} inputs, or other files"
+        "the rows have {found} features, but {expected} are needed: choose a model with {found} inputs, \
+             or other files"
     )]
     Inputs {
         /// Features of this file's rows, or the largest index.
@@ -51,16 +53,17 @@ pub enum TableError {
         expected: usize,
     },
     /// The files of one table are of several formats.
-    #[error("of another format than the file before it: give files of one format")]
+    #[error("its format differs from that of the previous file: use one format for all files")]
     Mixed,
     /// A label is not a valid class.
-    #[error("label {0}: labels are 0, 1, 2, ... below 65536, or -1 and 1 only: number the classes from 0")]
+    #[error("invalid label {0}: labels must be 0, 1, 2, ... below 65536, or only -1 and 1; number the classes \
+         from 0")]
     Label(i32),
     /// An IDX file is damaged, or its counterpart is missing.
     #[error(transparent)]
     Idx(#[from] IdxError),
     /// A compressed file is damaged.
-    #[error("cannot be decompressed, so it is damaged or cut off: {0}")]
+    #[error("cannot decompress the file, which is damaged or truncated: {0}")]
     Gzip(#[source] io::Error),
 }
 
@@ -68,7 +71,7 @@ pub enum TableError {
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum LineError {
     /// A CSV line has more or fewer fields than the first.
-    #[error("{found} fields, the first line has {expected}")]
+    #[error("the line has {found} fields, but the first line has {expected}")]
     Fields {
         /// The number of fields in this line.
         found: usize,
@@ -76,7 +79,7 @@ pub enum LineError {
         expected: usize,
     },
     /// A CSV line is a single field.
-    #[error("a single field: at least one feature and, last, the label are needed, with commas between them")]
+    #[error("the line has a single field, but needs at least one feature and then the label, separated by commas")]
     SingleField,
     /// The line has too many features.
     #[error("more than {maximum} features")]
@@ -103,7 +106,7 @@ pub enum LineError {
         text: String,
     },
     /// A LIBSVM index is zero, too large, or not above the one before it.
-    #[error("index {index}: indices go up from 1, to at most {maximum}")]
+    #[error("invalid index {index}: indices must ascend from 1 to at most {maximum}")]
     Index {
         /// The index.
         index: u64,
@@ -116,16 +119,16 @@ pub enum LineError {
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum IdxError {
     /// The file ends in its header.
-    #[error("cut off in its header")]
+    #[error("the IDX header is truncated")]
     Header,
     /// The values are not bytes.
-    #[error("IDX values of type {0:#04x}: only bytes (0x08) are read")]
+    #[error("the IDX data type {0:#04x} is not supported; only bytes (0x08) are")]
     Type(u8),
     /// The dimensions are empty or too large.
-    #[error("IDX sizes {0:?} are not possible here")]
+    #[error("the IDX dimensions {0:?} are empty or too large")]
     Sizes(Vec<u32>),
     /// The file is shorter or longer than its sizes say.
-    #[error("{found} bytes, its header promises {expected}: the file is damaged or cut off")]
+    #[error("the file has {found} bytes, but its header says {expected}: it is damaged or truncated")]
     Length {
         /// Bytes that follow from the header.
         expected: u64,
@@ -133,13 +136,14 @@ pub enum IdxError {
         found: u64,
     },
     /// The images' labels were not found.
-    #[error("images without labels: give the file of labels after it, or name it \"{expected}\" beside it")]
+    #[error("images without labels: list the label file after this one, or put it in the same folder as \
+         \"{expected}\"")]
     NoLabels {
         /// The name looked for.
         expected: String,
     },
     /// Labels without images.
-    #[error("labels without images: give the file of images before it")]
+    #[error("labels without images: list the image file before this one")]
     NoImages,
     /// The label file holds something else.
     #[error("not an IDX file of labels")]

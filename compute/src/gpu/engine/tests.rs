@@ -103,7 +103,7 @@ fn near_loss_and_gradient(gpu: &Arc<Gpu>, shape: Shape, tolerance: f32) {
         }
         assert_close(&[there.loss(samples.batch()).unwrap() as f32], &[loss], tolerance, "loss alone");
         let right = [there.score(samples.batch()), cpu.score(samples.batch())].map(|it| it.unwrap().correct);
-        assert_eq!(right[0], right[1], "rows told right");
+        assert_eq!(right[0], right[1], "correct predictions");
     }
 }
 

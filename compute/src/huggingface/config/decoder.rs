@@ -240,7 +240,7 @@ fn theta(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<u32, H
     let of_rope = config.rope_parameters.as_ref().and_then(|rope| rope.rope_theta);
     let theta = of_rope.or(config.rope_theta).unwrap_or(family.theta);
     let is_whole = theta.fract() == 0.0 && (2.0..=f64::from(u32::MAX)).contains(&theta);
-    file.refuse("rope_theta", "a whole number from 2 to 4294967295", (!is_whole).then_some(theta))?;
+    file.refuse("rope_theta", "an integer from 2 to 4294967295", (!is_whole).then_some(theta))?;
     Ok(theta as u32)
 }
 
@@ -257,7 +257,7 @@ fn skipped(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<usiz
         return Ok(skipped);
     }
     let all = listed.iter().all(|turns| *turns == 1);
-    file.refuse("no_rope_layers", "every so-manieth block", (!all).then_some("another list"))?;
+    file.refuse("no_rope_layers", "every n-th block", (!all).then_some("another list"))?;
     Ok(0)
 }
 

@@ -74,7 +74,7 @@ fn listed(index: &Path) -> Result<BTreeSet<String>, HuggingFaceError> {
             plain && name.ends_with(".safetensors")
         });
         let name =
-            name.ok_or_else(|| refused("it names a file that is no safetensors file beside it".into()))?;
+            name.ok_or_else(|| refused("it lists a file that is not a safetensors file in the same folder".into()))?;
         if !names.contains(name) {
             names.insert(name.to_owned());
         }
@@ -82,7 +82,7 @@ fn listed(index: &Path) -> Result<BTreeSet<String>, HuggingFaceError> {
     if (1..=MAX_FILES).contains(&names.len()) {
         Ok(names)
     } else {
-        Err(refused(format!("it names {} files, it may be 1 to {MAX_FILES}", names.len())))
+        Err(refused(format!("it lists {} files, but must list 1 to {MAX_FILES}", names.len())))
     }
 }
 
