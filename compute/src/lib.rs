@@ -30,7 +30,7 @@ pub use data::{
     CHATS, Corpus, Data, DataError, Evaluation, Example, IdxError, LineError, MAX_TOKENIZER_BYTES, Mismatch,
     Progress, Scaling, Split, Table, TableError, TableOptions, Tokenizer, evaluate, with_labels,
 };
-pub use ending::give_up;
+pub use ending::{give_up, give_up as cancel_passes};
 pub use engine::{Batch, Engine, EngineError, EngineOptions, StepReport};
 pub use gpu::bench as gpu_bench;
 pub use gpu::{Adapter, AdapterChoice, Encoding, GpuEngine, GpuError, GpuOptions, Perturbation, adapters};
@@ -39,9 +39,15 @@ pub use model::{
     Rope, RopeScaling, RowShape, Shape, ShapeError, Tensor, TextShape,
 };
 pub use optimizer::{AdamW, Muon, Optimizer, Sgd};
-pub use priority::give_way;
+pub use priority::{give_way, give_way as lower_thread_priority};
 pub use schedule::Schedule;
 pub use trainer::{TrainError, TrainReport, Trainer};
+
+/// A GPU. This is another name for [`Adapter`], which is easily confused with LoRA adapters.
+pub type GpuInfo = Adapter;
+
+/// The settings of LoRA. This is another name for [`Adapters`].
+pub type LoraConfig = Adapters;
 
 /// Tiny Shakespeare (1,115,394 bytes, public domain), the dataset of `driftless demo`.
 pub const TINY_SHAKESPEARE: &[u8] = include_bytes!("../data/tinyshakespeare.txt");

@@ -72,7 +72,7 @@ pub fn generate(
     for _ in 0..count {
         let seen = &tokens[tokens.len().saturating_sub(context)..];
         let logits = engine.logits_last(seen)?;
-        let token = draw(&logits, sampling, &mut random);
+        let token = sample_token(&logits, sampling, &mut random);
         each(token);
         tokens.push(token);
     }
@@ -80,7 +80,7 @@ pub fn generate(
 }
 
 /// Samples one token from finite logits.
-fn draw(logits: &[f32], sampling: &Sampling, random: &mut ChaCha8Rng) -> u32 {
+fn sample_token(logits: &[f32], sampling: &Sampling, random: &mut ChaCha8Rng) -> u32 {
     let mut order: Vec<u32> = (0..logits.len() as u32).collect();
     // Sort by descending logit, and break ties by token ID so that the order is deterministic.
     let by_logit = |a: &u32, b: &u32| logits[*b as usize].total_cmp(&logits[*a as usize]).then(a.cmp(b));
@@ -109,13 +109,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn draws_follow_temperature_and_top_k() {
+    fn samples_follow_temperature_and_top_k() {
         let logits = [0.0, 2.0, 1.0, -50.0];
         let count = |temperature, top_k| {
             let mut random = rng::stream([5; 32], 0);
             let mut counts = [0_u32; 4];
             for _ in 0..20_000 {
-                counts[draw(&logits, &Sampling { temperature, top_k, seed: 0 }, &mut random) as usize] += 1;
+                counts[sample_token(&logits, &Sampling { temperature, top_k, seed: 0 }, &mut random) as usize] += 1;
             }
             counts
         };

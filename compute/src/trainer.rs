@@ -53,7 +53,7 @@ pub enum TrainError {
 pub struct Trainer {
     engine: Engine,
     data: Data,
-    room: Gathered,
+    sample_buffer: Gathered,
 }
 
 impl Trainer {
@@ -64,7 +64,7 @@ impl Trainer {
     pub fn new(engine: impl Into<Engine>, data: impl Into<Data>) -> Result<Trainer, TrainError> {
         let (engine, data) = (engine.into(), data.into());
         data.check(engine.shape())?;
-        Ok(Trainer { engine, room: data.room(), data })
+        Ok(Trainer { engine, sample_buffer: data.sample_buffer(), data })
     }
 
     /// Takes one step per learning rate, each on the next batch of `positions`.
@@ -81,12 +81,12 @@ impl Trainer {
         let mut reports = Vec::with_capacity(steps);
         let mut failed = None;
         for (step, (positions, rate)) in positions.chunks_exact(batch).zip(learning_rates).enumerate() {
-            self.data.gather(positions, &mut self.room);
+            self.data.gather(positions, &mut self.sample_buffer);
             let begun = match &mut self.engine {
                 Engine::Cpu(engine) => {
-                    engine.step(self.room.batch(), *rate).map(|report| reports.push(report))
+                    engine.step(self.sample_buffer.batch(), *rate).map(|report| reports.push(report))
                 }
-                Engine::Gpu(engine) => engine.begin_step(self.room.batch(), *rate),
+                Engine::Gpu(engine) => engine.begin_step(self.sample_buffer.batch(), *rate),
             };
             if let Err(error) = begun {
                 failed = Some((step, error));
@@ -117,8 +117,8 @@ impl Trainer {
     /// # Panics
     /// If `into` is not as long as the parameters.
     pub fn gradient(&mut self, positions: &[u64], into: &mut [f32]) -> Result<f32, EngineError> {
-        self.data.gather(positions, &mut self.room);
-        self.engine.gradient(self.room.batch(), into)
+        self.data.gather(positions, &mut self.sample_buffer);
+        self.engine.gradient(self.sample_buffer.batch(), into)
     }
 
     /// The mean loss of the samples at any number of positions, at the present parameters: forward passes only.
@@ -126,8 +126,8 @@ impl Trainer {
     /// # Errors
     /// No positions, or a loss that is not finite.
     pub fn loss(&mut self, positions: &[u64]) -> Result<f32, EngineError> {
-        self.data.gather(positions, &mut self.room);
-        Ok(self.engine.loss(self.room.batch())? as f32)
+        self.data.gather(positions, &mut self.sample_buffer);
+        Ok(self.engine.loss(self.sample_buffer.batch())? as f32)
     }
 
     /// Loss and, of a model of rows, accuracy over at most `most` validation samples.

@@ -61,11 +61,11 @@ fn scale_rows(rows: mat4x4<f32>, by: vec4<f32>) -> mat4x4<f32> {
 /// block's index along the rows. Slots are swizzled to avoid bank conflicts in both writes and reads.
 fn put(width: u32, quad: u32, slot: u32, rows: mat4x4<f32>) {
     let place = 4u * quad * width + (slot ^ quad);
-    let turned = transpose(rows);
-    tile[place] = turned[0];
-    tile[place + width] = turned[1];
-    tile[place + 2u * width] = turned[2];
-    tile[place + 3u * width] = turned[3];
+    let transposed = transpose(rows);
+    tile[place] = transposed[0];
+    tile[place + width] = transposed[1];
+    tile[place + 2u * width] = transposed[2];
+    tile[place + 3u * width] = transposed[3];
 }
 
 /// This invocation's 4 x 4 block of the dot products of the workgroup's `rows` with `columns`.

@@ -13,6 +13,6 @@ fn finish(place: u32, column: u32, value: vec4f) {
         return;
     }
     let angle = angles[place / (N / 4u) % LENGTH * D4 + column % D4];
-    let turned = vec4f(value.xy * angle.xy - value.zw * angle.zw, value.zw * angle.xy + value.xy * angle.zw);
-    into[place] = store_into(turned);
+    let rotated = vec4f(value.xy * angle.xy - value.zw * angle.zw, value.zw * angle.xy + value.xy * angle.zw);
+    into[place] = store_into(rotated);
 }

@@ -4,7 +4,7 @@
 // Each invocation handles one of the HEADS + 2 x KEY_HEADS heads of a row. A head has D4 vectors.
 
 // (ROWS, all heads, D), in half vectors.
-@group(0) @binding(0) var<storage, read> unturned: array<vec2f>;
+@group(0) @binding(0) var<storage, read> unrotated: array<vec2f>;
 // (2, D), in half vectors: the gains of queries, then of keys.
 @group(0) @binding(1) var<storage, read> gains: array<vec2f>;
 // (LENGTH, D4): two cosines, then their sines.
@@ -29,7 +29,7 @@ fn main(
     if head >= HEADS + KEY_HEADS {
         for (var i = 0u; i < D4; i++) {
             let half = 2u * (first + i);
-            into[first + i] = store_into(vec4f(unturned[half], unturned[half + 1u]));
+            into[first + i] = store_into(vec4f(unrotated[half], unrotated[half + 1u]));
         }
         return;
     }
@@ -37,7 +37,7 @@ fn main(
     if NORMED == 1u {
         var squares = 0.0;
         for (var i = 0u; i < 2u * D4; i++) {
-            let half = unturned[2u * first + i];
+            let half = unrotated[2u * first + i];
             squares += dot(half, half);
         }
         inverse = 1.0 / sqrt(squares / f32(4u * D4) + EPSILON);
@@ -46,8 +46,8 @@ fn main(
     let gain = select(0u, 2u * D4, head >= HEADS);
     for (var i = 0u; i < D4; i++) {
         // The two channels of a pair are half a head apart.
-        var one = unturned[2u * first + i] * inverse;
-        var other = unturned[2u * first + i + D4] * inverse;
+        var one = unrotated[2u * first + i] * inverse;
+        var other = unrotated[2u * first + i + D4] * inverse;
         if NORMED == 1u {
             one *= gains[gain + i];
             other *= gains[gain + i + D4];

@@ -1,7 +1,7 @@
 // The backward pass of the per-head norm, in place. Each invocation handles one head of one row, as in heads.wgsl.
 
 // (ROWS, all heads, D4)
-@group(0) @binding(0) var<storage, read> unturned: array<vec4f>;
+@group(0) @binding(0) var<storage, read> unrotated: array<vec4f>;
 @group(0) @binding(1) var<storage, read> gains: array<vec4f>;
 @group(0) @binding(2) var<storage, read> inverses: array<f32>;
 @group(0) @binding(3) var<storage, read_write> gradients: array<vec4f>;
@@ -23,10 +23,10 @@ fn main(
     let inverse = inverses[place];
     var projected = 0.0;
     for (var i = 0u; i < D4; i++) {
-        projected += dot(gradients[first + i] * gains[gain + i], unturned[first + i]);
+        projected += dot(gradients[first + i] * gains[gain + i], unrotated[first + i]);
     }
     let back = projected * inverse * inverse / f32(4u * D4);
     for (var i = 0u; i < D4; i++) {
-        gradients[first + i] = inverse * (gradients[first + i] * gains[gain + i] - back * unturned[first + i]);
+        gradients[first + i] = inverse * (gradients[first + i] * gains[gain + i] - back * unrotated[first + i]);
     }
 }

@@ -1,7 +1,7 @@
 // Computes the gradients of the per-head norms' gains. It must run before heads_backward.wgsl overwrites its input.
 // Each workgroup sums one vector of the queries' or keys' gains over all rows.
 
-@group(0) @binding(0) var<storage, read> unturned: array<vec4f>;
+@group(0) @binding(0) var<storage, read> unrotated: array<vec4f>;
 @group(0) @binding(1) var<storage, read> inverses: array<f32>;
 @group(0) @binding(2) var<storage, read> gradients: array<vec4f>;
 // (2, D4)
@@ -18,7 +18,7 @@ fn main(@builtin(workgroup_id) group: vec3u, @builtin(local_invocation_index) in
     for (var i = index; i < ROWS * count; i += 256u) {
         let place = i / count * (HEADS + 2u * KEY_HEADS) + begin + i % count;
         let vector = place * D4 + group.x % D4;
-        sum += gradients[vector] * unturned[vector] * inverses[place];
+        sum += gradients[vector] * unrotated[vector] * inverses[place];
     }
     sums[index] = sum;
     workgroupBarrier();

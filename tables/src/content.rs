@@ -31,18 +31,18 @@ pub(crate) enum Content {
 
 /// A file's compression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Packing {
+enum Compression {
     None,
     Gzip,
     Zstandard,
 }
 
-impl Packing {
-    fn of(start: &[u8]) -> Packing {
+impl Compression {
+    fn of(start: &[u8]) -> Compression {
         match start {
-            [0x1f, 0x8b, ..] => Packing::Gzip,
-            [0x28, 0xb5, 0x2f, 0xfd, ..] => Packing::Zstandard,
-            _ => Packing::None,
+            [0x1f, 0x8b, ..] => Compression::Gzip,
+            [0x28, 0xb5, 0x2f, 0xfd, ..] => Compression::Zstandard,
+            _ => Compression::None,
         }
     }
 }
@@ -50,7 +50,7 @@ impl Packing {
 /// How to decode a text file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Text {
-    packing: Packing,
+    compression: Compression,
     /// Whether lines end with carriage returns.
     returns: bool,
     encoding: &'static Encoding,
@@ -82,7 +82,7 @@ impl Content {
             _ if is_page(&start) => {
                 no("this is a web page: open it in a spreadsheet and save it as CSV or as a workbook")
             }
-            _ => Text::of(path, Packing::of(&start), true).map(Content::Text),
+            _ => Text::of(path, Compression::of(&start), true).map(Content::Text),
         }
     }
 }
@@ -95,15 +95,15 @@ pub fn is_idx(path: &Path) -> bool {
 
 /// The first bytes of a file, after decompression.
 pub(crate) fn starts_of(path: &Path) -> Result<Vec<u8>, TableError> {
-    let start = |packing| {
+    let start = |compression| {
         let mut start = Vec::new();
-        let read = bytes(path, packing).and_then(|from| from.take(4096).read_to_end(&mut start));
+        let read = bytes(path, compression).and_then(|from| from.take(4096).read_to_end(&mut start));
         read.map(|_| start).map_err(|error| TableError::io(path, error))
     };
-    let plain = start(Packing::None)?;
-    match Packing::of(&plain) {
-        Packing::None => Ok(plain),
-        packing => start(packing),
+    let plain = start(Compression::None)?;
+    match Compression::of(&plain) {
+        Compression::None => Ok(plain),
+        compression => start(compression),
     }
 }
 
@@ -112,13 +112,13 @@ fn is_page(start: &[u8]) -> bool {
     [&b"<!doctype html"[..], b"<html", b"<table"].iter().any(|tag| text.starts_with(tag))
 }
 
-fn bytes(path: &Path, packing: Packing) -> std::io::Result<Box<dyn Read>> {
+fn bytes(path: &Path, compression: Compression) -> std::io::Result<Box<dyn Read>> {
     let file = BufReader::with_capacity(CHUNK, File::open(path)?);
     let budget = Budget::expanded(file.get_ref().metadata()?.len());
-    Ok(match packing {
-        Packing::None => Box::new(file),
-        Packing::Gzip => Box::new(Limited(MultiGzDecoder::new(file), budget)),
-        Packing::Zstandard => Box::new(Limited(zstd::Decoder::with_buffer(file)?, budget)),
+    Ok(match compression {
+        Compression::None => Box::new(file),
+        Compression::Gzip => Box::new(Limited(MultiGzDecoder::new(file), budget)),
+        Compression::Zstandard => Box::new(Limited(zstd::Decoder::with_buffer(file)?, budget)),
     })
 }
 
@@ -128,12 +128,12 @@ impl Text {
         let mut start = Vec::new();
         let file = File::open(path).and_then(|file| file.take(4).read_to_end(&mut start));
         file.map_err(|error| TableError::io(path, error))?;
-        Text::of(path, Packing::of(&start), false)
+        Text::of(path, Compression::of(&start), false)
     }
 
-    fn of(path: &Path, packing: Packing, is_table: bool) -> Result<Text, TableError> {
+    fn of(path: &Path, compression: Compression, is_table: bool) -> Result<Text, TableError> {
         let failed = |error| TableError::io(path, error);
-        let mut from = bytes(path, packing).map_err(failed)?;
+        let mut from = bytes(path, compression).map_err(failed)?;
         let (mut buffer, mut kept) = (vec![0; CHUNK], 0);
         let (mut utf8, mut quotes, mut ends) = (true, false, [0, 0]);
         let mut first = true;
@@ -145,9 +145,9 @@ impl Text {
                 if let Some(encoding) = wide(new) {
                     // Lines are not counted here, and the file's length is an upper bound.
                     let lines = std::fs::metadata(path).map_err(failed)?.len();
-                    return Ok(Text { packing, returns: true, encoding, quotes: true, lines });
+                    return Ok(Text { compression, returns: true, encoding, quotes: true, lines });
                 }
-                let plain = is_table && packing == Packing::None && !new.contains(&b'"');
+                let plain = is_table && compression == Compression::None && !new.contains(&b'"');
                 if plain && estimated_values(path, new).map_err(failed)? > MAX_VALUES / 8 * 9 {
                     return Err(TableError::too_large(path));
                 }
@@ -180,9 +180,9 @@ impl Text {
                 kept = 0;
             }
             if read == 0 {
-                let encoding = if utf8 { UTF_8 } else { guess(path, packing).map_err(failed)? };
+                let encoding = if utf8 { UTF_8 } else { guess(path, compression).map_err(failed)? };
                 let lines = ends[0].max(ends[1]) + 1;
-                return Ok(Text { packing, returns: ends[1] > 0, encoding, quotes, lines });
+                return Ok(Text { compression, returns: ends[1] > 0, encoding, quotes, lines });
             }
         }
     }
@@ -198,7 +198,7 @@ impl Text {
     }
 
     fn utf8(&self, path: &Path) -> Result<impl Read + use<>, TableError> {
-        let bytes = bytes(path, self.packing).map_err(|error| TableError::io(path, error))?;
+        let bytes = bytes(path, self.compression).map_err(|error| TableError::io(path, error))?;
         let mut builder = DecodeReaderBytesBuilder::new();
         builder.encoding(Some(self.encoding)).bom_override(true).strip_bom(true);
         Ok(builder.build(bytes))
@@ -207,7 +207,7 @@ impl Text {
     /// Whether the file, which begins with `start`, needs no decoding.
     pub(crate) fn is_clean(&self, start: &[u8]) -> bool {
         let marked = start.starts_with(b"\xef\xbb\xbf");
-        self.packing == Packing::None && self.encoding == UTF_8 && !self.returns && !marked
+        self.compression == Compression::None && self.encoding == UTF_8 && !self.returns && !marked
     }
 }
 
@@ -238,9 +238,9 @@ fn wide(start: &[u8]) -> Option<&'static Encoding> {
 }
 
 /// The legacy code page that a text is most likely in.
-fn guess(path: &Path, packing: Packing) -> std::io::Result<&'static Encoding> {
+fn guess(path: &Path, compression: Compression) -> std::io::Result<&'static Encoding> {
     let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-    let mut from = bytes(path, packing)?.take(GUESSED_FROM);
+    let mut from = bytes(path, compression)?.take(GUESSED_FROM);
     let mut buffer = vec![0; CHUNK];
     loop {
         let read = from.read(&mut buffer)?;

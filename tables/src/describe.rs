@@ -70,16 +70,16 @@ pub struct LeftOut {
 ///
 /// # Errors
 /// Fails if a file cannot be read or a column is ambiguous. The error names the file, and the line where there is one.
-pub fn describe(paths: &[PathBuf], wishes: &Wishes) -> Result<Described, TableError> {
-    describe_with(paths, wishes, false)
+pub fn describe(paths: &[PathBuf], options: &Wishes) -> Result<Described, TableError> {
+    describe_with(paths, options, false)
 }
 
 impl Described {
     /// Like [`describe`], but leaves out categorical columns that look like names or other identifiers, because a schema lists
     /// every value of such a column.
     #[doc(hidden)]
-    pub fn without_rare_values(paths: &[PathBuf], wishes: &Wishes) -> Result<Described, TableError> {
-        describe_with(paths, wishes, true)
+    pub fn without_rare_values(paths: &[PathBuf], options: &Wishes) -> Result<Described, TableError> {
+        describe_with(paths, options, true)
     }
 }
 
@@ -93,16 +93,16 @@ fn has_rare_values(column: &survey::Column) -> bool {
     rare >= 3 && 2 * rare > words.len()
 }
 
-fn describe_with(paths: &[PathBuf], wishes: &Wishes, hide_rare: bool) -> Result<Described, TableError> {
+fn describe_with(paths: &[PathBuf], options: &Wishes, hide_rare: bool) -> Result<Described, TableError> {
     let sheets: Vec<Sheet> = paths.iter().map(|path| Sheet::open(path)).collect::<Result<_, _>>()?;
     let (rows, columns) = survey(&sheets)?;
     let first = &sheets[0];
     let table = Table { sheet: first, rows, columns: &columns };
-    let at = table.label(wishes)?;
-    let label = Label { name: first.names()[at].clone(), holds: table.target(at, wishes)? };
+    let at = table.label(options)?;
+    let label = Label { name: first.names()[at].clone(), holds: table.target(at, options)? };
     let (mut described, mut left_out) = (Vec::new(), Vec::new());
     for (place, name) in first.names().iter().enumerate().filter(|(place, _)| *place != at) {
-        match table.kind(place, wishes.scaling)? {
+        match table.kind(place, options.scaling)? {
             Ok(Kind::Category(_)) if hide_rare && has_rare_values(&columns[place]) => {
                 let reason = format!(
                     "most of its values occur in fewer than {RARE} rows and could identify people (name it in --schema to use it)"
@@ -110,13 +110,13 @@ fn describe_with(paths: &[PathBuf], wishes: &Wishes, hide_rare: bool) -> Result<
                 left_out.push(LeftOut { name: name.clone(), reason });
             }
             Ok(holds) => {
-                table.check_gaps(place, wishes)?;
+                table.check_missing_values(place, options)?;
                 described.push(Column { name: name.clone(), holds });
             }
             Err(reason) => left_out.push(LeftOut { name: name.clone(), reason }),
         }
     }
-    if wishes.scaling == Scaling::Alike {
+    if options.scaling == Scaling::Alike {
         let largest = described.iter().filter_map(|column| match &column.holds {
             Kind::Number(scale) => Some(scale.spread),
             Kind::Date(_) | Kind::Category(_) => None,
@@ -128,7 +128,7 @@ fn describe_with(paths: &[PathBuf], wishes: &Wishes, hide_rare: bool) -> Result<
             }
         }
     }
-    let schema = Schema { label, gaps: wishes.gaps, columns: described, balanced: wishes.balanced };
+    let schema = Schema { label, gaps: options.gaps, columns: described, balanced: options.balanced };
     schema.check()?;
     Ok(Described { schema, rows, left_out })
 }
@@ -145,9 +145,9 @@ impl Table<'_> {
     }
 
     /// The index of the label column.
-    fn label(&self, wishes: &Wishes) -> Result<usize, TableError> {
+    fn label(&self, options: &Wishes) -> Result<usize, TableError> {
         let names = self.sheet.names();
-        if let Some(name) = &wishes.label {
+        if let Some(name) = &options.label {
             return find(self.sheet, name).ok_or_else(|| {
                 let reason = format!("it has no column {name:?}; it has {}", some(names));
                 TableError::file(self.sheet.path(), reason)
@@ -155,15 +155,15 @@ impl Table<'_> {
         }
         let usual = if self.sheet.has_header() { usual_labels(self.sheet) } else { Vec::new() };
         if let Some(first) = usual.first() {
-            return Ok(*usual.iter().find(|at| self.is_label(**at, wishes)).unwrap_or(first));
+            return Ok(*usual.iter().find(|at| self.is_label(**at, options)).unwrap_or(first));
         }
         // Constant columns, such as remarks, may follow the label.
         let says = |at: &usize| self.says_something(*at);
         let last = (0..names.len()).rev().find(says).unwrap_or(names.len() - 1);
-        if self.is_label(last, wishes) {
+        if self.is_label(last, options) {
             return Ok(last);
         }
-        let fits = |at: &usize| self.is_label(*at, wishes) || *at == last;
+        let fits = |at: &usize| self.is_label(*at, options) || *at == last;
         let fitting: Vec<String> = (0..=last).filter(fits).map(|at| names[at].clone()).collect();
         let fitting = some(&fitting);
         let reason = format!("cannot tell which column is the label; choose one with --label NAME from {fitting}");
@@ -179,26 +179,26 @@ impl Table<'_> {
     }
 
     /// Whether a column could be the label.
-    fn is_label(&self, at: usize, wishes: &Wishes) -> bool {
+    fn is_label(&self, at: usize, options: &Wishes) -> bool {
         let column = &self.columns[at];
-        match wishes.outputs {
+        match options.outputs {
             Some(1) => column.others == 0 && column.dates.count == 0 && column.truths == 0,
             outputs => {
                 let most = outputs.unwrap_or((self.rows as usize / 3).clamp(2, Schema::MAX_WORDS));
-                self.classes(column, wishes).is_some_and(|classes| classes.len() <= most)
+                self.classes(column, options).is_some_and(|classes| classes.len() <= most)
             }
         }
     }
 
     /// The names of a column's classes, if it has some.
-    fn classes(&self, column: &survey::Column, wishes: &Wishes) -> Option<Vec<String>> {
+    fn classes(&self, column: &survey::Column, options: &Wishes) -> Option<Vec<String>> {
         if column.dates.count > 0 {
             return None;
         }
         let mut classes = Vec::new();
         if column.truths < column.numbers.count {
             let few = column.few.as_ref()?;
-            let many = wishes.outputs.is_none() && few.len() > NUMBERED;
+            let many = options.outputs.is_none() && few.len() > NUMBERED;
             if many || few.iter().any(|number| number.fract() != 0.0) {
                 return None;
             }
@@ -210,7 +210,7 @@ impl Table<'_> {
     }
 
     /// The label's classes, or its scale for regression.
-    fn target(&self, at: usize, wishes: &Wishes) -> Result<Target, TableError> {
+    fn target(&self, at: usize, options: &Wishes) -> Result<Target, TableError> {
         let (column, name) = (&self.columns[at], &self.sheet.names()[at]);
         if column.filled == 0 {
             let what = if self.rows == 0 {
@@ -223,18 +223,18 @@ impl Table<'_> {
                 format!("the label {name} cannot be used: {what}"),
             ));
         }
-        if let (Some(line), Gaps::Refused) = (column.gap, wishes.gaps) {
+        if let (Some(line), Gaps::Refused) = (column.first_missing, options.gaps) {
             return Err(self.cell(line, CellError::NoLabel { column: name.clone() }));
         }
         let file = |reason: String| TableError::file(self.sheet.path(), reason);
-        let classes = self.classes(column, wishes).filter(|_| wishes.outputs != Some(1));
+        let classes = self.classes(column, options).filter(|_| options.outputs != Some(1));
         let many = (self.rows as usize / 3).max(2);
-        let Some(mut classes) = classes.filter(|all| wishes.outputs.is_some() || all.len() <= many) else {
+        let Some(mut classes) = classes.filter(|all| options.outputs.is_some() || all.len() <= many) else {
             return match &column.odd {
                 Some((line, text)) => {
                     Err(self.cell(*line, CellError::Number { column: name.clone(), text: text.clone() }))
                 }
-                None if wishes.outputs.is_none_or(|outputs| outputs == 1) && column.numbers.count > 0 => {
+                None if options.outputs.is_none_or(|outputs| outputs == 1) && column.numbers.count > 0 => {
                     Ok(Target::Value(scale(&column.numbers)))
                 }
                 None => Err(file(format!(
@@ -243,11 +243,11 @@ impl Table<'_> {
                 ))),
             };
         };
-        for class in &wishes.classes {
+        for class in &options.classes {
             let known = classes.iter().any(|known| spelling::key(known) == spelling::key(class));
             classes.extend((!known).then(|| class.clone()));
         }
-        let Some(outputs) = wishes.outputs else {
+        let Some(outputs) = options.outputs else {
             return match classes.len() {
                 0 | 1 => Err(file(format!("the label {name} is the same in all rows, so there is nothing to learn"))),
                 _ => Ok(Target::Classes(classes)),
@@ -278,7 +278,7 @@ impl Table<'_> {
             return out("it is empty");
         }
         if numbers == column.filled {
-            let ids = self.sheet.has_header() && column.counts && numbers >= 10 && column.gap.is_none();
+            let ids = self.sheet.has_header() && column.counts && numbers >= 10 && column.first_missing.is_none();
             return if ids {
                 out("it is a row counter")
             } else {
@@ -314,8 +314,8 @@ impl Table<'_> {
         }
     }
 
-    fn check_gaps(&self, at: usize, wishes: &Wishes) -> Result<(), TableError> {
-        match (self.columns[at].gap, wishes.gaps) {
+    fn check_missing_values(&self, at: usize, options: &Wishes) -> Result<(), TableError> {
+        match (self.columns[at].first_missing, options.gaps) {
             (Some(line), Gaps::Refused) => {
                 Err(self.cell(line, CellError::Gap { column: self.sheet.names()[at].clone() }))
             }

@@ -52,3 +52,6 @@ pub use encode::{Encoded, Encoder, LIMIT, read};
 pub use error::{CellError, Place, TableError};
 pub use onnx::{Layer, onnx};
 pub use sheet::{Sheet, TakeRow};
+
+/// The options of schema inference. This is another name for [`Wishes`].
+pub type SchemaOptions = Wishes;

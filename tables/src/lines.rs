@@ -23,7 +23,7 @@ impl<R: Read> Lines<R> {
     }
 
     /// Converts line endings in place, and returns the new length.
-    fn turn(&mut self, bytes: &mut [u8]) -> usize {
+    fn normalize(&mut self, bytes: &mut [u8]) -> usize {
         if !self.returned && !bytes.contains(&b'\r') {
             return bytes.len();
         }
@@ -53,7 +53,7 @@ impl<R: Read> Read for Lines<R> {
                 into[0] = b'\n';
                 return Ok(1);
             }
-            let kept = self.turn(&mut into[..read]);
+            let kept = self.normalize(&mut into[..read]);
             if kept > 0 {
                 return Ok(kept);
             }

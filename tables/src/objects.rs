@@ -68,7 +68,7 @@ impl Objects {
     /// Reads them; an error names the line, or the place in the list.
     pub(crate) fn for_each(&self, path: &Path, each: &mut Each<'_>) -> Result<(), TableError> {
         let file = self.text.decoded(path)?;
-        let told = |place: String, wrong| match wrong {
+        let error_at = |place: String, wrong| match wrong {
             Wrong::Content(reason) => TableError::file(path, format!("{place}: {reason}")),
             Wrong::Disk(error) => TableError::io(path, error),
         };
@@ -80,8 +80,8 @@ impl Objects {
             let unread = |error| Wrong::Content(format!("not a JSON object: {error}"));
             return match (list.wrong, read) {
                 (None, Ok(())) => Ok(()),
-                (Some(wrong), _) => Err(told(format!("object {}", list.count), wrong)),
-                (None, Err(error)) => Err(told(format!("object {}", list.count + 1), unread(error))),
+                (Some(wrong), _) => Err(error_at(format!("object {}", list.count), wrong)),
+                (None, Err(error)) => Err(error_at(format!("object {}", list.count + 1), unread(error))),
             };
         }
         for (line, number) in limits::lines(file, LONGEST).zip(1..) {
@@ -91,7 +91,7 @@ impl Objects {
             }
             let object = serde_json::from_str(&line);
             let object = object.map_err(|error| Wrong::Content(format!("not a JSON object: {error}")));
-            object.and_then(|object| each(&object)).map_err(|wrong| told(format!("line {number}"), wrong))?;
+            object.and_then(|object| each(&object)).map_err(|wrong| error_at(format!("line {number}"), wrong))?;
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ pub(crate) struct Column {
     /// The number of rows with a value.
     pub filled: u64,
     /// The first line with a missing value.
-    pub gap: Option<u64>,
+    pub first_missing: Option<u64>,
     pub numbers: Moments,
     pub dates: Moments,
     /// Cells that are true or false.
@@ -77,7 +77,7 @@ impl Column {
 
     fn see(&mut self, line: u64, cell: &Cell<'_>, mark: Mark, name: &str) -> Result<(), CellError> {
         if *cell == Cell::Empty {
-            self.gap.get_or_insert(line);
+            self.first_missing.get_or_insert(line);
             return Ok(());
         }
         self.filled += 1;

@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_one_text_and_what_is_none_is_named() {
+    fn a_folder_is_one_text_and_other_file_types_are_named() {
         let (folder, into) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         std::fs::create_dir(folder.path().join("b")).unwrap();
         for (name, text) in [("c.txt", "three"), ("a.txt", "one"), ("b/1.txt", "two"), (".hidden", "no")] {

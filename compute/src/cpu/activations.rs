@@ -134,7 +134,7 @@ pub(crate) struct Activations {
     /// (R, C): the gradient of the residual stream.
     pub running: Buffer,
     /// (E or (H + 2K) D, R): a transposed operand of a weight's gradient.
-    pub turned: Buffer,
+    pub transposed: Buffer,
     /// (R, r): the activation between a LoRA adapter's two matrices.
     pub low: Buffer,
     /// Attention's scratch space.
@@ -170,7 +170,7 @@ impl Activations {
             wide_gradient: Buffer::zeros(rows * wide),
             narrow: Buffer::zeros(rows * c.max(heads.width())),
             running: Buffer::zeros(rows * c),
-            turned: Buffer::zeros(rows * wide),
+            transposed: Buffer::zeros(rows * wide),
             low: Buffer::zeros(rows * sizes.rank),
             scratch: Scratch::new(heads, sizes.context),
             heads,

@@ -47,7 +47,7 @@ pub(crate) struct Scratch {
     /// (QUERY_BLOCK, T)
     gradient: Buffer,
     /// (D, T)
-    turned: Buffer,
+    transposed: Buffer,
     /// (QUERY_BLOCK)
     means: Buffer,
 }
@@ -58,7 +58,7 @@ impl Scratch {
         Scratch {
             scores: Buffer::zeros(QUERY_BLOCK * context),
             gradient: Buffer::zeros(QUERY_BLOCK * context),
-            turned: Buffer::zeros(shape.depth * context),
+            transposed: Buffer::zeros(shape.depth * context),
             means: Buffer::zeros(QUERY_BLOCK),
         }
     }
@@ -207,13 +207,13 @@ pub(crate) fn attention(heads: Heads<'_>, rows: Rows, out: &mut [f32]) {
     for_each_tile(rows, shape, |tile| {
         let keys = tile.end;
         let scores = &mut scratch.scores[..tile.rows() * keys];
-        let turned = &mut scratch.turned[..depth * rows.length];
+        let transposed = &mut scratch.transposed[..depth * rows.length];
         if tile.start == 0 && tile.is_first_of_group() {
-            transpose(&qkv[tile.part_offset(1, 0)..], rows.length, depth, shape.row(), turned, rows.length);
+            transpose(&qkv[tile.part_offset(1, 0)..], rows.length, depth, shape.row(), transposed, rows.length);
         }
         let queries = tile.part(qkv, 0, tile.start, tile.end);
-        let turned_keys = Matrix::new(turned, depth, keys, rows.length);
-        multiply(scores, keys, Write::Replace, tile.scale(), queries, turned_keys);
+        let transposed_keys = Matrix::new(transposed, depth, keys, rows.length);
+        multiply(scores, keys, Write::Replace, tile.scale(), queries, transposed_keys);
         let kept = tile.kept(rows);
         softmax(scores, keys, tile.start, &mut largest[kept.clone()], &mut inverse_sum[kept]);
         let probabilities = Matrix::new(scores, tile.rows(), keys, keys);
@@ -238,25 +238,25 @@ pub(crate) fn attention_backward(
         let (keys, queries) = (tile.end, tile.rows());
         let scores = &mut scratch.scores[..keys * queries];
         let gradient = &mut scratch.gradient[..keys * queries];
-        let turned = &mut scratch.turned[..depth * queries];
+        let transposed = &mut scratch.transposed[..depth * queries];
         let (all_keys, all_values) = (tile.part(qkv, 1, 0, keys), tile.part(qkv, 2, 0, keys));
 
-        transpose(&qkv[tile.part_offset(0, tile.start)..], queries, depth, stride, turned, queries);
-        let turned_queries = Matrix::new(turned, depth, queries, queries);
-        multiply(scores, queries, Write::Replace, tile.scale(), all_keys, turned_queries);
+        transpose(&qkv[tile.part_offset(0, tile.start)..], queries, depth, stride, transposed, queries);
+        let transposed_queries = Matrix::new(transposed, depth, queries, queries);
+        multiply(scores, queries, Write::Replace, tile.scale(), all_keys, transposed_queries);
         let kept = tile.kept(rows);
         softmax_again(scores, queries, tile.start, &largest[kept.clone()], &inverse_sum[kept]);
 
         let place = tile.output_offset();
         let out_gradient = &output_gradients[place..];
-        transpose(out_gradient, queries, depth, width, turned, queries);
+        transpose(out_gradient, queries, depth, width, transposed, queries);
         multiply(
             gradient,
             queries,
             Write::Replace,
             1.0,
             all_values,
-            Matrix::new(turned, depth, queries, queries),
+            Matrix::new(transposed, depth, queries, queries),
         );
         let means = &mut scratch.means[..queries];
         row_products(&outputs[place..], out_gradient, width, depth, means);

@@ -84,13 +84,13 @@ pub(super) fn weight_gradient(
     input: &[f32],
     output_gradient: Matrix<'_>,
     out: usize,
-    turned: &mut [f32],
+    transposed: &mut [f32],
     gradient: &mut [f32],
 ) {
     let r = output_gradient.rows();
     let columns = input.len() / r;
-    transpose(input, r, columns, columns, turned, r);
-    multiply(gradient, out, Write::Replace, 1.0, Matrix::new(turned, columns, r, r), output_gradient);
+    transpose(input, r, columns, columns, transposed, r);
+    multiply(gradient, out, Write::Replace, 1.0, Matrix::new(transposed, columns, r, r), output_gradient);
 }
 
 /// From `running`, the gradient of the branch's output, to `narrow`, that of its norm's output.
@@ -129,8 +129,8 @@ fn feed_forward_branch(
             adapted.back(expand, wide, &mut a.narrow, c, &mut a.low);
         }
         None => {
-            weight_gradient(active, running, c, &mut a.turned, &mut gradients.of(&block.contract));
-            weight_gradient(normed, product, 4 * c, &mut a.turned, &mut gradients.of(&block.expand));
+            weight_gradient(active, running, c, &mut a.transposed, &mut gradients.of(&block.contract));
+            weight_gradient(normed, product, 4 * c, &mut a.transposed, &mut gradients.of(&block.expand));
         }
     }
 }
@@ -175,6 +175,6 @@ fn attention_branch(
             adapted.gradients(qkv, Matrix::new(normed, r, c, c), wide, gradients, &mut a.low);
             adapted.back(qkv, wide, &mut a.narrow, c, &mut a.low);
         }
-        None => weight_gradient(normed, product, 3 * c, &mut a.turned, &mut gradients.of(&block.qkv)),
+        None => weight_gradient(normed, product, 3 * c, &mut a.transposed, &mut gradients.of(&block.qkv)),
     }
 }

@@ -1,7 +1,7 @@
 //! A small CNN for square images: two convolutions, each with ReLU and 2 x 2 max pooling, then a dense layer.
 
 use super::convolution::{Scratch, Stage};
-use super::mlp::Turned;
+use super::mlp::Transposed;
 use super::{Buffer, Gradients, Score, Values, cross_entropy};
 use crate::model::{CnnShape, Dense};
 
@@ -12,7 +12,7 @@ pub(crate) struct Cnn {
     /// (R, classes), then its gradient.
     logits: Buffer,
     scratch: Scratch,
-    turned: Turned,
+    transposed: Transposed,
 }
 
 impl Cnn {
@@ -23,7 +23,7 @@ impl Cnn {
             logits: Buffer::zeros(rows * shape.classes),
             scratch: Scratch::new(&layout.convolutions),
             stages: layout.convolutions.map(|layer| Stage::new(layer, rows)),
-            turned: Turned::new(std::slice::from_ref(&layout.dense)),
+            transposed: Transposed::new(std::slice::from_ref(&layout.dense)),
             dense: layout.dense,
         }
     }
@@ -33,7 +33,7 @@ impl Cnn {
         first.forward(values, features, rows, &mut self.scratch);
         second.forward(values, &first.pooled, rows, &mut self.scratch);
         let logits = &mut self.logits[..rows * self.dense.outputs];
-        self.dense.forward(values, &second.pooled, rows, logits, &mut self.turned);
+        self.dense.forward(values, &second.pooled, rows, logits, &mut self.transposed);
     }
 
     /// The images' logits: (R, classes).

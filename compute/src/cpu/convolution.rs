@@ -105,8 +105,8 @@ impl Stage {
             }
             let maps = Matrix::new(maps, outputs, area, area);
             columns(&input[of(layer.input_len())], layer.side, &mut scratch.columns);
-            let turned = Matrix::new(&scratch.columns, fan_in, area, area).transposed();
-            multiply(&mut of_weight, fan_in, Write::Add, 1.0, maps, turned);
+            let transposed = Matrix::new(&scratch.columns, fan_in, area, area).transposed();
+            multiply(&mut of_weight, fan_in, Write::Add, 1.0, maps, transposed);
             if let Some(into) = &mut input_gradient {
                 let columns = &mut scratch.columns_gradient;
                 multiply(columns, area, Write::Replace, 1.0, weight.transposed(), maps);

@@ -88,7 +88,7 @@ impl CpuEngine {
         let worker = || Worker {
             passes: Passes::new(&shape, samples),
             scratch: Scratch::new(&blocks),
-            room: Buffer::zeros(len),
+            scratch_space: Buffer::zeros(len),
         };
         let workers = (0..parts.min(pool.threads())).map(|_| worker()).collect();
         let embedded = passes::embedded(&shape) * samples;

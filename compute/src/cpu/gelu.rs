@@ -41,8 +41,8 @@ vectorised! {
                 out[i] = value * gate;
                 // d(2u)/dx
                 let inner = TWO_ROOT_TWO_OVER_PI * fused::<FMA>(3.0 * CUBIC * value, value, 1.0);
-                let slope = fused::<FMA>(value * inner * gate, 1.0 - gate, gate);
-                let result = gradient[i] * slope;
+                let derivative = fused::<FMA>(value * inner * gate, 1.0 - gate, gate);
+                let result = gradient[i] * derivative;
                 gradient[i] = result;
                 bias_gradient[i] += result;
             }
@@ -60,20 +60,20 @@ mod tests {
     }
 
     #[test]
-    fn matches_the_tanh_form_and_its_slope() {
+    fn matches_the_tanh_form_and_its_derivative() {
         let values: Vec<f32> = (-4000..4000).map(|i| i as f32 / 500.0).collect();
         let mut x = values.clone();
         let mut out = vec![0.0; x.len()];
         bias_gelu(&mut x, &vec![0.0; values.len()], &mut out);
-        let mut slope = vec![1.0; x.len()];
+        let mut derivative = vec![1.0; x.len()];
         let mut again = vec![0.0; x.len()];
-        bias_gelu_backward(&x, &mut again, &mut slope, &mut vec![0.0; values.len()]);
+        bias_gelu_backward(&x, &mut again, &mut derivative, &mut vec![0.0; values.len()]);
         assert_eq!(out, again);
         for (i, &value) in values.iter().enumerate() {
             let value = f64::from(value);
             assert!((f64::from(out[i]) - reference(value)).abs() < 1e-6, "gelu({value})");
             let exact = (reference(value + 1e-5) - reference(value - 1e-5)) / 2e-5;
-            assert!((f64::from(slope[i]) - exact).abs() < 2e-6, "slope at {value}");
+            assert!((f64::from(derivative[i]) - exact).abs() < 2e-6, "derivative at {value}");
         }
     }
 }

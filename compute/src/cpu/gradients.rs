@@ -7,10 +7,10 @@ use std::ops::{Deref, DerefMut, Range};
 use std::sync::{Condvar, Mutex, PoisonError};
 
 /// A batch's gradient.
-pub(crate) struct Sum<'v>(Vec<Turns<'v>>);
+pub(crate) struct Sum<'v>(Vec<TensorSum<'v>>);
 
 /// One tensor's gradient.
-struct Turns<'v> {
+struct TensorSum<'v> {
     start: usize,
     /// The shard that adds next, and the sum so far.
     sum: Mutex<(usize, &'v mut [f32])>,
@@ -21,12 +21,12 @@ impl<'v> Sum<'v> {
     /// Splits `values` into the gradients of `tensors`. Its previous content is overwritten.
     pub(crate) fn new(tensors: &[Tensor], values: &'v mut [f32]) -> Sum<'v> {
         let mut rest = values;
-        let turns = tensors.iter().map(|tensor| {
+        let sums = tensors.iter().map(|tensor| {
             let (own, behind) = std::mem::take(&mut rest).split_at_mut(tensor.range().len());
             rest = behind;
-            Turns { start: tensor.offset, sum: Mutex::new((0, own)), added: Condvar::new() }
+            TensorSum { start: tensor.offset, sum: Mutex::new((0, own)), added: Condvar::new() }
         });
-        Sum(turns.collect())
+        Sum(sums.collect())
     }
 
     /// Waits for the earlier shards, then adds this shard's gradients of adjacent tensors from offset `start` on.
@@ -56,7 +56,7 @@ pub(crate) struct Gradients<'s, 'v> {
     pub sum: &'s Sum<'v>,
     pub part: usize,
     /// Scratch space as long as the trained parameters. Only as much as the largest tensor needs is ever touched.
-    pub room: &'s mut [f32],
+    pub scratch_space: &'s mut [f32],
     /// Whether the model is frozen, as with LoRA. Gradients of its vectors are then discarded, and those of its
     /// matrices are not computed.
     pub is_frozen: bool,
@@ -66,7 +66,7 @@ impl<'v> Gradients<'_, 'v> {
     /// Space for the gradients of one or more adjacent trained tensors, which the caller overwrites.
     pub(crate) fn of(&mut self, range: &Range<usize>) -> Part<'_, 'v> {
         let into = Some((self.sum, self.part, range.start));
-        Part { values: &mut self.room[..range.len()], into }
+        Part { values: &mut self.scratch_space[..range.len()], into }
     }
 
     /// The same for one of the model's matrices, or `None` if it is frozen.
@@ -76,7 +76,7 @@ impl<'v> Gradients<'_, 'v> {
 
     /// Zeroed space to which the gradients of the model's vectors are added.
     pub(crate) fn of_vectors<const N: usize>(&mut self, ranges: [&Range<usize>; N]) -> [Part<'_, 'v>; N] {
-        let mut rest = &mut *self.room;
+        let mut rest = &mut *self.scratch_space;
         ranges.map(|range| {
             let (values, behind) = std::mem::take(&mut rest).split_at_mut(range.len());
             rest = behind;
@@ -130,8 +130,8 @@ mod tests {
             for (part, value) in [1e8, 1.0, -1e8, 0.25].into_iter().enumerate().rev() {
                 let sum = &sum;
                 scope.spawn(move || {
-                    let mut room = vec![9.0; 17];
-                    let mut own = Gradients { sum, part, room: &mut room, is_frozen: false };
+                    let mut scratch_space = vec![9.0; 17];
+                    let mut own = Gradients { sum, part, scratch_space: &mut scratch_space, is_frozen: false };
                     // The last layer comes first, as in a backward pass, and two adjacent tensors are added at once.
                     own.of(&(9..17)).fill(value);
                     own.of_vectors([&(0..6), &(6..9)]).iter_mut().for_each(|vector| {

@@ -16,14 +16,14 @@ pub(crate) struct Head {
     /// (block, V)
     logits: Buffer,
     /// (V, block): the logits' gradient, transposed.
-    turned_logits: Buffer,
+    transposed_logits: Buffer,
 }
 
 impl Head {
     /// Buffers for at most `rows` rows.
     pub(crate) fn new(vocabulary: usize, rows: usize) -> Head {
         let len = block_rows(vocabulary).min(rows) * vocabulary;
-        Head { logits: Buffer::zeros(len), turned_logits: Buffer::zeros(len) }
+        Head { logits: Buffer::zeros(len), transposed_logits: Buffer::zeros(len) }
     }
 
     /// The sum of nats of `targets` (R) after the last norm's output (R, C), given the weights (V, C).
@@ -62,10 +62,10 @@ impl Head {
             let logits = Matrix::new(logits, n, v, v);
             multiply(&mut normed_gradient[index * step * c..], c, Write::Replace, 1.0, logits, table);
             if let Some(table_gradient) = &mut table_gradient {
-                transpose(&self.logits, n, v, v, &mut self.turned_logits, n);
-                let turned_logits = Matrix::new(&self.turned_logits, v, n, n);
+                transpose(&self.logits, n, v, v, &mut self.transposed_logits, n);
+                let transposed_logits = Matrix::new(&self.transposed_logits, v, n, n);
                 let write = if index == 0 { Write::Replace } else { Write::Add };
-                multiply(table_gradient, c, write, 1.0, turned_logits, normed);
+                multiply(table_gradient, c, write, 1.0, transposed_logits, normed);
             }
         }
         total

@@ -15,7 +15,7 @@ const BAND: usize = 384;
 
 thread_local! {
     /// Scratch space for [`multiply_transposes`]. It grows to the largest size that the thread needs.
-    static ROOM: RefCell<Buffer> = RefCell::new(Buffer::zeros(0));
+    static SCRATCH: RefCell<Buffer> = RefCell::new(Buffer::zeros(0));
 }
 
 /// A view of a matrix inside a slice.
@@ -132,16 +132,16 @@ pub(crate) fn multiply(
 /// `into` = scale x a w^T, computed as (w a^T)^T so that the library reads the weights without packing them.
 fn multiply_transposes(into: &mut [f32], stride: usize, scale: f32, a: Matrix<'_>, weights: Matrix<'_>) {
     let (rows, depth) = (a.rows, a.columns);
-    ROOM.with_borrow_mut(|room| {
-        if room.len() < (depth + BAND) * rows {
-            *room = Buffer::zeros((depth + BAND) * rows);
+    SCRATCH.with_borrow_mut(|scratch_space| {
+        if scratch_space.len() < (depth + BAND) * rows {
+            *scratch_space = Buffer::zeros((depth + BAND) * rows);
         }
-        let (product, turned) = room.split_at_mut(BAND * rows);
-        transpose(a.data, rows, depth, a.row_stride, turned, rows);
+        let (product, transposed) = scratch_space.split_at_mut(BAND * rows);
+        transpose(a.data, rows, depth, a.row_stride, transposed, rows);
         for first in (0..weights.rows).step_by(BAND) {
             let data = &weights.data[first * weights.row_stride..];
             let band = Matrix::new(data, BAND.min(weights.rows - first), depth, weights.row_stride);
-            multiply(product, rows, Write::Replace, scale, band, Matrix::new(turned, depth, rows, rows));
+            multiply(product, rows, Write::Replace, scale, band, Matrix::new(transposed, depth, rows, rows));
             transpose(product, band.rows, rows, rows, &mut into[first..], stride);
         }
     });

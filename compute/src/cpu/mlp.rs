@@ -13,16 +13,16 @@ pub(crate) struct Mlp {
     outputs: Vec<Buffer>,
     /// (R, widest): the gradient between two layers.
     running: Buffer,
-    turned: Turned,
+    transposed: Transposed,
 }
 
 /// Space for a transposed copy of a layer's weight. With few rows, the matrix library would transpose it once per row.
-pub(crate) struct Turned(Buffer);
+pub(crate) struct Transposed(Buffer);
 
-impl Turned {
+impl Transposed {
     /// Space for the largest of `layers`.
-    pub(crate) fn new(layers: &[Dense]) -> Turned {
-        Turned(Buffer::zeros(layers.iter().map(|layer| layer.weight.len()).max().unwrap_or(0)))
+    pub(crate) fn new(layers: &[Dense]) -> Transposed {
+        Transposed(Buffer::zeros(layers.iter().map(|layer| layer.weight.len()).max().unwrap_or(0)))
     }
 }
 
@@ -31,7 +31,7 @@ impl Mlp {
     pub(crate) fn new(shape: &MlpShape, rows: usize) -> Mlp {
         let layers = shape.table().1;
         let outputs = layers.iter().map(|layer| Buffer::zeros(rows * layer.outputs)).collect();
-        Mlp { outputs, running: Buffer::zeros(rows * shape.hidden), turned: Turned::new(&layers), layers }
+        Mlp { outputs, running: Buffer::zeros(rows * shape.hidden), transposed: Transposed::new(&layers), layers }
     }
 
     fn forward(&mut self, values: Values<'_>, features: &[f32], rows: usize) {
@@ -39,7 +39,7 @@ impl Mlp {
             let (before, after) = self.outputs.split_at_mut(index);
             let input = before.last().map_or(features, |input| input);
             let out = &mut after[0][..rows * layer.outputs];
-            layer.forward(values, input, rows, out, &mut self.turned);
+            layer.forward(values, input, rows, out, &mut self.transposed);
             if index + 1 < self.layers.len() {
                 relu(out);
             }
@@ -111,13 +111,13 @@ impl Dense {
         input: &[f32],
         rows: usize,
         out: &mut [f32],
-        Turned(turned): &mut Turned,
+        Transposed(transposed): &mut Transposed,
     ) {
         let input = Matrix::new(input, rows, self.inputs, self.inputs);
         let weight = &values.parameters[self.weight.clone()];
-        transpose(weight, self.outputs, self.inputs, self.inputs, turned, self.outputs);
-        let turned = Matrix::new(turned, self.inputs, self.outputs, self.outputs);
-        multiply(out, self.outputs, Write::Replace, 1.0, input, turned);
+        transpose(weight, self.outputs, self.inputs, self.inputs, transposed, self.outputs);
+        let transposed = Matrix::new(transposed, self.inputs, self.outputs, self.outputs);
+        multiply(out, self.outputs, Write::Replace, 1.0, input, transposed);
         add_bias(out, &values.parameters[self.bias.clone()]);
     }
 
@@ -130,8 +130,8 @@ impl Dense {
         gradients: &mut Gradients<'_, '_>,
     ) {
         let input = Matrix::new(input, rows, self.inputs, self.inputs);
-        let turned = Matrix::new(out, rows, self.outputs, self.outputs).transposed();
-        multiply(&mut gradients.of(&self.weight), self.inputs, Write::Replace, 1.0, turned, input);
+        let transposed = Matrix::new(out, rows, self.outputs, self.outputs).transposed();
+        multiply(&mut gradients.of(&self.weight), self.inputs, Write::Replace, 1.0, transposed, input);
         let [mut bias] = gradients.of_vectors([&self.bias]);
         add_column_sums(out, &mut bias);
     }

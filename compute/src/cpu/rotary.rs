@@ -17,7 +17,7 @@ pub(crate) struct Rotary {
 
 /// The direction of the rotation. The backward pass rotates gradients back.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Turn {
+pub(crate) enum Rotation {
     Forward,
     Back,
 }
@@ -29,9 +29,9 @@ impl Rotary {
         let (mut cosines, mut sines) = (Buffer::zeros(context * pairs), Buffer::zeros(context * pairs));
         let step = inverse_root(f64::from(rope.theta), pairs as u64);
         for pair in 0..pairs {
-            let half_turns = scaled(power(step, pair as u64), rope.scaling) / std::f64::consts::PI;
+            let half_rotations = scaled(power(step, pair as u64), rope.scaling) / std::f64::consts::PI;
             for position in 0..context {
-                let angle = position as f64 * half_turns;
+                let angle = position as f64 * half_rotations;
                 cosines[position * pairs + pair] = cosine(angle) as f32;
                 sines[position * pairs + pair] = cosine(angle + 1.5) as f32;
             }
@@ -41,10 +41,10 @@ impl Rotary {
 
     /// Rotates the first `heads` heads of every row of `x`. Rows are `stride` long, and positions restart every
     /// `length` rows.
-    pub(crate) fn turn(&self, x: &mut [f32], stride: usize, heads: usize, length: usize, turn: Turn) {
-        let sign = if turn == Turn::Forward { 1.0 } else { -1.0 };
+    pub(crate) fn rotate(&self, x: &mut [f32], stride: usize, heads: usize, length: usize, direction: Rotation) {
+        let sign = if direction == Rotation::Forward { 1.0 } else { -1.0 };
         for sequence in x.chunks_exact_mut(length * stride) {
-            turn_rows(sequence, stride, heads, &self.cosines, &self.sines, self.pairs, sign);
+            rotate_rows(sequence, stride, heads, &self.cosines, &self.sines, self.pairs, sign);
         }
     }
 }
@@ -55,9 +55,9 @@ fn scaled(angle: f64, scaling: Option<RopeScaling>) -> f64 {
         None => angle,
         Some(RopeScaling::Linear { factor }) => angle / f64::from(factor),
         Some(RopeScaling::Llama3 { factor, low, high, original }) => {
-            let turns = original as f64 * angle / (2.0 * std::f64::consts::PI);
+            let rotations = original as f64 * angle / (2.0 * std::f64::consts::PI);
             let (low, high) = (f64::from(low), f64::from(high));
-            let kept = ((turns - low) / (high - low)).clamp(0.0, 1.0);
+            let kept = ((rotations - low) / (high - low)).clamp(0.0, 1.0);
             angle * ((1.0 - kept) / f64::from(factor) + kept)
         }
     }
@@ -86,7 +86,7 @@ fn inverse_root(base: f64, degree: u64) -> f64 {
 
 vectorised! {
     /// Rotates the rows of one sequence.
-    fn turn_rows(
+    fn rotate_rows(
         x: &mut [f32],
         stride: usize,
         heads: usize,
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn angles_are_those_of_the_paper_and_turning_back_undoes_a_turn() {
+    fn angles_match_the_paper_and_a_rotation_can_be_undone() {
         for (theta, depth) in [(10_000_u32, 32), (100_000, 64), (2, 2), (u32::MAX, 256)] {
             let rotary = Rotary::new(&Rope::plain(theta), depth, 2048);
             for position in [0, 1, 63, 2047] {
@@ -123,7 +123,7 @@ mod tests {
                 // One row at this position.
                 let place = position * depth / 2..(position + 1) * depth / 2;
                 let (cosines, sines) = (&rotary.cosines[place.clone()], &rotary.sines[place]);
-                turn_rows(&mut x, depth, 1, cosines, sines, depth / 2, 1.0);
+                rotate_rows(&mut x, depth, 1, cosines, sines, depth / 2, 1.0);
                 for i in 0..depth / 2 {
                     let angle = position as f64 * f64::from(theta).powf(-2.0 * i as f64 / depth as f64);
                     let (a, b) = (f64::from(before[i]), f64::from(before[i + depth / 2]));
@@ -132,7 +132,7 @@ mod tests {
                         assert!((f64::from(got) - expected).abs() < 1e-5, "{theta} {position} {i}");
                     }
                 }
-                turn_rows(&mut x, depth, 1, cosines, sines, depth / 2, -1.0);
+                rotate_rows(&mut x, depth, 1, cosines, sines, depth / 2, -1.0);
                 assert!(x.iter().zip(&before).all(|(a, b)| (a - b).abs() < 1e-5));
             }
         }

@@ -25,9 +25,9 @@ vectorised! {
             for i in 0..hidden {
                 let share = sigmoid::<FMA>(gate[i]);
                 let silu = gate[i] * share;
-                let slope = fused::<FMA>(silu, 1.0 - share, share);
+                let derivative = fused::<FMA>(silu, 1.0 - share, share);
                 out[i] = silu * up[i];
-                gate_gradient[i] = up_gradient[i] * up[i] * slope;
+                gate_gradient[i] = up_gradient[i] * up[i] * derivative;
                 up_gradient[i] *= silu;
             }
         }

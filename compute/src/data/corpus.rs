@@ -24,7 +24,7 @@ pub(super) enum Tokens {
     /// A few tokens in memory.
     Listed(Vec<u32>),
     /// Several concatenated texts, each with its range of token indices.
-    Packed(Vec<(Range<u64>, Tokens)>),
+    Concatenated(Vec<(Range<u64>, Tokens)>),
 }
 
 impl Tokens {
@@ -44,7 +44,7 @@ impl Tokens {
                 }
             }
             Tokens::Listed(tokens) => into.copy_from_slice(&tokens[range]),
-            Tokens::Packed(parts) => {
+            Tokens::Concatenated(parts) => {
                 let end = range.end as u64;
                 let first = parts.partition_point(|(place, _)| place.end <= start);
                 for (place, tokens) in parts[first..].iter().take_while(|(place, _)| place.start < end) {
@@ -88,7 +88,7 @@ impl Source {
     }
 
     /// Concatenates texts, under the name of the first.
-    fn packed(sources: Vec<Source>, between: &[u32]) -> Option<Source> {
+    fn concatenated(sources: Vec<Source>, between: &[u32]) -> Option<Source> {
         let path = sources.first()?.path.clone();
         let (mut parts, mut len) = (Vec::new(), 0);
         for source in sources {
@@ -100,7 +100,7 @@ impl Source {
             len += source.validation.end;
         }
         let (training, validation) = (0..split(len), split(len)..len);
-        Some(Source { tokens: Tokens::Packed(parts), training, validation, path })
+        Some(Source { tokens: Tokens::Concatenated(parts), training, validation, path })
     }
 
     /// Training windows of every epoch: as many as fit at the largest offset, T - 1.
@@ -144,15 +144,15 @@ enum Purpose {
 
 /// Concatenates the texts that are too short on their own into one, placed after the others. If that is still too
 /// short, it is joined to the last of the others.
-fn pack(sources: Vec<Source>, between: &[u32], is_enough: impl Fn(&Source) -> bool) -> Vec<Source> {
+fn join_short(sources: Vec<Source>, between: &[u32], is_enough: impl Fn(&Source) -> bool) -> Vec<Source> {
     let (mut long, short): (Vec<Source>, Vec<Source>) = sources.into_iter().partition(&is_enough);
-    let packed = match Source::packed(short, between) {
+    let concatenated = match Source::concatenated(short, between) {
         Some(few) if !is_enough(&few) => {
-            Source::packed([few].into_iter().chain(long.pop()).collect(), between)
+            Source::concatenated([few].into_iter().chain(long.pop()).collect(), between)
         }
-        packed => packed,
+        concatenated => concatenated,
     };
-    long.extend(packed);
+    long.extend(concatenated);
     long
 }
 
@@ -247,7 +247,7 @@ impl Corpus {
             Some(tokenizer) => tokenizer.encode(tokenizer.end_of_text().unwrap_or_default())?,
             None => vec![u32::from(b'\n'); 2],
         };
-        let mut sources = pack(sources, &between, |source| source.check(t, purpose).is_ok());
+        let mut sources = join_short(sources, &between, |source| source.check(t, purpose).is_ok());
         let vocabulary = tokenizer.map_or(256, Tokenizer::vocabulary);
         let (mut training, mut validation) = (0, 0);
         let (mut training_ends, mut validation_ends) = (Vec::new(), Vec::new());

@@ -192,19 +192,19 @@ impl Data {
     }
 
     /// An empty buffer for this dataset's samples.
-    pub(crate) fn room(&self) -> Gathered {
+    pub(crate) fn sample_buffer(&self) -> Gathered {
         match self {
             Data::Texts(_) => Gathered::Tokens(Vec::new()),
             Data::Rows(_) => Gathered::Rows { features: Vec::new(), labels: Vec::new() },
         }
     }
 
-    /// Gathers the training samples at `positions`, counted across all epochs. `into` must come from [`Data::room`].
+    /// Gathers the training samples at `positions`, counted across all epochs. `into` must come from [`Data::sample_buffer`].
     pub(crate) fn gather(&self, positions: &[u64], into: &mut Gathered) {
         self.fill(positions.iter().copied(), into, Corpus::fill, Table::training_row);
     }
 
-    /// Gathers the validation samples at `places`. `into` must come from [`Data::room`].
+    /// Gathers the validation samples at `places`. `into` must come from [`Data::sample_buffer`].
     pub(crate) fn gather_validation(&self, places: impl Iterator<Item = u64>, into: &mut Gathered) {
         self.fill(places, into, Corpus::fill_validation, Table::validation_row);
     }

@@ -80,7 +80,7 @@ fn write(
         let bytes: Vec<u8> = tokens.iter().flat_map(|token| token.to_le_bytes()).collect();
         hasher.update(&bytes);
         counts[part] += tokens.len() as u64;
-        tokenizer.tell(Progress {
+        tokenizer.report(Progress {
             path,
             read: end as u64,
             bytes: text.len() as u64,

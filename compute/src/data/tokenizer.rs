@@ -19,11 +19,11 @@ pub struct Tokenizer {
     vocabulary: usize,
     /// Whether each piece of a text is tokenized as a continuation of the previous one.
     joins: bool,
-    told: Option<Box<Told>>,
+    on_progress: Option<Box<OnProgress>>,
 }
 
 /// A callback for the progress of tokenization.
-type Told = dyn Fn(Progress<'_>) + Send + Sync;
+type OnProgress = dyn Fn(Progress<'_>) + Send + Sync;
 
 /// The progress of tokenizing a file.
 #[derive(Clone, Copy, Debug)]
@@ -97,7 +97,7 @@ impl Tokenizer {
             hash: blake3::hash(bytes),
             vocabulary,
             joins: false,
-            told: None,
+            on_progress: None,
         })
     }
 
@@ -108,14 +108,14 @@ impl Tokenizer {
         Tokenizer { joins: true, ..self }
     }
 
-    /// Calls `told` with the progress after every piece of a file.
+    /// Calls `on_progress` with the progress after every piece of a file.
     #[must_use]
-    pub fn telling(self, told: impl Fn(Progress<'_>) + Send + Sync + 'static) -> Tokenizer {
-        Tokenizer { told: Some(Box::new(told)), ..self }
+    pub fn telling(self, on_progress: impl Fn(Progress<'_>) + Send + Sync + 'static) -> Tokenizer {
+        Tokenizer { on_progress: Some(Box::new(on_progress)), ..self }
     }
 
-    pub(super) fn tell(&self, progress: Progress<'_>) {
-        self.told.iter().for_each(|told| told(progress));
+    pub(super) fn report(&self, progress: Progress<'_>) {
+        self.on_progress.iter().for_each(|on_progress| on_progress(progress));
     }
 
     /// One more than the largest token id.

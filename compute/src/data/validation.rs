@@ -26,13 +26,13 @@ pub fn evaluate(engine: &mut Engine, data: &Data, most: Option<u64>) -> Result<E
     data.check(engine.shape())?;
     let all = data.validation_samples();
     let count = most.map_or(all, |most| most.clamp(1, all));
-    let mut room = data.room();
+    let mut sample_buffer = data.sample_buffer();
     let (mut total, mut done) = (Score::default(), 0);
     while done < count {
         let group = GROUP.min(count - done);
         let place = |index: u64| (u128::from(index) * u128::from(all) / u128::from(count)) as u64;
-        data.gather_validation((done..done + group).map(place), &mut room);
-        total = total + engine.score(room.batch())?;
+        data.gather_validation((done..done + group).map(place), &mut sample_buffer);
+        total = total + engine.score(sample_buffer.batch())?;
         done += group;
     }
     let is_classifier = engine.shape().rows().is_some_and(|rows| !rows.is_of_values());

@@ -36,12 +36,12 @@ pub(super) struct Base {
 
 /// Assigns the adapters their locations.
 pub(super) fn place(shape: &LanguageShape, places: &mut Places, arrangement: &mut Arrangement) {
-    let mut place = |adapter: &Adapter, is_turned: bool| AdapterPlace {
+    let mut place = |adapter: &Adapter, is_transposed: bool| AdapterPlace {
         a: arrangement.place(&adapter.a, adapter.a.len()),
         b: arrangement.place(&adapter.b, adapter.b.len()),
         inputs: adapter.inputs,
         outputs: adapter.outputs.len(),
-        first: if is_turned { adapter.outputs.start * adapter.inputs } else { 0 },
+        first: if is_transposed { adapter.outputs.start * adapter.inputs } else { 0 },
     };
     for (block, adapters) in places.blocks.iter_mut().zip(shape.adapter_blocks()) {
         let of_block = [
@@ -51,8 +51,8 @@ pub(super) fn place(shape: &LanguageShape, places: &mut Places, arrangement: &mu
             (&mut block.contract, &adapters.contract),
         ];
         for (dense, adapters) in of_block {
-            let is_turned = matches!(dense.form, Form::Turned { .. });
-            dense.adapters = adapters.iter().map(|adapter| place(adapter, is_turned)).collect();
+            let is_transposed = matches!(dense.form, Form::Transposed { .. });
+            dense.adapters = adapters.iter().map(|adapter| place(adapter, is_transposed)).collect();
         }
     }
     arrangement.end_of_matrices();
@@ -83,9 +83,9 @@ impl Base {
             let epilogue = Epilogue::Merge { into, before, scale: self.scale };
             let (i, o) = (adapter.inputs, adapter.outputs);
             match dense.form {
-                Form::Turned { .. } => Product::new(o, i, self.rank).dispatch(gpu, b, a, epilogue),
+                Form::Transposed { .. } => Product::new(o, i, self.rank).dispatch(gpu, b, a, epilogue),
                 Form::Biased(_) => {
-                    Product::new(i, o, self.rank).a_turned().b_turned().dispatch(gpu, a, b, epilogue)
+                    Product::new(i, o, self.rank).a_transposed().b_transposed().dispatch(gpu, a, b, epilogue)
                 }
             }
         };
@@ -103,11 +103,11 @@ impl Base {
             };
             let (of_a, of_b) = (adapter.a.of(into), adapter.b.of(into));
             let (i, o, r) = (adapter.inputs, adapter.outputs, self.rank);
-            let (for_a, for_b) = (Product::new(r, i, o).a_turned(), Product::new(o, r, i).b_turned());
+            let (for_a, for_b) = (Product::new(r, i, o).a_transposed(), Product::new(o, r, i).b_transposed());
             match dense.form {
-                Form::Turned { .. } => [scaled(of_a, for_a, b, gradient), scaled(of_b, for_b, gradient, a)],
+                Form::Transposed { .. } => [scaled(of_a, for_a, b, gradient), scaled(of_b, for_b, gradient, a)],
                 Form::Biased(_) => {
-                    let (for_a, for_b) = (for_a.b_turned(), for_b.a_turned());
+                    let (for_a, for_b) = (for_a.b_transposed(), for_b.a_transposed());
                     [scaled(of_a, for_a, b, gradient), scaled(of_b, for_b, gradient, a)]
                 }
             }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 /// a software renderer.
 const SIDES: [usize; 4] = [256, 1024, 2048, 4096];
 /// If a product takes longer than this, larger ones are skipped.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIME_LIMIT: Duration = Duration::from_millis(500);
 
 /// The cost of one kernel's dispatches in a step.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -140,7 +140,7 @@ fn ceiling(gpu: &Gpu) -> Result<f64, GpuError> {
         let product = Product::new(side, side, side).dispatch(gpu, a.all(), b.all(), epilogue);
         let seconds = time(gpu, &[&product], 5)?;
         best = best.max(product.flops / seconds / 1e9);
-        if seconds > PATIENCE.as_secs_f64() / 64.0 {
+        if seconds > TIME_LIMIT.as_secs_f64() / 64.0 {
             break;
         }
     }

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_without_a_target_costs_nothing() {
+    fn a_row_without_a_target_is_ignored() {
         let (logits, nats) = (array(&random(1, 16)), array(&[7.0_f32; 2]));
         let (targets, numbers) = (array(&[NO_TARGET, 3]), array(&[1.0_f32; 11]));
         let sizes = CrossEntropy { rows: 2, vocabulary: 8, slice: 8 };

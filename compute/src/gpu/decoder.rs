@@ -10,7 +10,7 @@ pub(super) fn places(shape: &DecoderShape, window: usize, arrangement: &mut Arra
     let (c, hidden, layout) = (shape.width, shape.hidden, shape.table().1);
     // Queries and keys are rotated in pairs, and values are not. With biases or per-head norms, a separate kernel does
     // that.
-    let turned = match shape.biases || shape.head_norms {
+    let rotated = match shape.biases || shape.head_norms {
         true => Pairs::NONE,
         false => Pairs { end: (shape.heads + shape.kv_heads) * shape.head_width, span: shape.head_width },
     };
@@ -20,16 +20,16 @@ pub(super) fn places(shape: &DecoderShape, window: usize, arrangement: &mut Arra
         weights,
         inputs,
         outputs: weights.len / inputs,
-        form: Form::Turned { pairs, bias: None },
+        form: Form::Transposed { pairs, bias: None },
         adapters: Vec::new(),
     };
     let blocks = layout.blocks.iter().enumerate().map(|(layer, block)| BlockPlaces {
-        qkv: dense(place(&block.qkv), c, turned),
+        qkv: dense(place(&block.qkv), c, rotated),
         projection: dense(place(&block.projection), shape.attended(), Pairs::NONE),
         expand: dense(place(&block.expand), c, gated),
         contract: dense(place(&block.contract), hidden, Pairs::NONE),
         head_gains: None,
-        turns: shape.rope.turns(layer),
+        uses_rope: shape.rope.uses_rope(layer),
     });
     let mut blocks: Vec<BlockPlaces> = blocks.collect();
     let table = shape.vocabulary.next_multiple_of(4) * c;
@@ -39,7 +39,7 @@ pub(super) fn places(shape: &DecoderShape, window: usize, arrangement: &mut Arra
     for (places, block) in blocks.iter_mut().zip(&layout.blocks) {
         let mut vector = |range: &std::ops::Range<usize>| arrangement.place(range, range.len());
         if shape.biases {
-            places.qkv.form = Form::Turned { pairs: turned, bias: Some(vector(&block.qkv_bias)) };
+            places.qkv.form = Form::Transposed { pairs: rotated, bias: Some(vector(&block.qkv_bias)) };
         }
         places.head_gains = shape.head_norms.then(|| vector(&block.head_gains));
     }

@@ -32,7 +32,7 @@ pub(super) fn places(shape: &GptShape, window: usize, arrangement: &mut Arrangem
             expand: dense(expand, c, 4 * c, &block.expand_bias),
             contract: dense(contract, 4 * c, c, &block.contract_bias),
             head_gains: None,
-            turns: false,
+            uses_rope: false,
         }
     });
     let blocks = blocks.collect();

@@ -17,7 +17,7 @@ pub(crate) struct Heads {
 
 /// The buffers of queries, keys and values before RoPE.
 #[derive(Clone, Copy)]
-pub(crate) struct Unturned<'a> {
+pub(crate) struct Unrotated<'a> {
     /// (R, (H + 2K) D): the product.
     pub values: View<'a>,
     /// (R, H + 2K)
@@ -47,7 +47,7 @@ impl Heads {
     }
 
     /// Computes `qkv` from the product.
-    pub(crate) fn forward(&self, gpu: &Gpu, from: Unturned<'_>, angles: View<'_>, qkv: View<'_>) -> Dispatch {
+    pub(crate) fn forward(&self, gpu: &Gpu, from: Unrotated<'_>, angles: View<'_>, qkv: View<'_>) -> Dispatch {
         let kernel = self
             .kernel("heads", shaders::HEADS)
             .with("NORMED", from.gains.is_some().into())
@@ -63,7 +63,7 @@ impl Heads {
     pub(crate) fn backward(
         &self,
         gpu: &Gpu,
-        from: Unturned<'_>,
+        from: Unrotated<'_>,
         gradients: View<'_>,
         into: Option<View<'_>>,
     ) -> Vec<Dispatch> {

@@ -15,9 +15,9 @@ pub(crate) struct Product {
     pub columns: usize,
     pub depth: usize,
     /// a is stored (depth, rows).
-    pub a_turned: bool,
+    pub a_transposed: bool,
     /// b is stored (columns, depth).
-    pub b_turned: bool,
+    pub b_transposed: bool,
     /// The number of consecutive products of this shape.
     pub batch: usize,
     /// Which columns are paired. This requires a transposed b.
@@ -27,17 +27,17 @@ pub(crate) struct Product {
 impl Product {
     /// (rows, columns) = (rows, depth) x (depth, columns), all stored as they are.
     pub(crate) fn new(rows: usize, columns: usize, depth: usize) -> Product {
-        Product { rows, columns, depth, a_turned: false, b_turned: false, batch: 1, pairs: Pairs::NONE }
+        Product { rows, columns, depth, a_transposed: false, b_transposed: false, batch: 1, pairs: Pairs::NONE }
     }
 
     /// With a stored as its transpose: the gradient of weights.
-    pub(crate) fn a_turned(self) -> Product {
-        Product { a_turned: true, ..self }
+    pub(crate) fn a_transposed(self) -> Product {
+        Product { a_transposed: true, ..self }
     }
 
     /// With b stored as its transpose: the gradient of what weights were applied to.
-    pub(crate) fn b_turned(self) -> Product {
-        Product { b_turned: true, ..self }
+    pub(crate) fn b_transposed(self) -> Product {
+        Product { b_transposed: true, ..self }
     }
 
     /// With weights whose results are taken in pairs.
@@ -57,13 +57,13 @@ impl Product {
     }
 
     fn kernel(&self, side: usize, files: &[&str]) -> Kernel {
-        let turned = |turned, rows, columns| if turned { (columns, rows) } else { (rows, columns) };
-        let (a_rows, a_columns) = turned(self.a_turned, self.rows, self.depth);
-        let (b_rows, b_columns) = turned(self.b_turned, self.depth, self.columns);
+        let transposed = |transposed, rows, columns| if transposed { (columns, rows) } else { (rows, columns) };
+        let (a_rows, a_columns) = transposed(self.a_transposed, self.rows, self.depth);
+        let (b_rows, b_columns) = transposed(self.b_transposed, self.depth, self.columns);
         for along in [a_columns, b_columns, self.columns] {
             debug_assert!(along.is_multiple_of(4), "{self:?}");
         }
-        debug_assert!(self.b_turned || self.pairs == Pairs::NONE, "{self:?}");
+        debug_assert!(self.b_transposed || self.pairs == Pairs::NONE, "{self:?}");
         let name = match side {
             128 => "matmul, tiles of 128",
             64 => "matmul, tiles of 64",
@@ -76,10 +76,10 @@ impl Product {
             .with("N", self.columns)
             .with("K", self.depth)
             .with("BATCH", self.batch)
-            .with("A_DEEP", (!self.a_turned).into())
+            .with("A_DEEP", (!self.a_transposed).into())
             .with("A_VECTORS", a_columns / 4)
             .with("A_SIZE", a_rows * a_columns / 4)
-            .with("B_DEEP", self.b_turned.into())
+            .with("B_DEEP", self.b_transposed.into())
             .with("B_VECTORS", b_columns / 4)
             .with("B_SIZE", b_rows * b_columns / 4)
             .with("SIDE", side)
@@ -127,11 +127,11 @@ mod tests {
     fn expected(product: Product, a: &[f32], b: &[f32]) -> Vec<f32> {
         let Product { rows, columns, depth, .. } = product;
         let mut out = vec![0.0; rows * columns];
-        let a = match product.a_turned {
+        let a = match product.a_transposed {
             true => Matrix::new(a, depth, rows, rows).transposed(),
             false => Matrix::new(a, rows, depth, depth),
         };
-        let b = match product.b_turned {
+        let b = match product.b_transposed {
             true => Matrix::new(b, columns, depth, depth).transposed(),
             false => Matrix::new(b, depth, columns, columns),
         };
@@ -152,10 +152,10 @@ mod tests {
             (Product::new(1, 4, 4), 1),
             (Product::new(65, 68, 36), 2),
             (Product::new(131, 132, 300), 3),
-            (Product::new(68, 60, 33).a_turned(), 4),
-            (Product::new(132, 128, 77).a_turned(), 5),
-            (Product::new(63, 64, 100).b_turned(), 6),
-            (Product::new(129, 196, 20).b_turned(), 7),
+            (Product::new(68, 60, 33).a_transposed(), 4),
+            (Product::new(132, 128, 77).a_transposed(), 5),
+            (Product::new(63, 64, 100).b_transposed(), 6),
+            (Product::new(129, 196, 20).b_transposed(), 7),
             (Product::new(64, 256, 64), 8),
         ];
         for (product, seed) in cases {
@@ -200,17 +200,17 @@ mod tests {
 
         // Once as the input of a layer, and once transposed as for the weights' gradient.
         let weights = random(2, 70 * 68);
-        let turned = Product::new(68, 68, 70).a_turned();
+        let transposed = Product::new(68, 68, 70).a_transposed();
         let into = array(&vec![0.0_f32; 68 * 68]);
         let epilogue = Epilogue::Replace { into: into.all(), scale: 1e-3 };
-        run(&turned.dispatch(gpu(), halves.all(), array(&weights).all(), epilogue));
+        run(&transposed.dispatch(gpu(), halves.all(), array(&weights).all(), epilogue));
         let expected: Vec<f32> =
-            expected(turned, &found, &weights).iter().map(|value| 1e-3 * value).collect();
-        assert_close(&values(&into, 68 * 68), &expected, TOLERANCE, "turned");
+            expected(transposed, &found, &weights).iter().map(|value| 1e-3 * value).collect();
+        assert_close(&values(&into, 68 * 68), &expected, TOLERANCE, "transposed");
     }
 
     #[test]
-    fn tiles_are_as_large_as_leaves_every_processor_one() {
+    fn tiles_are_the_largest_that_fill_all_compute_units() {
         assert_eq!(Product::new(1024, 1024, 64).side(), 128);
         assert_eq!(Product::new(768, 384, 64).side(), 64);
         assert_eq!(Product::new(128, 128, 64).side(), 32);
@@ -269,26 +269,26 @@ mod tests {
     }
 
     #[test]
-    fn gelu_and_its_slope_are_those_of_the_cpu() {
+    fn gelu_and_its_derivative_match_the_cpu() {
         let Operands { product, mut plain, a, b, bias, beside } = operands();
         let (expanded, active, into) = (array(&beside), array(&beside), array(&beside));
         let bias_there = array(&bias);
         let epilogue =
             Epilogue::Gelu { expanded: expanded.all(), bias: bias_there.all(), active: active.all() };
         run(&product.dispatch(gpu(), a.all(), b.all(), epilogue));
-        let (mut slope, mut out) = (plain.clone(), vec![0.0; plain.len()]);
+        let (mut derivative, mut out) = (plain.clone(), vec![0.0; plain.len()]);
         bias_gelu(&mut plain, &bias, &mut out);
         assert_close(&values(&expanded, plain.len()), &plain, TOLERANCE, "before GELU");
         assert_close(&values(&active, plain.len()), &out, TOLERANCE, "GELU");
 
         let epilogue = Epilogue::GeluBackward { into: into.all(), expanded: expanded.all() };
         run(&product.dispatch(gpu(), a.all(), b.all(), epilogue));
-        bias_gelu_backward(&plain, &mut out, &mut slope, &mut [0.0; 76]);
-        assert_close(&values(&into, plain.len()), &slope, TOLERANCE, "GELU backward");
+        bias_gelu_backward(&plain, &mut out, &mut derivative, &mut [0.0; 76]);
+        assert_close(&values(&into, plain.len()), &derivative, TOLERANCE, "GELU backward");
     }
 
     #[test]
-    fn relu_and_its_slope_are_those_of_the_cpu() {
+    fn relu_and_its_derivative_match_the_cpu() {
         let Operands { product, plain, a, b, bias, beside } = operands();
         let (active, bias_there) = (array(&beside), array(&bias));
         let epilogue = Epilogue::Relu { into: active.all(), bias: bias_there.all() };
@@ -311,7 +311,7 @@ mod tests {
 
     #[test]
     fn the_gradient_of_weights_comes_with_that_of_their_bias() {
-        let product = Product::new(72, 140, 45).a_turned();
+        let product = Product::new(72, 140, 45).a_transposed();
         let (a, b) = (random(1, 72 * 45), random(2, 140 * 45));
         let (a_there, b_there) = (array(&a), array(&b));
         for side in [32, 64, 128] {
@@ -327,8 +327,8 @@ mod tests {
             assert_close(&values(&sums, 140), &columns(&b, 140), TOLERANCE, "bias");
             let epilogue = Epilogue::WithRowSums { into: into.all(), sums: sums.all() };
             run(&product.dispatch_with(gpu(), side, a_there.all(), b_there.all(), epilogue));
-            assert_close(&values(&into, 72 * 140), &expected(product, &a, &b), TOLERANCE, "turned weights");
-            assert_close(&values(&sums, 72), &columns(&a, 72), TOLERANCE, "bias of turned weights");
+            assert_close(&values(&into, 72 * 140), &expected(product, &a, &b), TOLERANCE, "transposed weights");
+            assert_close(&values(&sums, 72), &columns(&a, 72), TOLERANCE, "bias of transposed weights");
         }
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn layers(shape: &MlpShape, arrangement: &mut Arrangement) -> Vec<Lay
 }
 
 /// Builds the dispatches of the passes.
-pub(super) struct Making<'a> {
+pub(super) struct PassBuilder<'a> {
     pub gpu: &'a Gpu,
     pub layers: &'a [Layer],
     pub parameters: &'a Array,
@@ -44,10 +44,10 @@ pub(super) struct Making<'a> {
     pub keep: Keep,
 }
 
-impl Making<'_> {
+impl PassBuilder<'_> {
     /// Allocates what the passes need, and makes their dispatches.
     pub(super) fn passes(&self) -> Passes {
-        let &Making { gpu, layers, rows, .. } = self;
+        let &PassBuilder { gpu, layers, rows, .. } = self;
         // What each layer reads, the logits last; a backward pass leaves their gradients.
         let hidden = layers[1..].iter().map(|layer| gpu.array("hidden", rows.count * layer.inputs));
         let values: Vec<Array> =
@@ -80,7 +80,7 @@ impl Making<'_> {
         } else {
             Epilogue::Relu { into, bias }
         };
-        let product = Product::new(self.rows.count, outputs, inputs).b_turned();
+        let product = Product::new(self.rows.count, outputs, inputs).b_transposed();
         product.dispatch(self.gpu, values[layer].all(), weights.of(self.parameters), epilogue)
     }
 
@@ -89,7 +89,7 @@ impl Making<'_> {
         let Layer { weights, bias, inputs, outputs } = self.layers[layer];
         let epilogue =
             Epilogue::WithRowSums { into: weights.of(self.gradients), sums: bias.of(self.gradients) };
-        let product = Product::new(outputs, inputs, self.rows.count).a_turned();
+        let product = Product::new(outputs, inputs, self.rows.count).a_transposed();
         product.dispatch(self.gpu, values[layer + 1].all(), values[layer].all(), epilogue)
     }
 

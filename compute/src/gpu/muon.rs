@@ -123,8 +123,8 @@ impl<'a> Group<'a> {
         let [first, second, third] = COEFFICIENTS;
         let (square, polynomial) = (&self.square, &self.polynomial);
         let of_itself = match tall {
-            true => Product::new(side, side, long).a_turned(),
-            false => Product::new(side, side, long).b_turned(),
+            true => Product::new(side, side, long).a_transposed(),
+            false => Product::new(side, side, long).b_transposed(),
         };
         let into = Epilogue::Replace { into: square.all(), scale: 1.0 };
         let schulz = Epilogue::Polynomial {

@@ -42,7 +42,7 @@ pub(super) struct Passes {
 }
 
 /// Builds the dispatches of the passes.
-pub(super) struct Making<'a> {
+pub(super) struct PassBuilder<'a> {
     pub gpu: &'a Gpu,
     pub places: &'a Places,
     /// The trained parameters: the model, or its LoRA adapters.
@@ -57,7 +57,7 @@ pub(super) struct Making<'a> {
     pub keep: Keep,
 }
 
-impl Making<'_> {
+impl PassBuilder<'_> {
     /// Allocates what the passes need, and makes their dispatches.
     pub(super) fn passes(&self) -> Passes {
         let values = self.values();

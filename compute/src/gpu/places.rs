@@ -13,7 +13,7 @@ pub(super) enum Form {
     /// (inputs, outputs), with a bias.
     Biased(Place),
     /// (outputs, inputs), with an optional bias. The product's output is paired.
-    Turned { pairs: Pairs, bias: Option<Place> },
+    Transposed { pairs: Pairs, bias: Option<Place> },
 }
 
 /// A matrix of weights.
@@ -38,7 +38,7 @@ pub(super) struct BlockPlaces {
     /// (2, D): the gains of the norms of heads of queries, then of keys.
     pub head_gains: Option<Place>,
     /// Whether the block applies RoPE.
-    pub turns: bool,
+    pub uses_rope: bool,
 }
 
 impl BlockPlaces {
@@ -48,8 +48,8 @@ impl BlockPlaces {
     }
 
     /// Whether a separate kernel applies RoPE.
-    pub(super) fn has_unturned(&self) -> bool {
-        matches!(self.qkv.form, Form::Turned { bias: Some(_), .. }) || self.head_gains.is_some()
+    pub(super) fn has_rope_kernel(&self) -> bool {
+        matches!(self.qkv.form, Form::Transposed { bias: Some(_), .. }) || self.head_gains.is_some()
     }
 }
 

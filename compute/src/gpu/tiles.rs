@@ -17,7 +17,7 @@ type Known = BTreeMap<String, BTreeMap<String, usize>>;
 #[derive(Debug, Default)]
 pub(super) struct Tiles {
     /// If this is `None`, nothing is tuned and products choose by their number of tiles.
-    card: Option<String>,
+    gpu_name: Option<String>,
     sides: BTreeMap<String, usize>,
     file: Option<PathBuf>,
     changed: bool,
@@ -34,11 +34,11 @@ impl Tiles {
     }
 
     /// A missing file, or one of another version, counts as empty.
-    fn read(card: String, file: Option<&Path>) -> Tiles {
-        let known = file.and_then(read).and_then(|mut known| known.remove(&card));
+    fn read(gpu_name: String, file: Option<&Path>) -> Tiles {
+        let known = file.and_then(read).and_then(|mut known| known.remove(&gpu_name));
         let mut sides = known.unwrap_or_default();
         sides.retain(|_, side| SIDES.contains(side));
-        Tiles { card: Some(card), sides, file: file.map(Path::to_owned), changed: false }
+        Tiles { gpu_name: Some(gpu_name), sides, file: file.map(Path::to_owned), changed: false }
     }
 
     /// The cached tile size for a product, or else that of the fastest candidate. There is one for each of [`SIDES`].
@@ -48,7 +48,7 @@ impl Tiles {
         product: &Product,
         candidates: impl FnOnce() -> [Dispatch; 3],
     ) -> Option<usize> {
-        self.card.as_ref()?;
+        self.gpu_name.as_ref()?;
         let class = class(product);
         if let Some(side) = self.sides.get(&class) {
             return Some(*side);
@@ -63,12 +63,12 @@ impl Tiles {
 
     /// Saves new results. If that fails, the next start tunes again.
     pub(super) fn keep(&mut self) {
-        let (Some(card), Some(file)) = (&self.card, &self.file) else { return };
+        let (Some(gpu_name), Some(file)) = (&self.gpu_name, &self.file) else { return };
         if !std::mem::take(&mut self.changed) {
             return;
         }
         let mut known = read(file).unwrap_or_default();
-        known.entry(card.clone()).or_default().extend(self.sides.clone());
+        known.entry(gpu_name.clone()).or_default().extend(self.sides.clone());
         if let Ok(text) = serde_json::to_string_pretty(&known) {
             let _ = std::fs::write(file, text);
         }
@@ -81,10 +81,10 @@ fn read(file: &Path) -> Option<Known> {
 
 /// Products within a power of two of each other, stored alike, share a side.
 fn class(product: &Product) -> String {
-    let &Product { rows, columns, depth, a_turned, b_turned, batch, .. } = product;
+    let &Product { rows, columns, depth, a_transposed, b_transposed, batch, .. } = product;
     let [rows, columns, depth, batch] = [rows, columns, depth, batch].map(usize::next_power_of_two);
-    let turned = |turned| if turned { "t" } else { "" };
-    format!("{rows} x {columns} x {depth}{}{} x {batch}", turned(a_turned), turned(b_turned))
+    let transposed = |transposed| if transposed { "t" } else { "" };
+    format!("{rows} x {columns} x {depth}{}{} x {batch}", transposed(a_transposed), transposed(b_transposed))
 }
 
 /// The best time of three runs, after one that compiles the kernel.
@@ -106,7 +106,7 @@ mod tests {
     use crate::gpu::testing::{array, gpu};
 
     #[test]
-    fn a_size_is_tried_once_and_kept_by_card() {
+    fn a_size_is_tuned_once_and_cached_per_gpu() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("tiles.json");
         std::fs::write(&file, "{\"another\": {\"1 x 4 x 4 x 1\": 64}}").unwrap();
@@ -118,11 +118,11 @@ mod tests {
                 product.dispatch_with(gpu(), side, values.all(), values.all(), epilogue)
             })
         };
-        let mut tiles = Tiles::read("card".into(), Some(&file));
+        let mut tiles = Tiles::read("gpu".into(), Some(&file));
         let side = tiles.side(gpu(), &product, candidates).unwrap();
         assert!(SIDES.contains(&side));
         tiles.keep();
-        let mut again = Tiles::read("card".into(), Some(&file));
+        let mut again = Tiles::read("gpu".into(), Some(&file));
         let near = Product::new(17, 8, 4);
         assert_eq!(again.side(gpu(), &near, || unreachable!("it is known")), Some(side));
         assert_eq!(read(&file).unwrap().len(), 2);

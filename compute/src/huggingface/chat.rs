@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_chat_is_refused_in_words() {
+    fn invalid_conversations_are_rejected_with_a_reason() {
         let strict = template("{{ raise_exception('roles must alternate') }}");
         let said = |role: &str| json!({ "messages": [{ "role": role, "content": "Hi" }] });
         for (template, chat, expected) in [

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn they_come_through_as_one_file_without_anybodys_paths() {
+    fn settings_round_trip_as_one_file_without_local_paths() {
         let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let write = |name: &str, text: &str| fs::write(from.path().join(name), text).unwrap();
         write(CONFIG, r#"{"model_type": "llama", "bos_token_id": null, "eos_token_id": [2, 7]}"#);

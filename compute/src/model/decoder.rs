@@ -83,7 +83,7 @@ impl Rope {
     }
 
     /// Whether a block applies RoPE.
-    pub(crate) fn turns(&self, layer: usize) -> bool {
+    pub(crate) fn uses_rope(&self, layer: usize) -> bool {
         self.skipped == 0 || !(layer + 1).is_multiple_of(self.skipped)
     }
 }

@@ -6,7 +6,7 @@
 //! NS5: X = u / |u|;  five times  A = X X^T;  X <- 3.4445 X + (-4.7750 A + 2.0315 A A) X
 //! ```
 //!
-//! A GPT's fused matrix of queries, keys and values is three matrices. A matrix with more rows than columns is turned, so
+//! A GPT's fused matrix of queries, keys and values is three matrices. A matrix with more rows than columns is transposed, so
 //! that A is the smaller of the two products.
 
 use crate::cpu::matmul::{Matrix, Write, multiply};

@@ -88,7 +88,7 @@ fn libsvm_with_gaps_comments_and_signs() {
 }
 
 #[test]
-fn idx_pairs_are_found_and_formats_told_by_content() {
+fn idx_pairs_are_found_and_formats_detected_by_content() {
     let folder = tempfile::tempdir().unwrap();
     let (images, labels) =
         (idx(&[3, 2, 2], &[0, 51, 102, 153, 204, 255, 0, 0, 0, 0, 0, 255]), idx(&[3], &[7, 0, 2]));

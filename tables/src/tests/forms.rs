@@ -106,7 +106,7 @@ fn numbers_and_dates_are_read_by_their_column() {
 }
 
 #[test]
-fn another_house_may_have_its_columns_in_another_order() {
+fn another_site_may_have_its_columns_in_another_order() {
     let folder = Folder::new();
     let schema = folder.describe("a.csv", text(",", "\n"), &Wishes::default()).unwrap().schema;
     let expected = folder.read("a.csv", text(",", "\n"), &schema).unwrap();

@@ -29,9 +29,9 @@ impl Folder {
         &self,
         name: &str,
         content: impl AsRef<[u8]>,
-        wishes: &Wishes,
+        options: &Wishes,
     ) -> Result<Described, TableError> {
-        describe(&[self.file(name, content)], wishes)
+        describe(&[self.file(name, content)], options)
     }
 
     fn read(&self, name: &str, content: impl AsRef<[u8]>, schema: &Schema) -> Result<Encoded, TableError> {

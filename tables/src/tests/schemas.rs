@@ -10,12 +10,12 @@ fn table(header: &str, label: impl Fn(usize) -> String) -> String {
     header.to_owned() + &(0..20).map(row).collect::<String>()
 }
 
-fn described(content: &str, wishes: &Wishes) -> Described {
-    Folder::new().describe("table.csv", content, wishes).unwrap_or_else(|error| panic!("{error}"))
+fn described(content: &str, options: &Wishes) -> Described {
+    Folder::new().describe("table.csv", content, options).unwrap_or_else(|error| panic!("{error}"))
 }
 
-fn refused(content: &str, wishes: &Wishes) -> String {
-    Folder::new().describe("table.csv", content, wishes).unwrap_err().to_string()
+fn refused(content: &str, options: &Wishes) -> String {
+    Folder::new().describe("table.csv", content, options).unwrap_err().to_string()
 }
 
 #[test]
@@ -35,8 +35,8 @@ fn the_label_is_found_by_name_or_at_the_end() {
 #[test]
 fn labels_are_classes_by_name_or_values() {
     let target = |label: fn(usize) -> String, outputs| {
-        let wishes = Wishes { outputs, ..Wishes::default() };
-        described(&table("a,b,c,label\n", label), &wishes).schema.label.holds
+        let options = Wishes { outputs, ..Wishes::default() };
+        described(&table("a,b,c,label\n", label), &options).schema.label.holds
     };
     let classes = |names: &[&str]| Target::Classes(names.iter().map(|name| (*name).to_owned()).collect());
     assert_eq!(target(|at| (at % 3).to_string(), None), classes(&["0", "1", "2"]));
@@ -50,8 +50,8 @@ fn labels_are_classes_by_name_or_values() {
 
 #[test]
 fn classes_that_only_others_have_come_after_those_of_the_rows() {
-    let wishes = Wishes { classes: vec!["Critical".into(), "LOW".into()], ..Wishes::default() };
-    let found = described(&table("a,b,c,risk\n", |at| ["low", "high"][at % 2].into()), &wishes);
+    let options = Wishes { classes: vec!["Critical".into(), "LOW".into()], ..Wishes::default() };
+    let found = described(&table("a,b,c,risk\n", |at| ["low", "high"][at % 2].into()), &options);
     assert_eq!(
         found.schema.label.holds,
         Target::Classes(["high", "low", "Critical"].map(str::to_owned).to_vec())
@@ -73,7 +73,7 @@ fn ids_and_free_text_are_left_out() {
 }
 
 #[test]
-fn gaps_are_named_filled_or_left_out() {
+fn missing_values_are_reported_filled_or_dropped() {
     let content = table("a,b,c,label\n", |at| (at % 2).to_string()).replace("75,", "NA,");
     let line = content.lines().position(|line| line.starts_with("NA")).unwrap() + 1;
     let error = refused(&content, &Wishes::default());
@@ -88,7 +88,7 @@ fn gaps_are_named_filled_or_left_out() {
 
 /// The first row lacks a label, but is still not a header.
 #[test]
-fn a_first_row_of_data_is_none_of_names() {
+fn a_first_row_of_data_is_not_a_header() {
     let rows = "55,108,6.9,\n62,123,5.9,1\n47,128,4.2,0\n54,125,4.5,1\n";
     assert!(refused(rows, &Wishes::default()).contains("line 1: the label x4 is missing"));
     assert_eq!(described(&rows.replacen(",\n", ",0\n", 1), &Wishes::default()).rows, 4);
@@ -96,7 +96,7 @@ fn a_first_row_of_data_is_none_of_names() {
 
 /// As `cat ward-1.csv ward-2.csv` makes it.
 #[test]
-fn names_that_come_again_are_no_row() {
+fn a_repeated_header_is_not_a_row() {
     for rows in [20, 300] {
         let part: String =
             (0..rows).map(|at| format!("{},{},{}\n", at * 7 % 31, ["f", "m"][at % 2], at % 3 % 2)).collect();
@@ -132,7 +132,7 @@ fn broken_rows_are_named() {
 
 /// One typo does not make a column categorical, however few distinct numbers it has.
 #[test]
-fn slips_are_named_and_codes_are_words() {
+fn typos_are_reported_and_codes_are_categories() {
     let rows = |cell: fn(usize) -> &'static str| -> String {
         (0..40).map(|at| format!("{},{},{}\n", cell(at), at * 7 % 11, at % 2)).collect()
     };
@@ -141,14 +141,14 @@ fn slips_are_named_and_codes_are_words() {
         &Wishes::default(),
     );
     assert_eq!(codes.schema.columns[0].holds, Kind::Category(["0", "1", "2", "3+"].map(String::from).into()));
-    let slip = rows(|at| if at == 5 { "#DIV/0!" } else { ["0", "1", "2"][at % 3] });
-    let error = refused(&format!("nodes,b,label\n{slip}"), &Wishes::default());
+    let typo = rows(|at| if at == 5 { "#DIV/0!" } else { ["0", "1", "2"][at % 3] });
+    let error = refused(&format!("nodes,b,label\n{typo}"), &Wishes::default());
     assert!(error.contains("line 7: nodes is \"#DIV/0!\", which is not a number"), "{error}");
 }
 
 /// Cells with a line break from a spreadsheet, or with colour codes from a terminal.
 #[test]
-fn a_word_in_several_lines_is_one_and_colours_are_none() {
+fn line_breaks_in_a_category_are_ignored_and_colour_codes_rejected() {
     let wards = |ward: &str| table("a,b,c,ward\n", |at| [ward, "surgery"][at % 2].to_owned());
     let (plain, broken) = (wards("intensive care"), wards("\"intensive\ncare\""));
     let schema = described(&broken, &Wishes::default()).schema;

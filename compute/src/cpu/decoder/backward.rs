@@ -107,8 +107,8 @@ fn feed_forward_branch(
         }
         None => {
             let running = &a.running[..r * c];
-            weight_gradient(running, active, hidden, &mut a.turned, &mut gradients.of(&block.contract));
-            weight_gradient(wide, normed, c, &mut a.turned, &mut gradients.of(&block.expand));
+            weight_gradient(running, active, hidden, &mut a.transposed, &mut gradients.of(&block.contract));
+            weight_gradient(wide, normed, c, &mut a.transposed, &mut gradients.of(&block.expand));
         }
     }
 }
@@ -134,7 +134,7 @@ fn attention_branch(
         }
         None => {
             let running = &a.running[..r * c];
-            weight_gradient(running, attended, all, &mut a.turned, &mut gradients.of(&block.projection));
+            weight_gradient(running, attended, all, &mut a.transposed, &mut gradients.of(&block.projection));
         }
     }
 
@@ -150,6 +150,6 @@ fn attention_branch(
             adapted.gradients(qkv, normed, wide, gradients, &mut a.low);
             adapted.back(qkv, wide, &mut a.narrow, c, &mut a.low);
         }
-        None => weight_gradient(wide, normed, c, &mut a.turned, &mut gradients.of(&block.qkv)),
+        None => weight_gradient(wide, normed, c, &mut a.transposed, &mut gradients.of(&block.qkv)),
     }
 }

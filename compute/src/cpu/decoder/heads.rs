@@ -5,7 +5,7 @@ use crate::cpu::activations::{Activations, Rows};
 use crate::cpu::gradients::Gradients;
 use crate::cpu::reduce::{add_bias, add_column_sums};
 use crate::cpu::rms_norm::{rms_norm, rms_norm_backward};
-use crate::cpu::rotary::Turn;
+use crate::cpu::rotary::Rotation;
 
 /// Completes a layer's `qkv`.
 pub(super) fn complete(model: Decoder<'_>, layer: usize, rows: Rows, a: &mut Activations) {
@@ -31,8 +31,8 @@ pub(super) fn complete(model: Decoder<'_>, layer: usize, rows: Rows, a: &mut Act
             }
         }
     }
-    if shape.rope.turns(layer) {
-        model.rotary.turn(qkv, row, heads, rows.length, Turn::Forward);
+    if shape.rope.uses_rope(layer) {
+        model.rotary.rotate(qkv, row, heads, rows.length, Rotation::Forward);
     }
 }
 
@@ -48,8 +48,8 @@ pub(super) fn complete_backward(
     let r = rows.count();
     let wide = &mut a.wide_gradient[..r * row];
     let heads = shape.heads + shape.kv_heads;
-    if shape.rope.turns(layer) {
-        model.rotary.turn(wide, row, heads, rows.length, Turn::Back);
+    if shape.rope.uses_rope(layer) {
+        model.rotary.rotate(wide, row, heads, rows.length, Rotation::Back);
     }
     if shape.head_norms {
         let (d, normed) = (shape.head_width, heads * shape.head_width);
@@ -60,7 +60,7 @@ pub(super) fn complete_backward(
         let (of_queries, of_keys) = of_gains.split_at_mut(d);
         let rows = wide.chunks_exact_mut(row).zip(unnormed.chunks_exact(normed));
         for ((wide, unnormed), inverse) in rows.zip(inverse.chunks_exact(heads)) {
-            let outputs = &mut a.turned[..normed];
+            let outputs = &mut a.transposed[..normed];
             outputs.copy_from_slice(&wide[..normed]);
             wide[..normed].fill(0.0);
             let parts = [

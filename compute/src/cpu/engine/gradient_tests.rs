@@ -274,7 +274,7 @@ fn gradients_of_a_llama_over_several_tiles_of_attention() {
 
 /// The gradients under a loss mask and under its complement add up to the unmasked gradient.
 #[test]
-fn tokens_that_are_not_learned_cost_nothing() {
+fn masked_tokens_add_nothing_to_the_gradient() {
     let shape = GptShape { layers: 1, heads: 2, width: 8, context: 6, vocabulary: 11 };
     let options = EngineOptions { threads: 1, batch: 2, optimizer: Optimizer::default() };
     let mut engine = CpuEngine::new(shape, options).unwrap();

@@ -135,7 +135,7 @@ mod tests {
             let further =
                 [&a.residual[2 * r * c..], &a.normed[2 * r * c..], &a.mean[2 * r..], &a.inverse[2 * r..]];
             let blocks = [&a.qkv[3 * r * c..], &a.attended[r * c..], &a.expanded[4 * r * c..]];
-            let backward = [&a.wide_gradient[..], &a.running[..], &a.turned[..], &engine.gradients[..]];
+            let backward = [&a.wide_gradient[..], &a.running[..], &a.transposed[..], &engine.gradients[..]];
             further.into_iter().chain(blocks).chain(backward).flatten().any(|value| *value != 0.0)
         };
         let loss = engine.loss(Batch::Tokens(&tokens)).unwrap();

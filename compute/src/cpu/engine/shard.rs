@@ -19,7 +19,7 @@ pub(super) struct Worker {
     pub passes: Passes,
     pub scratch: Scratch,
     /// Scratch space for gradients before they are added to the batch's.
-    pub room: Buffer,
+    pub scratch_space: Buffer,
 }
 
 impl CpuEngine {
@@ -59,9 +59,9 @@ impl CpuEngine {
             shares[part % workers.len()].push((part, shard));
         }
         let is_frozen = !base.is_empty();
-        pool.run(workers.iter_mut().zip(shares), |(Worker { passes, room, .. }, share)| {
+        pool.run(workers.iter_mut().zip(shares), |(Worker { passes, scratch_space, .. }, share)| {
             for (part, Shard { embedded, nats }) in share {
-                let mut gradients = Gradients { sum: &sum, part, room, is_frozen };
+                let mut gradients = Gradients { sum: &sum, part, scratch_space, is_frozen };
                 *nats = passes.gradient(values, of(part), scale, &mut gradients, embedded);
             }
         });

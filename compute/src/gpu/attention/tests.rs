@@ -15,7 +15,7 @@ struct Results {
 }
 
 /// Both passes on the device.
-fn on_the_device(shape: &Attention, qkv: &[f32], output_gradients: &[f32]) -> Results {
+fn on_the_gpu(shape: &Attention, qkv: &[f32], output_gradients: &[f32]) -> Results {
     let [outputs, logarithms, means, qkv_gradients] =
         [output_gradients.len(), shape.kept(), shape.kept(), qkv.len()]
             .map(|len| array(&vec![f32::NAN; len]));
@@ -45,7 +45,7 @@ fn inputs(shape: &Attention) -> (Vec<f32>, Vec<f32>) {
 }
 
 /// Both passes on the CPU engine.
-fn on_the_processor(shape: &Attention, qkv: &[f32], output_gradients: &[f32]) -> (Vec<f32>, Vec<f32>) {
+fn on_the_cpu(shape: &Attention, qkv: &[f32], output_gradients: &[f32]) -> (Vec<f32>, Vec<f32>) {
     let &Attention { sequences, length, heads, depth, .. } = shape;
     let (rows, width) = (Rows { sequences, length }, heads * depth);
     let head_shape = HeadShape { heads, kv_heads: shape.key_heads, depth };
@@ -107,12 +107,12 @@ fn by_definition(shape: &Attention, qkv: &[f32], output_gradients: &[f32]) -> Re
 }
 
 #[test]
-fn both_passes_agree_with_the_processors() {
+fn both_passes_agree_with_the_cpu_engine() {
     for (sequences, length, heads, depth) in [(2, 1, 2, 4), (3, 33, 2, 32), (1, 67, 2, 64)] {
         let shape = Attention { sequences, length, heads, key_heads: heads, depth };
         let (qkv, output_gradients) = inputs(&shape);
-        let found = on_the_device(&shape, &qkv, &output_gradients);
-        let (outputs, qkv_gradients) = on_the_processor(&shape, &qkv, &output_gradients);
+        let found = on_the_gpu(&shape, &qkv, &output_gradients);
+        let (outputs, qkv_gradients) = on_the_cpu(&shape, &qkv, &output_gradients);
         assert_close(&found.outputs, &outputs, TOLERANCE, &format!("outputs, {shape:?}"));
         assert_close(&found.qkv_gradients, &qkv_gradients, TOLERANCE, &format!("gradients, {shape:?}"));
     }
@@ -123,7 +123,7 @@ fn heads_that_share_keys_agree_with_the_definition_and_repeat_their_bits() {
     for (sequences, length, heads, key_heads, depth) in [(2, 7, 6, 2, 8), (1, 70, 2, 1, 128)] {
         let shape = Attention { sequences, length, heads, key_heads, depth };
         let (qkv, output_gradients) = inputs(&shape);
-        let found = on_the_device(&shape, &qkv, &output_gradients);
+        let found = on_the_gpu(&shape, &qkv, &output_gradients);
         let expected = by_definition(&shape, &qkv, &output_gradients);
         assert_close(&found.outputs, &expected.outputs, TOLERANCE, &format!("outputs, {shape:?}"));
         assert_close(&found.logarithms, &expected.logarithms, TOLERANCE, &format!("logarithms, {shape:?}"));
@@ -133,6 +133,6 @@ fn heads_that_share_keys_agree_with_the_definition_and_repeat_their_bits() {
             TOLERANCE,
             &format!("gradients, {shape:?}"),
         );
-        assert!(found == on_the_device(&shape, &qkv, &output_gradients), "other bits, {shape:?}");
+        assert!(found == on_the_gpu(&shape, &qkv, &output_gradients), "other bits, {shape:?}");
     }
 }

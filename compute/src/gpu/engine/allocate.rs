@@ -1,7 +1,7 @@
 //! Allocates all GPU buffers and dispatches that training needs.
 
 use super::*;
-use crate::gpu::passes::{Keep, Making};
+use crate::gpu::passes::{Keep, PassBuilder};
 use crate::gpu::places::{Model, obstacle};
 use crate::gpu::samples::{Rows, Texts};
 use crate::gpu::{mlp, muon};
@@ -104,14 +104,14 @@ fn passes(
             let texts = Texts::new(gpu, sequences, places.context);
             let inputs = &texts.inputs;
             let trained = parameters;
-            let making = Making { gpu, places, trained, gradients, base, inputs, numbers, sequences, keep };
-            let passes = making.passes();
+            let builder = PassBuilder { gpu, places, trained, gradients, base, inputs, numbers, sequences, keep };
+            let passes = builder.passes();
             (Samples::Texts(texts), passes)
         }
         Model::Mlp(shape, layers) => {
             let rows = Rows::new(gpu, shape, sequences);
-            let making = mlp::Making { gpu, layers, parameters, gradients, rows: &rows, numbers, keep };
-            let passes = making.passes();
+            let builder = mlp::PassBuilder { gpu, layers, parameters, gradients, rows: &rows, numbers, keep };
+            let passes = builder.passes();
             (Samples::Rows(rows), passes)
         }
     }

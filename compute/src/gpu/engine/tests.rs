@@ -276,12 +276,12 @@ fn kernels_are_valid_and_few() {
 #[test]
 fn a_batch_in_parts_trains_like_a_whole_one() {
     let options = EngineOptions { threads: 1, batch: 5, optimizer: Optimizer::default() };
-    let room = [(5, Keep::Everything), (2, Keep::Everything), (2, Keep::Blocks)];
+    let sample_buffer = [(5, Keep::Everything), (2, Keep::Everything), (2, Keep::Blocks)];
     let cases: [(_, Shape); 3] =
         [(gpu().clone(), GPT.into()), (gpu().with_f16(), GPT.into()), (gpu().clone(), MLP.into())];
     for (gpu, shape) in cases {
         let start = rng::initialise(shape, 1);
-        let curves = room.map(|(sequences, keep)| {
+        let curves = sample_buffer.map(|(sequences, keep)| {
             let mut engine = GpuEngine::in_parts(&gpu, shape, options, sequences, keep).unwrap();
             engine.write(0..start.len(), &start);
             for step in 1..=5 {
@@ -296,7 +296,7 @@ fn a_batch_in_parts_trains_like_a_whole_one() {
 
 /// The GPU's padding is not part of a checkpoint.
 #[test]
-fn engines_go_on_from_each_others_checkpoints() {
+fn engines_resume_from_each_others_checkpoints() {
     let options = EngineOptions { threads: 1, batch: 4, optimizer: Optimizer::default() };
     let (mut cpu, mut there) = engines(gpu(), MLP.into(), options, 1.0);
     let samples = samples(&MLP.into(), 1, 4);
@@ -314,7 +314,7 @@ fn engines_go_on_from_each_others_checkpoints() {
 }
 
 #[test]
-fn widths_that_are_no_vectors_are_refused() {
+fn widths_that_are_not_multiples_of_four_are_rejected() {
     let odd: [Shape; 3] = [
         GptShape { width: 30, heads: 3, ..GPT }.into(),
         LlamaShape { width: 24, ..LLAMA }.into(),

@@ -1,7 +1,7 @@
 use super::{Pairs, angles};
 use crate::cpu::Rotary;
 use crate::cpu::matmul::{Matrix, Write, multiply};
-use crate::cpu::rotary::Turn;
+use crate::cpu::rotary::Rotation;
 use crate::cpu::swiglu::{swiglu, swiglu_backward};
 use crate::gpu::attention::{Attention, Passed};
 use crate::gpu::epilogue::Epilogue;
@@ -31,22 +31,22 @@ fn product(a: Matrix<'_>, b: Matrix<'_>, rows: usize, columns: usize) -> Vec<f32
 }
 
 #[test]
-fn queries_and_keys_are_turned_by_their_positions_and_gradients_back() {
+fn rope_rotates_queries_and_keys_and_their_gradients_back() {
     let heads = Attention { sequences: 2, length: 7, heads: 6, key_heads: 2, depth: 8 };
     let (rows, inputs, width) = (14, 20, heads.stride());
     let pairs = Pairs { end: 64, span: 8 };
     let (x, weights) = (random(1, rows * inputs), random(2, width * inputs));
-    let turned_weights = Matrix::new(&weights, width, inputs, inputs).transposed();
-    let mut expected = product(Matrix::new(&x, rows, inputs, inputs), turned_weights, rows, width);
+    let transposed_weights = Matrix::new(&weights, width, inputs, inputs).transposed();
+    let mut expected = product(Matrix::new(&x, rows, inputs, inputs), transposed_weights, rows, width);
     let rotary = Rotary::new(&Rope::plain(100), 8, 7);
-    rotary.turn(&mut expected, width, 8, 7, Turn::Forward);
+    rotary.rotate(&mut expected, width, 8, 7, Rotation::Forward);
 
     let angles = array(&angles(&Rope::plain(100), 8, 7));
     let [qkv, outputs, logarithms, means, straight, back] =
         [rows * width, rows * 48, heads.kept(), heads.kept(), rows * width, rows * width]
             .map(|len| array(&vec![f32::NAN; len]));
     let epilogue = Epilogue::Rotary { into: qkv.all(), angles: angles.all(), heads };
-    let forward = Product::new(rows, width, inputs).b_turned().paired(pairs);
+    let forward = Product::new(rows, width, inputs).b_transposed().paired(pairs);
     let output_gradients = array(&random(3, rows * 48));
     let passed = Passed {
         qkv: qkv.all(),
@@ -60,7 +60,7 @@ fn queries_and_keys_are_turned_by_their_positions_and_gradients_back() {
     ]);
     gpu().run(&heads.backward(gpu(), passed, None, means.all(), straight.all()));
     gpu().run(&heads.backward(gpu(), passed, Some(angles.all()), means.all(), back.all()));
-    assert_close(&values(&qkv, rows * width), &in_pairs(&expected, width, pairs), TOLERANCE, "turned");
+    assert_close(&values(&qkv, rows * width), &in_pairs(&expected, width, pairs), TOLERANCE, "rotated");
 
     // The gradients of a model without RoPE, reordered and rotated back.
     let straight = values(&straight, rows * width);
@@ -71,8 +71,8 @@ fn queries_and_keys_are_turned_by_their_positions_and_gradients_back() {
             plain[*place as usize] = *value;
         }
     }
-    rotary.turn(&mut plain, width, 8, 7, Turn::Back);
-    assert_close(&values(&back, rows * width), &plain, TOLERANCE, "turned back");
+    rotary.rotate(&mut plain, width, 8, 7, Rotation::Back);
+    assert_close(&values(&back, rows * width), &plain, TOLERANCE, "rotated back");
 }
 
 #[test]
@@ -94,11 +94,11 @@ fn swiglu_and_its_gradients_are_those_of_the_cpu() {
     let forward = Epilogue::SwiGlu { expanded: expanded_there.all(), active: active_there.all() };
     let backward =
         Epilogue::SwiGluBackward { into: wide.all(), expanded: expanded_there.all(), active: again.all() };
-    let (expand, slope) =
-        (Product::new(rows, 72, inputs).b_turned().paired(pairs), Product::new(rows, hidden, inputs));
+    let (expand, derivative) =
+        (Product::new(rows, 72, inputs).b_transposed().paired(pairs), Product::new(rows, hidden, inputs));
     gpu().run(&[
         expand.dispatch(gpu(), x_there.all(), weights_there.all(), forward),
-        slope.dispatch(gpu(), running_there.all(), contract_there.all(), backward),
+        derivative.dispatch(gpu(), running_there.all(), contract_there.all(), backward),
     ]);
     assert_close(&values(&active_there, active.len()), &active, TOLERANCE, "SwiGLU");
     assert_close(&values(&again, active.len()), &active, TOLERANCE, "SwiGLU again");

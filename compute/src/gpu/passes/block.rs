@@ -1,31 +1,31 @@
 //! The forward and backward dispatches of one transformer block.
 
-use super::values::{BlockValues, UnturnedValues};
-use super::{Making, Values};
+use super::values::{BlockValues, UnrotatedValues};
+use super::{PassBuilder, Values};
 use crate::gpu::attention::Passed;
 use crate::gpu::epilogue::Epilogue;
-use crate::gpu::heads::{Heads, Unturned};
+use crate::gpu::heads::{Heads, Unrotated};
 use crate::gpu::matmul::Product;
 use crate::gpu::places::{BlockPlaces, Dense, Form};
 use crate::gpu::{Array, Dispatch, View};
 
-impl Making<'_> {
+impl PassBuilder<'_> {
     /// From stage 2l to stage 2l + 2.
     pub(super) fn block_forward(&self, values: &Values, layer: usize) -> Vec<Dispatch> {
         let (places, block) = (&self.places.blocks[layer], &values.blocks[layer]);
         let [before, between, after] = [0, 1, 2].map(|stage| &values.stages[2 * layer + stage]);
-        let (unturned, angles) = (self.unturned(places, block), self.angles_of(values, places));
-        let into = unturned.map_or(block.qkv.all(), |unturned| unturned.values);
+        let (unrotated, angles) = (self.unrotated(places, block), self.angles_of(values, places));
+        let into = unrotated.map_or(block.qkv.all(), |unrotated| unrotated.values);
         let qkv = match (self.bias(&places.qkv), angles) {
             (Some(bias), _) => Epilogue::Bias { into, bias },
-            (None, Some(angles)) if unturned.is_none() => {
+            (None, Some(angles)) if unrotated.is_none() => {
                 Epilogue::Rotary { into, angles, heads: self.attention() }
             }
             (None, _) => Epilogue::Replace { into, scale: 1.0 },
         };
-        let turn = unturned.zip(angles);
-        let turn =
-            turn.map(|(unturned, angles)| self.heads().forward(self.gpu, unturned, angles, block.qkv.all()));
+        let rope = unrotated.zip(angles);
+        let rope =
+            rope.map(|(unrotated, angles)| self.heads().forward(self.gpu, unrotated, angles, block.qkv.all()));
         let (expanded, active) = (block.expanded.all(), block.active.all());
         let expanded = match self.bias(&places.expand) {
             Some(bias) => Epilogue::Gelu { expanded, bias, active },
@@ -44,10 +44,10 @@ impl Making<'_> {
             branch(&places.contract, &block.active, &between.residual, &after.residual),
             self.norm_forward(values, 2 * layer + 2),
         ];
-        [self.apply(&places.qkv, &before.normed, qkv)].into_iter().chain(turn).chain(rest).collect()
+        [self.apply(&places.qkv, &before.normed, qkv)].into_iter().chain(rope).chain(rest).collect()
     }
 
-    /// Recomputes the activations that [`Making::block_backward`] needs, from the block's residual stream.
+    /// Recomputes the activations that [`PassBuilder::block_backward`] needs, from the block's residual stream.
     pub(super) fn block_again(&self, values: &Values, layer: usize) -> Vec<Dispatch> {
         let mut again = vec![self.norm_forward(values, 2 * layer)];
         // Drop the dispatches whose results only the next block needs.
@@ -64,9 +64,9 @@ impl Making<'_> {
         let (running, wide, narrow) = (values.running.all(), values.wide.all(), values.narrow.all());
         let to_narrow = Epilogue::Replace { into: narrow, scale: 1.0 };
         let (expanded, active) = (block.expanded.all(), block.active.all());
-        let slope = match places.expand.form {
+        let activation_backward = match places.expand.form {
             Form::Biased(_) => Epilogue::GeluBackward { into: wide, expanded },
-            Form::Turned { .. } => Epilogue::SwiGluBackward { into: wide, expanded, active },
+            Form::Transposed { .. } => Epilogue::SwiGluBackward { into: wide, expanded, active },
         };
         let passed = Passed {
             qkv: block.qkv.all(),
@@ -78,9 +78,9 @@ impl Making<'_> {
         let attention = self.attention().backward(self.gpu, passed, angles, means, wide);
         let of_gains =
             places.head_gains.filter(|_| self.base.is_none()).map(|gains| gains.of(self.gradients));
-        let unturned = self.unturned(places, block);
-        let heads = unturned.map(|unturned| self.heads().backward(self.gpu, unturned, wide, of_gains));
-        let mut all = vec![self.apply_backward(&places.contract, running, slope)];
+        let unrotated = self.unrotated(places, block);
+        let heads = unrotated.map(|unrotated| self.heads().backward(self.gpu, unrotated, wide, of_gains));
+        let mut all = vec![self.apply_backward(&places.contract, running, activation_backward)];
         all.extend(self.weights_backward(&places.contract, &block.active, running));
         all.extend(self.weights_backward(&places.expand, &between.normed, wide));
         all.push(self.apply_backward(&places.expand, wide, to_narrow));
@@ -100,22 +100,22 @@ impl Making<'_> {
     }
 
     /// The inputs of the separate RoPE kernel, if the block has one.
-    fn unturned<'a>(&'a self, places: &BlockPlaces, block: &'a BlockValues) -> Option<Unturned<'a>> {
-        let UnturnedValues { values, inverses } = block.unturned.as_ref()?;
+    fn unrotated<'a>(&'a self, places: &BlockPlaces, block: &'a BlockValues) -> Option<Unrotated<'a>> {
+        let UnrotatedValues { values, inverses } = block.unrotated.as_ref()?;
         let gains = places.head_gains.map(|gains| gains.of(self.parameters()));
-        Some(Unturned { values: values.all(), inverses: inverses.all(), gains })
+        Some(Unrotated { values: values.all(), inverses: inverses.all(), gains })
     }
 
     /// The RoPE angles of a block.
     fn angles_of<'a>(&self, values: &'a Values, places: &BlockPlaces) -> Option<View<'a>> {
-        let angles = if places.turns { &values.angles } else { &values.still };
+        let angles = if places.uses_rope { &values.angles } else { &values.still };
         angles.as_ref().map(Array::all)
     }
 
     fn bias(&self, dense: &Dense) -> Option<View<'_>> {
         match dense.form {
-            Form::Biased(bias) | Form::Turned { bias: Some(bias), .. } => Some(bias.of(self.parameters())),
-            Form::Turned { bias: None, .. } => None,
+            Form::Biased(bias) | Form::Transposed { bias: Some(bias), .. } => Some(bias.of(self.parameters())),
+            Form::Transposed { bias: None, .. } => None,
         }
     }
 
@@ -124,7 +124,7 @@ impl Making<'_> {
         let product = Product::new(self.rows(), dense.outputs, dense.inputs);
         let product = match dense.form {
             Form::Biased(_) => product,
-            Form::Turned { pairs, .. } => product.b_turned().paired(pairs),
+            Form::Transposed { pairs, .. } => product.b_transposed().paired(pairs),
         };
         product.dispatch(self.gpu, from.all(), dense.weights.of(self.parameters()), epilogue)
     }
@@ -133,8 +133,8 @@ impl Making<'_> {
     fn apply_backward(&self, dense: &Dense, from: View<'_>, epilogue: Epilogue<'_>) -> Dispatch {
         let product = Product::new(self.rows(), dense.inputs, dense.outputs);
         let product = match dense.form {
-            Form::Biased(_) => product.b_turned(),
-            Form::Turned { .. } => product,
+            Form::Biased(_) => product.b_transposed(),
+            Form::Transposed { .. } => product,
         };
         product.dispatch(self.gpu, from, dense.weights.of(self.parameters()), epilogue)
     }
@@ -153,8 +153,8 @@ impl Making<'_> {
 
     fn bias_gradient(&self, dense: &Dense) -> Option<View<'_>> {
         match dense.form {
-            Form::Biased(bias) | Form::Turned { bias: Some(bias), .. } => Some(bias.of(self.gradients)),
-            Form::Turned { bias: None, .. } => None,
+            Form::Biased(bias) | Form::Transposed { bias: Some(bias), .. } => Some(bias.of(self.gradients)),
+            Form::Transposed { bias: None, .. } => None,
         }
     }
 
@@ -171,11 +171,11 @@ impl Making<'_> {
         match dense.form {
             Form::Biased(_) => {
                 let epilogue = bias.map_or(plain, |sums| Epilogue::WithSums { into, sums });
-                Product::new(i, o, self.rows()).a_turned().dispatch(self.gpu, inputs, from, epilogue)
+                Product::new(i, o, self.rows()).a_transposed().dispatch(self.gpu, inputs, from, epilogue)
             }
-            Form::Turned { .. } => {
+            Form::Transposed { .. } => {
                 let epilogue = bias.map_or(plain, |sums| Epilogue::WithRowSums { into, sums });
-                Product::new(o, i, self.rows()).a_turned().dispatch(self.gpu, from, inputs, epilogue)
+                Product::new(o, i, self.rows()).a_transposed().dispatch(self.gpu, from, inputs, epilogue)
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The dispatches of the output head, and the gradients of the embeddings and norms.
 
-use super::{Making, Values};
+use super::{PassBuilder, Values};
 use crate::gpu::cross_entropy::CrossEntropy;
 use crate::gpu::embedding::Embedding;
 use crate::gpu::epilogue::Epilogue;
@@ -12,7 +12,7 @@ use std::ops::Range;
 /// Logits that are in memory at once, in bytes: a large vocabulary's head runs in several parts.
 const HEAD_BYTES: usize = 256 << 20;
 
-impl Making<'_> {
+impl PassBuilder<'_> {
     /// Rows of the head at once: a multiple of what can be bound.
     pub(super) fn head_rows(&self) -> usize {
         let row = 4 * self.columns();
@@ -34,7 +34,7 @@ impl Making<'_> {
             let logits_of = |slice: &Range<usize>| values.logits.part(rows * slice.start, rows * slice.len());
             for slice in self.slices() {
                 let (into, table) = (logits_of(&slice), table.rows(&slice, c).of(self.parameters()));
-                let product = Product::new(rows, slice.len(), c).b_turned();
+                let product = Product::new(rows, slice.len(), c).b_transposed();
                 dispatches.push(product.dispatch(gpu, normed, table, Epilogue::Replace { into, scale: 1.0 }));
             }
             let cross_entropy = CrossEntropy { rows, vocabulary, slice: self.slice() };
@@ -48,7 +48,7 @@ impl Making<'_> {
                 if self.base.is_some() {
                     continue;
                 }
-                let weights = Product::new(slice.len(), c, rows).a_turned();
+                let weights = Product::new(slice.len(), c, rows).a_transposed();
                 let into = part_of_sum(first == 0, place.of(self.gradients));
                 dispatches.push(weights.dispatch(gpu, logits, normed, into));
             }

@@ -1,6 +1,6 @@
 //! The activation and scratch buffers of the GPU passes, allocated once.
 
-use super::{Keep, Making};
+use super::{Keep, PassBuilder};
 use crate::gpu::Array;
 use crate::gpu::pairs;
 use crate::gpu::places::{BlockPlaces, Form, Positions};
@@ -11,7 +11,7 @@ pub(super) struct BlockValues {
     /// (R, (H + 2K) D)
     pub qkv: Array,
     /// The same before RoPE, if a separate kernel applies it.
-    pub unturned: Option<UnturnedValues>,
+    pub unrotated: Option<UnrotatedValues>,
     /// (R, H D)
     pub attended: Array,
     /// (sequences, H, T)
@@ -24,7 +24,7 @@ pub(super) struct BlockValues {
 
 /// The QKV product before per-head norms and RoPE.
 #[derive(Clone)]
-pub(super) struct UnturnedValues {
+pub(super) struct UnrotatedValues {
     /// (R, (H + 2K) D)
     pub values: Array,
     /// (R, H + 2K)
@@ -65,7 +65,7 @@ pub(super) struct Values {
     pub shares: Array,
 }
 
-impl Making<'_> {
+impl PassBuilder<'_> {
     pub(super) fn values(&self) -> Values {
         let (r, c, attention) = (self.rows(), self.places.width, self.attention());
         let array = |name, len| self.gpu.array(name, len);
@@ -126,13 +126,13 @@ impl Making<'_> {
                 Some(before) if self.keep != Keep::Everything => before.clone(),
                 before => BlockValues {
                     qkv: array("qkv", r * qkv.outputs),
-                    unturned: places.has_unturned().then(|| match before {
+                    unrotated: places.has_rope_kernel().then(|| match before {
                         // Only the norms need these values in the backward pass, so blocks without norms share one
                         // buffer.
-                        Some(BlockValues { unturned: Some(before), .. }) if places.head_gains.is_none() => {
+                        Some(BlockValues { unrotated: Some(before), .. }) if places.head_gains.is_none() => {
                             before.clone()
                         }
-                        _ => UnturnedValues {
+                        _ => UnrotatedValues {
                             values: self.gpu.array("unturned", r * qkv.outputs),
                             inverses: self.gpu.array("inverses", r * qkv.outputs / self.places.depth),
                         },
@@ -142,8 +142,8 @@ impl Making<'_> {
                     expanded: array("expanded", r * expand.outputs),
                     active: match (contract.form, before) {
                         // SwiGLU's backward pass computes it again: one array serves all blocks.
-                        (Form::Turned { .. }, Some(before)) => before.active.clone(),
-                        (Form::Turned { .. }, None) => self.gpu.array("active", r * contract.inputs),
+                        (Form::Transposed { .. }, Some(before)) => before.active.clone(),
+                        (Form::Transposed { .. }, None) => self.gpu.array("active", r * contract.inputs),
                         (Form::Biased(_), _) => array("active", r * contract.inputs),
                     },
                 },

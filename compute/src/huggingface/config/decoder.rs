@@ -175,8 +175,8 @@ pub(super) fn to_json(shape: &DecoderShape) -> Value {
         config["rope_scaling"] = angles(&shape.rope);
     }
     if shape.rope.skipped > 0 {
-        let turns: Vec<usize> = (0..shape.layers).map(|layer| shape.rope.turns(layer).into()).collect();
-        config["no_rope_layers"] = turns.into();
+        let uses_rope: Vec<usize> = (0..shape.layers).map(|layer| shape.rope.uses_rope(layer).into()).collect();
+        config["no_rope_layers"] = uses_rope.into();
         config["no_rope_layer_interval"] = shape.rope.skipped.into();
     }
     config
@@ -252,11 +252,11 @@ fn skipped(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<usiz
     let skipped = config.no_rope_layer_interval.unwrap_or(family.skipped);
     let rope = Rope { skipped, ..Rope::plain(2) };
     let Some(listed) = &config.no_rope_layers else { return Ok(skipped) };
-    let turns = |layer: usize| listed.get(layer).is_none_or(|turns| *turns == usize::from(rope.turns(layer)));
-    if (0..config.num_hidden_layers).all(turns) {
+    let uses_rope = |layer: usize| listed.get(layer).is_none_or(|uses_rope| *uses_rope == usize::from(rope.uses_rope(layer)));
+    if (0..config.num_hidden_layers).all(uses_rope) {
         return Ok(skipped);
     }
-    let all = listed.iter().all(|turns| *turns == 1);
+    let all = listed.iter().all(|uses_rope| *uses_rope == 1);
     file.refuse("no_rope_layers", "every n-th block", (!all).then_some("another list"))?;
     Ok(0)
 }

@@ -88,10 +88,10 @@ impl Reference<'_> {
         }
     }
 
-    fn attention(&self, x: &Rows, name: &str, turns: bool) -> Rows {
+    fn attention(&self, x: &Rows, name: &str, uses_rope: bool) -> Rows {
         let d = self.shape.head_width;
         let [mut q, mut k, v] = ["q", "k", "v"].map(|part| self.heads(x, name, part));
-        if turns {
+        if uses_rope {
             self.rotate(&mut q);
             self.rotate(&mut k);
         }
@@ -135,8 +135,8 @@ impl Reference<'_> {
             let name = |part: &str| format!("model.layers.{layer}.{part}");
             let normed = self.norm(&x, &name("input_layernorm"));
             let skipped = self.shape.rope.skipped;
-            let turns = skipped == 0 || (layer + 1) % skipped != 0;
-            add(&mut x, self.attention(&normed, &name("self_attn"), turns));
+            let uses_rope = skipped == 0 || (layer + 1) % skipped != 0;
+            add(&mut x, self.attention(&normed, &name("self_attn"), uses_rope));
             let normed = self.norm(&x, &name("post_attention_layernorm"));
             add(&mut x, self.feed_forward(&normed, &name("mlp")));
         }
