@@ -1,8 +1,37 @@
-//! Training engines of Driftless: models, optimizers, data.
+//! Training engines for Driftless: models, optimizers and datasets, on the CPU or a GPU.
 //!
-//! [`Engine`] holds one model's parameters and optimizer and runs training steps; [`Corpus`] turns texts and [`Table`]
-//! files of rows into samples in a reproducible order; [`Trainer`] puts both together. This crate knows nothing of peers or
-//! sessions.
+//! The crate trains GPT-2 and Llama-style language models, in full or with LoRA, and small tabular models. It has its own
+//! kernels instead of a tensor library, and knows nothing of peers or sessions.
+//!
+//! | Start with | To |
+//! |---|---|
+//! | [`Shape`] | describe a model |
+//! | [`CpuEngine`], [`GpuEngine`], or [`Engine`] for either | hold a model's parameters and [`Optimizer`], and run steps |
+//! | [`Corpus`], [`Table`] | read text or rows as samples, in a reproducible order |
+//! | [`Trainer`] | train an engine on a dataset |
+//! | [`huggingface`] | import and export models |
+//! | [`sample`] | generate text |
+//!
+//! # Example
+//!
+//! Train a very small GPT for twenty steps:
+//!
+//! ```
+//! use driftless_compute::{Corpus, CpuEngine, EngineOptions, GptShape, Optimizer, TINY_SHAKESPEARE, Trainer, rng};
+//!
+//! let shape = GptShape { layers: 1, heads: 2, width: 32, context: 16, vocabulary: 256 };
+//! let options = EngineOptions { threads: 1, batch: 4, optimizer: Optimizer::default() };
+//! let mut engine = CpuEngine::new(shape, options)?;
+//! engine.write(0..shape.parameter_count(), &rng::initialise(shape, 1));
+//! let dataset = Corpus::embedded(TINY_SHAKESPEARE, shape.context, [0; 32])?;
+//! let mut trainer = Trainer::new(engine, dataset)?;
+//!
+//! // Each step takes one learning rate and the next four samples.
+//! let samples: Vec<u64> = (0..80).collect();
+//! let report = trainer.train(&samples, &[0.01; 20])?;
+//! assert!(report.losses[19] < report.losses[0]);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 #[macro_use]
 mod vectorised;

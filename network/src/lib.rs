@@ -1,4 +1,28 @@
-//! How peers talk: `control` carries small signed messages, `blobs` what is named by its hash.
+//! The two transports of Driftless. Both identify a peer by its Ed25519 key.
+//!
+//! - [`control`] is the control plane. It carries small messages, requests and gossip over libp2p, with NAT traversal.
+//! - [`blobs`] is the data plane. It transfers updates, snapshots and datasets over QUIC. A blob is named by its BLAKE3
+//!   hash, and is verified while it streams to disk.
+//! - [`bandwidth`] has the token buckets that cap upload and download rates.
+//!
+//! The crate moves opaque bytes. `driftless-protocol` decides what they mean, and `docs/wire-format.md` specifies the
+//! framing.
+//!
+//! # Example
+//!
+//! A [`BlobStore`](blobs::BlobStore) holds the blobs that a [`DataPlane`](blobs::DataPlane) serves and fetches:
+//!
+//! ```
+//! use driftless_network::blobs::BlobStore;
+//! use driftless_protocol::Hash;
+//!
+//! let folder = tempfile::tempdir()?;
+//! let store = BlobStore::open(folder.path())?;
+//! let root = store.insert(b"an encoded update")?;
+//! assert_eq!(root, Hash::of(b"an encoded update"));
+//! assert_eq!(store.read(&root)?, b"an encoded update");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub mod bandwidth;
 pub mod blobs;

@@ -1,8 +1,38 @@
-//! The deterministic core of Driftless.
+//! The deterministic core of Driftless: consensus, membership, training methods and codecs.
 //!
-//! A [`Session`](session) is a state machine: inputs in, outputs out. It has no clock, no sockets, no
-//! threads, no ambient randomness and no hash-map iteration; two peers that apply the same
-//! certified blocks hold the same state, bit for bit.
+//! A [`Session`](session::Session) is one peer's sans-I/O state machine. A driver feeds it inputs and the time, and executes
+//! its outputs; [`session`] describes that contract. The crate has no clock, sockets, threads, ambient randomness or
+//! hash-map iteration, so two peers that apply the same certified blocks hold the same state, bit for bit.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | [`basics`] | keys, hashes, time, units and the wire encoding |
+//! | [`model`] | model shapes, fragments and initial parameters |
+//! | [`method`] | DiLoCo and the other methods, update compression, and aggregation |
+//! | [`agreed`] | the replicated state: manifest, blocks, members and the state transition |
+//! | [`session`] | the behaviour of one peer |
+//! | [`planner`] | estimates of bandwidth, time, memory and disk |
+//!
+//! # Example
+//!
+//! Two peers quantize their updates, and every peer computes the same weighted mean from the encoded bytes:
+//!
+//! ```
+//! use driftless_protocol::method::aggregate::{Contribution, Rules, aggregate};
+//! use driftless_protocol::method::codec::Codec;
+//!
+//! let mut updates = Vec::new();
+//! for (values, tokens) in [([1.0, -0.5], 300), ([4.0, 2.0], 100)] {
+//!     let mut bytes = Vec::new();
+//!     Codec::E3M0.encode(&values, 0, &mut bytes)?;
+//!     updates.push(Contribution { bytes, tokens, missed: 0 });
+//! }
+//!
+//! let mut mean = [0.0; 2];
+//! aggregate(Rules::plain(Codec::E3M0), &updates, &mut mean).map_err(|(_, error)| error)?;
+//! assert_eq!(mean, [1.75, 0.125]);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub mod agreed;
 pub mod basics;

@@ -1,4 +1,29 @@
-//! The kernels of Driftless as WGSL text. `driftless-compute` puts them together and tests each against the processor.
+//! The GPU kernels of Driftless, as WGSL source text.
+//!
+//! A constant here is a fragment, not a complete shader. `driftless-compute` concatenates fragments, prepends the tensor
+//! shapes as constants, and tests each resulting kernel against its CPU engine.
+//!
+//! # Design
+//!
+//! - Shapes are compile-time constants, so loops unroll. There is one pipeline for each kernel and shape.
+//! - Tensors are bound as vectors of four, and are padded with zeros where necessary.
+//! - Matrix products are tiled in registers. Biases, activations, their derivatives and residuals are fused into them as
+//!   *epilogues*. Softmax, loss and gradient are one kernel, and so are clipping and AdamW.
+//! - Sums have a fixed order, with or without subgroup operations, and there are no float atomics.
+//! - Bounds checks are on in debug builds and tests, and off in release builds.
+//!
+//! Two optimizations are missing. Cooperative matrices are not used, because wgpu calls them experimental. And the
+//! gradient of a very small weight over very many rows has too few tiles to fill a large GPU, because the depth is not
+//! split across workgroups.
+//!
+//! # Example
+//!
+//! A product with a fused bias consists of the product's source and an epilogue:
+//!
+//! ```
+//! let source = [driftless_shaders::MATMUL, driftless_shaders::EPILOGUE_BIAS].concat();
+//! assert!(source.contains("@compute"));
+//! ```
 
 macro_rules! kernels {
     ($($name:ident: $file:literal,)*) => {

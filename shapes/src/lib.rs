@@ -1,5 +1,20 @@
-//! Between the core's models, which a manifest names and every peer reads alike, and the training engine's, which are as large as
-//! a machine's memory: neither knows the other.
+//! Converts model shapes between the protocol and the training engine.
+//!
+//! A manifest describes its model with fixed-width integers that every peer encodes alike. The engine uses `usize`. Neither
+//! crate depends on the other, so [`shape_of`] and [`model_of`] convert between the two descriptions.
+//!
+//! # Example
+//!
+//! ```
+//! use driftless_protocol::model::Model;
+//! use driftless_shapes::{model_of, shape_of};
+//!
+//! let model = Model::named("gpt:tiny")?;
+//! let shape = shape_of(&model);
+//! assert_eq!(shape.parameter_count(), 834_304);
+//! assert_eq!(model_of(&shape), Some(model));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 mod language;
 

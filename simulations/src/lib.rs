@@ -1,8 +1,37 @@
-//! Driftless in virtual time: the product's `protocol` crate, driven by a simulated driver.
+//! A deterministic simulator for Driftless. It runs the real protocol in virtual time.
 //!
-//! N sessions run on one thread. Network, disks, engines and faults are simulated; everything is
-//! decided by one seed. Checkers watch every step and name seed, time, peer and height of what
-//! they find. Threads serve independent worlds only.
+//! All peers of a [`World`] (one simulation) run on one thread. Their networks, disks, engines and faults are simulated,
+//! and one seed decides everything. The [`checkers`] test every invariant at every step, and a [`Violation`] names the seed,
+//! time, peer and height.
+//!
+//! Describe a simulation with a [`Setup`], or in TOML as a [`scenario`] (see `docs/scenarios.md`). [`search`] generates
+//! random simulations, and [`table`] has the experiments of the papers.
+//!
+//! # Example
+//!
+//! Four voters train a stand-in model to the end of its token budget:
+//!
+//! ```
+//! use driftless_protocol::basics::time::Time;
+//! use driftless_sim::scenario::Scenario;
+//!
+//! let scenario = Scenario::parse(
+//!     r#"
+//!     name = "Four voters"
+//!     tokens = 3_000
+//!
+//!     [[peers]]
+//!     count = 4
+//!     role = "voter"
+//!     step = "100ms"
+//!     "#,
+//! )?;
+//! let mut world = scenario.plan()?.world()?;
+//! let one_hour = Time(3_600_000_000);
+//! let finished = world.run_until(one_hour, |world| world.peers().iter().all(|peer| peer.ending().is_some()))?;
+//! assert!(finished);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 #[doc(hidden)]
 pub mod adversary;

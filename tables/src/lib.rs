@@ -1,21 +1,38 @@
-//! Tables as people save them, as numbers that mean the same in every house of a session.
+//! Data ingestion for Driftless: reads tables and text datasets in the formats that people have them in.
 //!
-//! A [`Sheet`] is a file's rows, whatever its format, encoding, separator and header. [`describe`] draws a
-//! [`Schema`](driftless_protocol::agreed::manifest::Schema) from a founder's files; [`read`] turns any house's files into a model's
-//! inputs by it, or names file, line and column of what does not fit.
+//! A [`Sheet`] streams the rows of a CSV, spreadsheet, Parquet or LIBSVM file. [`describe`] infers a
+//! [`Schema`](driftless_protocol::agreed::manifest::Schema) from the files of a session's creator. [`read`] then encodes any
+//! site's files with that schema, so that a value means the same everywhere. [`texts`] converts text datasets to plain
+//! UTF-8, and [`onnx()`] exports a model together with its preprocessing.
 //!
-//! | file | idea |
+//! # Example
+//!
+//! ```
+//! use driftless_tables::{SchemaOptions, describe, read};
+//!
+//! let folder = tempfile::tempdir()?;
+//! let files = [folder.path().join("patients.csv")];
+//! std::fs::write(&files[0], "age;weight;outcome\n61;80,5;ill\n34;62,0;well\n70;91,2;ill\n45;70,4;well\n")?;
+//!
+//! let schema = describe(&files, &SchemaOptions::default())?.schema;
+//! assert_eq!(schema.label.name, "outcome");
+//! let table = read(&files, &schema)?;
+//! assert_eq!(table.labels, [0, 1, 0, 1]);
+//! assert_eq!(table.features.len(), 4 * 2);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! # Modules
+//!
+//! | Module | Job |
 //! |---|---|
-//! | `sheet`, `header` | a file's columns and rows; which row names them |
-//! | `content`, `lines` | what a file is, and how its text is encoded |
-//! | `limits` | bounds on lines and on decompressed sizes |
-//! | `delimited`, `sparse`, `workbook`, `columnar` | CSV and its kin, LIBSVM, workbooks, Parquet |
-//! | `cell`, `number`, `date`, `spelling` | what stands in a cell, however it is written |
-//! | `marks` | how a column writes its numbers and dates |
-//! | `survey`, `describe` | what stands in each column, and what becomes of it |
-//! | `matching`, `encode` | a schema's columns in a file; rows as numbers |
-//! | `texts` | what is read where no table is wanted |
-//! | `onnx` | a model that takes columns as they stand in a file |
+//! | `sheet`, `header` | a file's columns and rows, and its header |
+//! | `content`, `lines` | detection of format, compression and encoding |
+//! | `limits` | bounds on line lengths and decompressed sizes |
+//! | `delimited`, `sparse`, `workbook`, `columnar` | CSV, LIBSVM, spreadsheets and Parquet |
+//! | `cell`, `number`, `date`, `spelling`, `marks` | parsing of cells, and each column's number and date conventions |
+//! | `survey`, `describe` | column statistics and schema inference |
+//! | `matching`, `encode` | matching a file to a schema, and encoding its rows |
 
 mod cell;
 mod columnar;
