@@ -1,4 +1,29 @@
-//! The Driftless node: drives sessions of `protocol` over the network, the disk and the engine.
+//! The `driftless` program as a library: a node that runs training sessions over real networks and disks.
+//!
+//! `driftless-protocol` makes every decision. This crate executes its outputs, and provides the command line.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | [`cli`] | the commands, and their `--json` events in [`cli::report`] |
+//! | [`session`] | a node's identity and sockets, and the driver of each session |
+//! | [`founding`] | builds the manifest of a new session |
+//! | [`engine`] | training, on a thread of its own |
+//! | [`store`] | crash-safe storage |
+//! | [`offline`], [`verify`] | read and verify a session's folder without running it |
+//!
+//! # Example
+//!
+//! Run a command in this process. This one estimates what a session would cost:
+//!
+//! ```
+//! use clap::Parser;
+//! use driftless::cli::{self, Arguments};
+//!
+//! let arguments = Arguments::try_parse_from(["driftless", "plan", "--model", "gpt:tiny", "--peers", "4"])?;
+//! let code = tokio::runtime::Runtime::new()?.block_on(cli::run(arguments));
+//! assert_eq!(code, std::process::ExitCode::SUCCESS);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub mod cli;
 pub mod engine;
