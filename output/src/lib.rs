@@ -16,10 +16,12 @@
 //! ```
 //!
 //! Text that others chose goes through [`printable`] on its way to a terminal, and through [`without_formula`] into a CSV file.
+//! HTML is built with [`Page`], which escapes it.
 
 mod file;
 mod folder;
 mod inputs;
+mod page;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -27,4 +29,5 @@ mod text;
 pub use file::{OutputFile, Stream};
 pub use folder::OutputFolder;
 pub use inputs::Inputs;
+pub use page::{Cell, Page};
 pub use text::{printable, without_formula};

@@ -1,139 +1,105 @@
-//! How well a model of tables does, as a page of its own with plots.
+//! Builds the HTML page of `eval --page`: a tabular model's metrics, with a confusion matrix and ROC curves for
+//! classification, or a scatter plot for regression.
 
+use driftless_output::{Cell, Page};
 use driftless_protocol::agreed::manifest::{Schema, Target};
 use plotters::prelude::*;
 
 use super::quality::{Classes, Quality};
 
-/// Pixels.
+/// The size of a plot in pixels.
 const SIZE: (u32, u32) = (560, 420);
-const STYLE: &str = "body{font:16px sans-serif;max-width:60em;margin:2em auto;padding:0 1em}td,th{padding:.3em .8em;text-align:right}\
-                     table{border-collapse:collapse}td{border:1px solid #ccc}pre{background:#f4f4f4;padding:1em;overflow:auto}";
 
-/// What a page is made of.
+/// The results of an evaluation.
 pub struct Judged<'a> {
     /// The session's name.
     pub name: &'a str,
-    /// The rows, the height and the like.
+    /// A sentence about the evaluation, such as the number of rows and the height.
     pub about: String,
-    /// What the columns are.
+    /// The table's schema.
     pub schema: &'a Schema,
-    /// What the model gave for each row: (rows, outputs).
+    /// The model's predictions, of shape (rows, outputs).
     pub told: &'a [f32],
-    /// The rows' labels, as engines take them.
+    /// The rows' labels, in the engine's encoding.
     pub labels: &'a [u32],
-    /// What comes of both.
+    /// The metrics of the predictions.
     pub quality: &'a Quality,
 }
 
-/// The page.
+/// Renders the page.
 pub fn page(judged: &Judged<'_>) -> String {
-    let learned = escaped(&judged.schema.label.name);
-    let (name, about) = (escaped(judged.name), escaped(&judged.about));
-    let lines = escaped(&judged.quality.lines().join("\n"));
-    let plot = match (&judged.schema.label.holds, judged.quality) {
-        (Target::Classes(names), Quality::Classes(found)) => {
+    let Judged { name, about, schema, told: predictions, labels, quality } = judged;
+    let mut page = Page::new(format!("{name}: predicting {}", schema.label.name));
+    page.paragraph(about).preformatted(quality.lines().join("\n"));
+    match (&schema.label.holds, quality) {
+        (Target::Classes(names), Quality::Classes(metrics)) => {
             let curve = |(name, class): (&String, u32)| {
-                Some((name.clone(), curve(class, names.len(), judged.told, judged.labels)?))
+                Some((name.clone(), roc_curve(class, names.len(), predictions, labels)?))
             };
             let curves: Vec<(String, Vec<(f64, f64)>)> = names.iter().zip(0..).filter_map(curve).collect();
-            format!(
-                "<h2>Told as</h2>{}<h2>Found among others</h2><p>Of the rows of a class, how many are found (up) where so many of \
-                 the others are taken for it (right).</p>{}",
-                confusion(found),
-                svg(|root| curves_on(root, &curves))
-            )
+            add_confusion_matrix(&mut page, metrics);
+            page.heading("ROC curves");
+            add_plot(&mut page, "Each class against all others", |root| draw_curves(root, &curves));
         }
         (Target::Value(scale), _) => {
-            let truth = judged.labels.iter().map(|bits| scale.undo(f32::from_bits(*bits)));
-            let points: Vec<(f64, f64)> =
-                truth.zip(judged.told).map(|(truth, told)| (f64::from(truth), f64::from(*told))).collect();
-            format!("<h2>Told and true</h2>{}", svg(|root| points_on(root, &points)))
+            let point = |(label, predicted): (&u32, &f32)| {
+                (f64::from(scale.undo(f32::from_bits(*label))), f64::from(*predicted))
+            };
+            let points: Vec<(f64, f64)> = labels.iter().zip(*predictions).map(point).collect();
+            page.heading("Predicted and actual values");
+            add_plot(&mut page, "One point for each row", |root| draw_points(root, &points));
         }
-        _ => String::new(),
-    };
-    format!(
-        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>{name}: {learned}</title><style>{STYLE}</style>\
-         <h1>{name} learns {learned}</h1><p>{about}</p><pre>{lines}</pre>{plot}</html>\n"
-    )
+        _ => {}
+    }
+    page.render()
 }
 
-/// A table as a page of its own; all of it is text, but what follows the table.
-pub(crate) fn table(
-    name: &str,
-    about: &str,
-    lines: &[&str],
-    head: &[&str],
-    rows: &[Vec<String>],
-    after: &str,
-) -> String {
-    let row = |cells: &Vec<String>| {
-        let cells: String = cells.iter().map(|cell| format!("<td>{}</td>", escaped(cell))).collect();
-        format!("<tr>{cells}</tr>")
-    };
-    let lines: String = lines.iter().map(|line| format!("<p>{}</p>", escaped(line))).collect();
-    let head: String = head.iter().map(|cell| format!("<th>{cell}</th>")).collect();
-    let rows: String = rows.iter().map(row).collect();
-    let name = escaped(name);
-    format!(
-        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>{name}: {about}</title><style>{STYLE}</style>\
-         <h1>{name}</h1>{lines}<table><tr>{head}</tr>{rows}</table>{after}</html>\n"
-    )
-}
-
-/// A user's text as text.
-pub(crate) fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
-}
-
-fn confusion(found: &Classes) -> String {
-    let head: String =
-        found.classes.iter().map(|class| format!("<th>{}</th>", escaped(&class.name))).collect();
-    let row = |(class, told): (&crate::engine::quality::Class, &Vec<u64>)| {
-        let cell = |count: &u64| {
-            let share = *count as f64 / class.rows.max(1) as f64;
-            format!("<td style=\"background:rgba(40,110,200,{share:.2})\">{count}</td>")
-        };
-        format!("<tr><th>{}</th>{}</tr>", escaped(&class.name), told.iter().map(cell).collect::<String>())
-    };
-    let rows: String = found.classes.iter().zip(&found.confusion).map(row).collect();
-    format!("<table><tr><th></th>{head}</tr>{rows}</table>")
+fn add_confusion_matrix(page: &mut Page, metrics: &Classes) {
+    let head = std::iter::once(Cell::new("")).chain(metrics.classes.iter().map(|class| Cell::new(&class.name)));
+    let rows = metrics.classes.iter().zip(&metrics.confusion).map(|(class, counts)| {
+        let cell = |count: &u64| Cell::new(count).shade(*count as f64 / class.rows.max(1) as f64);
+        std::iter::once(Cell::new(&class.name).header()).chain(counts.iter().map(cell))
+    });
+    page.heading("Confusion matrix").paragraph("Rows are actual classes, and columns are predicted classes.").table(head, rows);
 }
 
 type Root<'a> = DrawingArea<SVGBackend<'a>, plotters::coord::Shift>;
 type Drawn = Result<(), Box<dyn std::error::Error>>;
 
-fn svg(draw: impl Fn(&Root<'_>) -> Drawn) -> String {
-    let mut text = String::new();
+fn add_plot(page: &mut Page, caption: &str, draw: impl Fn(&Root<'_>) -> Drawn) {
+    let mut svg = String::new();
     let drawn = {
-        let root = SVGBackend::with_string(&mut text, SIZE).into_drawing_area();
+        let root = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
         draw(&root).and_then(|()| Ok(root.present()?))
     };
-    // Drawing into memory fails only where there is nothing to draw.
-    if drawn.is_ok() { text } else { "<p>There is too little to plot.</p>".into() }
+    // Drawing into memory fails only if there is nothing to draw.
+    match drawn {
+        Ok(()) => page.figure(caption, svg),
+        Err(_) => page.paragraph("There is not enough data to plot."),
+    };
 }
 
-/// The receiver's curve of a class: shares of the others, and of its own, above each probability.
-fn curve(class: u32, count: usize, told: &[f32], labels: &[u32]) -> Option<Vec<(f64, f64)>> {
+/// The ROC curve of one of `classes`: the false and true positive rates at each probability threshold.
+fn roc_curve(class: u32, classes: usize, predictions: &[f32], labels: &[u32]) -> Option<Vec<(f64, f64)>> {
     let mut rows: Vec<(f32, bool)> =
-        told.chunks(count).zip(labels).map(|(row, label)| (row[class as usize], *label == class)).collect();
+        predictions.chunks(classes).zip(labels).map(|(row, label)| (row[class as usize], *label == class)).collect();
     rows.sort_unstable_by(|a, b| b.0.total_cmp(&a.0));
-    let own = rows.iter().filter(|row| row.1).count();
-    let others = rows.len() - own;
-    if own == 0 || others == 0 {
+    let positives = rows.iter().filter(|row| row.1).count();
+    let negatives = rows.len() - positives;
+    if positives == 0 || negatives == 0 {
         return None;
     }
-    let (mut found, mut taken) = (0, 0);
+    let (mut true_positives, mut false_positives) = (0, 0);
     let mut points = vec![(0.0, 0.0)];
     for tied in rows.chunk_by(|a, b| a.0 == b.0) {
-        found += tied.iter().filter(|row| row.1).count();
-        taken += tied.iter().filter(|row| !row.1).count();
-        points.push((taken as f64 / others as f64, found as f64 / own as f64));
+        true_positives += tied.iter().filter(|row| row.1).count();
+        false_positives += tied.iter().filter(|row| !row.1).count();
+        points.push((false_positives as f64 / negatives as f64, true_positives as f64 / positives as f64));
     }
     Some(points)
 }
 
-fn curves_on(root: &Root<'_>, curves: &[(String, Vec<(f64, f64)>)]) -> Drawn {
+fn draw_curves(root: &Root<'_>, curves: &[(String, Vec<(f64, f64)>)]) -> Drawn {
     root.fill(&WHITE)?;
     let mut builder = ChartBuilder::on(root);
     let mut chart = builder
@@ -141,7 +107,7 @@ fn curves_on(root: &Root<'_>, curves: &[(String, Vec<(f64, f64)>)]) -> Drawn {
         .x_label_area_size(36)
         .y_label_area_size(48)
         .build_cartesian_2d(0.0..1.0, 0.0..1.0)?;
-    chart.configure_mesh().x_desc("others taken for it").y_desc("found").max_light_lines(0).draw()?;
+    chart.configure_mesh().x_desc("false positive rate").y_desc("true positive rate").max_light_lines(0).draw()?;
     for (index, (name, points)) in curves.iter().enumerate() {
         let color = Palette99::pick(index).to_rgba();
         let legend = move |(x, y)| PathElement::new([(x, y), (x + 16, y)], color.stroke_width(2));
@@ -150,29 +116,29 @@ fn curves_on(root: &Root<'_>, curves: &[(String, Vec<(f64, f64)>)]) -> Drawn {
             .label(name)
             .legend(legend);
     }
-    let place = SeriesLabelPosition::LowerRight;
+    let position = SeriesLabelPosition::LowerRight;
     chart
         .configure_series_labels()
-        .position(place)
+        .position(position)
         .background_style(WHITE.mix(0.8))
         .border_style(BLACK)
         .draw()?;
     Ok(())
 }
 
-fn points_on(root: &Root<'_>, points: &[(f64, f64)]) -> Drawn {
+fn draw_points(root: &Root<'_>, points: &[(f64, f64)]) -> Drawn {
     root.fill(&WHITE)?;
     let all = || points.iter().flat_map(|point| [point.0, point.1]);
     let (least, most) = (all().fold(f64::INFINITY, f64::min), all().fold(f64::NEG_INFINITY, f64::max));
-    let room = ((most - least) / 20.0).max(f64::MIN_POSITIVE);
-    let range = least - room..most + room;
+    let margin = ((most - least) / 20.0).max(f64::MIN_POSITIVE);
+    let range = least - margin..most + margin;
     let mut builder = ChartBuilder::on(root);
     let mut chart = builder
         .margin(12)
         .x_label_area_size(36)
         .y_label_area_size(64)
         .build_cartesian_2d(range.clone(), range)?;
-    chart.configure_mesh().x_desc("true").y_desc("told").max_light_lines(0).draw()?;
+    chart.configure_mesh().x_desc("actual").y_desc("predicted").max_light_lines(0).draw()?;
     chart.draw_series(LineSeries::new([(least, least), (most, most)], BLACK.mix(0.4)))?;
     chart.draw_series(points.iter().map(|point| Circle::new(*point, 3, BLUE.mix(0.5).filled())))?;
     Ok(())
@@ -195,16 +161,16 @@ mod tests {
     }
 
     #[test]
-    fn names_stay_text_and_every_kind_of_label_has_its_plot() {
+    fn names_are_escaped_and_every_kind_of_label_has_its_plot() {
         let names = vec!["<no>".to_owned(), "yes & no".to_owned()];
-        let (told, labels) = ([0.9, 0.1, 0.2, 0.8, 0.4, 0.6], [0, 1, 0]);
-        let quality = Quality::Classes(Classes::of(&names, &told, &labels));
+        let (predictions, labels) = ([0.9, 0.1, 0.2, 0.8, 0.4, 0.6], [0, 1, 0]);
+        let quality = Quality::Classes(Classes::of(&names, &predictions, &labels));
         let classes = schema(Target::Classes(names));
         let judged = Judged {
             name: "ward",
             about: "3 rows".into(),
             schema: &classes,
-            told: &told,
+            told: &predictions,
             labels: &labels,
             quality: &quality,
         };

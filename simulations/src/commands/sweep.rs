@@ -1,17 +1,15 @@
 //! `driftless-sim sweep`: runs a scenario over a grid of values.
 
-use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use driftless_output::Inputs;
+use driftless_output::{Cell, Inputs, Page};
 use serde_json::Value;
 
 use super::living::{live, summary};
 use super::{CommandError, threads};
-use crate::report::page::{STYLE, escaped};
 use crate::report::{Run, check_folder, csv_cell, write_file};
 use crate::scenario::{Scenario, ScenarioError};
 
@@ -225,25 +223,12 @@ fn write(
 }
 
 fn page(scenario: &Path, header: &[&str], rows: &[Vec<String>]) -> String {
-    let name = escaped(&scenario.display().to_string());
-    let mut page = format!(
-        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>{name}</title><style>{STYLE}</style>\
-         <h1>{name}</h1><p>Every combination; each leads to its page.</p><table><tr>"
-    );
-    header.iter().for_each(|text| {
-        let _ = write!(page, "<th>{}</th>", escaped(text));
-    });
-    page.push_str("</tr>");
-    for row in rows {
-        page.push_str("<tr>");
-        for (column, text) in row.iter().map(|text| escaped(text)).enumerate() {
-            let _ = match column {
-                0 => write!(page, "<td><a href=\"{text}/report.html\">{text}</a></td>"),
-                _ => write!(page, "<td>{text}</td>"),
-            };
-        }
-        page.push_str("</tr>");
-    }
-    page.push_str("</table></html>\n");
-    page
+    let cell = |(column, text): (usize, &String)| match column {
+        0 => Cell::new(text).link(format!("{text}/report.html")),
+        _ => Cell::new(text),
+    };
+    Page::new(scenario.display())
+        .paragraph("Each row is one combination of values, and links to its report.")
+        .table(header.iter().map(Cell::new), rows.iter().map(|row| row.iter().enumerate().map(cell)))
+        .render()
 }

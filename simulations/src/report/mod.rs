@@ -11,7 +11,7 @@
 
 mod charts;
 mod events;
-pub(crate) mod page;
+mod page;
 mod series;
 
 use std::fmt::Write;

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use driftless_output::{Cell, Page};
 use driftless_protocol::PeerKey;
 use serde::Serialize;
 
@@ -10,7 +11,6 @@ use super::StateArgument;
 use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::cli::output::{Output, columns};
-use crate::engine::quality_page;
 use crate::privacy::log::Logbook;
 use crate::store::held_out::{self, Figures};
 use crate::store::offline::{self, Offline};
@@ -100,7 +100,7 @@ pub(crate) fn run(options: &MembersArguments, dir: &Path, output: Output) -> Res
         output.text(&format!("Follower: {key}"));
     }
     if let Some(path) = &options.page {
-        let cells: Vec<Vec<String>> = rows.iter().map(Row::cells).collect();
+        let cells = rows.iter().map(|row| row.cells().into_iter().map(Cell::new));
         let name = &charter.manifest.name;
         let about = format!(
             "Height {}, {} tokens. {}",
@@ -108,7 +108,7 @@ pub(crate) fn run(options: &MembersArguments, dir: &Path, output: Output) -> Res
             state.control.counted_tokens,
             sum.unwrap_or_default()
         );
-        let page = quality_page::table(name, "members", &[&about], &head, &cells, "");
+        let page = Page::new(format!("{name}: members")).paragraph(about).table(head.iter().map(Cell::new), cells).render();
         files::write(path, page, &files::session_inputs(&folder))?;
         output.note(&format!("wrote {}", path.display()));
     }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
+use driftless_output::{Cell, Page};
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::Schema;
@@ -15,7 +16,6 @@ use super::StateArgument;
 use crate::cli::error::CommandError;
 use crate::cli::output::{Output, bytes, columns};
 use crate::cli::{files, kept};
-use crate::engine::quality_page;
 use crate::founding::tables;
 use crate::offline;
 use crate::privacy::Ledger;
@@ -145,10 +145,12 @@ fn summary(record: &Record, all: u64, charter: &Charter, ledger: Option<&Ledger>
 }
 
 fn page(name: &str, lines: &[String], updates: &[Update]) -> String {
-    let head: Vec<&str> = HEAD.into_iter().chain(["certified block"]).collect();
+    let head = HEAD.into_iter().chain(["certified block"]).map(Cell::new);
     let block = |update: &Update| update.block.map_or_else(String::new, |block| block.to_string());
-    let rows: Vec<Vec<String>> =
-        updates.iter().map(|update| cells(update).into_iter().chain([block(update)]).collect()).collect();
-    let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
-    quality_page::table(name, "updates sent", &lines, &head, &rows, "")
+    let rows = updates.iter().map(|update| cells(update).into_iter().chain([block(update)]).map(Cell::new));
+    let mut page = Page::new(format!("{name}: updates sent"));
+    for line in lines {
+        page.paragraph(line);
+    }
+    page.table(head, rows).render()
 }
