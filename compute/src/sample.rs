@@ -115,7 +115,8 @@ mod tests {
             let mut random = rng::stream([5; 32], 0);
             let mut counts = [0_u32; 4];
             for _ in 0..20_000 {
-                counts[sample_token(&logits, &Sampling { temperature, top_k, seed: 0 }, &mut random) as usize] += 1;
+                counts[sample_token(&logits, &Sampling { temperature, top_k, seed: 0 }, &mut random)
+                    as usize] += 1;
             }
             counts
         };

@@ -62,7 +62,9 @@ impl Columnar {
             match row.get_column_iter().nth(column) {
                 Some((_, Field::Str(text))) => with(text)?,
                 Some((_, Field::Null)) | None => {}
-                Some((name, _)) => return Err(TableError::file(&self.path, format!("{name} is not a string"))),
+                Some((name, _)) => {
+                    return Err(TableError::file(&self.path, format!("{name} is not a string")));
+                }
             }
         }
         Ok(())

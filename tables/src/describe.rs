@@ -166,7 +166,8 @@ impl Table<'_> {
         let fits = |at: &usize| self.is_label(*at, options) || *at == last;
         let fitting: Vec<String> = (0..=last).filter(fits).map(|at| names[at].clone()).collect();
         let fitting = some(&fitting);
-        let reason = format!("cannot tell which column is the label; choose one with --label NAME from {fitting}");
+        let reason =
+            format!("cannot tell which column is the label; choose one with --label NAME from {fitting}");
         Err(TableError::file(self.sheet.path(), reason))
     }
 
@@ -213,11 +214,7 @@ impl Table<'_> {
     fn target(&self, at: usize, options: &Wishes) -> Result<Target, TableError> {
         let (column, name) = (&self.columns[at], &self.sheet.names()[at]);
         if column.filled == 0 {
-            let what = if self.rows == 0 {
-                "there are no rows below the header"
-            } else {
-                "it is empty"
-            };
+            let what = if self.rows == 0 { "there are no rows below the header" } else { "it is empty" };
             return Err(TableError::file(
                 self.sheet.path(),
                 format!("the label {name} cannot be used: {what}"),
@@ -249,7 +246,9 @@ impl Table<'_> {
         }
         let Some(outputs) = options.outputs else {
             return match classes.len() {
-                0 | 1 => Err(file(format!("the label {name} is the same in all rows, so there is nothing to learn"))),
+                0 | 1 => Err(file(format!(
+                    "the label {name} is the same in all rows, so there is nothing to learn"
+                ))),
                 _ => Ok(Target::Classes(classes)),
             };
         };
@@ -278,7 +277,8 @@ impl Table<'_> {
             return out("it is empty");
         }
         if numbers == column.filled {
-            let ids = self.sheet.has_header() && column.counts && numbers >= 10 && column.first_missing.is_none();
+            let ids =
+                self.sheet.has_header() && column.counts && numbers >= 10 && column.first_missing.is_none();
             return if ids {
                 out("it is a row counter")
             } else {

@@ -140,9 +140,8 @@ impl<'s> Encoder<'s> {
     /// Fails if it does not, and names the column.
     pub fn needs_label(&self) -> Result<(), TableError> {
         let name = &self.schema.label.name;
-        let missing = || {
-            format!("the label column {name} is missing; the columns are {}", some(self.sheet.names()))
-        };
+        let missing =
+            || format!("the label column {name} is missing; the columns are {}", some(self.sheet.names()));
         if self.label.is_some() { Ok(()) } else { Err(TableError::file(self.sheet.path(), missing())) }
     }
 

@@ -148,9 +148,7 @@ pub enum CellError {
         column: String,
     },
     /// The label is missing.
-    #[error(
-        "the label {column} is missing: fill it in, or skip such rows with --missing drop"
-    )]
+    #[error("the label {column} is missing: fill it in, or skip such rows with --missing drop")]
     NoLabel {
         /// The column.
         column: String,

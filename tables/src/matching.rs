@@ -44,9 +44,10 @@ pub(crate) fn places(sheet: &Sheet, schema: &Schema) -> Result<(Vec<usize>, Opti
             Some(found) => Ok((found, Some(label))),
             // Rows to predict have no label.
             None if width == needed => Ok((places.clone(), None)),
-            None => {
-                Err(TableError::file(sheet.path(), format!("the table has {width} columns, but {} are needed", needed + 1)))
-            }
+            None => Err(TableError::file(
+                sheet.path(),
+                format!("the table has {width} columns, but {} are needed", needed + 1),
+            )),
         };
     }
     if !sheet.has_header() {

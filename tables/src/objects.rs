@@ -91,7 +91,9 @@ impl Objects {
             }
             let object = serde_json::from_str(&line);
             let object = object.map_err(|error| Wrong::Content(format!("not a JSON object: {error}")));
-            object.and_then(|object| each(&object)).map_err(|wrong| error_at(format!("line {number}"), wrong))?;
+            object
+                .and_then(|object| each(&object))
+                .map_err(|wrong| error_at(format!("line {number}"), wrong))?;
         }
         Ok(())
     }

@@ -52,7 +52,10 @@ pub fn plain(path: &Path, forms: &Forms<'_>, folder: &Path) -> Result<PathBuf, T
     let is_chat = |source: &Source| matches!(source, Source::Chats(_));
     if sources.iter().any(is_chat) {
         if !sources.iter().all(is_chat) {
-            return Err(TableError::file(path, "it mixes chats with other text: put them in two separate folders"));
+            return Err(TableError::file(
+                path,
+                "it mixes chats with other text: put them in two separate folders",
+            ));
         }
         out.out.write_all(forms.chats.as_bytes()).map_err(failed)?;
     }
@@ -131,7 +134,9 @@ impl Source {
             [] => return no("the file is empty"),
             [b'P', b'A', b'R', b'1', ..] => return Columnar::open(path).map(Source::Columnar),
             [b'P', b'K', 3, 4, ..] => {
-                return no("this is a ZIP archive, a Word document or a workbook: unpack it, or save its text as .txt");
+                return no(
+                    "this is a ZIP archive, a Word document or a workbook: unpack it, or save its text as .txt",
+                );
             }
             [0xd0, 0xcf, 0x11, 0xe0, ..] => return no("this is an Office document: save its text as .txt"),
             [b'%', b'P', b'D', b'F', ..] => return no("this is a PDF: save its text as .txt"),
@@ -185,7 +190,9 @@ impl Source {
                 let names = columnar.names();
                 let found = NAMES.iter().find_map(|name| names.iter().position(|known| known == name));
                 let none = || match names.iter().any(|name| CHATS.contains(&name.as_str())) {
-                    true => TableError::file(path, "chats in Parquet are not supported: save them as JSON Lines"),
+                    true => {
+                        TableError::file(path, "chats in Parquet are not supported: save them as JSON Lines")
+                    }
                     false => TableError::file(path, no_column(names.iter())),
                 };
                 columnar.texts(found.ok_or_else(none)?, &mut |text| out.add(text).map_err(failed))?;
@@ -273,7 +280,9 @@ mod tests {
             "{\"id\": 1, \"text\": \"one\\ntwo\"}\n\n{\"id\": 2, \"text\": \"\"}\n{\"text\": \"three\"}";
         assert_eq!(read("a.jsonl", lines.as_bytes()).as_deref(), Ok("one\ntwo|three"));
         let error = |name: &str, text: &str| read(name, text.as_bytes()).unwrap_err();
-        assert!(error("a.jsonl", "{\"text\": \"a\"}\n{\"text\": 3}").ends_with("line 2: text is not a string"));
+        assert!(
+            error("a.jsonl", "{\"text\": \"a\"}\n{\"text\": 3}").ends_with("line 2: text is not a string")
+        );
         assert!(
             error("a.jsonl", "{\"title\": \"a\", \"id\": 1}")
                 .contains("no column \"text\"; it has id, title")
@@ -295,7 +304,9 @@ mod tests {
         ] {
             assert_eq!(read("a.json", list.as_bytes()).as_deref(), Ok("a|b"), "{list}");
         }
-        assert!(error("a.json", "[{\"text\": \"a\"}, {\"text\": 1}]").ends_with("object 2: text is not a string"));
+        assert!(
+            error("a.json", "[{\"text\": \"a\"}, {\"text\": 1}]").ends_with("object 2: text is not a string")
+        );
         assert!(error("a.json", "[{\"text\": \"a\"}, {\"text\"").contains("object 2: not a JSON object"));
         assert_eq!(read("a.txt", b"[a] said\n{\"text\": 1}").as_deref(), Ok("[a] said\n{\"text\": 1}"));
         assert_eq!(read("a.txt", b"{ is a brace").as_deref(), Ok("{ is a brace"));

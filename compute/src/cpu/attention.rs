@@ -209,7 +209,14 @@ pub(crate) fn attention(heads: Heads<'_>, rows: Rows, out: &mut [f32]) {
         let scores = &mut scratch.scores[..tile.rows() * keys];
         let transposed = &mut scratch.transposed[..depth * rows.length];
         if tile.start == 0 && tile.is_first_of_group() {
-            transpose(&qkv[tile.part_offset(1, 0)..], rows.length, depth, shape.row(), transposed, rows.length);
+            transpose(
+                &qkv[tile.part_offset(1, 0)..],
+                rows.length,
+                depth,
+                shape.row(),
+                transposed,
+                rows.length,
+            );
         }
         let queries = tile.part(qkv, 0, tile.start, tile.end);
         let transposed_keys = Matrix::new(transposed, depth, keys, rows.length);

@@ -23,7 +23,11 @@ pub(crate) fn backward(
     gradients: &mut Gradients<'_, '_>,
 ) -> f64 {
     let (c, r, layers) = (model.shape.width, rows.count(), model.shape.layers);
-    debug_assert_eq!(a.keep, Keep::Everything, "the backward pass needs a forward pass that kept all activations");
+    debug_assert_eq!(
+        a.keep,
+        Keep::Everything,
+        "the backward pass needs a forward pass that kept all activations"
+    );
     let total = head(model, targets, scale, a, gradients);
     a.running[..r * c].fill(0.0);
     for layer in (0..layers).rev() {

@@ -131,7 +131,8 @@ mod tests {
                 let sum = &sum;
                 scope.spawn(move || {
                     let mut scratch_space = vec![9.0; 17];
-                    let mut own = Gradients { sum, part, scratch_space: &mut scratch_space, is_frozen: false };
+                    let mut own =
+                        Gradients { sum, part, scratch_space: &mut scratch_space, is_frozen: false };
                     // The last layer comes first, as in a backward pass, and two adjacent tensors are added at once.
                     own.of(&(9..17)).fill(value);
                     own.of_vectors([&(0..6), &(6..9)]).iter_mut().for_each(|vector| {

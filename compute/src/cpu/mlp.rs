@@ -31,7 +31,12 @@ impl Mlp {
     pub(crate) fn new(shape: &MlpShape, rows: usize) -> Mlp {
         let layers = shape.table().1;
         let outputs = layers.iter().map(|layer| Buffer::zeros(rows * layer.outputs)).collect();
-        Mlp { outputs, running: Buffer::zeros(rows * shape.hidden), transposed: Transposed::new(&layers), layers }
+        Mlp {
+            outputs,
+            running: Buffer::zeros(rows * shape.hidden),
+            transposed: Transposed::new(&layers),
+            layers,
+        }
     }
 
     fn forward(&mut self, values: Values<'_>, features: &[f32], rows: usize) {

@@ -41,7 +41,14 @@ impl Rotary {
 
     /// Rotates the first `heads` heads of every row of `x`. Rows are `stride` long, and positions restart every
     /// `length` rows.
-    pub(crate) fn rotate(&self, x: &mut [f32], stride: usize, heads: usize, length: usize, direction: Rotation) {
+    pub(crate) fn rotate(
+        &self,
+        x: &mut [f32],
+        stride: usize,
+        heads: usize,
+        length: usize,
+        direction: Rotation,
+    ) {
         let sign = if direction == Rotation::Forward { 1.0 } else { -1.0 };
         for sequence in x.chunks_exact_mut(length * stride) {
             rotate_rows(sequence, stride, heads, &self.cosines, &self.sines, self.pairs, sign);

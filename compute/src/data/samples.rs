@@ -32,7 +32,9 @@ impl From<Table> for Data {
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum Mismatch {
     /// A tabular model was given text, or a language model a table.
-    #[error("a {model} model cannot train on {data}: language models need text, and other models need a table")]
+    #[error(
+        "a {model} model cannot train on {data}: language models need text, and other models need a table"
+    )]
     Kind {
         /// The model's kind.
         model: &'static str,

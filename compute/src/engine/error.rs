@@ -30,7 +30,9 @@ pub enum EngineError {
     #[error("invalid engine option: {0}")]
     Option(&'static str),
     /// The engine was made without an optimizer.
-    #[error("this engine has no optimizer, so it can run forward passes but cannot train or compute gradients")]
+    #[error(
+        "this engine has no optimizer, so it can run forward passes but cannot train or compute gradients"
+    )]
     ForwardOnly,
     /// The operating system could not start the threads.
     #[error("the engine's threads could not be started: {0}")]
@@ -53,7 +55,9 @@ pub enum EngineError {
         model: &'static str,
     },
     /// The number of features is not that of the labels' rows.
-    #[error("the batch has {features} features in total, which is not {labels} rows of {inputs} features each")]
+    #[error(
+        "the batch has {features} features in total, which is not {labels} rows of {inputs} features each"
+    )]
     RowCount {
         /// Labels given.
         labels: usize,

@@ -105,7 +105,9 @@ impl Base {
             let (i, o, r) = (adapter.inputs, adapter.outputs, self.rank);
             let (for_a, for_b) = (Product::new(r, i, o).a_transposed(), Product::new(o, r, i).b_transposed());
             match dense.form {
-                Form::Transposed { .. } => [scaled(of_a, for_a, b, gradient), scaled(of_b, for_b, gradient, a)],
+                Form::Transposed { .. } => {
+                    [scaled(of_a, for_a, b, gradient), scaled(of_b, for_b, gradient, a)]
+                }
                 Form::Biased(_) => {
                     let (for_a, for_b) = (for_a.b_transposed(), for_b.a_transposed());
                     [scaled(of_a, for_a, b, gradient), scaled(of_b, for_b, gradient, a)]

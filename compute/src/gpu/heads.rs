@@ -47,7 +47,13 @@ impl Heads {
     }
 
     /// Computes `qkv` from the product.
-    pub(crate) fn forward(&self, gpu: &Gpu, from: Unrotated<'_>, angles: View<'_>, qkv: View<'_>) -> Dispatch {
+    pub(crate) fn forward(
+        &self,
+        gpu: &Gpu,
+        from: Unrotated<'_>,
+        angles: View<'_>,
+        qkv: View<'_>,
+    ) -> Dispatch {
         let kernel = self
             .kernel("heads", shaders::HEADS)
             .with("NORMED", from.gains.is_some().into())

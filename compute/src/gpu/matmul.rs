@@ -27,7 +27,15 @@ pub(crate) struct Product {
 impl Product {
     /// (rows, columns) = (rows, depth) x (depth, columns), all stored as they are.
     pub(crate) fn new(rows: usize, columns: usize, depth: usize) -> Product {
-        Product { rows, columns, depth, a_transposed: false, b_transposed: false, batch: 1, pairs: Pairs::NONE }
+        Product {
+            rows,
+            columns,
+            depth,
+            a_transposed: false,
+            b_transposed: false,
+            batch: 1,
+            pairs: Pairs::NONE,
+        }
     }
 
     /// With a stored as its transpose: the gradient of weights.
@@ -57,7 +65,8 @@ impl Product {
     }
 
     fn kernel(&self, side: usize, files: &[&str]) -> Kernel {
-        let transposed = |transposed, rows, columns| if transposed { (columns, rows) } else { (rows, columns) };
+        let transposed =
+            |transposed, rows, columns| if transposed { (columns, rows) } else { (rows, columns) };
         let (a_rows, a_columns) = transposed(self.a_transposed, self.rows, self.depth);
         let (b_rows, b_columns) = transposed(self.b_transposed, self.depth, self.columns);
         for along in [a_columns, b_columns, self.columns] {
@@ -327,7 +336,12 @@ mod tests {
             assert_close(&values(&sums, 140), &columns(&b, 140), TOLERANCE, "bias");
             let epilogue = Epilogue::WithRowSums { into: into.all(), sums: sums.all() };
             run(&product.dispatch_with(gpu(), side, a_there.all(), b_there.all(), epilogue));
-            assert_close(&values(&into, 72 * 140), &expected(product, &a, &b), TOLERANCE, "transposed weights");
+            assert_close(
+                &values(&into, 72 * 140),
+                &expected(product, &a, &b),
+                TOLERANCE,
+                "transposed weights",
+            );
             assert_close(&values(&sums, 72), &columns(&a, 72), TOLERANCE, "bias of transposed weights");
         }
     }

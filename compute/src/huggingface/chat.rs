@@ -89,7 +89,10 @@ impl ChatTemplate {
         let template = self.environment.get_template(NAME);
         let template = template.and_then(|template| template.render(Serde(known)));
         template.map_err(|error| {
-            format!("the model's chat template rejected the conversation: {}", error.detail().unwrap_or("no reason was given"))
+            format!(
+                "the model's chat template rejected the conversation: {}",
+                error.detail().unwrap_or("no reason was given")
+            )
         })
     }
 }
@@ -120,7 +123,10 @@ fn messages_of(chat: &Map<String, Value>) -> Result<Vec<Map<String, Value>>, Str
             "gpt" | "bot" | "model" => "assistant",
             role if ROLES.contains(&role) => role,
             role => {
-                return Err(format!("message {number} has the unknown role {role:?}; use one of {}", ROLES.join(", ")));
+                return Err(format!(
+                    "message {number} has the unknown role {role:?}; use one of {}",
+                    ROLES.join(", ")
+                ));
             }
         };
         let mut known = message.as_object().cloned().unwrap_or_default();
@@ -180,7 +186,11 @@ mod tests {
             (&strict, said("user"), "has no \"assistant\" message"),
             (&strict, json!({ "messages": ["Hi"] }), "message 1 is not"),
             (&strict, said("usér"), "unknown role \"usér\"; use one of system"),
-            (&template("{{ messages[0].content[:1] }}"), said("assistant"), "alters the assistant's messages"),
+            (
+                &template("{{ messages[0].content[:1] }}"),
+                said("assistant"),
+                "alters the assistant's messages",
+            ),
             (
                 &template("{% for i in range(9999999) %}{{ i }}{% endfor %}"),
                 said("assistant"),

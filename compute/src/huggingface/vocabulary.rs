@@ -31,10 +31,9 @@ impl Imported {
 /// Builds a byte-level BPE tokenizer, as `GPT2Tokenizer` does.
 fn tokenizer(directory: &Path, vocabulary: &Path, merges: &Path) -> Result<Value, HuggingFaceError> {
     let wrong = |path: &Path, reason: String| HuggingFaceError::Config { path: path.into(), reason };
-    let tokens: BTreeMap<String, u32> = serde_json::from_value(read_json(vocabulary, MAX_TOKENIZER_BYTES)?)
-        .map_err(|error| {
-        wrong(vocabulary, format!("it is not a map from tokens to IDs: {error}"))
-    })?;
+    let tokens: BTreeMap<String, u32> =
+        serde_json::from_value(read_json(vocabulary, MAX_TOKENIZER_BYTES)?)
+            .map_err(|error| wrong(vocabulary, format!("it is not a map from tokens to IDs: {error}")))?;
     let text = String::from_utf8(read_bytes(merges, MAX_TOKENIZER_BYTES)?);
     let text = text.map_err(|error| wrong(merges, error.to_string()))?;
     let pairs = text.lines().filter(|line| !line.starts_with("#version") && !line.trim().is_empty());

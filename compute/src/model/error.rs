@@ -56,9 +56,7 @@ pub enum ShapeError {
     #[error("model shape: the head size is {0}, but RoPE needs an even one")]
     OddHeads(usize),
     /// The RoPE scaling parameters are invalid.
-    #[error(
-        "model shape: the RoPE scaling factors must be above 0, and the high one above the low one"
-    )]
+    #[error("model shape: the RoPE scaling factors must be above 0, and the high one above the low one")]
     Scaling,
     /// The regularization is negative or not finite.
     #[error("model shape: the regularization {0} must be finite and not negative")]

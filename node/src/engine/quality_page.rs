@@ -55,12 +55,15 @@ pub fn page(judged: &Judged<'_>) -> String {
 }
 
 fn add_confusion_matrix(page: &mut Page, metrics: &Classes) {
-    let head = std::iter::once(Cell::new("")).chain(metrics.classes.iter().map(|class| Cell::new(&class.name)));
+    let head =
+        std::iter::once(Cell::new("")).chain(metrics.classes.iter().map(|class| Cell::new(&class.name)));
     let rows = metrics.classes.iter().zip(&metrics.confusion).map(|(class, counts)| {
         let cell = |count: &u64| Cell::new(count).shade(*count as f64 / class.rows.max(1) as f64);
         std::iter::once(Cell::new(&class.name).header()).chain(counts.iter().map(cell))
     });
-    page.heading("Confusion matrix").paragraph("Rows are actual classes, and columns are predicted classes.").table(head, rows);
+    page.heading("Confusion matrix")
+        .paragraph("Rows are actual classes, and columns are predicted classes.")
+        .table(head, rows);
 }
 
 type Root<'a> = DrawingArea<SVGBackend<'a>, plotters::coord::Shift>;
@@ -81,8 +84,11 @@ fn add_plot(page: &mut Page, caption: &str, draw: impl Fn(&Root<'_>) -> Drawn) {
 
 /// The ROC curve of one of `classes`: the false and true positive rates at each probability threshold.
 fn roc_curve(class: u32, classes: usize, predictions: &[f32], labels: &[u32]) -> Option<Vec<(f64, f64)>> {
-    let mut rows: Vec<(f32, bool)> =
-        predictions.chunks(classes).zip(labels).map(|(row, label)| (row[class as usize], *label == class)).collect();
+    let mut rows: Vec<(f32, bool)> = predictions
+        .chunks(classes)
+        .zip(labels)
+        .map(|(row, label)| (row[class as usize], *label == class))
+        .collect();
     rows.sort_unstable_by(|a, b| b.0.total_cmp(&a.0));
     let positives = rows.iter().filter(|row| row.1).count();
     let negatives = rows.len() - positives;
@@ -107,7 +113,12 @@ fn draw_curves(root: &Root<'_>, curves: &[(String, Vec<(f64, f64)>)]) -> Drawn {
         .x_label_area_size(36)
         .y_label_area_size(48)
         .build_cartesian_2d(0.0..1.0, 0.0..1.0)?;
-    chart.configure_mesh().x_desc("false positive rate").y_desc("true positive rate").max_light_lines(0).draw()?;
+    chart
+        .configure_mesh()
+        .x_desc("false positive rate")
+        .y_desc("true positive rate")
+        .max_light_lines(0)
+        .draw()?;
     for (index, (name, points)) in curves.iter().enumerate() {
         let color = Palette99::pick(index).to_rgba();
         let legend = move |(x, y)| PathElement::new([(x, y), (x + 16, y)], color.stroke_width(2));

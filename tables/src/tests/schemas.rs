@@ -77,7 +77,10 @@ fn missing_values_are_reported_filled_or_dropped() {
     let content = table("a,b,c,label\n", |at| (at % 2).to_string()).replace("75,", "NA,");
     let line = content.lines().position(|line| line.starts_with("NA")).unwrap() + 1;
     let error = refused(&content, &Wishes::default());
-    assert!(error.contains(&format!("line {line}: a is missing")) && error.contains("--missing fill"), "{error}");
+    assert!(
+        error.contains(&format!("line {line}: a is missing")) && error.contains("--missing fill"),
+        "{error}"
+    );
     for (rule, rows) in [(Gaps::Filled, 20), (Gaps::Dropped, 19)] {
         let folder = Folder::new();
         let schema = folder.describe("table.csv", &content, &gaps(rule)).unwrap().schema;
@@ -113,7 +116,11 @@ fn what_can_be_read_in_two_ways_is_refused() {
         let rows: String = (0..6).map(|at| format!("{cell};{at};{}\n", at % 2)).collect();
         refused(&format!("a;b;label\n{rows}"), &Wishes::default())
     };
-    assert!(two("1.234").contains("line 2: a is \"1.234\", which could mean 1.234 or 1234"), "{}", two("1.234"));
+    assert!(
+        two("1.234").contains("line 2: a is \"1.234\", which could mean 1.234 or 1234"),
+        "{}",
+        two("1.234")
+    );
     assert!(two("01/02/2024").contains("Write dates as 2024-02-01"));
 }
 
@@ -122,11 +129,11 @@ fn broken_rows_are_named() {
     let content = table("a,b,c,label\n", |at| (at % 2).to_string());
     let broken = |from: &str, to: &str| refused(&content.replacen(from, to, 1), &Wishes::default());
     assert!(broken("47,113", "47;113").contains("line 3: the row has 3 cells, but the others have 4"));
-    assert!(
-        broken("47,113", "<50,113").contains("line 3: a is \"<50\", which is not a number: replace it")
-    );
+    assert!(broken("47,113", "<50,113").contains("line 3: a is \"<50\", which is not a number: replace it"));
     assert!(broken("47,113", "47,113,5").contains("line 3: the row has 5 cells"));
-    assert!(refused("one column\nis no table\n", &Wishes::default()).contains("no columns separated by commas"));
+    assert!(
+        refused("one column\nis no table\n", &Wishes::default()).contains("no columns separated by commas")
+    );
     assert!(refused("%PDF-1.4 ...", &Wishes::default()).contains("save the table as CSV"));
 }
 

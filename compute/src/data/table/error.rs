@@ -56,8 +56,10 @@ pub enum TableError {
     #[error("its format differs from that of the previous file: use one format for all files")]
     Mixed,
     /// A label is not a valid class.
-    #[error("invalid label {0}: labels must be 0, 1, 2, ... below 65536, or only -1 and 1; number the classes \
-         from 0")]
+    #[error(
+        "invalid label {0}: labels must be 0, 1, 2, ... below 65536, or only -1 and 1; number the classes \
+         from 0"
+    )]
     Label(i32),
     /// An IDX file is damaged, or its counterpart is missing.
     #[error(transparent)]
@@ -79,7 +81,9 @@ pub enum LineError {
         expected: usize,
     },
     /// A CSV line is a single field.
-    #[error("the line has a single field, but needs at least one feature and then the label, separated by commas")]
+    #[error(
+        "the line has a single field, but needs at least one feature and then the label, separated by commas"
+    )]
     SingleField,
     /// The line has too many features.
     #[error("more than {maximum} features")]
@@ -136,8 +140,10 @@ pub enum IdxError {
         found: u64,
     },
     /// The images' labels were not found.
-    #[error("images without labels: list the label file after this one, or put it in the same folder as \
-         \"{expected}\"")]
+    #[error(
+        "images without labels: list the label file after this one, or put it in the same folder as \
+         \"{expected}\""
+    )]
     NoLabels {
         /// The name looked for.
         expected: String,

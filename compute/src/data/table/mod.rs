@@ -161,7 +161,11 @@ impl Table {
         split: Split,
         seed: [u8; 32],
     ) -> Result<Table, TableError> {
-        assert_eq!(features.len(), labels.len() * shape.inputs, "every row must have the same number of features");
+        assert_eq!(
+            features.len(),
+            labels.len() * shape.inputs,
+            "every row must have the same number of features"
+        );
         let (found, needed) = (labels.len(), split.fewest());
         if found < needed {
             return Err(TableError::TooFewRows { found, needed });

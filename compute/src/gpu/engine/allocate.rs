@@ -104,7 +104,8 @@ fn passes(
             let texts = Texts::new(gpu, sequences, places.context);
             let inputs = &texts.inputs;
             let trained = parameters;
-            let builder = PassBuilder { gpu, places, trained, gradients, base, inputs, numbers, sequences, keep };
+            let builder =
+                PassBuilder { gpu, places, trained, gradients, base, inputs, numbers, sequences, keep };
             let passes = builder.passes();
             (Samples::Texts(texts), passes)
         }

@@ -28,7 +28,11 @@ impl GpuEngine {
     /// # Panics
     /// If `values` has the wrong number of parameters.
     pub fn set_base(&mut self, values: &[f32]) {
-        assert_eq!(values.len(), self.shape.base_count(), "the base model has the wrong number of parameters");
+        assert_eq!(
+            values.len(),
+            self.shape.base_count(),
+            "the base model has the wrong number of parameters"
+        );
         let Some(base) = &self.base else { return };
         for (part, place) in base.arrangement.parts(0..values.len()) {
             self.gpu.write(&base.frozen, place, &values[part]);

@@ -41,7 +41,8 @@ impl GpuEngine {
     /// Fails on an engine with an optimizer, which keeps no copy of the parameters.
     pub fn perturb(&mut self, by: &Perturbation) -> Result<(), EngineError> {
         let perturbed = self.perturbed.as_ref();
-        let perturbed = perturbed.ok_or(EngineError::Option("perturbations need an engine without an optimizer"))?;
+        let perturbed =
+            perturbed.ok_or(EngineError::Option("perturbations need an engine without an optimizer"))?;
         perturbed.apply(&self.gpu, by);
         Ok(())
     }

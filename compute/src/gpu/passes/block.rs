@@ -24,8 +24,8 @@ impl PassBuilder<'_> {
             (None, _) => Epilogue::Replace { into, scale: 1.0 },
         };
         let rope = unrotated.zip(angles);
-        let rope =
-            rope.map(|(unrotated, angles)| self.heads().forward(self.gpu, unrotated, angles, block.qkv.all()));
+        let rope = rope
+            .map(|(unrotated, angles)| self.heads().forward(self.gpu, unrotated, angles, block.qkv.all()));
         let (expanded, active) = (block.expanded.all(), block.active.all());
         let expanded = match self.bias(&places.expand) {
             Some(bias) => Epilogue::Gelu { expanded, bias, active },
@@ -114,7 +114,9 @@ impl PassBuilder<'_> {
 
     fn bias(&self, dense: &Dense) -> Option<View<'_>> {
         match dense.form {
-            Form::Biased(bias) | Form::Transposed { bias: Some(bias), .. } => Some(bias.of(self.parameters())),
+            Form::Biased(bias) | Form::Transposed { bias: Some(bias), .. } => {
+                Some(bias.of(self.parameters()))
+            }
             Form::Transposed { bias: None, .. } => None,
         }
     }

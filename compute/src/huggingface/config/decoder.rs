@@ -175,7 +175,8 @@ pub(super) fn to_json(shape: &DecoderShape) -> Value {
         config["rope_scaling"] = angles(&shape.rope);
     }
     if shape.rope.skipped > 0 {
-        let uses_rope: Vec<usize> = (0..shape.layers).map(|layer| shape.rope.uses_rope(layer).into()).collect();
+        let uses_rope: Vec<usize> =
+            (0..shape.layers).map(|layer| shape.rope.uses_rope(layer).into()).collect();
         config["no_rope_layers"] = uses_rope.into();
         config["no_rope_layer_interval"] = shape.rope.skipped.into();
     }
@@ -252,7 +253,9 @@ fn skipped(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<usiz
     let skipped = config.no_rope_layer_interval.unwrap_or(family.skipped);
     let rope = Rope { skipped, ..Rope::plain(2) };
     let Some(listed) = &config.no_rope_layers else { return Ok(skipped) };
-    let uses_rope = |layer: usize| listed.get(layer).is_none_or(|uses_rope| *uses_rope == usize::from(rope.uses_rope(layer)));
+    let uses_rope = |layer: usize| {
+        listed.get(layer).is_none_or(|uses_rope| *uses_rope == usize::from(rope.uses_rope(layer)))
+    };
     if (0..config.num_hidden_layers).all(uses_rope) {
         return Ok(skipped);
     }

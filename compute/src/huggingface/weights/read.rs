@@ -73,8 +73,9 @@ fn listed(index: &Path) -> Result<BTreeSet<String>, HuggingFaceError> {
             let plain = !name.contains(['/', '\\', ':', '\0']) && !name.starts_with('.');
             plain && name.ends_with(".safetensors")
         });
-        let name =
-            name.ok_or_else(|| refused("it lists a file that is not a safetensors file in the same folder".into()))?;
+        let name = name.ok_or_else(|| {
+            refused("it lists a file that is not a safetensors file in the same folder".into())
+        })?;
         if !names.contains(name) {
             names.insert(name.to_owned());
         }

@@ -108,7 +108,10 @@ pub(crate) fn run(options: &MembersArguments, dir: &Path, output: Output) -> Res
             state.control.counted_tokens,
             sum.unwrap_or_default()
         );
-        let page = Page::new(format!("{name}: members")).paragraph(about).table(head.iter().map(Cell::new), cells).render();
+        let page = Page::new(format!("{name}: members"))
+            .paragraph(about)
+            .table(head.iter().map(Cell::new), cells)
+            .render();
         files::write(path, page, &files::session_inputs(&folder))?;
         output.note(&format!("wrote {}", path.display()));
     }

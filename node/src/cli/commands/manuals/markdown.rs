@@ -58,6 +58,7 @@ fn arguments<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
 fn description(argument: &Arg) -> String {
     let mut text =
         argument.get_long_help().or(argument.get_help()).map(ToString::to_string).unwrap_or_default();
+    let help_has_default = text.contains("[default");
     let mut add = |label: &str, items: Vec<String>| {
         if !items.is_empty() {
             text += &format!(" [{label}: {}]", items.join(", "));
@@ -69,10 +70,8 @@ fn description(argument: &Arg) -> String {
     if argument.get_action().takes_values() {
         let values = argument.get_possible_values().into_iter().filter(|value| !value.is_hide_set());
         add("values", values.map(|value| format!("`{}`", value.get_name())).collect());
-        add(
-            "default",
-            argument.get_default_values().iter().map(|value| value.display().to_string()).collect(),
-        );
+        let defaults = argument.get_default_values().iter().filter(|_| !help_has_default);
+        add("default", defaults.map(|value| value.display().to_string()).collect());
     }
     text
 }
