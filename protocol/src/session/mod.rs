@@ -137,15 +137,6 @@ impl Session {
         self.contribute.masks.seed(entropy);
     }
 
-    /// Names the other sites that this one expects in secure aggregation. Call it before the first input.
-    ///
-    /// The site then sends no update to a round that includes any other key, or that has too few of these: it needs more
-    /// than two thirds of them, counting itself, and at least three. It warns and waits instead.
-    pub fn expect_sites(&mut self, sites: impl IntoIterator<Item = PeerKey>) {
-        self.contribute.masks.expect(&self.cx, sites);
-        self.contribute.set_draws(&mut self.cx, self.restart.readiness());
-    }
-
     /// Lets the other members know how the model does on this peer's own rows; before the first input.
     pub fn tell_others_of_held_out(&mut self) {
         self.contribute.figures.tell_others(&self.cx);
@@ -154,7 +145,9 @@ impl Session {
     /// Restricts among which members this peer releases updates. Call it before the first input.
     #[doc(hidden)]
     pub fn set_release_rule(&mut self, rule: ReleaseRule) {
+        self.contribute.masks.expect(&self.cx, rule.expected());
         self.contribute.release = rule;
+        self.contribute.set_draws(&mut self.cx, self.restart.readiness());
     }
 
     /// Why the release rule holds back this peer's updates, if it does.

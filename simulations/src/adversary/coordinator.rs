@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use driftless_protocol::agreed::block::{
-    Announcement, Block, Certificate, CertifiedBlock, Closing, Counted, Item, Payload, Roster, RoundKey,
-    Slot, Step, Unmasking, Vote, Work,
+    Announcement, Block, Certificate, CertifiedBlock, Closing, Counted, Evidence, Item, Payload, Revocation,
+    Roster, RoundKey, Slot, Step, Unmasking, Vote, Work,
 };
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::membership::ControlPage;
@@ -182,6 +182,15 @@ impl Coordinator {
         let mut shares: Vec<Signed<Unmasking>> = own.chain(honest.cloned()).collect();
         shares.sort_by_key(|shares| shares.by);
         Item::Unmask(shares)
+    }
+
+    /// The item that removes a member.
+    pub fn revoke(&self, key: PeerKey) -> Item {
+        Item::Convict(Evidence::Revoked(self.own[0].seal(
+            Domain::Revocation,
+            self.scope(),
+            Revocation { key },
+        )))
     }
 
     /// Unmasks the gathered sum and closes its slot.

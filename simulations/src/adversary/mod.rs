@@ -10,7 +10,7 @@ mod site;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use driftless_protocol::agreed::block::{Closing, Evidence, Item, Join, Revocation};
+use driftless_protocol::agreed::block::{Closing, Item, Join};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::invitation::Ticket;
@@ -20,6 +20,7 @@ use driftless_protocol::basics::identity::{Domain, PeerKey, Signer};
 use driftless_protocol::method::MethodName;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::masking::MOST;
+use driftless_protocol::session::ReleaseRule;
 
 use crate::Setup;
 use crate::engine::Landscape;
@@ -38,6 +39,8 @@ pub enum Attack {
     RemoveFromSum,
     /// It sums the victim's update with only its own.
     SumWithOwnKeys,
+    /// It removes all but two of the honest sites from the session, and then follows the protocol.
+    ShrinkSession,
     /// It shows a sum of all to half of the honest sites, and a sum without the victim to the others.
     TwoChains,
     /// It follows the protocol, and later obtains the identity keys of all sites.
@@ -114,12 +117,13 @@ impl Trial {
         };
         let charter = Arc::new(Charter::new(manifest).expect("the terms are valid"));
         let audience: Vec<PeerKey> = honest.iter().map(Signer::key).collect();
+        let pinned: Vec<PeerKey> = audience.iter().copied().chain([voter.key()]).collect();
         let site = |signer: &Signer| {
             let landscape =
                 if self.sites == Sites::RepeatUpdates { Landscape::Slope } else { Landscape::Bowl };
             let mut site = Site::new(&charter, signer.clone(), voter.key(), landscape);
             if self.sites == Sites::PinKeys {
-                site.session.expect_sites(audience.iter().copied().chain([voter.key()]));
+                site.session.set_release_rule(ReleaseRule::new(false, Some(&pinned)));
             }
             site
         };
@@ -138,9 +142,14 @@ impl Trial {
 
     fn attack(self, attack: Attack, coordinator: &mut Coordinator, chain: &mut Chain) -> Result<(), Invalid> {
         let victim = chain.audience[self.honest - 1];
+        if attack == Attack::ShrinkSession {
+            let removals =
+                chain.audience[..self.honest - 2].iter().map(|site| coordinator.revoke(*site)).collect();
+            coordinator.certify(chain, removals)?;
+        }
         coordinator.collect(chain)?;
         match attack {
-            Attack::None => {
+            Attack::None | Attack::ShrinkSession => {
                 coordinator.gather(chain, |_| true)?;
                 coordinator.close(chain)?;
                 coordinator.collect(chain)?;
@@ -184,9 +193,7 @@ impl Trial {
         chain: &mut Chain,
     ) -> Result<(), Invalid> {
         coordinator.gather(chain, |_| true)?;
-        let revocation =
-            coordinator.own[0].seal(Domain::Revocation, coordinator.scope(), Revocation { key: victim });
-        let items = vec![coordinator.unmask(chain), Item::Convict(Evidence::Revoked(revocation))];
+        let items = vec![coordinator.unmask(chain), coordinator.revoke(victim)];
         coordinator.certify(chain, items)?;
         if self.sites == Sites::RevealAgain {
             let (round, sum) = (coordinator.round(chain.slot()), gathered(&chain.state.control));

@@ -61,6 +61,13 @@ fn only_pinned_keys_stop_a_coordinator_that_admits_many_keys_of_its_own() {
 }
 
 #[test]
+fn sites_with_pinned_keys_send_nothing_after_most_of_them_were_removed() {
+    assert_eq!(completed(&run(Attack::ShrinkSession, 6, (6, 1), Sites::Default)), (0, 4));
+    let pinned = run(Attack::ShrinkSession, 6, (6, 1), Sites::PinKeys);
+    assert_eq!((pinned.exposed, pinned.sent), (0, 0));
+}
+
+#[test]
 fn two_chains_do_not_both_get_enough_shares() {
     for honest in [4, 6, 8] {
         assert_eq!(completed(&run(Attack::TwoChains, 5, (honest, 1), Sites::Default)), (1, honest));

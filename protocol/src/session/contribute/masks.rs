@@ -11,7 +11,7 @@ use crate::agreed::transition::masked::{check_roster, fewest, summed, weight};
 use crate::basics::identity::{Domain, Hash, PeerKey, Signer};
 use crate::basics::time::{Span, Time};
 use crate::basics::wire;
-use crate::method::masking::{FEWEST, Keyring, MOST, Round, Sealed, Secret, derive, threshold};
+use crate::method::masking::{Keyring, MOST, Round, Sealed, Secret, derive, threshold};
 use crate::session::context::Context;
 use crate::session::message::Message;
 use crate::session::readiness::Readiness;
@@ -40,8 +40,8 @@ impl Masks {
         self.entropy = Some(entropy);
     }
 
-    pub fn expect(&mut self, cx: &Context, sites: impl IntoIterator<Item = PeerKey>) {
-        self.expected = Some(sites.into_iter().chain([cx.me]).collect());
+    pub fn expect(&mut self, cx: &Context, keys: Option<&BTreeSet<PeerKey>>) {
+        self.expected = keys.map(|keys| keys.iter().copied().chain([cx.me]).collect());
     }
 
     /// Adopts a new head.
@@ -58,13 +58,16 @@ impl Masks {
     }
 
     /// Why this site does not let its update be summed with these sites, if it does not.
-    fn objection(&self, sites: &[PeerKey]) -> Option<String> {
+    fn objection(&self, cx: &Context, sites: &[PeerKey]) -> Option<String> {
         if let Some(expected) = &self.expected
             && let Some(unknown) = sites.iter().find(|site| !expected.contains(site))
         {
             return Some(format!("site {unknown} takes part, and it is not one of the expected keys"));
         }
-        let needed = self.expected.as_ref().map_or(FEWEST, |expected| threshold(expected.len().min(MOST)));
+        // A voter has to be among the expected keys even if it does not train.
+        let voters = cx.charter.founding_seats();
+        let trains = |key: &&PeerKey| sites.contains(key) || !voters.contains(key);
+        let needed = threshold(self.expected.iter().flatten().filter(trains).count().min(MOST));
         (sites.len() < needed)
             .then(|| format!("a round needs at least {needed} sites, and has {}", sites.len()))
     }
@@ -74,7 +77,7 @@ impl Masks {
         if !cx.charter.is_masked() || !drawn.contains(&cx.me) {
             return true;
         }
-        let Some(objection) = self.objection(drawn) else { return true };
+        let Some(objection) = self.objection(cx, drawn) else { return true };
         if !readiness.replaying {
             self.warn_once(
                 cx,
@@ -139,7 +142,7 @@ impl Masks {
         let (roster, (slot, secret)) = cx.state.control.roster().zip(self.round_key.as_ref())?;
         let accepted = roster.key_of(&cx.me) == Some(secret.key())
             && roster.is_sufficient()
-            && self.objection(&roster.sites()).is_none()
+            && self.objection(cx, &roster.sites()).is_none()
             && check_roster(&cx.charter, *slot, roster).is_ok();
         accepted.then_some((roster, secret))
     }
@@ -152,7 +155,7 @@ impl Masks {
             true => self.enrollment(cx)?.0.sites(),
             false => cx.ground().drawn(control.next_slot().ordinal),
         };
-        self.objection(&sites).is_none().then_some(sites)
+        self.objection(cx, &sites).is_none().then_some(sites)
     }
 
     fn keyring<'a>(&'a self, cx: &'a Context) -> Option<Keyring<'a>> {

@@ -24,9 +24,13 @@ pub enum Hold {
 
 impl ReleaseRule {
     /// With `needs_others`, nothing is released while this peer is the only member. With `expected`, nothing is released while
-    /// any other key is a member or a voter.
+    /// any other key is a member or a voter, and a round of secure aggregation needs more than two thirds of these keys.
     pub fn new(needs_others: bool, expected: Option<&[PeerKey]>) -> ReleaseRule {
         ReleaseRule { needs_others, expected: expected.map(|keys| keys.iter().copied().collect()) }
+    }
+
+    pub(in crate::session) fn expected(&self) -> Option<&BTreeSet<PeerKey>> {
+        self.expected.as_ref()
     }
 
     /// Why nothing may be released in the present state, if so.
