@@ -11,13 +11,18 @@ use std::sync::Arc;
 use crate::agreed::block::{Block, Certificate, CertifiedBlock, Item};
 use crate::agreed::charter::Charter;
 use crate::agreed::committee::{Committee, QuorumRule};
-use crate::agreed::manifest::{Admission, Data, DataFile, Manifest, Pacing, STRICT_RULES, TABLE_RULES};
+use crate::agreed::manifest::{
+    Admission, Column, Data, DataFile, Gaps, Houses, Kind, Label, Manifest, Pacing, Rows, STRICT_RULES,
+    Scale, Schema, TABLE_RULES, Target, Weight,
+};
 use crate::agreed::membership::ControlPage;
 use crate::agreed::transition::{CandidateJob, Parent, compose, follow, item_order};
 use crate::basics::identity::{Hash, Signer};
+use crate::basics::time::Span;
 use crate::basics::wire;
 use crate::method::codec::Codec;
-use crate::method::{Method, MethodName};
+use crate::method::fedhyper::Follows;
+use crate::method::{Clip, Combine, Method, MethodName};
 use crate::model::{GptShape, Model};
 use crate::session::message::Message;
 use items::Generator;
@@ -140,5 +145,41 @@ fn no_well_signed_block_panics_with_secure_aggregation() {
         }
         // The tags of `Gather`, `Unmask` and `Roster`.
         assert_eq!([11, 12, 13].map(|tag| accepted.contains(&tag)), [true, true, rules == STRICT_RULES]);
+    }
+}
+
+#[test]
+fn no_well_signed_block_panics_with_tables_or_any_way_of_combining() {
+    let signers = signers();
+    let scale = Scale { middle: 0.0, spread: 1.0 };
+    let schema = Schema {
+        label: Label { name: "y".into(), holds: Target::Value(scale) },
+        gaps: Gaps::Refused,
+        columns: vec![Column { name: "x".into(), holds: Kind::Number(scale) }],
+        balanced: false,
+    };
+    let rows = Rows::Houses(Houses { weight: Weight::Rows { at_most: u32::MAX }, start_with: 2 });
+    let table = |name| Manifest {
+        model: Model::named("linear:1-1").unwrap(),
+        data: Data::Table { schema: schema.clone(), rows: rows.clone() },
+        rules: TABLE_RULES,
+        ..manifest(name, 2, &signers)
+    };
+    let fedavg = table(MethodName::FedAvg);
+    let mut masked = Manifest { rules: STRICT_RULES, max_contributors: 10, ..fedavg.clone() };
+    masked.method.set_codec(Codec::Masked);
+    let pacing = Pacing::Proportional { slot_time: Span::seconds(86_400), minimum: 1, maximum: 1 << 20 };
+    let fedhyper = Combine::FedHyper(Follows::Global);
+    let combined =
+        [Combine::Median, Combine::TrimmedMean { trim: 0.49 }, Combine::RadialDirectional, fedhyper];
+    let manifests = combined.map(|combine| Manifest { combine, ..fedavg.clone() }).into_iter().chain([
+        Manifest { pacing, clip: Some(Clip { factor: 2.0 }), ..fedavg.clone() },
+        Manifest { combine: fedhyper, ..table(MethodName::FedCompass) },
+        masked,
+    ]);
+    for (seed, manifest) in (0..).zip(manifests) {
+        println!("seed {seed}");
+        let items = accepted_items(manifest, seed, &signers);
+        assert!(items.contains(&0) || items.contains(&8), "{items:?}");
     }
 }
