@@ -157,6 +157,9 @@ impl World {
         }
         self.written(peer, &record)?;
         let decision = self.decision(&record);
+        if let (Record::Block(certified), Some(decided)) = (&record, &decision) {
+            self.look_for_stalls(certified.block.parent, decided)?;
+        }
         let peers = &self.peers;
         // The peer's own disk first: that is where it must be.
         let order = std::iter::once(peer).chain(0..peers.len());

@@ -104,6 +104,9 @@ pub fn partitions(seed: u64, peers: usize, count: usize, end: Time, lasting: Spa
 impl World {
     pub(crate) fn fault(&mut self, fault: Fault) -> Result<(), Violation> {
         self.checkers.progress.disturbed(self.now);
+        if !matches!(fault, Fault::Full { .. } | Fault::Slow { .. } | Fault::Heal | Fault::Loss(0)) {
+            self.checkers.stalls.stop_watching();
+        }
         match fault {
             Fault::Crash { peer, outputs, down } => {
                 if self.peers[peer].is_up() {

@@ -58,6 +58,7 @@ pub mod scenario;
 pub mod search;
 pub mod session_folder;
 pub mod setup;
+mod stalled;
 pub mod table;
 pub mod timesheet;
 mod topology;

@@ -66,7 +66,8 @@ pub(crate) fn progress_terms(setup: &Setup, charter: &Charter, nominal: Option<&
     // to all.
     let path = links.filter_map(|link| link.bandwidth).min().map(|rate| (one, rate));
     let rates = setup.peers.iter().flat_map(|peer| [peer.access.up, peer.access.down]);
-    let line = rates.flatten().min().map(|rate| (one.saturating_mul(peers), rate));
+    // Nobody waits for a link that carries nothing.
+    let line = rates.flatten().filter(|rate| *rate > 1).min().map(|rate| (one.saturating_mul(peers), rate));
     let time = |(bytes, rate): (u64, u64)| Span(bytes.saturating_mul(1_000_000) / rate.max(1));
     let blobs = path.map(time).into_iter().chain(line.map(time)).max().unwrap_or(Span::ZERO);
     let boasts = setup.peers.iter().any(|peer| peer.lie == Some(Lie::Boasts));

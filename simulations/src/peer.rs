@@ -11,7 +11,7 @@ use driftless_protocol::basics::identity::{PeerKey, Signer};
 use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::session::Session;
 use driftless_protocol::session::contribute::worker::{Work, Worker};
-use driftless_protocol::session::event::{Command, Ending, Event, Output, Snapshot};
+use driftless_protocol::session::event::{Command, Ending, Event, Input, Output, Snapshot};
 
 use crate::clock::Clock;
 use crate::disk::Disk;
@@ -62,6 +62,10 @@ pub struct Peer {
     pub(crate) waiting: VecDeque<Happening>,
     /// The commands that its user gave while it was off.
     pub(crate) wishes: Vec<Command>,
+    /// Whether its user has paused it. As in `node`, a pause outlasts a restart.
+    pub(crate) paused: bool,
+    /// Whether it stays online after the session is complete.
+    pub(crate) keeps_serving: bool,
     /// Whether its disk cannot be read while it runs.
     pub(crate) unreadable: bool,
     /// An older copy of its disk.
@@ -121,6 +125,8 @@ impl Peer {
             held: None,
             waiting: VecDeque::new(),
             wishes: Vec::new(),
+            paused: false,
+            keeps_serving: false,
             unreadable: false,
             clock: Clock::new(Time(0), 0),
             session: None,
@@ -170,6 +176,12 @@ impl Peer {
         }
         let mut session = Session::restore(now, charter, signer, options, || genesis.clone(), recovered);
         session.seed_round_keys(Random::key(self.life.into(), &format!("round keys of {}", self.key)));
+        if self.keeps_serving {
+            session.keep_serving();
+        }
+        if self.paused {
+            session.handle_input(now, Input::Command(Command::Pause));
+        }
         self.session = Some(session);
         Ok(())
     }

@@ -15,6 +15,7 @@ mod quorum;
 mod seats;
 mod secrecy;
 mod signed_once;
+mod stalls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,6 +44,7 @@ pub(crate) use progress::{Progress, Terms};
 pub use quorum::Quorum;
 pub(crate) use secrecy::Secrecy;
 pub use signed_once::SignedOnce;
+pub(crate) use stalls::{Closed, Stalls};
 
 /// The usual name for a [`Promise`].
 pub type Invariant = Promise;
@@ -140,6 +142,7 @@ pub struct Checkers {
     clock: Clock,
     pub(crate) caps: Caps,
     pub(crate) progress: Progress,
+    pub(crate) stalls: Stalls,
 }
 
 impl Checkers {
@@ -150,6 +153,7 @@ impl Checkers {
         genesis: State,
         liars: BTreeSet<PeerKey>,
         terms: Terms,
+        stalls: Stalls,
     ) -> Checkers {
         let seats = genesis.control.seats.len();
         let spare = seats - charter.quorum(seats).min(seats);
@@ -168,6 +172,7 @@ impl Checkers {
             clock: Clock::default(),
             caps: Caps::default(),
             progress: Progress::new(terms, spare),
+            stalls,
             fold: Fold::new(charter, genesis),
             innocent: Innocent::new(liars),
         }

@@ -110,12 +110,13 @@ fn live(draw: &Draw) -> Result<Hash, Finding> {
     // A peer that came back with an old copy after the end finds no peer to ask, and one that needs a
     // snapshot may find that no more are made. One that computes wrongly halts.
     let late = |peer: usize| {
-        draw.setup.faults.iter().any(|(_, fault)| match fault {
-            Fault::Restore { peer: of, .. }
-            | Fault::Unreadable { peer: of }
-            | Fault::Miscompute { peer: of } => *of == peer,
-            _ => false,
-        })
+        draw.is_cut_off(peer)
+            || draw.setup.faults.iter().any(|(_, fault)| match fault {
+                Fault::Restore { peer: of, .. }
+                | Fault::Unreadable { peer: of }
+                | Fault::Miscompute { peer: of } => *of == peer,
+                _ => false,
+            })
     };
     let halts = |peer: usize| {
         let status = world.peers()[peer].session().map(|session| session.status());

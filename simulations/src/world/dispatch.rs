@@ -161,6 +161,9 @@ impl World {
         if let Input::Command(_) | Input::Reseat(_) | Input::Revoke(_) = &input {
             self.checkers.progress.disturbed(self.now);
         }
+        if let Input::Command(command @ (Command::Pause | Command::Resume)) = &input {
+            self.peers[peer].paused = *command == Command::Pause;
+        }
         if let Input::Command(Command::Stop) = &input {
             self.checkers.caps.stops(peer);
         }

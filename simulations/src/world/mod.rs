@@ -24,7 +24,7 @@ use driftless_protocol::session::contribute::worker::Evaluation;
 use driftless_protocol::session::event::{Command, Input};
 use driftless_protocol::session::message::Message;
 
-use crate::checkers::{Broken, Checkers, Promise};
+use crate::checkers::{Broken, Checkers, Promise, Stalls};
 use crate::engine::{CostModel, EngineKind, Nominal};
 use crate::faults::Fault;
 use crate::gossip::Gossip;
@@ -34,6 +34,7 @@ use crate::overdue::progress_terms;
 use crate::peer::{Peer, SetupError};
 use crate::random::Random;
 use crate::setup::Setup;
+use crate::stalled::usual_delay;
 use crate::topology::Topology;
 use crate::transfers::Transfers;
 
@@ -135,6 +136,7 @@ impl World {
         let mut network = Network::new(setup.seed, reach, setup.link);
         setup.special.iter().for_each(|(from, to, link)| network.set(*from, *to, *link));
         let terms = progress_terms(&setup, &charter, nominal.as_ref());
+        let stalls = Stalls::new(usual_delay(&setup, &charter, nominal.as_ref()));
         let access = setup.peers.iter().map(|peer| peer.access).collect();
         let signers = setup.signers();
         let liars = setup.peers.iter().zip(&signers).filter(|(peer, _)| peer.lie.is_some());
@@ -146,7 +148,7 @@ impl World {
             seed: setup.seed,
             now: Time(0),
             // The checkers get a charter with an empty cache, so that they recompute everything.
-            checkers: Checkers::new(Arc::new((*charter).clone()), genesis.clone(), liars, terms),
+            checkers: Checkers::new(Arc::new((*charter).clone()), genesis.clone(), liars, terms, stalls),
             charter,
             genesis,
             peers: peers.map(|(signer, peer)| Peer::new(peer, signer)).collect(),
@@ -246,6 +248,11 @@ impl World {
     /// Schedules a user command for a peer. If the peer is off then, it gets the command when it starts.
     pub fn command(&mut self, at: Time, peer: usize, command: Command) {
         self.schedule(at, Happening::Wish { peer, command });
+    }
+
+    /// Makes a peer stay online after the session is complete, from its next start on, until it is stopped.
+    pub fn keep_serving(&mut self, peer: usize) {
+        self.peers[peer].keeps_serving = true;
     }
 
     /// Gives a peer that is up an input of its driver at a moment.

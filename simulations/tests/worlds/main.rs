@@ -2,6 +2,7 @@
 //! checkers.
 
 mod scenarios;
+mod stalls; // members that do not deliver
 mod support;
 
 mod chaos; // peers that keep failing

@@ -21,6 +21,8 @@ pub(in crate::session) struct Blobs {
     pub(super) held: BTreeSet<Hash>,
     /// Asked for; `Some` is when a failed one may be asked for again.
     pub(super) fetching: BTreeMap<Hash, Option<Time>>,
+    /// Peers that caused a timeout lately. They are asked last.
+    pub(super) slow: BTreeSet<PeerKey>,
 }
 
 impl Blobs {
@@ -117,6 +119,7 @@ impl Blobs {
                 sources.push(*keeper);
             }
         }
+        sources.sort_by_key(|key| self.slow.contains(key));
         self.fetching.insert(root, None);
         cx.outputs.push_back(Output::Fetch { root, length, sources });
     }

@@ -112,12 +112,19 @@ impl Collect {
         }
     }
 
-    /// A site of the roster takes no further part in the round.
-    pub fn dropout_received(&mut self, cx: &Context, site: PeerKey, slot: Slot) {
+    /// A member does not contribute: it is paused, or it takes no further part in a round of secure aggregation.
+    pub fn dropout_received(&mut self, cx: &Context, member: PeerKey, slot: Slot) {
         let control = &cx.state.control;
-        let listed = control.roster().is_some_and(|roster| roster.key_of(&site).is_some());
-        if listed && slot == control.next_slot() && self.masked.dropouts.insert((slot, site)) {
-            self.slots.began_anew(site);
+        let is_open = slot == control.next_slot();
+        let is_excused = match control.roster() {
+            Some(roster) => {
+                is_open && roster.key_of(&member).is_some() && self.masked.dropouts.insert((slot, member))
+            }
+            // A pause outlasts the slot that it names. Dropping out of a round does not.
+            None => control.index_of(&member).is_some() && (is_open || !cx.charter.has_round_keys()),
+        };
+        if is_excused {
+            self.slots.began_anew(member);
         }
     }
 

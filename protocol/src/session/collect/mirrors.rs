@@ -7,20 +7,26 @@ use crate::basics::identity::PeerKey;
 use crate::session::context::Context;
 
 impl Collect {
-    /// Reachable peers, selected contributors and voters first. The list starts after this peer's own
-    /// key, so that peers choose different mirrors.
+    /// The peers that are offered this peer's contribution, best first. Other peers than voters and sampled members are
+    /// offered it only if no voter is in reach: nothing is known about their links, and a push that hangs delays the slot.
     pub fn mirror_candidates(&self, cx: &Context) -> Vec<PeerKey> {
         let circle = self.circle_after(cx, &cx.me);
-        let rest = cx.connected.iter().filter(|key| !circle.contains(key));
+        let has_voter = circle.iter().any(|key| cx.state.control.seats.contains(key));
+        let rest = cx.connected.iter().filter(|key| !has_voter && !circle.contains(key));
         circle.iter().filter(|key| **key != cx.me).chain(rest).copied().collect()
     }
 
-    /// The reachable voters and awaited contributors, including this peer, ordered by key starting after
-    /// `key`.
+    /// The voters and sampled members in reach, this peer included, in the order of their keys and starting after `key`, so
+    /// that authors choose different mirrors. Skipped stragglers are left out, unless they are the only voters.
     fn circle_after(&self, cx: &Context, key: &PeerKey) -> Vec<PeerKey> {
-        let drawn = cx.ground().drawn(cx.state.control.closed[0]);
-        let awaited = |key: &PeerKey| drawn.contains(key) && !self.slots.is_always_late(key);
-        let wanted = |key: &&PeerKey| cx.state.control.seats.contains(key) || awaited(key);
+        let (drawn, seats) = (cx.ground().drawn(cx.state.control.closed[0]), &cx.state.control.seats);
+        let is_prompt =
+            |key: &PeerKey| *key == cx.me || cx.connected.contains(key) && !self.slots.is_always_late(key);
+        let has_prompt_voter = seats.iter().any(is_prompt);
+        let wanted = |key: &&PeerKey| match seats.contains(key) {
+            true => is_prompt(key) || !has_prompt_voter,
+            false => drawn.contains(key) && is_prompt(key),
+        };
         let mut circle: Vec<PeerKey> = cx.connected.iter().chain([&cx.me]).filter(wanted).copied().collect();
         circle.sort_unstable();
         let after = circle.partition_point(|other| other <= key);

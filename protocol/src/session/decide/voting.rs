@@ -4,7 +4,7 @@ use super::Decide;
 use super::consensus::{Consensus, ConsensusOutput, Timeouts, WalRecord};
 use crate::agreed::block::{Attempt, CertifiedBlock, Height, Step};
 use crate::agreed::charter::Charter;
-use crate::basics::identity::Signer;
+use crate::basics::identity::{PeerKey, Signer};
 use crate::basics::time::{Span, Time};
 use crate::session::collect::Collect;
 use crate::session::collect::masked::shares_deadline;
@@ -74,7 +74,12 @@ impl Decide {
             self.voting.consensus.enter(now);
         }
         let proposer = self.voting.consensus.proposer(self.voting.consensus.attempt());
-        if proposer.is_some_and(|key| collect.slots.is_gone(&key) && !cx.connected.contains(&key)) {
+        // Only in the first round of attempts: voters that take each other for stragglers must still decide.
+        let is_early = (self.voting.consensus.attempt() as usize) < cx.voters().len();
+        let lags = |key: &PeerKey| is_early && *key != cx.me && collect.slots.lags(key, cx.height());
+        if proposer
+            .is_some_and(|key| collect.slots.is_gone(&key) && !cx.connected.contains(&key) || lags(&key))
+        {
             self.voting.consensus.pass_over_proposer(now);
         }
     }

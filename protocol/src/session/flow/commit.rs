@@ -77,6 +77,9 @@ impl Session {
         if was_drawn && !durable {
             self.contribute.save_before_rest(now, &self.cx);
         }
+        if was_drawn && !durable && counted.contains(&false) {
+            self.tell_of_return();
+        }
         self.end_restoring(now);
         self.contribute.orders.judge_now_and_then(&self.cx, &block);
         self.check_completion(now);
@@ -114,6 +117,7 @@ impl Session {
 
     /// Slots and consensus of the height after the head.
     pub(super) fn begin_height(&mut self, now: Time) {
+        self.note_heads_of_stragglers();
         let Session { cx, contribute, collect, follow, restart, stepping, .. } = self;
         let early = collect.open_slots(now, cx);
         follow.ciphers.close_circle(cx);

@@ -152,6 +152,9 @@ impl Session {
     pub(in crate::session) fn statement_received(&mut self, now: Time, from: PeerKey, statement: Message) {
         let Some((by, height)) = statement.statement() else { return };
         if self.follow.is_welcome(now, &mut self.cx, from, by, height) {
+            if from == by {
+                self.collect.slots.reached(&by, height.saturating_sub(1));
+            }
             self.take_in(now, statement);
         }
     }

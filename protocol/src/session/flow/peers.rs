@@ -55,11 +55,14 @@ impl Session {
         if cx.voters().contains(&peer) {
             contribute.outgoing.resend_now();
             decide.elections.say_present(cx, restart.readiness(), vec![peer]);
+            // A pause is announced again.
+            self.participation.paused_at = None;
         }
     }
 
     /// Asks for what is missing and for membership.
     pub(in crate::session) fn ask_others_for_more(&mut self, now: Time) {
+        self.tell_if_paused();
         let Session { cx, collect, decide, follow, restart, participation, .. } = self;
         if restart.may_ask(&follow.catch_up) {
             follow.ask_for_blocks(now, cx);

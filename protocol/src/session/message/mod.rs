@@ -124,9 +124,10 @@ pub enum Message {
     Circle(Signed<Circle>),
     /// A site applies for the roster of a round of secure aggregation (rules 6).
     RoundKey(Signed<RoundKey>),
-    /// The sender is on the roster of a round of secure aggregation, but takes no further part in it (rules 6).
+    /// The sender takes no further part in a round of secure aggregation, or is paused. No slot waits for it until its next
+    /// announcement.
     DropOut {
-        /// The round's slot.
+        /// The next slot of stream 0 to close.
         slot: Slot,
     },
     /// The sender's single-use invitation was used, perhaps by a follower, which no block would record.

@@ -66,6 +66,7 @@ impl Participation {
 
     /// Completes the slot in flight, then leaves.
     pub fn finish(&mut self, training: &mut Training) {
+        self.keeps_serving = false;
         if self.ending.is_none() {
             training.finish();
             self.ending = Some(Ending::Finish);
@@ -74,6 +75,7 @@ impl Participation {
 
     /// Asks to leave now.
     pub fn leave(&mut self, now: Time, cx: &Context, training: &mut Training) {
+        self.keeps_serving = false;
         if !cx.is_complete() {
             training.set_paused(true, &cx.state);
             self.ending = Some(Ending::Leave { since: now, again: now });
@@ -89,6 +91,8 @@ impl Participation {
     }
 
     pub fn check_completion(&mut self, now: Time, cx: &mut Context, orders: &mut Orders, catch_up: &CatchUp) {
+        // A stop must not turn into serving without an end.
+        self.keeps_serving &= !self.is_stopping();
         if !cx.is_complete() || matches!(self.ending, Some(Ending::Complete(_) | Ending::Over)) {
             return;
         }
@@ -139,6 +143,7 @@ impl Participation {
     ) -> bool {
         match &self.ending {
             None | Some(Ending::Over) => {}
+            Some(Ending::Complete(_)) if self.keeps_serving => {}
             Some(Ending::Complete(complete)) => {
                 let done = contribute.orders.evaluated && contribute.orders.saved;
                 let heard = now >= complete.grown + METRICS_WAIT || contribute.figures.has_heard_figures(cx);
@@ -165,7 +170,8 @@ impl Participation {
                 // While the chain is replayed there is nothing to save that is not on disk.
                 let saved = contribute.orders.saved || readiness.replaying;
                 if saved && !contribute.orders.is_working() {
-                    self.finish_with(cx, Outcome::Stopped);
+                    let served = self.keeps_serving && cx.is_complete();
+                    self.finish_with(cx, if served { Outcome::Complete } else { Outcome::Stopped });
                 }
             }
         }

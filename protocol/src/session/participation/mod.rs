@@ -7,7 +7,7 @@ use super::decide::pending::Pending;
 use super::machines::catch_up::CatchUp;
 use super::message::Message;
 use super::readiness::Readiness;
-use crate::agreed::block::{Join, Leave, Role, Stand};
+use crate::agreed::block::{Height, Join, Leave, Role, Stand};
 use crate::agreed::transition;
 use crate::basics::identity::Domain;
 use crate::basics::time::{Span, Time};
@@ -25,11 +25,16 @@ pub(super) struct Participation {
     next_join: Time,
     next_stand: Time,
     pub ending: Option<Ending>,
+    /// Whether a complete session runs on until a command ends it.
+    pub keeps_serving: bool,
+    /// While this peer does not train: the height at which it last told the voters so.
+    pub paused_at: Option<Height>,
 }
 
 impl Participation {
     fn wants_to_join(&self, cx: &Context, readiness: Readiness) -> bool {
-        cx.options.contribute && self.ending.is_none() && !cx.is_member() && readiness.may_sign()
+        let contributes = cx.options.contribute && self.paused_at.is_none();
+        contributes && self.ending.is_none() && !cx.is_member() && readiness.may_sign()
     }
 
     /// A member that is configured to only follow leaves, so that no voter waits for its contributions.

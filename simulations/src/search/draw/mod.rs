@@ -2,6 +2,7 @@
 //! the last fault it must finish within a bound.
 
 mod methods;
+mod stragglers;
 
 use driftless_protocol::agreed::committee::QuorumRule;
 use driftless_protocol::agreed::manifest::Pacing;
@@ -16,6 +17,7 @@ use crate::network::{Link, Reach};
 use crate::random::Random;
 use crate::setup::{Lie, PeerSetup, Setup};
 use methods::{batches_of_steps, gradients, method, training_on};
+use stragglers::straggler;
 
 /// Faults happen before this moment.
 const FAULTS: Time = Time(Span::seconds(25).0);
@@ -52,7 +54,7 @@ impl Draw {
     /// The simulation of a seed.
     #[must_use]
     pub fn new(seed: u64) -> Draw {
-        if let Some(draw) = volunteers(seed) {
+        if let Some(draw) = volunteers(seed).or_else(|| straggler(seed)) {
             return draw;
         }
         let mut draw = Draw::streaming(seed);

@@ -1,53 +1,81 @@
-//! Tracks the members that a slot does not wait for: those that disconnected, restarted, or are
-//! persistent stragglers.
+//! Whom a slot does not wait for: members that are offline, have restarted, are paused, or have caused a timeout.
 //!
-//! Without this, every restart and every slow link would make all peers wait for the deadline, slot
-//! after slot.
+//! Without this, each of them would cost all others a timeout in slot after slot.
 
 use std::collections::BTreeSet;
 
-use super::Ground;
-use super::{MAX_GONE, Slots};
-use crate::agreed::membership::{ControlPage, Member};
+use super::stragglers::Blame;
+use super::{Ground, MAX_GONE, OpenSlot, Slots};
+use crate::agreed::block::{Height, Slot};
+use crate::agreed::manifest::Pacing;
 use crate::basics::identity::PeerKey;
+use crate::basics::time::Time;
 
-/// After this many consecutive missed slots, a non-voting member is waited for in only one slot out of
-/// this many, in case it has become fast enough.
-const TRIAL: u16 = 4;
+/// Decoupled pacing leaves slow members out by design, so a member is skipped only after this many misses in a row.
+const DECOUPLED_MISSES: u16 = 4;
 
 impl Slots {
-    /// Updates the set of persistent stragglers; absent members are not in it. A member that was merely
-    /// late is first in the next slot, with its work ready. If that work would be void by then, all
-    /// members are waited for.
-    pub(super) fn note_late(&mut self, ground: Ground<'_>) {
-        let (control, method) = (&ground.state.control, &ground.charter.manifest.method);
-        if method.estimates().is_some() || method.one_byte().is_some() {
+    /// Learns from the slots that the head has closed, and removes them.
+    pub(super) fn forget_closed(&mut self, now: Time, ground: Ground<'_>) {
+        let control = &ground.state.control;
+        let over =
+            self.open.extract_if(.., |slot, _| slot.ordinal < control.closed[usize::from(slot.stream)]);
+        for (slot, open) in over.collect::<Vec<_>>() {
+            if let Some(grace) = self.graces.get_mut(usize::from(slot.stream)) {
+                grace.observe(&open.arrivals(), open.drawn.len());
+            }
+            self.note_stragglers(now, ground, slot, &open);
+            self.missed.extend(open.missed(slot.ordinal).map(|missed| (slot.stream, missed)));
+        }
+        self.stragglers.retry(now, control, self.certified_slot_time.unwrap_or_default() + self.minimum);
+    }
+
+    /// Records who was counted in a slot that the head closed, and who was waited for in vain.
+    fn note_stragglers(&mut self, now: Time, ground: Ground<'_>, slot: Slot, open: &OpenSlot) {
+        let (control, manifest) = (&ground.state.control, &ground.charter.manifest);
+        let stream = usize::from(slot.stream);
+        if control.closed[stream] != slot.ordinal + 1 {
+            // The state jumped to a snapshot, which says nothing about this slot.
             return;
         }
-        for member in &control.members {
-            let late = member.missed.iter().any(|missed| *missed >= TRIAL);
-            if !late && member.counted > 0 {
-                self.late.remove(&member.key);
-            } else if late && control.seat_of(&member.key).is_none() && !self.behind.contains(&member.key) {
-                if self.late.len() >= MAX_GONE {
-                    self.late.retain(|key| control.index_of(key).is_some());
-                }
-                self.late.insert(member.key);
-            }
-        }
+        let members = open.drawn.iter().filter_map(|key| control.member(key));
+        let (counted, mut missing): (Vec<_>, Vec<_>) = members.partition(|member| member.missed[stream] == 0);
+        let misses = if matches!(manifest.pacing, Pacing::Decoupled { .. }) { DECOUPLED_MISSES } else { 1 };
+        // The roster of a round of secure aggregation also excuses the sites that it waited for in vain.
+        let excused = if open.roster_at.is_some() { &self.behind } else { &open.excused };
+        missing.retain(|member| {
+            member.missed[stream] >= misses
+                && !excused.contains(&member.key)
+                && !open.late.contains(&member.key)
+        });
+        // With one byte per sample all contributions are due at the same moment, so a skipped one is never counted.
+        let blame = match counted.is_empty() || manifest.method.one_byte().is_some() {
+            true => Blame::Nobody,
+            false if missing.len() > counted.len() => Blame::Deadline,
+            false => Blame::Member,
+        };
+        counted.into_iter().for_each(|member| self.stragglers.counted(member, control.height));
+        missing.into_iter().for_each(|member| self.stragglers.missed(now, control, member, blame));
     }
 
-    /// The persistent stragglers that the next slot of `stream` does not wait for.
-    pub(super) fn excused_as_late(&self, control: &ControlPage, stream: usize) -> BTreeSet<PeerKey> {
-        let on_trial = |member: &Member| (member.missed[stream] + 1).is_multiple_of(TRIAL);
-        let late =
-            control.members.iter().filter(|member| self.late.contains(&member.key) && !on_trial(member));
-        late.map(|member| member.key).collect()
-    }
-
-    /// Whether a peer always comes too late.
+    /// Whether new slots do not wait for a peer because it caused a timeout.
     pub fn is_always_late(&self, key: &PeerKey) -> bool {
-        self.late.contains(key)
+        self.stragglers.is_skipped(key)
+    }
+
+    /// The peers that caused a timeout lately.
+    pub(crate) fn stragglers(&self) -> BTreeSet<PeerKey> {
+        self.stragglers.keys().copied().collect()
+    }
+
+    /// Whether a peer caused a timeout and has not kept up with the chain since, which ends at `head`.
+    pub(crate) fn lags(&self, peer: &PeerKey, head: Height) -> bool {
+        self.stragglers.lags(peer, head)
+    }
+
+    /// A peer has applied the block of this height.
+    pub(crate) fn reached(&mut self, peer: &PeerKey, height: Height) {
+        self.stragglers.reached(peer, height);
     }
 
     /// Whether a peer disconnected and has not returned.
@@ -88,5 +116,16 @@ impl Slots {
         for open in self.open.values_mut().filter(|open| open.drawn.binary_search(&peer).is_ok()) {
             open.excused.insert(peer);
         }
+    }
+}
+
+impl OpenSlot {
+    /// Stops waiting for stragglers, unless nobody else is expected. A retry begins with a new slot, so that it has a whole one.
+    pub(super) fn skip(&mut self, mut stragglers: BTreeSet<PeerKey>) {
+        stragglers.extend(self.late.iter().filter(|key| self.drawn.binary_search(key).is_ok()));
+        if self.drawn.iter().all(|key| stragglers.contains(key) || self.excused.contains(key)) {
+            stragglers.clear();
+        }
+        self.late = stragglers;
     }
 }

@@ -18,6 +18,34 @@ use crate::basics::time::{Span, Time};
 const INSISTENCE: Span = Span::seconds(10);
 /// How long after that, or past its deadline for a slot, a voter objects to a contribution that it disputes.
 const OBJECTION: Span = Span::seconds(10);
+/// A member whose speed is not known yet may take this many times as long for its steps as this voter.
+const UNKNOWN_SPEED: u64 = 3;
+
+/// The time that the sampled members of a slot may take if their links have the admitted bandwidth.
+#[derive(Debug, Clone)]
+pub(super) struct LinkAllowance {
+    /// For each member's steps: half as long again as at its certified speed, if it has one.
+    steps: Vec<Option<Span>>,
+    /// To fetch the others' contributions to the slot before, and to push its own.
+    transfers: Span,
+}
+
+impl LinkAllowance {
+    /// `longest` says how many times as long as usual a contribution may be.
+    pub fn of(ground: Ground<'_>, slot: Slot, drawn: &[PeerKey], longest: u64) -> Option<LinkAllowance> {
+        let manifest = &ground.charter.manifest;
+        if manifest.method.one_byte().is_some() || ground.charter.is_masked() {
+            return None;
+        }
+        let steps = |key| steps_time(ground, ground.state.control.member(key)?.speed);
+        let blob = manifest.method.usual_bytes(ground.charter.lengths[usize::from(slot.stream)]);
+        let bytes = blob.saturating_mul(longest * (drawn.len().saturating_sub(1) + COPIES) as u64);
+        Some(LinkAllowance {
+            steps: drawn.iter().map(|key| steps(key).map(|time| time + Span(time.0 / 2))).collect(),
+            transfers: Span(bytes.saturating_mul(1_000_000) / manifest.slowest_link.max(1)),
+        })
+    }
+}
 
 impl Slots {
     /// Whether a proposal counts what this voter disputes.
@@ -122,7 +150,35 @@ impl Slots {
         let start = open.roster_at.unwrap_or(open.opened);
         let deadline = turn.clamp(start + patience, start + patience.times(2));
         let whole = open.whole.map(|since| since + INSISTENCE);
-        whole.into_iter().chain(self.grace_end(slot, open)).fold(deadline, Time::min)
+        [whole, self.grace_end(slot, open), self.link_deadline(open)]
+            .into_iter()
+            .flatten()
+            .fold(deadline, Time::min)
+    }
+
+    /// When a member that is still missing would have delivered over the slowest admitted link. This holds once half of the
+    /// awaited contributions are here, and counts from the last of them, so a session in which all links are slow goes on.
+    fn link_deadline(&self, open: &OpenSlot) -> Option<Time> {
+        let (allowance, turn) = (open.allowance.as_ref()?, open.first?);
+        let (mut here, mut missing, mut ready) = (0, 0, turn);
+        for (key, steps) in
+            open.drawn.iter().zip(&allowance.steps).filter(|(key, _)| !open.late.contains(key))
+        {
+            match open.entries.get(key) {
+                Some(entry) if entry.is_settled() => {
+                    here += 1;
+                    ready = ready.max(entry.arrived.unwrap_or(turn));
+                }
+                None if open.is_excused(key) => {}
+                _ => {
+                    missing += 1;
+                    let unknown =
+                        || Some(self.own_slot_time.or(self.certified_slot_time)?.times(UNKNOWN_SPEED));
+                    ready = ready.max(turn + steps.or_else(unknown)?);
+                }
+            }
+        }
+        (missing > 0 && here >= missing).then(|| ready + allowance.transfers + self.minimum)
     }
 
     /// When the grace window ends.
@@ -173,8 +229,11 @@ pub(super) fn certified_slot_time(ground: Ground<'_>) -> Option<Span> {
     let speeds = ground.state.control.members.iter().map(|member| member.speed);
     let mut speeds: Vec<u32> = speeds.filter(|speed| *speed > 0).collect();
     let middle = speeds.len().checked_sub(1)? / 2;
-    let speed = *speeds.select_nth_unstable(middle).1;
+    steps_time(ground, *speeds.select_nth_unstable(middle).1)
+}
+
+/// How long the steps of a slot take at a certified speed, which is in steps per 1000 seconds, or 0 if it is unknown.
+fn steps_time(ground: Ground<'_>, speed: u32) -> Option<Span> {
     let steps = u64::from(ground.charter.steps_for(speed));
-    // Speeds are steps in 1000 seconds.
-    Some(Span(Span::seconds(1000).0.saturating_mul(steps) / u64::from(speed)))
+    Span::seconds(1000).0.saturating_mul(steps).checked_div(u64::from(speed)).map(Span)
 }

@@ -7,6 +7,7 @@ mod absences;
 mod announcements;
 mod closing;
 mod roster;
+mod stragglers;
 
 pub use crate::session::ground::Ground;
 pub use announcements::Verdict;
@@ -23,7 +24,8 @@ use crate::agreed::transition::blob_root;
 use crate::basics::holdings::{Tell, tell};
 use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::time::{Span, Time};
-use closing::certified_slot_time;
+use closing::{LinkAllowance, certified_slot_time};
+use stragglers::Stragglers;
 
 /// The limit on the number of peers recorded as absent.
 const MAX_GONE: usize = MAX_MEMBERS;
@@ -68,8 +70,10 @@ struct OpenSlot {
     /// Members whose announcement is invalid on this head. They cannot sign another, so they are not
     /// waited for. They resend it in case it is valid on the next head.
     refused: BTreeSet<PeerKey>,
-    /// Persistent stragglers. Neither their announcements nor their blobs are waited for.
+    /// The skipped stragglers: the slot waits neither for their announcements nor for their blobs.
     late: BTreeSet<PeerKey>,
+    /// The time that members on the slowest admitted link need, where steps and transfers are all that a slot takes.
+    allowance: Option<LinkAllowance>,
     /// The slot was open before this peer came back, so other voters know better how long it has waited.
     older: bool,
     /// Members whose contribution failed this voter's audit.
@@ -101,9 +105,7 @@ pub struct Slots {
     /// Peers that lost their work in progress and have announced nothing since, whether connected or
     /// not.
     behind: BTreeSet<PeerKey>,
-    /// Peers that were late for several consecutive slots and were not counted since, perhaps because of
-    /// a slow link. They may no longer be members.
-    late: BTreeSet<PeerKey>,
+    stragglers: Stragglers,
     deadlines: Vec<DeadlineEstimator>,
     /// The shortest deadline that the manifest allows.
     minimum: Span,
@@ -133,7 +135,7 @@ impl Slots {
             early: BTreeMap::new(),
             gone: BTreeSet::new(),
             behind: BTreeSet::new(),
-            late: BTreeSet::new(),
+            stragglers: Stragglers::default(),
             deadlines: vec![DeadlineEstimator::new(bounds.minimum, bounds.maximum); streams],
             minimum: bounds.minimum,
             missed: BTreeMap::new(),
@@ -167,7 +169,7 @@ impl Slots {
         tell(to, "early announcements", self.early.len(), streams * MAX_MEMBERS);
         tell(to, "absent peers", self.gone.len(), MAX_GONE);
         tell(to, "restarted peers", self.behind.len(), MAX_GONE);
-        tell(to, "peers that are always late", self.late.len(), MAX_GONE);
+        tell(to, "stragglers", self.stragglers.held(), MAX_GONE);
         let times = self.deadlines.iter().map(DeadlineEstimator::observed).max().unwrap_or(0);
         let missed = self.missed.values().map(|missed| missed.missing.len()).max().unwrap_or(0);
         tell(to, "contributors that came too late", missed, contributors);
@@ -190,20 +192,10 @@ impl Slots {
         self.certified_slot_time = certified_slot_time(ground);
         self.gone.retain(|key| ground.state.control.has_part(key));
         self.behind.retain(|key| ground.state.control.index_of(key).is_some());
-        self.note_late(ground);
+        self.forget_closed(now, ground);
         let closed = &ground.state.control.closed;
-        let over = self.open.extract_if(.., |slot, _| slot.ordinal < closed[usize::from(slot.stream)]);
-        let graces = &mut self.graces;
-        let missed = over.filter_map(|(slot, open)| {
-            if let Some(grace) = graces.get_mut(usize::from(slot.stream)) {
-                grace.observe(&open.arrivals(), open.drawn.len());
-            }
-            Some((slot.stream, open.missed(slot.ordinal)?))
-        });
-        self.missed.extend(missed);
         let window = self.window;
         for (stream, next) in closed.iter().enumerate() {
-            let late = self.excused_as_late(&ground.state.control, stream);
             for ordinal in *next..next + window {
                 if !ground.state.control.has_draw(ordinal) || !ground.charter.has_begun(&ground.state.control)
                 {
@@ -222,6 +214,7 @@ impl Slots {
                     excused: self.gone.union(&self.behind).copied().collect(),
                     refused: BTreeSet::new(),
                     late: BTreeSet::new(),
+                    allowance: None,
                     older: false,
                     disputed: BTreeMap::new(),
                     vacated: false,
@@ -234,8 +227,9 @@ impl Slots {
                 open.disputed.retain(|key, _| drawn.binary_search(key).is_ok());
                 open.refused.clear();
                 open.longest = ground.longest(slot, &drawn);
-                open.late = drawn.iter().filter(|key| late.contains(key)).copied().collect();
+                open.allowance = LinkAllowance::of(ground, slot, &drawn, open.longest);
                 open.drawn = drawn;
+                open.skip(self.stragglers.skipped(&open.drawn));
             }
         }
         self.note_first(now, ground);
@@ -347,13 +341,16 @@ impl OpenSlot {
 
     fn is_whole(&self) -> bool {
         let settled = |(key, entry): (&PeerKey, &Entry)| entry.is_settled() || self.late.contains(key);
-        self.is_announced() && self.entries.iter().all(settled)
+        // A straggler's blob is worth waiting for while there is no other.
+        let some = self.entries.is_empty() || self.entries.values().any(Entry::is_settled);
+        self.is_announced() && some && self.entries.iter().all(settled)
     }
 
     /// The members that did not announce while the slot was open, if they are at least half of those
     /// awaited.
     fn missed(self, ordinal: u32) -> Option<Missed> {
-        let waited_for = self.drawn.into_iter().filter(|key| !self.excused.contains(key));
+        let waited_for =
+            self.drawn.into_iter().filter(|key| !self.excused.contains(key) && !self.late.contains(key));
         let (came, missing): (BTreeSet<PeerKey>, BTreeSet<PeerKey>) =
             waited_for.partition(|key| self.entries.contains_key(key));
         let wrong = !self.older && !missing.is_empty() && missing.len() >= came.len();

@@ -2,8 +2,8 @@
 
 use super::{Change, InFlight, Training};
 use crate::agreed::block::{Closing, Slot, Work as ClaimedWork};
-use crate::agreed::manifest::{Pacing, Weight};
-use crate::agreed::membership::{ControlPage, MISSED_LIMIT, positions};
+use crate::agreed::manifest::Weight;
+use crate::agreed::membership::{ControlPage, Lease, MISSED_LIMIT, positions};
 use crate::agreed::state::State;
 use crate::basics::positions::Positions;
 use crate::basics::time::Span;
@@ -168,18 +168,17 @@ impl Training {
         self.keep_membership(&state.control);
     }
 
-    /// If stragglers are not waited for, or their work is voided at each closing, they contribute their
-    /// partial work before they would be removed.
+    /// A slow member is not waited for. It contributes the steps that it has before it is removed, or before their lease expires.
     fn keep_membership(&mut self, control: &ControlPage) {
-        /// The number of slots that the peer may still miss at that point.
+        /// The number of slots that it may still miss then.
         const SPARE: u16 = 2;
-        let decoupled = matches!(self.charter.manifest.pacing, Pacing::Decoupled { .. });
-        if !decoupled && !self.stays_at_outer() {
-            return;
-        }
         let Some(member) = control.member(&self.me) else { return };
-        for (stream, missed) in self.streams.iter_mut().zip(&member.missed) {
-            if *missed + SPARE >= MISSED_LIMIT && stream.in_flight.is_empty() {
+        let ends =
+            |lease: &&Lease| lease.granted.saturating_add(self.charter.manifest.max_lag) <= self.closed + 1;
+        let ending = positions(&self.leases.iter().filter(ends).copied().collect::<Vec<_>>());
+        let expires = member.missed[0] > 0 && self.used.without(&ending).len() < self.used.len();
+        for (index, (stream, missed)) in self.streams.iter_mut().zip(&member.missed).enumerate() {
+            if (*missed + SPARE >= MISSED_LIMIT || index == 0 && expires) && stream.in_flight.is_empty() {
                 stream.due = stream.due.min(self.step);
             }
         }

@@ -237,6 +237,11 @@ impl Training {
         }
     }
 
+    /// Whether the user has paused training, or training has stopped itself.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.paused || self.stopped.is_some()
+    }
+
     /// Complete the stream-0 slot being worked on, then start no other.
     pub fn finish(&mut self) {
         // A peer that has not begun a slot has none to complete.

@@ -105,6 +105,11 @@ impl CatchUp {
         news
     }
 
+    /// The highest head that a connected peer has claimed as its own, or 0.
+    pub(crate) fn told_by(&self, peer: &PeerKey) -> Height {
+        self.heads.get(peer).map_or(0, |known| known.announced)
+    }
+
     /// Whether a peer has sent anything about its chain since it connected.
     pub fn has_greeted(&self, peer: &PeerKey) -> bool {
         self.heads.contains_key(peer)

@@ -145,12 +145,18 @@ impl Instance {
         }
     }
 
-    /// Expires the propose timer early. Safety does not depend on its length.
+    /// Lets the propose timer expire early, and the precommit timer once a quorum has precommitted nil, after which the attempt
+    /// cannot decide. Safety does not depend on the length of either.
     pub fn pass_over_proposer(&mut self, now: Time) {
         let attempt = self.attempt();
         if !self.decided && self.driver.step_is_propose() && self.proposals.get(attempt).is_none() {
             self.timers.forget(Timer::Propose, attempt);
             self.run_out(now, Timer::Propose, attempt);
+        }
+        let nil = self.tally.all_precommits(attempt).filter(|vote| vote.content.block.is_none()).count();
+        if !self.decided && self.entered && nil >= self.seats.needed() {
+            self.timers.forget(Timer::Precommit, attempt);
+            self.run_out(now, Timer::Precommit, attempt);
         }
     }
 

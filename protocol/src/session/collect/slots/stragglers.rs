@@ -1,0 +1,142 @@
+//! Members that a slot waited for in vain, and when a slot waits for them again.
+//!
+//! A member that misses a slot that waited for it is skipped: later slots count its contribution if it is there in time,
+//! but do not wait for it. It is waited for again only after it has applied the block that left it out, which a member
+//! that is blocked or cannot fetch blobs never does. A member that follows the chain may still be too slow, and only
+//! waiting can show that. So it is retried with exponential backoff, at once only if it has been counted before.
+//!
+//! This is local policy, not a replicated rule. It is computed from certified blocks as far as possible, so that voters
+//! skip and retry a member in the same slots.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::MAX_GONE;
+use crate::agreed::block::Height;
+use crate::agreed::membership::{ControlPage, Member};
+use crate::basics::identity::PeerKey;
+use crate::basics::time::{Span, Time};
+
+/// The first backoff lasts at least this many timeouts, so retries take about 3% of the time at most, ...
+const BACKOFF_TIMEOUTS: u64 = 32;
+/// ... and at least this many slots.
+const BACKOFF_SLOTS: u64 = 16;
+/// Each failed retry multiplies the backoff by this, ...
+const BACKOFF_FACTOR: u64 = 4;
+/// ... up to this many times.
+const BACKOFF_STEPS: u32 = 4;
+/// A skipped member that is counted in this many slots in a row keeps up, and is waited for again.
+const KEEPS_UP: u32 = 3;
+/// After this many its timeouts are forgotten.
+const RELIABLE: u32 = 8;
+
+/// What is known about a member that caused a timeout.
+#[derive(Debug, Default)]
+struct Straggler {
+    /// Its last miss, while it is skipped.
+    skipped: Option<Miss>,
+    timeouts: u32,
+    /// Whether it has ever been counted.
+    proven: bool,
+    /// The highest block that it is known to have applied.
+    height: Height,
+}
+
+/// The block that closed a slot without a member.
+#[derive(Debug)]
+struct Miss {
+    at: Time,
+    height: Height,
+    /// The number of closed slots of stream 0 after that block.
+    slots: u32,
+}
+
+/// Who is to blame when a slot closes without a member that it waited for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Blame {
+    /// The member.
+    Member,
+    /// The deadline, if the member has been counted before: most members missed it.
+    Deadline,
+    /// Nobody. The member is waited for again as soon as it follows the chain.
+    Nobody,
+}
+
+/// The members that caused a timeout lately, including those that have been removed since: they may join again.
+#[derive(Debug, Default)]
+pub(super) struct Stragglers(BTreeMap<PeerKey, Straggler>);
+
+impl Stragglers {
+    pub fn held(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The members that caused a timeout lately, skipped or not.
+    pub fn keys(&self) -> impl Iterator<Item = &PeerKey> {
+        self.0.keys()
+    }
+
+    pub fn is_skipped(&self, key: &PeerKey) -> bool {
+        self.0.get(key).is_some_and(|straggler| straggler.skipped.is_some())
+    }
+
+    /// Those of `drawn` that are skipped.
+    pub fn skipped(&self, drawn: &[PeerKey]) -> BTreeSet<PeerKey> {
+        drawn.iter().filter(|key| self.is_skipped(key)).copied().collect()
+    }
+
+    /// Whether a peer is skipped and is not known to have the block before `head`.
+    pub fn lags(&self, key: &PeerKey, head: Height) -> bool {
+        self.is_skipped(key) && self.0[key].height.saturating_add(1) < head
+    }
+
+    /// A peer has applied the block of this height.
+    pub fn reached(&mut self, key: &PeerKey, height: Height) {
+        if let Some(straggler) = self.0.get_mut(key) {
+            straggler.height = straggler.height.max(height);
+        }
+    }
+
+    /// The head block closed a slot that waited for `member` without it.
+    pub fn missed(&mut self, now: Time, control: &ControlPage, member: &Member, blame: Blame) {
+        if self.0.len() >= MAX_GONE && !self.0.contains_key(&member.key) {
+            self.0.retain(|key, _| control.index_of(key).is_some());
+        }
+        let straggler = self.0.entry(member.key).or_default();
+        if straggler.skipped.is_some() {
+            return;
+        }
+        straggler.skipped = Some(Miss { at: now, height: control.height, slots: control.closed[0] });
+        straggler.proven |= member.counted > 0;
+        if blame == Blame::Member || blame == Blame::Deadline && !straggler.proven {
+            straggler.timeouts = straggler.timeouts.saturating_add(1);
+        }
+    }
+
+    /// The head block counted `member`.
+    pub fn counted(&mut self, member: &Member, head: Height) {
+        let Some(straggler) = self.0.get_mut(&member.key) else { return };
+        straggler.proven = true;
+        straggler.height = straggler.height.max(head);
+        let on_all_streams = member.missed.iter().all(|missed| *missed == 0);
+        match if on_all_streams { member.recent.trailing_ones() } else { 0 } {
+            RELIABLE.. => drop(self.0.remove(&member.key)),
+            KEEPS_UP.. => straggler.skipped = None,
+            _ => {}
+        }
+    }
+
+    /// Stops skipping the members whose retry is due. `timeout` is about what a failed retry costs.
+    pub fn retry(&mut self, now: Time, control: &ControlPage, timeout: Span) {
+        for Straggler { skipped, timeouts, proven, height } in self.0.values_mut() {
+            let backoff = match timeouts.saturating_sub(u32::from(*proven)) {
+                0 => 0,
+                step => BACKOFF_FACTOR.pow((step - 1).min(BACKOFF_STEPS)),
+            };
+            skipped.take_if(|miss| {
+                *height >= miss.height
+                    && now.since(miss.at) >= timeout.times(BACKOFF_TIMEOUTS * backoff)
+                    && u64::from(control.closed[0].saturating_sub(miss.slots)) >= BACKOFF_SLOTS * backoff
+            });
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! What a peer tells the voters so that they wait for it, or do not, and how long it stays.
+
+use crate::session::Session;
+use crate::session::message::Message;
+
+impl Session {
+    /// Keeps the session running after its last block, for peers that were offline then, until a command ends it.
+    pub fn keep_serving(&mut self) {
+        self.participation.keeps_serving = true;
+    }
+
+    /// While this member does not train, it tells the voters not to wait for it. It does so once for each height, because
+    /// the message may be lost, and an announcement that was already under way cancels it.
+    pub(super) fn tell_if_paused(&mut self) {
+        let Session { cx, contribute, collect, participation, .. } = self;
+        let paused_at = contribute.training.is_paused().then(|| cx.height());
+        let is_news = std::mem::replace(&mut participation.paused_at, paused_at) != paused_at;
+        // During a round of secure aggregation, `contribute/masks.rs` decides whether this site drops out.
+        if is_news && paused_at.is_some() && cx.is_member() && cx.state.control.roster().is_none() {
+            collect.slots.began_anew(cx.me);
+            let slot = cx.state.control.next_slot();
+            cx.send(cx.other_voters(), Message::DropOut { slot });
+        }
+    }
+
+    /// The head has left this member out of a slot. Voters wait for it again only once they know that it follows the chain.
+    pub(super) fn tell_of_return(&mut self) {
+        let height = self.cx.height();
+        self.cx.send(self.cx.other_voters(), Message::Head { height });
+    }
+
+    /// Passes on how far the stragglers say that they have followed the chain.
+    pub(super) fn note_heads_of_stragglers(&mut self) {
+        let Session { cx, collect, follow, .. } = self;
+        for peer in collect.slots.stragglers() {
+            let height = if peer == cx.me { cx.height() } else { follow.catch_up.told_by(&peer) };
+            collect.slots.reached(&peer, height);
+        }
+    }
+}

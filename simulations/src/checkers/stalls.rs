@@ -1,0 +1,103 @@
+//! No member stalls the others: one that does not deliver costs them one timeout, not one in every slot.
+//!
+//! A timeout is seen from outside: a slot closes without a sampled member, and long after the last contribution that it
+//! counts was announced. Each timeout is charged to one of the missing members. A member may cause the first one and one
+//! retry, and a voter also one missed turn as the proposer. It earns another by being counted, and one in 16 slots.
+//!
+//! Crashes, partitions and lost messages delay blocks too, so a world is watched only until the first of them.
+
+use std::collections::BTreeMap;
+
+use driftless_protocol::basics::time::{Span, Time};
+
+/// The first timeout and one retry.
+const TIMEOUTS: u32 = 2;
+/// A member earns another retry in this many slots.
+const SLOTS_PER_RETRY: u32 = 16;
+
+/// A slot that a block closes.
+#[derive(Debug)]
+pub(crate) struct Closed {
+    pub ordinal: u32,
+    /// The peers that are counted.
+    pub counted: Vec<usize>,
+    /// When the last of them announced its contribution, or the block before was decided, whichever is later.
+    pub complete: Time,
+    /// The peers that were sampled and are not counted, and whether each has a seat.
+    pub missing: Vec<(usize, bool)>,
+}
+
+/// The timeouts that each peer has caused.
+#[derive(Debug)]
+pub(crate) struct Stalls {
+    /// How long fetching and deciding may take without a timeout. `None` if the world is not watched.
+    usual: Option<Span>,
+    /// By peer: the timeouts that it has not made up for, and the slot of the last one.
+    caused: BTreeMap<usize, (u32, u32)>,
+}
+
+impl Stalls {
+    pub fn new(usual: Option<Span>) -> Stalls {
+        Stalls { usual, caused: BTreeMap::new() }
+    }
+
+    pub fn is_watching(&self) -> bool {
+        self.usual.is_some()
+    }
+
+    /// Something has happened that delays blocks for another reason.
+    pub fn stop_watching(&mut self) {
+        self.usual = None;
+    }
+
+    /// Checks a slot that closes now. The error names the peer that has caused a timeout too many.
+    pub fn observe(&mut self, now: Time, slot: &Closed) -> Result<(), (usize, String)> {
+        for peer in &slot.counted {
+            self.caused.entry(*peer).and_modify(|(timeouts, _)| *timeouts = timeouts.saturating_sub(1));
+        }
+        let waited = now.since(slot.complete);
+        // When most members are slow, they set the pace.
+        if self.usual.is_none_or(|usual| waited <= usual) || slot.missing.len() > slot.counted.len() {
+            return Ok(());
+        }
+        for (peer, has_seat) in &slot.missing {
+            let (timeouts, last) = self.caused.get(peer).copied().unwrap_or_default();
+            let timeouts = timeouts.saturating_sub(slot.ordinal.saturating_sub(last) / SLOTS_PER_RETRY);
+            if timeouts < TIMEOUTS + u32::from(*has_seat) {
+                self.caused.insert(*peer, (timeouts + 1, slot.ordinal));
+                return Ok(());
+            }
+        }
+        let Some((peer, _)) = slot.missing.first() else { return Ok(()) };
+        let (ordinal, seconds) = (slot.ordinal, waited.0 as f64 / 1e6);
+        Err((
+            *peer,
+            format!("this peer stalls the others again: slot {ordinal} waited {seconds:.1} s for it in vain"),
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Closes a slot so many seconds after peers 0 and 1 delivered. Returns whether the invariant holds.
+    fn close(stalls: &mut Stalls, ordinal: u32, waited: u64, delivers: bool) -> bool {
+        let (counted, missing) =
+            if delivers { (vec![0, 1, 2], vec![]) } else { (vec![0, 1], vec![(2, false)]) };
+        let slot = Closed { ordinal, counted, complete: Time(0), missing };
+        stalls.observe(Time(0) + Span::seconds(waited), &slot).is_ok()
+    }
+
+    #[test]
+    fn a_third_timeout_has_to_be_earned() {
+        let mut stalls = Stalls::new(Some(Span::seconds(1)));
+        assert!(close(&mut stalls, 0, 5, false) && close(&mut stalls, 1, 5, false));
+        assert!(close(&mut stalls, 2, 1, false), "a slot that does not wait costs nothing");
+        assert!(!close(&mut stalls, 16, 5, false));
+        assert!(close(&mut stalls, 17, 5, false), "16 slots after the last timeout");
+        assert!(!close(&mut stalls, 18, 5, false));
+        assert!(close(&mut stalls, 19, 5, true) && close(&mut stalls, 20, 5, false));
+        assert!(!close(&mut stalls, 21, 5, false));
+    }
+}

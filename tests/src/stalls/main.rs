@@ -1,0 +1,115 @@
+//! `driftless-stalls`: measures how much one member that does not deliver slows three others down.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Parser, ValueEnum};
+use driftless_tests::hosts::{Families, Internet, Line, Person};
+use driftless_tests::peers::failure::{Failure, exit_code};
+use driftless_tests::peers::program::{Running, SMALL};
+use serde_json::Value;
+
+/// The members that keep working.
+const OTHERS: u64 = 3;
+/// The share of their rate that they must keep.
+const REQUIRED: f64 = 0.9;
+/// Steps sleep for most of their 200 ms, so that the rate does not depend on the number of cores.
+const STEPS: &str = "--least-step 200000";
+/// The last member listens on this port, and transfers blobs on the next one.
+const PORT: u16 = 4001;
+
+/// Measure how much one member that does not deliver slows three others down, on hosts in network namespaces.
+///
+/// The exit code is 1 if they keep less than 90% of the rate that they have alone.
+#[derive(Debug, Parser)]
+#[command(name = "driftless-stalls", after_help = "Example (as root):\n  driftless-stalls paused blocked")]
+struct Arguments {
+    /// What happens to the fourth member [default: each of these in turn].
+    #[arg(value_enum)]
+    troubles: Vec<Trouble>,
+    /// How long each rate is measured, in seconds. The first timeout is part of the measurement.
+    #[arg(long, default_value_t = 180)]
+    seconds: u64,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Trouble {
+    /// Its user pauses it.
+    Paused,
+    /// Its process is frozen.
+    Blocked,
+    /// A firewall drops the traffic of its port for blobs.
+    Firewalled,
+    /// Its uplink has a twentieth of the admitted bandwidth.
+    Slow,
+}
+
+fn main() -> ExitCode {
+    exit_code(run(&Arguments::parse()))
+}
+
+fn run(arguments: &Arguments) -> Result<bool, Failure> {
+    let troubles =
+        if arguments.troubles.is_empty() { Trouble::value_variants() } else { &arguments.troubles };
+    let mut kept = true;
+    for trouble in troubles {
+        let [alone, beside] = measure(*trouble, Duration::from_secs(arguments.seconds))?;
+        let share = beside / alone;
+        println!(
+            "{trouble:?}: {alone:.2} contributions/s alone, {beside:.2} beside it: {:.0}%",
+            100.0 * share
+        );
+        kept &= share >= REQUIRED;
+    }
+    Ok(kept)
+}
+
+/// The rate of three members before a fourth joins, and after it has got into trouble.
+fn measure(trouble: Trouble, time: Duration) -> Result<[f64; 2], Failure> {
+    let internet = Internet::build()?;
+    let lines: Vec<Line> = (0..=OTHERS).map(|_| internet.line(Families::V4)).collect::<Result<_, _>>()?;
+    let people: Vec<Person> = lines.iter().map(|line| Person::at(&line.end)).collect();
+    let (mut creator, invitation) =
+        people[0].founds_at(&format!("--model {SMALL} --period 10 --batch 2 {STEPS}"), "");
+    let join =
+        |person: &Person| person.starts(&format!("join {invitation} --threads 1 --listen {PORT} {STEPS}"));
+    let _members = [join(&people[1]), join(&people[2])];
+    creator.until("a block that counts three", |line| counted(line) == OTHERS);
+    let alone = rate(&mut creator, time);
+
+    let (fourth, host) = (join(&people[3]), &lines[3].end);
+    creator.until("a block that counts four", |line| counted(line) > OTHERS);
+    match trouble {
+        Trouble::Paused => drop(people[3].asks("pause").done()),
+        Trouble::Blocked => fourth.signal(libc::SIGSTOP),
+        Trouble::Firewalled => {
+            let chain = format!("type filter hook input priority 0; udp dport {} drop;", PORT + 1);
+            host.run("nft", &["-f", "-"], &format!("table inet stalls {{\nchain input {{ {chain} }}\n}}\n"))?;
+        }
+        Trouble::Slow => {
+            // Sessions admit 1 Mbit/s by default.
+            host.run(
+                "tc",
+                &["-batch", "-"],
+                "qdisc add dev eth0 root tbf rate 50kbit burst 3200 latency 200ms",
+            )?;
+        }
+    }
+    Ok([alone, rate(&mut creator, time)])
+}
+
+/// The contributions per second that the next blocks count, up to three in each slot.
+fn rate(creator: &mut Running, time: Duration) -> f64 {
+    let before = creator.said.len();
+    creator.within(time, |_| false);
+    let slots = creator.said[before..].iter().filter_map(|line| line["closed"].as_array()).flatten();
+    let contributions: u64 =
+        slots.filter_map(|slot| slot["counted"].as_u64()).map(|count| count.min(OTHERS)).sum();
+    contributions as f64 / time.as_secs_f64()
+}
+
+/// The most contributions that a block counts in one slot.
+fn counted(line: &Value) -> u64 {
+    let slots = line["closed"].as_array().into_iter().flatten();
+    slots.filter_map(|slot| slot["counted"].as_u64()).max().unwrap_or(0)
+}
