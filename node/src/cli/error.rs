@@ -4,11 +4,11 @@ use std::process::ExitCode;
 
 use super::local_socket::AskError;
 use super::settings::ConfigError;
-use crate::founding::succession::SuccessionError;
 use crate::founding::terms::TermsError;
+use crate::offline::OfflineError;
 use crate::session::node::NodeError;
 use crate::store::StoreError;
-use crate::store::offline::OfflineError;
+use crate::succession::SuccessionError;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]

@@ -27,7 +27,6 @@ use driftless_protocol::session::contribute::worker::{EngineFailure, Samples};
 use crate::store::{EngineFiles, StoreError};
 use device::Compute;
 
-pub(crate) use crate::privacy;
 pub use data::data_for;
 pub use driftless_shapes::shape_of;
 

@@ -18,7 +18,7 @@ use crate::engine::predictor::Predictor;
 use crate::engine::quality::Quality;
 use crate::engine::quality_page::{Judged, page};
 use crate::founding::texts::{self, Reads};
-use crate::store::offline::{self, Offline};
+use crate::offline::{self, Offline};
 
 /// Compute the validation loss and other metrics of a session's latest model.
 #[derive(Debug, Clone, Args)]

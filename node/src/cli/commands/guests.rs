@@ -17,10 +17,10 @@ use crate::cli::error::CommandError;
 use crate::cli::local_socket::{AskError, Verb, ask};
 use crate::cli::output::Output;
 use crate::cli::report::short;
+use crate::offline::{self, Offline};
 use crate::session::guests::GuestBook;
 use crate::session::node::{Wish, private_addresses_note};
 use crate::store::Folder;
-use crate::store::offline::{self, Offline};
 
 /// Print an invitation to a running session. Unless the session is open, only an invitation from its creator,
 /// or from a member with the invite role, allows training.

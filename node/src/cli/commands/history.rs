@@ -15,8 +15,8 @@ use super::StateArgument;
 use crate::cli::error::CommandError;
 use crate::cli::output::Output;
 use crate::cli::streams::Stdout;
-use crate::store::offline;
-use crate::store::verify::{Followed, charter_of, follow};
+use crate::offline;
+use crate::verify::{Followed, charter_of, follow};
 
 /// List the contributions counted in each block, with their authors, weights and sizes.
 #[derive(Debug, Clone, Args)]

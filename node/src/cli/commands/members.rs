@@ -11,10 +11,10 @@ use super::StateArgument;
 use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::cli::output::{Output, columns};
+use crate::offline::{self, Offline};
 use crate::privacy::log::Logbook;
+use crate::silos::{self, Silo};
 use crate::store::held_out::{self, Figures};
-use crate::store::offline::{self, Offline};
-use crate::store::silos::{self, Silo};
 
 /// List the members of a session. For a federated session, also show each site's steps, waiting time and
 /// weight.

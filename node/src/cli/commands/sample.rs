@@ -16,7 +16,7 @@ use crate::cli::output::Output;
 use crate::cli::settings::{cores, threads};
 use crate::cli::streams::Stdout;
 use crate::engine::shape_of;
-use crate::store::offline::Offline;
+use crate::offline::Offline;
 
 /// Generate text with a session's latest model.
 #[derive(Debug, Clone, Args)]

@@ -14,8 +14,8 @@ use crate::cli::hints::with_dir;
 use crate::cli::kept::{has_left, mark_left};
 use crate::cli::local_socket::{AskError, Question, Verb, ask};
 use crate::cli::output::{Output, bytes, duration};
+use crate::offline::{self, Offline};
 use crate::session::wait::Wait;
-use crate::store::offline::{self, Offline};
 use crate::store::{Folder, FolderLock, SessionFolder};
 
 /// Selects a running session.

@@ -10,8 +10,9 @@ use serde_json::json;
 
 use crate::cli::error::CommandError;
 use crate::cli::output::{Output, Progress, bytes};
-use crate::store::verify::{FoundedOn, Step, Verified, verify};
-use crate::store::{Folder, SessionFolder, offline};
+use crate::offline;
+use crate::store::{Folder, SessionFolder};
+use crate::verify::{FoundedOn, Step, Verified, verify};
 
 /// Verify a run from the files in its folder: every signature, hash link and digest.
 ///

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::totals::{Peer, Totals};
 use crate::cli::output::{bytes, columns, duration};
-use crate::store::silos::{self, Silo};
+use crate::silos::{self, Silo};
 
 /// The last object of `demo --json`.
 #[derive(Debug, Clone, PartialEq, Serialize)]

@@ -10,8 +10,8 @@ use super::{Foreground, Opening, Running};
 use crate::cli::commands::sessions::needs_yes;
 use crate::cli::local_socket::{Request, Verb};
 use crate::cli::report::short;
+use crate::offline;
 use crate::session::node::Wish;
-use crate::store::offline;
 
 impl Running {
     /// The number of other members, if the session cannot continue without this peer.

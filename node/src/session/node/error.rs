@@ -29,7 +29,7 @@ pub enum NodeError {
     Data(#[from] BindError),
     /// The differential privacy settings.
     #[error(transparent)]
-    Privacy(#[from] crate::engine::privacy::PrivacyError),
+    Privacy(#[from] crate::privacy::PrivacyError),
     /// The manifest is not valid.
     #[error(transparent)]
     Manifest(#[from] ManifestError),

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::cli::error::CommandError;
 use crate::cli::files;
-use crate::store::offline::Offline;
+use crate::offline::Offline;
 
 /// The file name under which model hubs show the card.
 pub(super) const CARD: &str = "README.md";

@@ -15,8 +15,8 @@ use crate::cli::output::Output;
 use crate::engine::quality::Quality;
 use crate::engine::shape_of;
 use crate::founding::tables;
+use crate::offline::Offline;
 use crate::privacy::Ledger;
-use crate::store::offline::Offline;
 
 const MODEL: &str = "model.onnx";
 const WEIGHTS: &str = "model.safetensors";

@@ -16,10 +16,10 @@ use super::from::{self, Beginning, Source};
 use super::{NewArguments, PacingName};
 use crate::cli::error::CommandError;
 use crate::cli::output::Output;
+use crate::founding::FoundingFiles;
 use crate::founding::terms::{self, Founding, Overrides, Terms};
 use crate::founding::texts::{self, Reads};
 use crate::founding::{step_size, tables, tuning};
-use crate::session::node::FoundingFiles;
 use crate::store::Folder;
 
 /// The manifest and the files that the options ask for. Text that has to be converted is written to `scratch`.

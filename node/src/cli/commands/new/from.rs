@@ -14,10 +14,11 @@ use crate::cli::commands::verify::with_progress;
 use crate::cli::error::CommandError;
 use crate::cli::output::Output;
 use crate::cli::report::ParentState;
-use crate::founding::succession::{self, Wishes};
+use crate::founding::FoundingFiles;
 use crate::founding::terms::{Founding, TermsError};
-use crate::session::node::FoundingFiles;
-use crate::store::{Folder, SessionFolder, offline};
+use crate::offline;
+use crate::store::{Folder, SessionFolder};
+use crate::succession::{self, Wishes};
 
 /// What a session starts from.
 pub(super) enum Source {

@@ -14,10 +14,10 @@ use toml::{Table, Value};
 use super::{NewArguments, table};
 use crate::cli::error::CommandError;
 use crate::cli::output::Output;
+use crate::founding::FoundingFiles;
 use crate::founding::tables;
 use crate::founding::terms::{self, Founding, TermsError};
 use crate::founding::texts::{self, Reads};
-use crate::session::node::FoundingFiles;
 
 /// Creates a session from a manifest file. `name`, `seed`, `data`, `committee` and `admission` are optional.
 pub(super) fn found(
