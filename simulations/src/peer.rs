@@ -74,7 +74,7 @@ pub struct Peer {
     pub(crate) clock: Clock,
     pub(crate) session: Option<Session>,
     pub(crate) worker: Option<Worker<SimEngine>>,
-    /// Counts restarts: what was under way for an earlier life is void.
+    /// Counts restarts. Events scheduled before a restart are void.
     pub(crate) life: u32,
     /// The peers that it believes are connected, each with its restart count at the time of connecting.
     pub(crate) met: BTreeMap<usize, u32>,

@@ -1,29 +1,29 @@
-//! The root machine of one peer in one session.
+//! The sans-I/O state machine of one peer in one session.
 //!
 //! # Contract
 //! A driver calls [`Session::handle_input`] with whatever happened and the present time, and
-//! [`Session::handle_timeout`] when the time that [`Session::next_timeout`] names has come; after
-//! each of them it drains [`Session::poll_output`] and acts on the outputs in order. Time never
-//! goes back. `Output::Persist` with `sync` is a barrier. After `Output::Finished` the session
-//! takes no more input.
+//! [`Session::handle_timeout`] when the time that [`Session::next_timeout`] names has come; after each
+//! of them it drains [`Session::poll_output`] and acts on the outputs in order. Time never goes back.
+//! `Output::Persist` with `sync` is a barrier. After `Output::Finished` the session takes no more input.
 //!
 //! # Parts
-//! Each part owns its state, and may use only the parts above it in this table. It receives the `Context` and whatever
-//! else it needs as arguments, never the session, and returns what concerns a later part. `flow/` has the sequences that
-//! cross parts, and `machines/` has the self-contained state machines that any part may use.
+//! Each part owns its state, and may use only the parts above it in this table. It receives the
+//! `Context` and whatever else it needs as arguments, never the session, and returns what concerns a
+//! later part. `flow/` has the sequences that cross parts, and `machines/` has the self-contained state
+//! machines that any part may use.
 //!
 //! | part | job | inputs and messages |
 //! |---|---|---|
 //! | [`collect`] | tracks open slots, fetches blobs, decides when to stop waiting | `Announce`, `RoundKey`, `Unmask`, `DropOut`, `BlobStored`, `BlobFailed` |
 //! | [`contribute`] | trains, encodes, pushes and announces | `WorkDone`, `Pushed`, `HeldOut` |
-//! | [`one_byte`] | orders and follows batches of steps | `Samples`, `List` |
+//! | [`one_byte`] | sequences and follows batches of steps | `Samples`, `List` |
 //! | [`decide`] | proposes, checks and votes | `Propose`, `Vote`, `Candidate`, `Join`, `Leave`, `Stand`, `Presence`, `Revoke`, `Reset` |
 //! | [`follow`] | applies blocks, catches up, keeps snapshots | `Block`, `Blocks`, `Head`, `Snapshot`, `Assembled`, `Circle` |
 //! | `participation` | joins, stands for election, leaves, ends | `Command` |
 //! | `restart` | replays the disk, finds out what the key signed, repairs the state | `Statements`, `GetStatements`, `StateDamaged`, `Reloaded` |
 //!
-//! After every input, each part does what has become possible: follow and decide for as long as the chain advances, then
-//! collect, restart, one_byte, contribute and participation.
+//! After every input, each part does what has become possible: follow and decide for as long as the
+//! chain advances, then collect, restart, one_byte, contribute and participation.
 
 pub mod collect;
 mod context;
@@ -85,12 +85,12 @@ pub struct Session {
 }
 
 impl Session {
-    /// A session that goes on where its folder ends: with `genesis` if there is no snapshot, as in a new
-    /// folder. An empty folder does not tell whether its key is new too.
+    /// A session that resumes from its folder, or starts from `genesis` if there is no snapshot. An
+    /// empty folder does not mean that the key is new too.
     ///
-    /// Blocks after the snapshot are applied again from their blobs, then the log of the running
-    /// height is replayed (votes and locks come back), then the checkpoint is taken up. Until
-    /// then, and until it heard from others (`recall`), this peer neither votes nor contributes.
+    /// Blocks after the snapshot are applied again from their blobs, then the log of the running height
+    /// is replayed (votes and locks come back), then the checkpoint is taken up. Until then, and until
+    /// it heard from others (`recall`), this peer neither votes nor contributes.
     pub fn restore(
         now: Time,
         charter: Arc<Charter>,
@@ -126,7 +126,7 @@ impl Session {
         session
     }
 
-    /// Tells how many rows this house has for training; before the first input.
+    /// Sets this site's number of training rows. Call it before the first input.
     pub fn declare_rows(&mut self, rows: u32) {
         self.contribute.training.declare(rows);
     }
@@ -137,7 +137,7 @@ impl Session {
         self.contribute.masks.seed(entropy);
     }
 
-    /// Lets the other members know how the model does on this peer's own rows; before the first input.
+    /// Shares this peer's validation metrics with the other members. Call it before the first input.
     pub fn tell_others_of_held_out(&mut self) {
         self.contribute.figures.tell_others(&self.cx);
     }
@@ -191,8 +191,8 @@ impl Session {
         }
     }
 
-    /// Whether anything may have become possible. In a large session most of what comes makes nothing
-    /// so: one of many blobs that the next block needs, and word that a peer is no further than this one.
+    /// Whether the input may enable progress. In a large session most do not, such as one of the many
+    /// blobs that the next block needs, or the head of a peer that is not ahead.
     fn matters(&self, input: &Input) -> bool {
         match input {
             Input::BlobStored(root) => self.cx.is_voter() || self.follow.may_go_on_with(root),
@@ -252,7 +252,7 @@ impl Session {
         [pending, consensus, Some(follow.next_beacon), resend].into_iter().flatten().min()
     }
 
-    /// Everything that may have become possible, in the order of the data flow.
+    /// Makes all possible progress, in the order of the data flow.
     fn go_on(&mut self, now: Time) {
         if self.participation.is_over() {
             return;

@@ -38,7 +38,7 @@ pub struct Run<'a> {
     pub regions: &'a [String],
     /// The result.
     pub summary: &'a Value,
-    /// The world at its end.
+    /// The simulation at its end.
     pub world: &'a World,
 }
 

@@ -27,11 +27,11 @@ fn a_cost_model_takes_the_place_of_a_model() {
     let plan = Scenario::parse(&cost("loss = [[0, 11.0], [500, 4.5]]")).and_then(|scenario| scenario.plan());
     let EngineKind::Cost(model) = &plan.unwrap().setup.peers[0].engine else { panic!("it costs") };
     assert_eq!((model.parameters, model.losses.at(250)), (1_000_000_000, 7.75));
-    assert!(error(&cost("loss = []")).contains("cost-model.loss: points [tokens, nats]"));
-    assert!(error(&cost("loss = [[0, -1.0]]")).contains("cost-model.loss: nats"));
+    assert!(error(&cost("loss = []")).contains("cost-model.loss: must be one or more points"));
+    assert!(error(&cost("loss = [[0, -1.0]]")).contains("cost-model.loss: losses must be"));
     assert!(error(&cost("loss = [[0, 1.0]]\nlayers = 3")).contains("layers"));
     let both = format!("model = \"gpt:tiny\"\n{}", cost("loss = [[0, 1.0]]"));
-    assert!(error(&both).contains("cost-model: either"));
+    assert!(error(&both).contains("cost-model: specify either"));
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! The state transition: what a block does to a state, and which blocks are valid at all.
 //!
 //! Two halves. [`check`] is cheap and looks at the control page only; it returns a [`Plan`].
-//! [`CandidateJob`] is heavy (it decodes blobs and moves the outer state) and is handed to
-//! whoever drives the session, to run where it blocks nobody. Both are pure: the meaning of these
-//! files is what the manifest's `rules` number pins.
+//! [`CandidateJob`] is heavy (it decodes blobs and moves the outer state) and is handed to the session's
+//! driver, to run on another thread. Both are pure: the meaning of these files is what the manifest's
+//! `rules` number pins.
 
 mod candidate;
 mod contributions;
@@ -64,7 +64,7 @@ pub enum Invalid {
         /// What is wrong.
         reason: &'static str,
     },
-    /// A join, leave, conviction or the like that does not hold.
+    /// An invalid join, leave, ban or other statement.
     #[error("item {item}: {reason}")]
     Statement {
         /// Which item.
@@ -75,7 +75,7 @@ pub enum Invalid {
     /// The seats that the block names are not those after it.
     #[error("the block does not list the resulting voters")]
     Seats,
-    /// The updates that the block says it merges are not those that its schedule has come to.
+    /// The block's list of merged updates differs from the schedule's.
     #[error("the block does not list the updates that it merges")]
     Merged,
     /// Masked contributions are summed in two blocks, and this is not the next of them.
@@ -98,7 +98,7 @@ pub struct Plan {
     pub control: Control,
     /// The outer steps, in order of the closings.
     pub aggregations: Arc<[Aggregation]>,
-    /// What federated sessions do instead.
+    /// What FedCompass sessions do instead.
     pub federated: Arc<Federated>,
 }
 
@@ -107,18 +107,18 @@ pub struct Plan {
 pub struct Aggregation {
     /// The slot it closes.
     pub slot: Slot,
-    /// How many were drawn for it.
+    /// The number of members selected for it.
     pub drawn: usize,
-    /// Who contributes what, in member-key order.
+    /// The contributions, in member-key order.
     pub parts: Vec<Part>,
-    /// The masks that are left over in the sum of all.
+    /// The masks that remain in their sum.
     pub masks: Vec<Mask>,
 }
 
 /// One contribution to an outer step.
 #[derive(Debug, Clone)]
 pub struct Part {
-    /// Whose.
+    /// The contributor.
     pub member: PeerKey,
     /// The payload.
     pub payload: Payload,
@@ -126,7 +126,7 @@ pub struct Part {
     pub tokens: u64,
     /// Its weight among the others: the tokens, unless the pacing says otherwise.
     pub weight: u64,
-    /// Drawn slots of this stream missed since it was last counted.
+    /// The selected slots of this stream that the member missed since it was last counted.
     pub missed: u16,
 }
 
@@ -145,7 +145,8 @@ pub fn check(charter: &Charter, parent: Parent<'_>, items: &[Item]) -> Result<Pl
     names_results(&parent.state.control, &plan, items).map(|()| plan)
 }
 
-/// Plans the application of a new block. What it leads to is added to `items`: updates that it merges, other seats.
+/// Plans the application of a new block, and appends its consequences to `items`: merged updates and
+/// changed seats.
 pub(crate) fn compose(charter: &Charter, parent: Parent<'_>, items: &mut Vec<Item>) -> Result<Plan, Invalid> {
     let plan = plan_on(charter, parent, items)?;
     let merged = &plan.federated.merged;
@@ -165,7 +166,7 @@ fn plan_on(charter: &Charter, parent: Parent<'_>, items: &[Item]) -> Result<Plan
     Ok(plan)
 }
 
-/// Everything that the answer to [`check`] follows from, under one charter.
+/// The cache key of [`check`]: a hash of all its inputs except the charter.
 fn question(charter: &Charter, parent: Parent<'_>, items: &[Item]) -> Hash {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&parent.hash.0);
@@ -180,13 +181,13 @@ fn question(charter: &Charter, parent: Parent<'_>, items: &[Item]) -> Hash {
     hasher.finalize().into()
 }
 
-/// What a block has to say about the seats.
+/// The change of seats that a block must list, if any.
 fn seating(before: &ControlPage, after: &ControlPage) -> Option<Seating> {
     let changed = after.seats_changed == after.height;
     changed.then(|| Seating { seats: after.seats.clone(), before: before.seats_changed })
 }
 
-/// What a block says that it leads to is what it leads to.
+/// Checks that the consequences that a block lists are the actual ones.
 fn names_results(before: &ControlPage, plan: &Plan, items: &[Item]) -> Result<(), Invalid> {
     let (mut seats, mut merged) = (None, &[][..]);
     for item in items {
@@ -202,11 +203,11 @@ fn names_results(before: &ControlPage, plan: &Plan, items: &[Item]) -> Result<()
     if seats == seating(before, &plan.control).as_ref() { Ok(()) } else { Err(Invalid::Seats) }
 }
 
-/// Follows a chain by its control pages alone: checks everything about a block that needs no
-/// parameters, and returns the control page after it with what was counted.
+/// Follows a chain by its control pages alone: checks everything about a block that needs no parameters,
+/// and returns the control page after it with what was counted.
 ///
-/// Left out are the signatures under contributions, which cover the parameters that they were taken
-/// against, and the block's digest.
+/// It does not check the contributions' signatures, which cover their base parameters, or the block's
+/// digest.
 pub fn follow(
     charter: &Charter,
     control: &ControlPage,
@@ -230,7 +231,7 @@ fn plan(
     let mut control = before.clone();
     let scope = Scope { session: charter.session, generation: control.generation };
     if charter.has_begun(before) {
-        // Until then whoever joins takes part in the first slot.
+        // Until then, every member that joins takes part in the first slot.
         control.settle_draws(parent, usize::from(charter.manifest.max_contributors));
     }
     control.height += 1;
@@ -264,7 +265,7 @@ fn plan(
                 arrive(charter, scope, &mut control, arrival, &mut federated).map_err(statement)?;
             }
             Item::Clock(at) => pass(charter, &mut control, *at, &mut federated).map_err(statement)?,
-            // Compared with what comes out in the end.
+            // These are compared with the result at the end.
             Item::Seats(_) | Item::Merge(_) => {}
         }
     }

@@ -40,7 +40,7 @@ enum Order {
     /// With the schedule's state when the command was sent. Blocks may arrive before the result.
     Save(Height, SavedTraining),
     Evaluate,
-    /// Of a batch's slot.
+    /// With the slot of the batch.
     Measure(Slot),
 }
 

@@ -1,4 +1,4 @@
-//! Peers come and go, and are told what they may have missed.
+//! Handles peers that connect, disconnect and restart, and resends what they may have missed.
 
 use crate::agreed::circle::Circle;
 use crate::basics::identity::{PeerKey, Signed};
@@ -25,7 +25,8 @@ impl Session {
     pub(in crate::session) fn peer_disconnected(&mut self, peer: PeerKey) {
         let Session { cx, collect, follow, restart, .. } = self;
         cx.connected.remove(&peer);
-        // Of connections that two peers open at once one is closed, often before anything was said on it.
+        // If two peers dial each other at once, one connection is closed, often before anything was sent
+        // on it.
         if follow.catch_up.has_greeted(&peer) {
             collect.slots.went(peer);
         }
@@ -33,8 +34,8 @@ impl Session {
         restart.will_not_answer(&peer);
     }
 
-    /// Another process answers for a peer: what the one before was told or asked is lost, and what the
-    /// new one told may have come first.
+    /// A peer restarted. Everything sent to its old process is lost, and messages from the new one may
+    /// have arrived first.
     pub(in crate::session) fn peer_restarted(&mut self, peer: PeerKey) {
         self.follow.catch_up.will_not_answer(&peer);
         self.collect.slots.began_anew(peer);
@@ -73,7 +74,7 @@ impl Session {
         }
     }
 
-    /// Tells where the chain ends, and repeats whatever may have been lost.
+    /// Announces this peer's head, and resends whatever may have been lost.
     pub(in crate::session) fn beacon(&mut self, now: Time) {
         let Session { cx, decide, follow, restart, .. } = self;
         let Some(to) = follow.told_now(now, cx) else { return };

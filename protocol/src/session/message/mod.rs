@@ -15,7 +15,7 @@ use crate::agreed::limits::{self, check_block, check_certified, check_payload, i
 use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::wire::{WireError, decode, encode};
 
-/// Everything a peer may say on the control plane.
+/// A control-plane message.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Message {
     /// A contribution, with peers that hold its blob already.
@@ -40,17 +40,17 @@ pub enum Message {
     Block(CertifiedBlock),
     /// A request to become a member.
     Join(Signed<Join>),
-    /// A member's farewell.
+    /// A member's request to leave.
     Leave(Signed<Leave>),
     /// Where the sender's data plane listens: sent on connecting, read by the driver.
     Hello {
         /// Socket addresses as text.
         data: Vec<String>,
-        /// Whether the sender has the receiver's: if not, the receiver answers with its own. Either
-        /// side may open the session after the other greeted it in vain.
+        /// Whether the sender has the receiver's addresses. If not, the receiver answers with its own.
+        /// Either side may open the session after the other's greeting was ignored.
         known: bool,
     },
-    /// "My chain ends here": sent on connecting and now and then.
+    /// The sender's head, sent on connecting and periodically.
     Head {
         /// Height of the sender's last certified block.
         height: Height,
@@ -64,24 +64,24 @@ pub enum Message {
     Blocks(BlockReply),
     /// Asks for the newest snapshot, and for the blocks that led to its seats.
     GetSnapshot {
-        /// The height up to which the asking peer knows who votes.
+        /// The height up to which the requester knows the committee.
         since: Height,
     },
     /// The answer to `GetSnapshot`.
     Snapshot(Option<SnapshotOffer>),
     /// Asks for the session's signed manifest.
     GetManifest,
-    /// The answer to `GetManifest`: the bytes of a `SignedManifest`, checked by whoever asked.
+    /// The answer to `GetManifest`: the bytes of a `SignedManifest`, checked by the requester.
     Manifest(Vec<u8>),
-    /// Asks what the sender's key said that may still matter.
+    /// Asks for the statements signed by the sender's key that may still matter.
     GetStatements,
     /// The answer to `GetStatements`.
     Statements(Box<Statements>),
-    /// A voter is there.
+    /// A voter is online.
     Presence(Signed<Presence>),
-    /// A member would take a seat, or would not any more.
+    /// A member becomes a candidate for a seat, or withdraws.
     Stand(Signed<Stand>),
-    /// The founder starts a committee anew.
+    /// The session's creator resets the committee.
     Reset(Signed<Reset>),
     /// Asks a member where other members listen.
     GetPeers,
@@ -89,7 +89,7 @@ pub enum Message {
     Peers(Vec<Introduction>),
     /// Asks a member to dial the sender, so that it knows whether others can; read by the driver.
     DialBack,
-    /// The sender's samples of a step, for whoever orders the batch.
+    /// The sender's samples of a step, for the batch's sequencer.
     Samples {
         /// The batch's slot.
         slot: Slot,
@@ -104,23 +104,23 @@ pub enum Message {
         slot: Slot,
         /// The step.
         step: u32,
-        /// Bit i is 1 where the i-th of those drawn is listed.
+        /// Bit i is 1 if the i-th selected member is listed.
         listed: u64,
         /// The bytes of their samples in that order; the receiver's own may be left out.
         bytes: Vec<u8>,
     },
-    /// Proof that the sender was invited: in a closed session nothing is said to anybody else. Also a question, whose
-    /// answer is a greeting.
+    /// Proof that the sender was invited; a closed session talks to no other peer. As a request, it is
+    /// answered with a greeting.
     Show(Admittance),
-    /// The answer to any question of somebody who is not in a closed session and showed no invitation to it.
+    /// The answer of a closed session to any request from a non-member that has shown no invitation.
     Refused,
-    /// Who invites to a closed session takes a place back, or an invitation.
+    /// An issuer revokes a member or an invitation of a closed session.
     Revoke(Signed<Revocation>),
-    /// What a house knows of the masks that are left over in a sum.
+    /// A site's shares of the masks that remain in a sum.
     Unmask(Signed<Unmasking>),
-    /// How a model does on rows that a house holds back.
+    /// A model's metrics on a site's validation set.
     HeldOut(Signed<HeldOut>),
-    /// The founder of a closed session has a new cipher for its gossip: for those alone who are left.
+    /// The secret of a closed session's new gossip key, sent only to the remaining members.
     Circle(Signed<Circle>),
     /// A site applies for the roster of a round of secure aggregation (rules 6).
     RoundKey(Signed<RoundKey>),
@@ -148,7 +148,7 @@ pub struct Introduction {
     pub addresses: Vec<String>,
 }
 
-/// What one key said beyond the end of a chain.
+/// The statements of one key beyond the head of a chain.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct Statements {
     /// Height of the sender's last certified block.
@@ -179,8 +179,8 @@ pub struct SnapshotOffer {
     pub control: Vec<u8>,
     /// Roots of the pages in digest order.
     pub pages: Vec<Hash>,
-    /// Blocks that changed the seats after the height asked about, ascending: at most 64, so that
-    /// whoever is further behind asks again.
+    /// Blocks that changed the seats after the height asked about, ascending: at most 64, so a peer that
+    /// is further behind asks again.
     pub seatings: Vec<CertifiedBlock>,
 }
 
@@ -190,7 +190,7 @@ impl Message {
         encode(self)
     }
 
-    /// Who says it, and of which height, if it is a vote or a proposal.
+    /// The author and height, if it is a vote or a proposal.
     pub fn statement(&self) -> Option<(PeerKey, Height)> {
         match self {
             Message::Propose { proposal, .. } => Some((proposal.by, proposal.content.height)),

@@ -143,7 +143,7 @@ fn links(random: &mut Random, setup: &mut Setup) {
     };
 }
 
-/// That a peer is gone is noticed late, as in `node`, or soon.
+/// Failure detection is either as slow as in `node`, or fast.
 fn detection(setup: &mut Setup) {
     let mut random = Random::new(setup.seed, "detection");
     if random.chance(500) {
@@ -207,7 +207,7 @@ fn random_faults(random: &mut Random, setup: &mut Setup) {
         };
         setup.faults.retain(|fault| !parts(fault));
         setup.faults.push((restored, Fault::Heal));
-        // Of two such the others can do without one.
+        // The others can spare only one of two such peers.
         let unreadable = |(_, fault): &(Time, Fault)| matches!(fault, Fault::Unreadable { .. });
         if !setup.faults.iter().any(unreadable) {
             setup.faults.push((copied, Fault::Copy { peer }));
