@@ -2,6 +2,7 @@
 //!
 //! | module | behaviour |
 //! |---|---|
+//! | `absences` | a pause outlasts a restart; `serve` gives the final model to a member that missed the end |
 //! | `adapters` | LoRA fine-tuning on chat data with two processes |
 //! | `brought` | models and datasets saved by other programs |
 //! | `crashes` | a short run of `driftless-torture`: five times processes are killed, nothing is lost |
@@ -30,6 +31,7 @@
 //! | `throttled_run` | a short run of `driftless-throttled`: two peers on slow lines beside their plan |
 //! | `two_machines` | an invitation lets another machine in, whatever is between them; who moved or was away comes back |
 //! | `waiting` | whoever does not train is told why: a member's invitation, a slow line, a download |
+//! | `unread_output` | output that nobody reads stops neither the session nor SIGTERM |
 //! | `verify` | a run is checked from its folders; one wrong byte anywhere is found |
 //! | `bad_input` | every wrong file, word and port has an error of its own |
 //! | `documents` | their commands run as they stand there; their links and paths exist |
@@ -37,6 +39,7 @@
 //! | `released_paths` | no process: what the library crates offered is still there |
 //! | `workspace` | no process: who may depend on whom, licences, versions |
 
+mod absences;
 mod adapters;
 mod bad_input;
 mod brought;

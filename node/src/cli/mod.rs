@@ -83,6 +83,11 @@ pub enum Command {
     New(Box<NewArguments>),
     Join(JoinArguments),
     Run(RunArguments),
+    /// Resume all sessions as `run` does, and stay online after they are complete.
+    ///
+    /// Members that were offline at the end of a session can then fetch the final model with `driftless run`.
+    #[command(after_help = "Example: driftless serve")]
+    Serve(RunArguments),
     /// Show the status of the running sessions.
     #[command(after_help = "Example: driftless status --json")]
     Status(SessionArgument),
@@ -163,7 +168,7 @@ async fn dispatch(arguments: Arguments, output: Output) -> Result<(), CommandErr
     let network = match &arguments.command {
         Command::New(options) => Some(&options.network),
         Command::Join(options) => Some(&options.network),
-        Command::Run(options) => Some(&options.network),
+        Command::Run(options) | Command::Serve(options) => Some(&options.network),
         _ => None,
     };
     if let Some(network) = network {
@@ -176,6 +181,7 @@ async fn dispatch(arguments: Arguments, output: Output) -> Result<(), CommandErr
         Command::New(options) => new::run(options, dir()?, output).await,
         Command::Join(options) => join::run(options, dir()?, output).await,
         Command::Run(options) => commands::run::run(options, dir()?, output).await,
+        Command::Serve(options) => commands::run::serve(options, dir()?, output).await,
         Command::Status(which) => sessions::status(&dir()?, which, output).await,
         Command::Reset(options) => sessions::reset(&dir()?, options, output).await,
         Command::Pause(which) => sessions::tell(&dir()?, about(Verb::Pause, which), output).await,

@@ -27,6 +27,9 @@ use super::error::StoreError;
 use super::lock::FolderLock;
 use super::plain;
 
+/// The file that marks a paused session.
+const PAUSED: &str = "paused";
+
 /// Longest path that a Unix socket is bound to here; the kernel's own limit is 107 bytes.
 const SOCKET_PATH: usize = 100;
 /// The file in a session's folder that lists its private data, one path per line.
@@ -287,6 +290,25 @@ impl SessionFolder {
     /// Logs.
     pub fn log(&self) -> PathBuf {
         self.path.join("log")
+    }
+
+    /// Whether the user has paused training in this session.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.path.join(PAUSED).exists()
+    }
+
+    /// Records a pause, or its end, for the next start.
+    pub(crate) fn set_paused(&self, paused: bool) -> Result<(), StoreError> {
+        if paused {
+            return self.put(PAUSED, b"");
+        }
+        let path = self.path.join(PAUSED);
+        match std::fs::remove_file(&path) {
+            Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
+                Err(StoreError::Io { path, source })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Atomically writes a small file into the session's folder.

@@ -37,6 +37,20 @@ pub struct RunArguments {
 
 /// Runs all sessions with their stored options until they end or are stopped.
 pub(crate) async fn run(options: &RunArguments, dir: PathBuf, output: Output) -> Result<(), CommandError> {
+    resume(options, dir, false, output).await
+}
+
+/// The same, but complete sessions run on until they are stopped.
+pub(crate) async fn serve(options: &RunArguments, dir: PathBuf, output: Output) -> Result<(), CommandError> {
+    resume(options, dir, true, output).await
+}
+
+async fn resume(
+    options: &RunArguments,
+    dir: PathBuf,
+    keep_serving: bool,
+    output: Output,
+) -> Result<(), CommandError> {
     let typed = settings::typed(&options.network)?;
     let folder = Folder::open(dir)?;
     let mut sessions = folder.sessions()?;
@@ -53,6 +67,10 @@ pub(crate) async fn run(options: &RunArguments, dir: PathBuf, output: Output) ->
     let config = settings::resolve(folder.path().to_owned(), addresses)?;
     let mut foreground = start(&config, output).await?;
     foreground.say_started();
+    if keep_serving {
+        foreground.node().keep_serving();
+        output.note("complete sessions stay online until this process is stopped");
+    }
     if options.folder_moved {
         // A ledger that cannot be read is reported when its session is opened.
         let mut ledgers = sessions.iter().filter_map(|session| Ledger::open(session).ok().flatten());

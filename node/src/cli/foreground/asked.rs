@@ -93,6 +93,15 @@ impl Foreground {
                 _ => running.control.command(command).await,
             };
         }
+        if matches!(command, Command::Pause | Command::Resume) {
+            let record =
+                |session: &Hash| self.node.folder().session(*session).set_paused(command == Command::Pause);
+            if let Err(error) = chosen.iter().try_for_each(record) {
+                return request.answer(Err(format!(
+                    "the command took effect, but a restart will undo it because it could not be saved: {error}"
+                )));
+            }
+        }
         let object = |session: &Hash| json!({ "session": short(*session), "command": question.command });
         let objects = chosen.iter().map(object).collect();
         request.answer(Ok(objects));

@@ -167,7 +167,7 @@ impl Foreground {
         let stop_at = self.sessions.get(&status.session).and_then(|running| running.stop_at);
         if stop_at.is_some_and(|stop_at| status.status.tokens >= stop_at) {
             self.output.note(&format!(
-                "{} is complete at height {}; it stays online briefly so that other peers can fetch the \
+                "{} is complete at height {}; it stays online so that other peers can fetch the \
                  last blocks",
                 status.name, status.status.height
             ));

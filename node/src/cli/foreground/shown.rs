@@ -67,7 +67,7 @@ fn state(status: &SessionStatus) -> Result<String, &Wait> {
         (.., Some(wait)) => return Err(wait),
         _ if core.waiting == Waiting::No => "training".into(),
         // A finished session does not wait for anything.
-        _ => "complete, and served for a moment to those who miss its end".into(),
+        _ => "complete, and served to peers that missed its end".into(),
     })
 }
 

@@ -13,6 +13,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Instant, SystemTime};
 
@@ -83,6 +84,8 @@ struct Inner {
     forwarding: Mutex<Option<forwarding::Task>>,
     /// The height and block of each session's invitation.
     invited: Mutex<BTreeMap<Hash, (Height, Hash)>>,
+    /// Whether sessions run on after their last block.
+    keeps_serving: AtomicBool,
 }
 
 /// A running session.
@@ -185,6 +188,7 @@ impl Node {
             router,
             forwarding,
             invited,
+            keeps_serving: AtomicBool::new(false),
         };
         Ok(Node { inner: Arc::new(inner) })
     }
@@ -212,6 +216,11 @@ impl Node {
             let mut invited = self.inner.invited.lock().unwrap_or_else(PoisonError::into_inner);
             invited.insert(invitation.session, (invitation.height, invitation.block));
         }
+    }
+
+    /// Makes the sessions that are opened from now on run on after their last block, until they are stopped.
+    pub(crate) fn keep_serving(&self) {
+        self.inner.keeps_serving.store(true, Ordering::Relaxed);
     }
 
     /// Starts a session of this folder.

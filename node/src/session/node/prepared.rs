@@ -1,6 +1,7 @@
 //! Loads everything that a session needs from disk before it starts.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use driftless_protocol::agreed::block::Height;
@@ -8,6 +9,7 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::invitation::Ticket;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::session::event::{Command, Input};
 use driftless_protocol::session::{Options, Session};
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
@@ -67,6 +69,8 @@ pub(super) struct SessionSeed {
     recovered: driftless_protocol::session::event::Recovered,
     /// Seeds the round keys of secure aggregation.
     entropy: [u8; 32],
+    paused: bool,
+    keeps_serving: bool,
 }
 
 impl SessionSeed {
@@ -86,6 +90,12 @@ impl SessionSeed {
         let mut session =
             Session::restore(now, self.charter, signer.clone(), options, || genesis, self.recovered);
         session.seed_round_keys(self.entropy);
+        if self.keeps_serving {
+            session.keep_serving();
+        }
+        if self.paused {
+            session.handle_input(now, Input::Command(Command::Pause));
+        }
         session
     }
 }
@@ -143,7 +153,15 @@ impl Prepared {
         if !begins && recovered.checkpoint.is_none() {
             engine.ramp(RAMP);
         }
-        let seed = SessionSeed { charter: charter.clone(), genesis, recovered, entropy: entropy()? };
+        let (paused, keeps_serving) = (folder.is_paused(), inner.keeps_serving.load(Ordering::Relaxed));
+        let seed = SessionSeed {
+            charter: charter.clone(),
+            genesis,
+            recovered,
+            entropy: entropy()?,
+            paused,
+            keeps_serving,
+        };
         Ok(Prepared { charter, manifest: manifest.to_bytes(), store, sweep, session: seed, engine, site })
     }
 }
