@@ -129,20 +129,27 @@ impl<T> Flows<T> {
         for Flow { route, waits_until, .. } in self.flows.values_mut() {
             // Once it has started, it no longer waits.
             *waits_until = waits_until.filter(|until| now < *until && fetched[route.to] < route.turn);
-            if waits_until.is_none() {
+            if waits_until.is_none() && !crawls(&self.access, route) {
                 turns[route.from] = turns[route.from].min(route.turn);
             }
         }
         let (moving, waiting): (Vec<_>, Vec<_>) = self
             .flows
             .values_mut()
-            .partition(|flow| flow.waits_until.is_none() && flow.route.turn == turns[flow.route.from]);
+            .partition(|flow| flow.waits_until.is_none() && flow.route.turn <= turns[flow.route.from]);
         waiting.into_iter().for_each(|flow| flow.runs_at(now, 0));
         let routes: Vec<Route> = moving.iter().map(|flow| flow.route).collect();
         for (flow, rate) in moving.into_iter().zip(fair_rates(&self.access, &routes)) {
             flow.runs_at(now, rate);
         }
     }
+}
+
+/// Whether the receiver is so slow that the transfer holds up no other of its sender. In `node` that is so for an upload
+/// that hands over less than 32 KiB in 2 s. Links that slow are common here, so it must also leave its sender's link idle.
+fn crawls(access: &[Access], route: &Route) -> bool {
+    let rates = access[route.from].up.zip(access[route.to].down);
+    rates.is_some_and(|(up, down)| down < 16 << 10 && down < up / 8)
 }
 
 /// The max-min fair bandwidths of transfers that share links: none can get more unless one with no more
@@ -235,6 +242,14 @@ mod tests {
         flows.begin(Time(0), Route { turn: 1, ..route(0, 2) }, 2_000, 'a');
         flows.begin(Time(0), push, 100, 'b');
         assert_eq!(run(&mut flows), [(12_000_000, 'b'), (21_000_000, 'a')]);
+    }
+
+    #[test]
+    fn a_transfer_to_a_very_slow_receiver_holds_up_no_other() {
+        let mut flows = Flows::new(vec![line(101, 100), line(100, 1), line(100, 100)]);
+        flows.begin(Time(0), route(0, 1), 10, 'a');
+        flows.begin(Time(0), Route { turn: 1, ..route(0, 2) }, 100, 'b');
+        assert_eq!(run(&mut flows), [(1_000_000, 'b'), (10_000_000, 'a')]);
     }
 
     #[test]

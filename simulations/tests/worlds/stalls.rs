@@ -13,7 +13,7 @@ use driftless_sim::{PeerSetup, Setup, World};
 use crate::support::{at, complete, report, until, world};
 
 /// The admitted bandwidth in bytes per second. An exchange takes a good part of the 3 s that a slot's steps take.
-const ADMITTED: u64 = 8_000;
+const ADMITTED: u64 = 4_000;
 /// How long rates are measured, in milliseconds.
 const MEASURED: u64 = 300_000;
 
@@ -150,7 +150,7 @@ fn a_session_in_which_every_link_is_slow_counts_everybody() {
     until(&mut world, MEASURED, |_| false);
     let times = |peer: usize| slots_after(&world, 0).filter(|counted| counted.contains(&peer)).count();
     let times = [0, 1, 2, 3].map(times);
-    assert!(times.iter().all(|times| *times >= 20), "{times:?}");
+    assert!(times.iter().all(|times| *times >= 12), "{times:?}");
 }
 
 /// One member of this world has a twentieth of the admitted uplink.

@@ -24,7 +24,7 @@ const UNKNOWN_SPEED: u64 = 3;
 /// The time that the sampled members of a slot may take if their links have the admitted bandwidth.
 #[derive(Debug, Clone)]
 pub(super) struct LinkAllowance {
-    /// For each member's steps: half as long again as at its certified speed, if it has one.
+    /// For each member's steps: an eighth longer than at its certified speed, if it has one.
     steps: Vec<Option<Span>>,
     /// To fetch the others' contributions to the slot before, and to push its own.
     transfers: Span,
@@ -41,7 +41,7 @@ impl LinkAllowance {
         let blob = manifest.method.usual_bytes(ground.charter.lengths[usize::from(slot.stream)]);
         let bytes = blob.saturating_mul(longest * (drawn.len().saturating_sub(1) + COPIES) as u64);
         Some(LinkAllowance {
-            steps: drawn.iter().map(|key| steps(key).map(|time| time + Span(time.0 / 2))).collect(),
+            steps: drawn.iter().map(|key| steps(key).map(|time| time + Span(time.0 / 8))).collect(),
             transfers: Span(bytes.saturating_mul(1_000_000) / manifest.slowest_link.max(1)),
         })
     }
@@ -174,11 +174,15 @@ impl Slots {
                     missing += 1;
                     let unknown =
                         || Some(self.own_slot_time.or(self.certified_slot_time)?.times(UNKNOWN_SPEED));
-                    ready = ready.max(turn + steps.or_else(unknown)?);
+                    let steps = steps.or_else(unknown)?;
+                    let since_turn = Span(steps.0 / self.deadlines.len() as u64);
+                    ready = ready.max(open.opened + steps).max(turn + since_turn);
                 }
             }
         }
-        (missing > 0 && here >= missing).then(|| ready + allowance.transfers + self.minimum)
+        // Nobody is expected to have a faster link than this voter.
+        let transfers = allowance.transfers.max(self.exchange_time(open) + self.push_time);
+        (missing > 0 && here >= missing).then(|| ready + transfers + self.minimum)
     }
 
     /// When the grace window ends.

@@ -48,6 +48,8 @@ struct Miss {
     height: Height,
     /// The number of closed slots of stream 0 after that block.
     slots: u32,
+    /// The lowest speed with which the member has been counted since.
+    slowest: u32,
 }
 
 /// Who is to blame when a slot closes without a member that it waited for.
@@ -105,7 +107,8 @@ impl Stragglers {
         if straggler.skipped.is_some() {
             return;
         }
-        straggler.skipped = Some(Miss { at: now, height: control.height, slots: control.closed[0] });
+        straggler.skipped =
+            Some(Miss { at: now, height: control.height, slots: control.closed[0], slowest: u32::MAX });
         straggler.proven |= member.counted > 0;
         if blame == Blame::Member || blame == Blame::Deadline && !straggler.proven {
             straggler.timeouts = straggler.timeouts.saturating_add(1);
@@ -117,6 +120,11 @@ impl Stragglers {
         let Some(straggler) = self.0.get_mut(&member.key) else { return };
         straggler.proven = true;
         straggler.height = straggler.height.max(head);
+        // A machine that was busy with something else has recovered.
+        straggler.skipped.take_if(|miss| {
+            miss.slowest = miss.slowest.min(if member.speed == 0 { u32::MAX } else { member.speed });
+            member.speed / 2 >= miss.slowest
+        });
         let on_all_streams = member.missed.iter().all(|missed| *missed == 0);
         match if on_all_streams { member.recent.trailing_ones() } else { 0 } {
             RELIABLE.. => drop(self.0.remove(&member.key)),
