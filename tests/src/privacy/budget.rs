@@ -72,8 +72,8 @@ fn the_audit_lists_followers_and_updates_that_no_block_counts() {
     let [ward, other, follower] = [(); 3].map(|()| Site::new());
     let (mut creator, invitation) = ward.create("--start-with 2 --committee steward");
     let mut following = follower.start(&format!("join {invitation} --data TABLE --follow"));
-    following.event("block");
     let mut joiner = other.start(&format!("join {invitation} --data TABLE"));
+    following.event("block");
     creator.until("a round of two", |line| line["counted"] == 2);
     joiner.event("announced");
     other.stop(joiner);
