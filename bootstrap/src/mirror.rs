@@ -144,11 +144,11 @@ async fn sources(
     let asked = peers.into_iter().map(async |(peer, seen)| {
         let reply = control.request(session, peer, hello.clone()).await.ok()?;
         let Ok(Message::Hello { data, .. }) = Message::from_reply_bytes(&reply) else { return None };
-        let told: Vec<SocketAddr> = data.iter().filter_map(|text| text.parse().ok()).collect();
+        let advertised: Vec<SocketAddr> = data.iter().filter_map(|text| text.parse().ok()).collect();
         let is_far = |address: &&SocketAddr| both(**address).iter().all(|all| Reach::of(all) == Reach::World);
-        let first = told.first().map(|first| SocketAddr::new(seen, first.port()));
+        let first = advertised.first().map(|first| SocketAddr::new(seen, first.port()));
         let mut addresses: Vec<SocketAddr> =
-            first.into_iter().chain(told.iter().filter(is_far).copied()).collect();
+            first.into_iter().chain(advertised.iter().filter(is_far).copied()).collect();
         addresses.dedup();
         Some(Source { peer, addresses })
     });

@@ -10,12 +10,12 @@
 //! | `demo_faults` | a peer is killed; the demo is killed; Ctrl-C; a peer keeps failing |
 //! | `devices` | CPUs and GPUs train one model; GPUs are listed |
 //! | `joining` | a fifth process joins a running session by the invitation alone |
-//! | `entry_points` | bootstrap nodes list open sessions and relay; two of three may fail |
+//! | `bootstrap_nodes` | bootstrap nodes list open sessions and relay; two of three may fail |
 //! | `elected` | a committee grows from its creator and continues without it |
 //! | `founding` | `new`, the local socket, stop, `run`, `leave` |
 //! | `help` | the help uses standard terms; the earlier spellings of options still work |
-//! | `houses` | three sites train on private tables; a table moves; a manifest names another creator |
-//! | `steward` | a sole-voter session: a member dies, the creator restarts on its port, and the member returns |
+//! | `sites` | three sites train on private tables; a table moves; a manifest names another creator |
+//! | `sole_voter` | a sole-voter session: a member dies, the creator restarts on its port, and the member returns |
 //! | `succession` | `new --from` a session whose creator is gone: training continues, and the parent is recorded |
 //! | `models` | `export`, `import`, `new --from` |
 //! | `fine_tuning` | four processes fine-tune an imported model with one byte per sample |
@@ -42,6 +42,7 @@
 mod absences;
 mod adapters;
 mod bad_input;
+mod bootstrap_nodes;
 mod brought;
 mod crashes;
 mod demo;
@@ -49,12 +50,10 @@ mod demo_faults;
 mod devices;
 mod documents;
 mod elected;
-mod entry_points;
 mod fine_tuning;
 mod founding;
 mod fuzz_targets;
 mod help;
-mod houses;
 mod invitations;
 mod joining;
 mod models;
@@ -66,7 +65,8 @@ mod real_and_simulated;
 mod released_paths;
 mod restricted_networks;
 mod silos;
-mod steward;
+mod sites;
+mod sole_voter;
 mod succession;
 mod terminal;
 mod throttled_run;

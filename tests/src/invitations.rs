@@ -7,7 +7,7 @@ use driftless_tests::peers::program::{Outcome, Running, await_unlocked, run};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::houses::patients;
+use crate::sites::patients;
 
 const NODE: &str = "--threads 1 --no-upnp --least-step 2000";
 

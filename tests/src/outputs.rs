@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use driftless_tests::peers::program::{Outcome, run};
 use tempfile::TempDir;
 
-use crate::houses::patients;
+use crate::sites::patients;
 
 /// A data folder with a finished session, trained on `train.csv` beside it.
 struct Site(TempDir);

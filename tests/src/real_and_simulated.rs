@@ -65,7 +65,7 @@ fn same_bits(method: MethodName) {
     let mut peers: Vec<Running> = (0..PEERS).map(|peer| start(dir, peer, &data)).collect();
     peers.iter_mut().for_each(|peer| drop(peer.event("started")));
     let order = Order { peers: (0..PEERS).map(|peer| addresses(dir, peer)).collect() };
-    peers.iter_mut().for_each(|peer| peer.tell(&order));
+    peers.iter_mut().for_each(|peer| peer.send(&order));
     for peer in &mut peers {
         assert_eq!(peer.wait(), Some(0));
     }

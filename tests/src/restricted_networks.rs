@@ -10,7 +10,7 @@ use driftless_tests::peers::namespace::Namespace;
 use driftless_tests::peers::program::Running;
 use serde_json::Value;
 
-use super::houses::patients;
+use super::sites::patients;
 use super::two_machines::{counts, takes_part};
 
 /// A site is counted within this time after its `join` starts.
@@ -78,7 +78,7 @@ fn a_dataset_is_fetched_over_tcp() {
     let lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
     lines[1].end.run("nft", &["-f", "-"], TCP_ONLY).unwrap();
     let [creator, joiner] = lines.each_ref().map(|line| Person::at(&line.end));
-    let (mut new, invitation) = creator.founds("");
+    let (mut new, invitation) = creator.creates("");
     takes_part(&joiner, &invitation, &mut new);
 }
 

@@ -7,7 +7,7 @@ use driftless_tests::hosts::{Families, Internet, Person};
 use driftless_tests::peers::program::{Running, await_unlocked, run, text};
 use serde_json::Value;
 
-use super::houses::patients;
+use super::sites::patients;
 
 const CREATE: &str = "new ward --data ward.csv --private --method fedcompass --model linear --start-with 3 --period 20 \
                       --tokens 30000 --stop-at 30000 --threads 1";

@@ -26,7 +26,7 @@ fn an_invitation_lets_another_machine_in() {
     let Some(internet) = Internet::permitted() else { return };
     let lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
     let [creator, joiner] = lines.each_ref().map(|line| Person::at(&line.end));
-    let (mut new, invitation) = creator.founds("");
+    let (mut new, invitation) = creator.creates("");
     takes_part(&joiner, &invitation, &mut new);
 }
 
@@ -40,7 +40,7 @@ fn a_creator_behind_nat_forwards_its_ports() {
     }
     let [creator, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));
     let advertised = homes[0].line.ipv4().unwrap();
-    let (mut new, invitation) = creator.founds(&format!("--listen 4001 --advertise {advertised}:4001"));
+    let (mut new, invitation) = creator.creates(&format!("--listen 4001 --advertise {advertised}:4001"));
     takes_part(&joiner, &invitation, &mut new);
 }
 
@@ -50,13 +50,13 @@ fn two_peers_behind_nat_meet_through_a_public_peer() {
     let public = internet.line(Families::V4).unwrap();
     let entry = Person::at(&public.end);
     let at = format!("{}:4001", public.ipv4().unwrap());
-    let _other_session = entry.founds(&format!("--listen 4001 --advertise {at}"));
+    let _other_session = entry.creates(&format!("--listen 4001 --advertise {at}"));
     entry.asks("pause");
 
     let homes = [(); 2].map(|()| internet.home(Ports::Kept, Families::V4).unwrap());
     let hosts = homes.each_ref().map(|home| home.host().unwrap());
     let [creator, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));
-    let (mut new, invitation) = creator.founds(&format!("--bootstrap {at}"));
+    let (mut new, invitation) = creator.creates(&format!("--bootstrap {at}"));
     takes_part(&joiner, &invitation, &mut new);
 }
 
@@ -68,7 +68,7 @@ fn behind_symmetric_nat(internet: &Internet, test: impl FnOnce([&Person; 2], &Pe
     let homes = [(); 2].map(|()| internet.home(Ports::Changed, Families::V4).unwrap());
     let hosts = homes.each_ref().map(|home| home.host().unwrap());
     let [creator, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));
-    let (mut new, invitation) = creator.founds(&format!("--bootstrap {}", public.ipv4().unwrap()));
+    let (mut new, invitation) = creator.creates(&format!("--bootstrap {}", public.ipv4().unwrap()));
     test([&creator, &joiner], &entry, &mut new, &invitation);
 }
 
@@ -112,7 +112,7 @@ fn two_hosts_at_home_find_each_other_there() {
     let Some(internet) = Internet::permitted() else { return };
     let home = internet.home(Ports::Kept, Families::Both).unwrap();
     let [creator, joiner] = [(); 2].map(|()| Person::at(&home.host().unwrap().inside));
-    let (mut new, invitation) = creator.founds("");
+    let (mut new, invitation) = creator.creates("");
     takes_part(&joiner, &invitation, &mut new);
 }
 
@@ -122,7 +122,7 @@ fn ipv6_is_enough() {
     for families in [Families::V6, Families::Both] {
         let lines = [families, Families::V6].map(|families| internet.line(families).unwrap());
         let [creator, joiner] = lines.each_ref().map(|line| Person::at(&line.end));
-        let (mut new, invitation) = creator.founds("");
+        let (mut new, invitation) = creator.creates("");
         takes_part(&joiner, &invitation, &mut new);
     }
 }
@@ -132,7 +132,7 @@ fn a_new_invitation_brings_a_member_back_to_a_creator_that_moved() {
     let Some(internet) = Internet::permitted() else { return };
     let mut lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
     let [creator, member] = lines.each_ref().map(|line| Person::at(&line.end));
-    let (mut new, invitation) = creator.founds("");
+    let (mut new, invitation) = creator.creates("");
     let mut join = takes_part(&member, &invitation, &mut new);
     for running in [&mut join, &mut new] {
         running.signal(libc::SIGINT);
@@ -152,7 +152,7 @@ fn a_member_is_back_after_its_cable_was_out() {
     let Some(internet) = Internet::permitted() else { return };
     let lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
     let [creator, member] = lines.each_ref().map(|line| Person::at(&line.end));
-    let (mut new, invitation) = creator.founds("");
+    let (mut new, invitation) = creator.creates("");
     let _join = takes_part(&member, &invitation, &mut new);
     lines[1].pull().unwrap();
     let alone = await_alone(&creator, &mut new);
@@ -168,7 +168,7 @@ fn members_that_hang_are_dropped() {
     let hanging = ["tcp/4001", "udp/4001/quic-v1"].map(|transport| {
         let lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
         let [creator, member] = lines.each_ref().map(|line| Person::at(&line.end));
-        let (mut new, invitation) = creator.founds(&format!("--listen /ip4/0.0.0.0/{transport}"));
+        let (mut new, invitation) = creator.creates(&format!("--listen /ip4/0.0.0.0/{transport}"));
         let join = takes_part(&member, &invitation, &mut new);
         join.signal(libc::SIGSTOP);
         (lines, creator, new, join)

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use driftless_tests::peers::program::{PATIENCE, kill, path, run, text};
+use driftless_tests::peers::program::{TIMEOUT, kill, path, run, text};
 use serde_json::Value;
 
 /// A node that is killed when the test ends.
@@ -29,12 +29,12 @@ fn full_pipe() -> (PipeReader, PipeWriter) {
 
 /// A node that cannot report anything can only be asked.
 fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         if let Some(answer) = ask() {
             return answer;
         }
-        assert!(Instant::now() < end, "{what} did not happen in {PATIENCE:?}");
+        assert!(Instant::now() < end, "{what} did not happen in {TIMEOUT:?}");
         std::thread::sleep(Duration::from_millis(100));
     }
 }

@@ -83,7 +83,7 @@ fn a_copy_of_a_running_folder_is_detected_and_the_other_continues() {
     let Some(internet) = Internet::permitted() else { return };
     let lines = [(); 3].map(|()| internet.line(Families::V4).unwrap());
     let [creator, member, second] = lines.each_ref().map(|line| Person::at(&line.end));
-    let (mut new, invitation) = creator.founds("");
+    let (mut new, invitation) = creator.creates("");
     let mut join = takes_part(&member, &invitation, &mut new);
     join.signal(libc::SIGINT);
     assert_eq!(join.wait(), Some(0));

@@ -27,7 +27,7 @@ const MAX_LINE: u64 = 1 << 20;
 /// Capacity of the request queue.
 const QUEUE: usize = 16;
 /// Timeout for a client to send its request.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client waits for an answer.
 const ANSWER: Duration = Duration::from_secs(30);
 
@@ -215,7 +215,7 @@ async fn accept(listener: UnixListener, requests: mpsc::Sender<Request>) {
                 continue;
             }
         };
-        match tokio::time::timeout(PATIENCE + ANSWER, serve(stream, &requests)).await {
+        match tokio::time::timeout(REQUEST_TIMEOUT + ANSWER, serve(stream, &requests)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::debug!(%error, "a local client disconnected"),
             Err(_) => tracing::debug!("a local client timed out"),
@@ -227,7 +227,7 @@ async fn serve(stream: UnixStream, requests: &mpsc::Sender<Request>) -> io::Resu
     let (reader, mut writer) = stream.into_split();
     let mut line = String::new();
     let mut reader = BufReader::new(reader.take(MAX_LINE));
-    tokio::time::timeout(PATIENCE, reader.read_line(&mut line)).await.map_err(io::Error::other)??;
+    tokio::time::timeout(REQUEST_TIMEOUT, reader.read_line(&mut line)).await.map_err(io::Error::other)??;
     let result = match parse(&line) {
         Err(reason) => Err(reason),
         Ok(question) => {
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn questions_are_answered_and_refusals_told() {
+    async fn requests_are_answered_and_refusals_reported() {
         let directory = tempfile::tempdir().unwrap();
         let folder = Folder::create(directory.path()).unwrap();
         assert!(matches!(ask(&folder, about(Verb::Status, None)).await, Err(AskError::NotRunning { .. })));
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nonsense_and_other_versions_are_refused_in_words() {
+    async fn invalid_requests_and_other_versions_get_an_error_message() {
         let directory = tempfile::tempdir().unwrap();
         let folder = Folder::create(directory.path()).unwrap();
         let (_server, _task) = node(&folder).await;

@@ -184,10 +184,10 @@ async fn dispatch(arguments: Arguments, output: Output) -> Result<(), CommandErr
         Command::Serve(options) => commands::run::serve(options, dir()?, output).await,
         Command::Status(which) => sessions::status(&dir()?, which, output).await,
         Command::Reset(options) => sessions::reset(&dir()?, options, output).await,
-        Command::Pause(which) => sessions::tell(&dir()?, about(Verb::Pause, which), output).await,
+        Command::Pause(which) => sessions::send_request(&dir()?, about(Verb::Pause, which), output).await,
         Command::Resume(options) => {
             let verb = if options.vote { Verb::Vote } else { Verb::Resume };
-            sessions::tell(&dir()?, about(verb, &options.which), output).await
+            sessions::send_request(&dir()?, about(verb, &options.which), output).await
         }
         Command::Finish(end) => sessions::end(&dir()?, Verb::Finish, end, output).await,
         Command::Leave(end) => sessions::leave(&dir()?, end, output).await,

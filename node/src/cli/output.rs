@@ -89,7 +89,7 @@ fn say(mut to: impl Write, text: &str) {
 #[derive(Debug)]
 pub struct Progress {
     bar: Option<ProgressBar>,
-    told: Option<Instant>,
+    printed: Option<Instant>,
     /// Time and position of the first update, so that earlier work does not distort the estimate.
     begun: Option<(Instant, u64)>,
     plain: bool,
@@ -109,12 +109,12 @@ impl Progress {
             );
             bar
         });
-        Progress { bar, told: None, begun: None, plain: !output.is_json() }
+        Progress { bar, printed: None, begun: None, plain: !output.is_json() }
     }
 
     /// A progress line that is never shown.
     pub fn hidden() -> Progress {
-        Progress { bar: None, told: None, begun: None, plain: false }
+        Progress { bar: None, printed: None, begun: None, plain: false }
     }
 
     /// Updates the progress.
@@ -135,10 +135,10 @@ impl Progress {
             bar.set_message(printable(&message).into_owned());
             return;
         }
-        if !self.plain || self.told.is_some_and(|told| told.elapsed() < PLAIN_EVERY) {
+        if !self.plain || self.printed.is_some_and(|printed| printed.elapsed() < PLAIN_EVERY) {
             return;
         }
-        self.told = Some(Instant::now());
+        self.printed = Some(Instant::now());
         let (begun, first) = *self.begun.get_or_insert((Instant::now(), position));
         let left = total.and_then(|total| {
             left(begun.elapsed(), position - first.min(position), total - first.min(total))

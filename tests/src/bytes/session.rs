@@ -55,7 +55,7 @@ pub fn run(args: &Arguments, place: &Path) -> Result<Measured, Failure> {
         .map(|folder| folder.identity_or_new().map(|signer| signer.key()).map_err(Failure::setup))
         .collect::<Result<_, _>>()?;
     let mut processes = Processes::new(program, (0..peers).map(part).collect());
-    let all = processes.everybody();
+    let all = processes.all_peers();
     all.iter().try_for_each(|peer| processes.start(*peer))?;
     let counts = Counts { network: &network, peers, seats: session.charter.founding_seats(), keys };
     let measured = counts.batches(args, &mut processes)?;

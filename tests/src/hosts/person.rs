@@ -36,16 +36,16 @@ impl Person {
     }
 
     /// Creates a session with a block every few steps. Returns the process and its invitation.
-    pub fn founds(&self, options: &str) -> (Running, String) {
+    pub fn creates(&self, options: &str) -> (Running, String) {
         // Steps that sleep leave the cores to other tests.
-        self.founds_at(
+        self.creates_at(
             &format!("--model {} --period 2 --batch 2 --least-step 200000", program::SMALL),
             options,
         )
     }
 
     /// The same at another pace.
-    pub fn founds_at(&self, pace: &str, options: &str) -> (Running, String) {
+    pub fn creates_at(&self, pace: &str, options: &str) -> (Running, String) {
         let mut new = self.starts(&format!("new plays --data text.txt --threads 1 {pace} {options}"));
         let invitation = new.event("founded")["invitation"].as_str().unwrap().to_owned();
         (new, invitation)

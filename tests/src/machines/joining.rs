@@ -41,7 +41,7 @@ pub fn routers(internet: &Internet, pace: &str) -> Time {
 }
 
 fn joins([creator, joiner]: [Person; 2], pace: &str, options: &str) -> Option<Duration> {
-    let (mut new, invitation) = creator.founds_at(pace, options);
+    let (mut new, invitation) = creator.creates_at(pace, options);
     let _join = joiner.joins(&invitation);
     time_until(&mut new, 0, 2)
 }
@@ -50,7 +50,7 @@ fn joins([creator, joiner]: [Person; 2], pace: &str, options: &str) -> Option<Du
 pub fn cable(internet: &Internet, pace: &str) -> Time {
     let lines = [internet.line(Families::V4)?, internet.line(Families::V4)?];
     let [creator, member] = lines.each_ref().map(|line| Person::at(&line.end));
-    let (mut new, invitation) = creator.founds_at(pace, "");
+    let (mut new, invitation) = creator.creates_at(pace, "");
     let _join = member.joins(&invitation);
     time_until(&mut new, 0, 2);
     lines[1].pull()?;

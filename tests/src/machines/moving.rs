@@ -28,7 +28,7 @@ impl Session {
         let at = |home: &Home| Ok(Person::at(&home.host()?.inside));
         let people = homes.iter().map(at).collect::<Result<Vec<Person>, Failure>>()?;
         let (creator, invitation) =
-            people[0].founds_at(pace, &format!("--bootstrap {}", public.addresses()[0]));
+            people[0].creates_at(pace, &format!("--bootstrap {}", public.addresses()[0]));
         let members = people[1..].iter().map(|member| member.joins(&invitation));
         let _others = std::iter::once(entry).chain(members).collect();
         let mut session = Session { homes, people, creator, _others };

@@ -17,7 +17,7 @@ use super::namespace::Namespace;
 use super::transcript::Transcript;
 
 /// Timeout for any expected progress, even when four peers share one slow core.
-pub const PATIENCE: Duration = Duration::from_secs(180);
+pub const TIMEOUT: Duration = Duration::from_secs(180);
 /// Blocks over which the pace is measured.
 const PACE: usize = 8;
 /// Lines of its error output that are shown when a peer fails.
@@ -87,13 +87,13 @@ impl Processes {
     }
 
     /// All peers' numbers.
-    pub fn everybody(&self) -> Vec<usize> {
+    pub fn all_peers(&self) -> Vec<usize> {
         (0..self.peers.len()).collect()
     }
 
     /// All but these.
     pub fn all_but(&self, some: &[usize]) -> Vec<usize> {
-        self.everybody().into_iter().filter(|peer| !some.contains(peer)).collect()
+        self.all_peers().into_iter().filter(|peer| !some.contains(peer)).collect()
     }
 
     /// How a peer is run.
@@ -152,7 +152,7 @@ impl Processes {
             self.peers[*peer].ending = true;
             self.signal(*peer, signal)?;
         }
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while peers.iter().any(|peer| self.peers[*peer].speaks) {
             if !self.listen(end)? {
                 return Failure::broken(format!("peers {peers:?} do not end after signal {signal}"));
@@ -182,9 +182,9 @@ impl Processes {
     ) -> Result<Duration, Failure> {
         let begun = Instant::now();
         while !wanted(&self.transcript) {
-            if !self.listen(begun + PATIENCE)? {
+            if !self.listen(begun + TIMEOUT)? {
                 return Failure::broken(format!(
-                    "timed out after {PATIENCE:?} waiting for: {what}. {}",
+                    "timed out after {TIMEOUT:?} waiting for: {what}. {}",
                     self.describe()
                 ));
             }

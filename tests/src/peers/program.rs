@@ -13,7 +13,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// No step of a test takes longer than this, even where four peers share one slow core.
-pub const PATIENCE: Duration = Duration::from_secs(300);
+pub const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// As many layers, fragments and positions as gpt:tiny at a fifteenth of its cost: for tests that are not about learning.
 pub const SMALL: &str = "gpt:4-2-32-64";
@@ -130,7 +130,7 @@ impl Running {
         Running::of(Command::new(path()).arg("--json").args(arguments).stdin(Stdio::null()))
     }
 
-    /// The same with a standard input that `tell` writes to.
+    /// The same with a standard input that `send` writes to.
     pub fn listening<S: AsRef<OsStr>>(arguments: impl IntoIterator<Item = S>) -> Running {
         Running::of(Command::new(path()).arg("--json").args(arguments).stdin(Stdio::piped()))
     }
@@ -164,7 +164,7 @@ impl Running {
 
     /// Writes a line of JSON to its standard input.
     #[track_caller]
-    pub fn tell(&mut self, line: &impl Serialize) {
+    pub fn send(&mut self, line: &impl Serialize) {
         let line = serde_json::to_string(line).unwrap();
         writeln!(self.child.stdin.as_mut().unwrap(), "{line}").unwrap();
     }
@@ -172,13 +172,13 @@ impl Running {
     /// Reads until `wanted` holds for a line.
     #[track_caller]
     pub fn until(&mut self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        self.within(PATIENCE, wanted).unwrap_or_else(|| panic!("no {what} in {PATIENCE:?}: {}", self.tail()))
+        self.within(TIMEOUT, wanted).unwrap_or_else(|| panic!("no {what} in {TIMEOUT:?}: {}", self.tail()))
     }
 
     /// Reads until `wanted` holds for a line, or time is up.
     #[track_caller]
-    pub fn within(&mut self, patience: Duration, wanted: impl Fn(&Value) -> bool) -> Option<Value> {
-        let end = Instant::now() + patience;
+    pub fn within(&mut self, timeout: Duration, wanted: impl Fn(&Value) -> bool) -> Option<Value> {
+        let end = Instant::now() + timeout;
         loop {
             match self.lines.recv_timeout(end.saturating_duration_since(Instant::now())) {
                 Ok(line) => {
@@ -207,7 +207,7 @@ impl Running {
     /// Reads to the end; returns the exit code.
     #[track_caller]
     pub fn wait(&mut self) -> Option<i32> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         loop {
             match self.lines.recv_timeout(end.saturating_duration_since(Instant::now())) {
                 Ok(line) => self.said.push(line),
@@ -227,7 +227,7 @@ impl Running {
     pub fn interrupt(&mut self) -> String {
         self.signal(libc::SIGINT);
         assert_eq!(self.wait(), Some(0));
-        self.errors.recv_timeout(PATIENCE).unwrap()
+        self.errors.recv_timeout(TIMEOUT).unwrap()
     }
 
     fn tail(&self) -> String {
@@ -269,7 +269,7 @@ pub fn await_unlocked(folder: &Path) {
         let _ = file.lock();
         let _ = sender.send(());
     });
-    locked.recv_timeout(PATIENCE).unwrap_or_else(|_| panic!("{} stays locked", folder.display()));
+    locked.recv_timeout(TIMEOUT).unwrap_or_else(|_| panic!("{} stays locked", folder.display()));
 }
 
 /// A folder with a small text in it: enough for some epochs of training and a quick evaluation.

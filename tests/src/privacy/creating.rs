@@ -9,7 +9,7 @@ fn private_is_honored_or_refused_on_every_route_to_a_manifest() {
     let folder = tempfile::tempdir().unwrap();
     let [table, plays, file, dir] =
         ["ward.csv", "plays.txt", "terms.toml", "data"].map(|name| folder.path().join(name));
-    std::fs::write(&table, crate::houses::patients(["age", "dose", "risk"], 0..100, 40)).unwrap();
+    std::fs::write(&table, crate::sites::patients(["age", "dose", "risk"], 0..100, 40)).unwrap();
     std::fs::write(&plays, &driftless_compute::TINY_SHAKESPEARE[..40_000]).unwrap();
     let print =
         |more: &[&str]| run(["new", "next", "--print-manifest", "--dir", text(&dir)].iter().chain(more));

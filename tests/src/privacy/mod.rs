@@ -10,7 +10,7 @@ use driftless_tests::peers::program::{Outcome, Running, await_unlocked, run, tex
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::houses::patients;
+use crate::sites::patients;
 
 const NODE: [&str; 4] = ["--listen", "127.0.0.1:0", "--threads", "1"];
 

@@ -70,7 +70,7 @@ fn measure(trouble: Trouble, time: Duration) -> Result<[f64; 2], Failure> {
     let lines: Vec<Line> = (0..=OTHERS).map(|_| internet.line(Families::V4)).collect::<Result<_, _>>()?;
     let people: Vec<Person> = lines.iter().map(|line| Person::at(&line.end)).collect();
     let (mut creator, invitation) =
-        people[0].founds_at(&format!("--model {SMALL} --period 10 --batch 2 {STEPS}"), "");
+        people[0].creates_at(&format!("--model {SMALL} --period 10 --batch 2 {STEPS}"), "");
     let join =
         |person: &Person| person.starts(&format!("join {invitation} --threads 1 --listen {PORT} {STEPS}"));
     let _members = [join(&people[1]), join(&people[2])];

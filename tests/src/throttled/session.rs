@@ -53,7 +53,7 @@ pub fn run(
     let manifest = session.charter.manifest.clone();
     play(&mut processes, args.skip + args.slots, Duration::from_secs(args.limit))?;
     let carried = (0..peers).map(|peer| network.carried(peer)).collect::<Result<_, _>>()?;
-    let all = processes.everybody();
+    let all = processes.all_peers();
     processes.end(&all, libc::SIGINT)?;
     let said = (0..peers).map(|peer| read(&records(place, peer))).collect::<Result<_, _>>()?;
     Ok(Session { manifest, said, carried })
@@ -62,7 +62,7 @@ pub fn run(
 /// Starts all peers and waits until each has seen `goal` slots of stream 0 close.
 fn play(processes: &mut Processes, goal: u32, limit: Duration) -> Result<(), Failure> {
     let begun = Instant::now();
-    let all = processes.everybody();
+    let all = processes.all_peers();
     all.iter().try_for_each(|peer| processes.start(*peer))?;
     while processes.transcript.peers.iter().any(|peer| peer.closed < goal) {
         if INTERRUPTED.load(Ordering::Relaxed) {

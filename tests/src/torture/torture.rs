@@ -95,7 +95,7 @@ pub fn run(args: &Arguments, report: &mut Report) -> Result<(), Failure> {
 impl Stage<'_> {
     fn play(&mut self, args: &Arguments, faults: &[plan::Fault]) -> Result<Findings, Failure> {
         let begun = Instant::now();
-        let all = self.processes.everybody();
+        let all = self.processes.all_peers();
         all.iter().try_for_each(|peer| self.processes.start(*peer))?;
         self.processes.until("the first blocks", |transcript| transcript.are_at(&all, 3))?;
         args.goodput.into_iter().try_for_each(|minutes| goodput::measure(self, args, minutes))?;
@@ -130,7 +130,7 @@ impl Stage<'_> {
     /// Those who can be expected at every height.
     fn standing(&self) -> Vec<usize> {
         let barred = |peer: &usize| self.processes.transcript.peers[*peer].barred.is_some();
-        self.processes.everybody().into_iter().filter(|peer| !barred(peer)).collect()
+        self.processes.all_peers().into_iter().filter(|peer| !barred(peer)).collect()
     }
 
     /// Waits until the fault's moment, given as a share of the block interval.
@@ -141,7 +141,7 @@ impl Stage<'_> {
 
     /// Stops all peers gracefully, at the same height if they are fast enough.
     fn stop(&mut self) -> Result<(), Failure> {
-        let all = self.processes.everybody();
+        let all = self.processes.all_peers();
         let standing = self.standing();
         self.processes
             .until("all at one height", |transcript| transcript.are_at(&standing, transcript.highest()))?;

@@ -110,8 +110,8 @@ pub(crate) async fn invite(
         RoleName::Vote => Role::Vote,
         RoleName::Invite => Role::Invite,
     };
-    let wish = Wish { key: *key, once: *once, role, until };
-    let guest = Some(wish).filter(|wish| *wish != Wish::default());
+    let restrictions = Wish { key: *key, once: *once, role, until };
+    let guest = Some(restrictions).filter(|restrictions| *restrictions != Wish::default());
     let folder = Folder::open(dir)?;
     for object in &ask(&folder, about(Verb::Invite, which).letting_in(guest)).await? {
         output.result(object, || text_of(object, "invitation"));

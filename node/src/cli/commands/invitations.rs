@@ -26,17 +26,17 @@ pub(crate) fn run(which: &StateArgument, dir: &Path, output: Output) -> Result<(
         false => line(["id", "role", "admits", "created", "expires", ""]),
     });
     let withdrawn = book.withdrawn();
-    for Issued { ticket, created, wish } in open {
+    for Issued { ticket, created, restrictions } in open {
         let pending = withdrawn.contains(&ticket);
-        let object = json!({ "event": "invitation", "id": ticket, "role": wish.role, "for": wish.key, "once": wish.once,
-            "created": created, "until": wish.until, "revocation_pending": pending });
-        let admits = match wish.key {
+        let object = json!({ "event": "invitation", "id": ticket, "role": restrictions.role, "for": restrictions.key, "once": restrictions.once,
+            "created": created, "until": restrictions.until, "revocation_pending": pending });
+        let admits = match restrictions.key {
             Some(key) => key.short(),
-            None => if wish.once { "one peer" } else { "anyone" }.into(),
+            None => if restrictions.once { "one peer" } else { "anyone" }.into(),
         };
         let role = object["role"].as_str().unwrap_or_default();
         let note = if pending { "revocation pending" } else { "" };
-        let (created, until) = (time(created, "unknown"), time(wish.until, "never"));
+        let (created, until) = (time(created, "unknown"), time(restrictions.until, "never"));
         output.result(&object, || line([&ticket.short(), role, &admits, &created, &until, note]));
     }
     Ok(())

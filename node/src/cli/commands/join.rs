@@ -76,12 +76,13 @@ pub(crate) async fn run(options: &JoinArguments, dir: PathBuf, output: Output) -
         output.note(&format!("note: {note}"));
     }
     let id = invitation.session;
-    let (tell, told) = watch::channel(Opening::new(id, &short(id), "asking the invitation's peers for it"));
+    let (sender, receiver) =
+        watch::channel(Opening::new(id, &short(id), "asking the invitation's peers for it"));
     let node = foreground.node().clone();
     let own = node.folder().session(id);
     let manifest = match own.exists() {
         true => own.manifest()?,
-        false => foreground.before(told.clone(), node.fetch_manifest(&invitation)).await??.0,
+        false => foreground.before(receiver.clone(), node.fetch_manifest(&invitation)).await??.0,
     };
     if options.terms.show_terms {
         return terms::show(&own, &manifest, &options.terms, options.privacy.terms(), output);
@@ -96,7 +97,7 @@ pub(crate) async fn run(options: &JoinArguments, dir: PathBuf, output: Output) -
                     format!("joining {name}, which was created from height {height} of session {session}")
                 }
             });
-            tell.send_modify(|opening| opening.name = name);
+            sender.send_modify(|opening| opening.name = name);
         }
         JoinProgress::OnlyFollows { what, remedy } => {
             output.note(&format!("note: {what}\n  - {remedy}"));
@@ -109,16 +110,18 @@ pub(crate) async fn run(options: &JoinArguments, dir: PathBuf, output: Output) -
         }
         JoinProgress::Fetching { name, length } => {
             // Later files appear in the progress line.
-            if tell.borrow().download.is_none() {
+            if sender.borrow().download.is_none() {
                 output.note(&format!("fetching {name}, {}", bytes(length)));
             }
-            tell.send_modify(|opening| opening.what = format!("fetching {name}"));
+            sender.send_modify(|opening| opening.what = format!("fetching {name}"));
         }
-        JoinProgress::Arrived { bytes, length } => tell.send_modify(|opening| opening.arrived(bytes, length)),
+        JoinProgress::Arrived { bytes, length } => {
+            sender.send_modify(|opening| opening.arrived(bytes, length))
+        }
     };
     let joining = node.join(&invitation, options.data.clone(), config.caps, &mut progress);
-    let session = foreground.before(told, joining).await??;
-    foreground.told_to_follow(follows);
+    let session = foreground.before(receiver, joining).await??;
+    foreground.set_follow_reported(follows);
     kept::keep(&own, &typed, Some(&invitation.to_text()?))?;
     kept::mark_left(node.folder(), session, false);
     node.require_block_of(&invitation);

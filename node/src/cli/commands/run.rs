@@ -102,7 +102,7 @@ async fn resume(
 /// Starts the node once the machine has its listen address. After a boot, the network may come up late.
 async fn start(config: &Config, output: Output) -> Result<Foreground, CommandError> {
     let mut signals = Signals::new()?;
-    let mut told = false;
+    let mut reported = false;
     loop {
         let address = match Foreground::start(config, output).await {
             Err(CommandError::Node(NodeError::Control(ControlError::Listen { address, source })))
@@ -112,7 +112,7 @@ async fn start(config: &Config, output: Output) -> Result<Foreground, CommandErr
             }
             started => return started,
         };
-        if !std::mem::replace(&mut told, true) {
+        if !std::mem::replace(&mut reported, true) {
             output.note(&format!(
                 "waiting until this machine has the address of {address}; if its address has changed, stop \
                  and pass the new one with --listen"

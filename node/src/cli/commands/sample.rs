@@ -134,7 +134,7 @@ fn text_of(tokenizer: Option<&Tokenizer>, tokens: &[u32]) -> String {
 struct Pieces<'a> {
     tokenizer: Option<&'a Tokenizer>,
     tokens: Vec<u32>,
-    told: usize,
+    emitted: usize,
     /// Tokens that wait for the rest of a character.
     waiting: usize,
 }
@@ -143,12 +143,12 @@ impl<'a> Pieces<'a> {
     /// Starts from the prompt's tokens, because some tokenizers strip the space before a text's first word.
     fn after(tokenizer: Option<&'a Tokenizer>, prompt: &[u32]) -> Pieces<'a> {
         let tokens = if tokenizer.is_some() { prompt.to_vec() } else { Vec::new() };
-        Pieces { told: text_of(tokenizer, &tokens).len(), tokenizer, tokens, waiting: 0 }
+        Pieces { emitted: text_of(tokenizer, &tokens).len(), tokenizer, tokens, waiting: 0 }
     }
 
     fn rest(mut self, tokens: &[u32]) -> String {
         self.tokens.extend(tokens);
-        text_of(self.tokenizer, &self.tokens).get(self.told..).unwrap_or_default().to_owned()
+        text_of(self.tokenizer, &self.tokens).get(self.emitted..).unwrap_or_default().to_owned()
     }
 
     fn push(&mut self, token: u32) -> Option<String> {
@@ -160,12 +160,12 @@ impl<'a> Pieces<'a> {
             return None;
         }
         self.waiting = 0;
-        let piece = text.get(self.told..).map(str::to_owned);
+        let piece = text.get(self.emitted..).map(str::to_owned);
         match self.tokenizer {
             // Bytes decode independently of what came before.
             None => self.tokens.clear(),
             // A tokenizer's output depends on earlier tokens, so keep them.
-            Some(_) => self.told = text.len(),
+            Some(_) => self.emitted = text.len(),
         }
         piece
     }

@@ -89,7 +89,7 @@ pub(crate) fn about(verb: Verb, which: &SessionArgument) -> Question {
 }
 
 /// Sends a request and prints a confirmation.
-pub(crate) async fn tell(dir: &Path, question: Question, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn send_request(dir: &Path, question: Question, output: Output) -> Result<(), CommandError> {
     let folder = Folder::open(dir)?;
     let verb = question.command;
     let objects = match ask(&folder, question).await {
@@ -123,7 +123,7 @@ pub(crate) async fn reset(dir: &Path, options: &ResetArguments, output: Output) 
         ));
     }
     let question = about(Verb::Reset, &end.which).meant(true).seating(seats.clone());
-    tell(dir, question, output).await
+    send_request(dir, question, output).await
 }
 
 /// Asks the node to finish or leave a session.
@@ -133,7 +133,7 @@ pub(crate) async fn end(
     options: &EndArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    tell(dir, about(verb, &options.which).meant(options.yes), output).await
+    send_request(dir, about(verb, &options.which).meant(options.yes), output).await
 }
 
 /// Leaves a session. Without a running node the other members are not notified, but `run` will not resume it.

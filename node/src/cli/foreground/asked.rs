@@ -137,7 +137,7 @@ impl Foreground {
         let running = self.sessions.get(&session).ok_or("the session has stopped")?;
         let status = running.status.borrow().clone();
         let invitation = match guest {
-            Some(wish) => self.node.invitation_for(wish, session, &status),
+            Some(restrictions) => self.node.invitation_for(restrictions, session, &status),
             None => self.node.invitation(session, &status),
         };
         let invitation = invitation.map_err(|error| error.to_string())?;

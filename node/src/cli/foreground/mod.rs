@@ -182,9 +182,9 @@ impl Foreground {
     ) -> Result<SessionStatus, CommandError> {
         let manifest = self.node.folder().session(session).manifest()?;
         let opening = Opening::new(session, &manifest.manifest().name, "reading its files");
-        let (_tell, told) = watch::channel(opening);
+        let (_sender, updates) = watch::channel(opening);
         let node = self.node.clone();
-        let handle = self.meanwhile(told, false, node.open(session, options)).await??;
+        let handle = self.meanwhile(updates, false, node.open(session, options)).await??;
         let status = handle.status.borrow().clone();
         let running = Running {
             control: handle.control(),

@@ -94,7 +94,7 @@ impl Opening {
 
 impl Foreground {
     /// Records whether the user already knows why this peer only follows.
-    pub fn told_to_follow(&mut self, reported: bool) {
+    pub fn set_follow_reported(&mut self, reported: bool) {
         self.follows = reported;
     }
 

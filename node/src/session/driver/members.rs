@@ -34,7 +34,7 @@ struct Inner {
     known: BTreeSet<PeerKey>,
     voters: BTreeSet<PeerKey>,
     /// The contributors selected for the open slots.
-    drawn: BTreeSet<PeerKey>,
+    selected: BTreeSet<PeerKey>,
     /// Recently accepted blobs. At most [`Members::most`] per known key.
     taken: BTreeMap<PeerKey, Vec<Taken>>,
 }
@@ -45,7 +45,7 @@ struct Taken {
     /// Our height then.
     at: Height,
     /// Whether its sender was selected.
-    drawn: bool,
+    selected: bool,
 }
 
 impl Members {
@@ -58,8 +58,8 @@ impl Members {
         let lengths = lengths.flat_map(|values| codecs.clone().map(|codec| codec.encoded_len(*values)));
         let lengths = lengths.collect();
         let contributors = usize::from(charter.manifest.max_contributors);
-        let drawn = drawn(state, head, contributors);
-        let inner = Inner { known: known(state), voters: voters(state), drawn, ..Inner::default() };
+        let selected = selected(state, head, contributors);
+        let inner = Inner { known: known(state), voters: voters(state), selected, ..Inner::default() };
         Members { lengths, streams: charter.lengths.len(), contributors, guests, inner: Mutex::new(inner) }
     }
 
@@ -75,16 +75,16 @@ impl Members {
         if !self.lengths.contains(&length) || !inner.known.contains(from) {
             return false;
         }
-        let (at, drawn) = (inner.height, inner.drawn.contains(from));
-        let others = inner.taken.values().flatten().filter(|taken| !taken.drawn).count();
+        let (at, selected) = (inner.height, inner.selected.contains(from));
+        let others = inner.taken.values().flatten().filter(|taken| !taken.selected).count();
         let taken = inner.taken.entry(*from).or_default();
         if taken.iter().any(|known| known.root == *root) {
             return true;
         }
-        let room = drawn || others < (self.contributors * self.most()).div_ceil(4);
+        let room = selected || others < (self.contributors * self.most()).div_ceil(4);
         let room = room && taken.len() < self.most();
         if room {
-            taken.push(Taken { root: *root, at, drawn });
+            taken.push(Taken { root: *root, at, selected });
         }
         room
     }
@@ -127,7 +127,7 @@ impl Members {
             return;
         }
         (inner.height, inner.known, inner.voters) = (height, known(state), voters(state));
-        inner.drawn = drawn(state, head(), self.contributors);
+        inner.selected = selected(state, head(), self.contributors);
         if let Some(guests) = &self.guests {
             guests.follow(&state.control);
         }
@@ -147,7 +147,7 @@ fn voters(state: &State) -> BTreeSet<PeerKey> {
     state.control.seats.iter().copied().collect()
 }
 
-fn drawn(state: &State, head: Hash, maximum: usize) -> BTreeSet<PeerKey> {
+fn selected(state: &State, head: Hash, maximum: usize) -> BTreeSet<PeerKey> {
     let control = &state.control;
     control.draws.iter().flat_map(|draw| control.drawn(draw.ordinal, head, maximum)).collect()
 }
@@ -176,9 +176,9 @@ mod tests {
         std::array::from_fn(|seed| Signer::from_seed([seed as u8 + 1; 32]).key())
     }
 
-    fn members_of(contributors: usize, drawn: &[PeerKey], state: &State) -> Members {
-        let drawn = drawn.iter().copied().collect();
-        let inner = Inner { known: known(state), drawn, ..Inner::default() };
+    fn members_of(contributors: usize, selected: &[PeerKey], state: &State) -> Members {
+        let selected = selected.iter().copied().collect();
+        let inner = Inner { known: known(state), selected, ..Inner::default() };
         Members {
             guests: None,
             lengths: [100, 40].into(),
@@ -194,9 +194,9 @@ mod tests {
 
     #[test]
     fn only_known_keys_push_only_contributions_and_only_a_handful() {
-        let [voter, stranger] = keys();
+        let [voter, non_member] = keys();
         let members = members_of(4, &[voter], &state(0, vec![voter]));
-        assert!(!members.take(&stranger, &root(0), 100));
+        assert!(!members.take(&non_member, &root(0), 100));
         assert!(!members.take(&voter, &root(0), 101));
         for number in 0..6 {
             assert!(members.take(&voter, &root(number), 100), "{number}");
@@ -207,19 +207,19 @@ mod tests {
         assert!(!members.take(&voter, &root(6), 40));
         members.follow(&state(2, vec![voter]), || HEAD);
         assert!(members.take(&voter, &root(6), 40), "two blocks later there is room again");
-        members.follow(&state(3, vec![stranger]), || HEAD);
-        assert!(!members.take(&voter, &root(7), 40) && members.take(&stranger, &root(7), 40));
+        members.follow(&state(3, vec![non_member]), || HEAD);
+        assert!(!members.take(&voter, &root(7), 40) && members.take(&non_member, &root(7), 40));
         assert_eq!(members.lock().taken.len(), 1, "a former member is forgotten");
     }
 
     #[test]
-    fn those_who_are_not_drawn_share_a_quarter_and_take_nothing_from_the_others() {
+    fn unselected_members_share_a_quarter_and_take_nothing_from_the_selected() {
         let members: [PeerKey; 5] = keys();
-        let [drawn, others @ ..] = members;
+        let [selected, others @ ..] = members;
         // Two contributors make twelve blobs at most in that time.
-        let members = members_of(2, &[drawn], &state(0, members.to_vec()));
+        let members = members_of(2, &[selected], &state(0, members.to_vec()));
         let taken = others.iter().zip(0..).filter(|(key, number)| members.take(key, &root(*number), 100));
         assert_eq!(taken.count(), 3);
-        assert!(members.take(&drawn, &root(9), 100));
+        assert!(members.take(&selected, &root(9), 100));
     }
 }

@@ -226,7 +226,7 @@ impl Driver {
             Some(input) = channels.inputs.recv() => self.feed(input),
             Some(event) = channels.net.recv() => self.net_event(event),
             Some(BlobEvent::Received { root, .. }) = channels.blobs.recv() => self.feed(Input::BlobStored(root)),
-            Some(wish) = channels.commands.recv() => self.feed(wish),
+            Some(command) = channels.commands.recv() => self.feed(command),
             Ok(()) = self.trouble.changed() => self.store_trouble(),
             () = sleep_until(Some(self.greet_again)) => {
                 self.greet_the_silent();

@@ -25,7 +25,7 @@ const MAX_PEERS: usize = 4096;
 /// Each peer's advertised and observed data plane addresses.
 #[derive(Debug, Default)]
 pub(super) struct Addresses {
-    told: BTreeMap<PeerKey, Vec<SocketAddr>>,
+    advertised: BTreeMap<PeerKey, Vec<SocketAddr>>,
     seen: BTreeMap<PeerKey, Seen>,
     /// Connected peers whose hello has arrived.
     greeted_by: BTreeSet<PeerKey>,
@@ -42,8 +42,8 @@ impl Addresses {
     /// short-lived peers cannot crowd out others.
     pub fn disconnected(&mut self, peer: PeerKey) {
         self.greeted_by.remove(&peer);
-        if self.told.len() > MAX_PEERS / 2 {
-            self.told.remove(&peer);
+        if self.advertised.len() > MAX_PEERS / 2 {
+            self.advertised.remove(&peer);
             self.seen.remove(&peer);
         }
     }
@@ -60,9 +60,9 @@ impl Addresses {
 
     /// Where to dial `peer` for blobs.
     pub fn source(&self, peer: PeerKey, control: &Control) -> Source {
-        let told = self.told.get(&peer).map_or(&[][..], Vec::as_slice);
+        let advertised = self.advertised.get(&peer).map_or(&[][..], Vec::as_slice);
         let seen = self.seen(&peer);
-        source(peer, seen, told, &Neighbourhood::new(control, seen))
+        source(peer, seen, advertised, &Neighbourhood::new(control, seen))
     }
 }
 
@@ -79,13 +79,13 @@ pub(crate) struct Seen {
 pub(crate) fn source(
     peer: PeerKey,
     seen: Option<IpAddr>,
-    told: &[SocketAddr],
+    advertised: &[SocketAddr],
     near: &Neighbourhood,
 ) -> Source {
-    let first = seen.zip(told.first()).map(|(address, first)| SocketAddr::new(address, first.port()));
-    let told = told.iter().copied();
-    let told = told.filter(|address| !address.ip().is_unspecified() && near.has(address.ip()));
-    let mut addresses: Vec<SocketAddr> = first.into_iter().chain(told).collect();
+    let first = seen.zip(advertised.first()).map(|(address, first)| SocketAddr::new(address, first.port()));
+    let advertised = advertised.iter().copied();
+    let advertised = advertised.filter(|address| !address.ip().is_unspecified() && near.has(address.ip()));
+    let mut addresses: Vec<SocketAddr> = first.into_iter().chain(advertised).collect();
     addresses.dedup();
     Source { peer, addresses }
 }
@@ -140,9 +140,9 @@ impl Driver {
 
     /// Handles a peer's hello. Only now does the protocol learn of the peer.
     pub(super) fn hello(&mut self, peer: PeerKey, data: &[String], known: bool) {
-        let told: Vec<SocketAddr> = data.iter().filter_map(|text| text.parse().ok()).collect();
-        if self.addresses.told.len() < MAX_PEERS || self.addresses.told.contains_key(&peer) {
-            self.addresses.told.insert(peer, told);
+        let advertised: Vec<SocketAddr> = data.iter().filter_map(|text| text.parse().ok()).collect();
+        if self.addresses.advertised.len() < MAX_PEERS || self.addresses.advertised.contains_key(&peer) {
+            self.addresses.advertised.insert(peer, advertised);
         }
         let first = self.addresses.greeted_by.insert(peer);
         if !known {
@@ -171,11 +171,11 @@ impl Driver {
     /// Dials a peer that wants blobs, which opens this side's NAT for it. Only one address is dialled, since
     /// any peer may ask.
     pub(super) fn open_for(&self, peer: PeerKey, data: &[String]) {
-        let told: Vec<SocketAddr> = data.iter().filter_map(|text| text.parse().ok()).collect();
+        let advertised: Vec<SocketAddr> = data.iter().filter_map(|text| text.parse().ok()).collect();
         let seen = self.addresses.seen.get(&peer).and_then(|seen| seen.address);
         let is_far = |address: &&SocketAddr| Reach::of(&Multiaddr::from(address.ip())) == Reach::World;
-        let seen = seen.zip(told.first()).map(|(ip, first)| SocketAddr::new(ip, first.port()));
-        let Some(address) = seen.or_else(|| told.iter().find(is_far).copied()) else { return };
+        let seen = seen.zip(advertised.first()).map(|(ip, first)| SocketAddr::new(ip, first.port()));
+        let Some(address) = seen.or_else(|| advertised.iter().find(is_far).copied()) else { return };
         let (plane, source) = (self.parts.plane.clone(), Source { peer, addresses: vec![address] });
         tokio::spawn(async move {
             if let Err(error) = plane.connect(&source).await {
@@ -207,20 +207,20 @@ mod tests {
     #[test]
     fn a_peer_is_dialled_where_it_is_seen_and_then_where_it_says() {
         let peer = driftless_protocol::basics::identity::Signer::from_seed([1; 32]).key();
-        let told: Vec<SocketAddr> =
+        let advertised: Vec<SocketAddr> =
             ["10.0.0.1:5", "0.0.0.0:5", "9.9.9.9:7"].iter().map(|text| text.parse().unwrap()).collect();
-        let texts = |seen: &str, told: &[SocketAddr]| -> Vec<String> {
+        let texts = |seen: &str, advertised: &[SocketAddr]| -> Vec<String> {
             let seen = seen.parse().ok();
-            let near = Neighbourhood { teller: seen, own: Vec::new() };
-            source(peer, seen, told, &near).addresses.iter().map(ToString::to_string).collect()
+            let near = Neighbourhood { advertiser: seen, own: Vec::new() };
+            source(peer, seen, advertised, &near).addresses.iter().map(ToString::to_string).collect()
         };
         assert_eq!(
-            texts("8.8.8.8", &told),
+            texts("8.8.8.8", &advertised),
             ["8.8.8.8:5", "9.9.9.9:7"],
             "a private address in another network"
         );
-        assert_eq!(texts("10.0.0.2", &told), ["10.0.0.2:5", "10.0.0.1:5", "9.9.9.9:7"]);
-        assert_eq!(texts("", &told), ["9.9.9.9:7"]);
+        assert_eq!(texts("10.0.0.2", &advertised), ["10.0.0.2:5", "10.0.0.1:5", "9.9.9.9:7"]);
+        assert_eq!(texts("", &advertised), ["9.9.9.9:7"]);
         assert!(texts("8.8.8.8", &[]).is_empty(), "without a port there is nothing to dial");
     }
 }

@@ -57,7 +57,7 @@ pub(crate) struct Issued {
     #[serde(default)]
     pub created: Option<u64>,
     #[serde(flatten)]
-    pub wish: Wish,
+    pub restrictions: Wish,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,9 +104,9 @@ impl GuestBook {
     }
 
     /// Records an invitation. Call this before it is handed out.
-    pub fn issue(&mut self, ticket: PeerKey, wish: Wish) {
+    pub fn issue(&mut self, ticket: PeerKey, restrictions: Wish) {
         if !self.has_issued(&ticket) {
-            self.issued.push(Issued { ticket, created: Some(now()), wish });
+            self.issued.push(Issued { ticket, created: Some(now()), restrictions });
         }
     }
 
@@ -117,7 +117,8 @@ impl GuestBook {
     /// Everything that this peer wants revoked: what its user named, and the invitations that have expired.
     pub fn withdrawn(&self) -> BTreeSet<PeerKey> {
         let now = now();
-        let expired = self.issued.iter().filter(|issued| issued.wish.until.is_some_and(|until| until <= now));
+        let expired =
+            self.issued.iter().filter(|issued| issued.restrictions.until.is_some_and(|until| until <= now));
         expired.map(|issued| issued.ticket).chain(self.revoked.iter().copied()).collect()
     }
 

@@ -196,8 +196,9 @@ impl Guests {
         if self.is_creator(&by) {
             return true;
         }
-        let is_ours =
-            |book: GuestBook| book.issued.iter().any(|one| one.ticket == key || one.wish.key == Some(key));
+        let is_ours = |book: GuestBook| {
+            book.issued.iter().any(|one| one.ticket == key || one.restrictions.key == Some(key))
+        };
         let is_others = |(peer, presented): (&PeerKey, &Presented)| {
             *peer == key || (presented.ticket == key && presented.issuer != by)
         };
@@ -215,7 +216,7 @@ impl Guests {
         };
         let used = presented.filter(|presented| presented.is_reusable).map(|presented| presented.ticket);
         let open = open_invitations(&book, &control, self.me);
-        let reusable = open.iter().filter(|issued| issued.wish.grant().guest == Guest::Anybody);
+        let reusable = open.iter().filter(|issued| issued.restrictions.grant().guest == Guest::Anybody);
         let withdrawn = book.withdrawn();
         reusable
             .map(|issued| issued.ticket)
@@ -259,9 +260,9 @@ impl Guests {
 
 /// The invitations of `issuer`, whose guest book this is, that the session would accept from a new peer.
 pub(crate) fn open_invitations(book: &GuestBook, control: &ControlPage, issuer: PeerKey) -> Vec<Issued> {
-    let is_open = |Issued { ticket, wish, .. }: &&Issued| {
+    let is_open = |Issued { ticket, restrictions, .. }: &&Issued| {
         let is_used = control.ticket_used_by(ticket).or(book.redeemed_by(&issuer, ticket)).is_some();
-        !is_used && [*ticket].iter().chain(&wish.key).all(|key| !is_revoked(control, issuer, *key))
+        !is_used && [*ticket].iter().chain(&restrictions.key).all(|key| !is_revoked(control, issuer, *key))
     };
     book.issued.iter().filter(is_open).copied().collect()
 }

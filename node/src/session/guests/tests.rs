@@ -50,9 +50,9 @@ impl Ward {
         Guests::new(self.charter.clone(), peer.key(), self.folder(peer), self.control.clone().into())
     }
 
-    fn invite(&self, issuer: &Signer, wish: Wish, serial: u64) -> Ticket {
-        let ticket = Ticket::granting(wish.grant(), issuer, self.charter.session, serial);
-        GuestBook::update(&self.folder(issuer), |book| book.issue(ticket.key(), wish)).unwrap();
+    fn invite(&self, issuer: &Signer, restrictions: Wish, serial: u64) -> Ticket {
+        let ticket = Ticket::granting(restrictions.grant(), issuer, self.charter.session, serial);
+        GuestBook::update(&self.folder(issuer), |book| book.issue(ticket.key(), restrictions)).unwrap();
         ticket
     }
 

@@ -35,16 +35,18 @@ impl Node {
     /// Creates a restricted invitation.
     pub fn invitation_for(
         &self,
-        wish: Wish,
+        restrictions: Wish,
         session: Hash,
         status: &SessionStatus,
     ) -> Result<Invitation, NodeError> {
         self.may_revoke(session, status)?;
-        if wish.role == Role::Invite && self.charter(session)?.token_issuer() != Some(self.key()) {
+        if restrictions.role == Role::Invite && self.charter(session)?.token_issuer() != Some(self.key()) {
             return Err(NodeError::NotFounder);
         }
-        let ticket = Ticket::granting(wish.grant(), &self.inner.signer, session, random_serial()?);
-        GuestBook::update(&self.inner.folder.session(session), |book| book.issue(ticket.key(), wish))?;
+        let ticket = Ticket::granting(restrictions.grant(), &self.inner.signer, session, random_serial()?);
+        GuestBook::update(&self.inner.folder.session(session), |book| {
+            book.issue(ticket.key(), restrictions)
+        })?;
         Ok(self.invitation_with(Some(ticket), session, status))
     }
 

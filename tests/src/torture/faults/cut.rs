@@ -9,7 +9,7 @@ pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     let Some(network) = &stage.network else { return Ok(()) };
     network.cut(&fault.targets)?;
     let before = stage.processes.transcript.highest();
-    let all = stage.processes.everybody();
+    let all = stage.processes.all_peers();
     let took = stage
         .processes
         .until("both halves say that they have no quorum", |transcript| transcript.say_no_quorum(&all))?;

@@ -23,7 +23,7 @@ pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     })?;
     refused?;
     targets.iter().try_for_each(|peer| says_so(stage, *peer))?;
-    if targets.len() < too_many(stage.processes.everybody().len()) {
+    if targets.len() < too_many(stage.processes.all_peers().len()) {
         stage.expect_others_progress(targets)?;
         stage.processes.pass(fault.lasts)?;
     } else {

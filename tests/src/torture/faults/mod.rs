@@ -71,7 +71,7 @@ impl Stage<'_> {
 
     /// Waits until all peers have applied two new blocks.
     fn expect_all_progress(&mut self, how: &str) -> Result<(), Failure> {
-        let all = self.processes.everybody();
+        let all = self.processes.all_peers();
         let (begun, goal) = (Instant::now(), self.processes.transcript.highest() + 2);
         self.processes.until("all peers continue", |transcript| transcript.are_at(&all, goal))?;
         self.report.recovered(self.processes.transcript.highest(), begun.elapsed(), how);

@@ -18,7 +18,7 @@ pub(super) fn run(stage: &mut Stage<'_>, fault: &Fault) -> Result<(), Failure> {
     let (copy, newest) = (beside("copy"), beside("newest"));
     copy_of(stage, peer, session.path(), &copy)?;
 
-    let all = stage.processes.everybody();
+    let all = stage.processes.all_peers();
     let later = stage.processes.transcript.highest() + fault.lasts.as_secs();
     stage.processes.until("some blocks after the copy", |transcript| transcript.are_at(&all, later))?;
     stage.moment(fault.phase)?;

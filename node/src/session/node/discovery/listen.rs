@@ -147,10 +147,10 @@ mod tests {
         let all = |order: [usize; 4]| -> Vec<Multiaddr> {
             order.into_iter().flat_map(|at| crate::control::both((ips[at], 7).into())).collect()
         };
-        let told = |default_route: &[IpAddr]| for_others(sorted(all([2, 1, 3, 0]), default_route));
-        assert_eq!(told(&ips[3..]), all([3, 0, 1, 2]));
-        assert_eq!(told(&ips[2..3]), all([2, 0, 3, 1]));
-        assert_eq!(told(&[]), all([0, 3, 1, 2]));
+        let advertised = |default_route: &[IpAddr]| for_others(sorted(all([2, 1, 3, 0]), default_route));
+        assert_eq!(advertised(&ips[3..]), all([3, 0, 1, 2]));
+        assert_eq!(advertised(&ips[2..3]), all([2, 0, 3, 1]));
+        assert_eq!(advertised(&[]), all([0, 3, 1, 2]));
     }
 
     #[test]
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_told_some_addresses_of_each_kind_and_none_of_this_machine_alone() {
+    fn each_kind_of_address_is_advertised_except_loopback() {
         let parse = |texts: &[&str]| -> Vec<Multiaddr> { texts.iter().map(|t| t.parse().unwrap()).collect() };
         let all = parse(&[
             "/ip6/2a00::1/udp/7/quic-v1",
@@ -175,8 +175,8 @@ mod tests {
             "/ip6/fe80::1/tcp/7",
             "/ip4/127.0.0.1/tcp/7",
         ]);
-        let told = [0, 2, 3, 1].map(|at: usize| all[at].clone());
-        assert_eq!(for_others(all.clone()), told);
+        let advertised = [0, 2, 3, 1].map(|at: usize| all[at].clone());
+        assert_eq!(for_others(all.clone()), advertised);
         assert_eq!(for_others(all[5..].to_vec()), all[5..], "nothing else is there");
     }
 
@@ -188,9 +188,9 @@ mod tests {
         };
         let all = (0..3).flat_map(|at| [through(at, "udp/4001/quic-v1"), through(at, "tcp/4001")]);
         let home: Multiaddr = "/ip4/192.168.1.2/tcp/7".parse().unwrap();
-        let told = for_others(all.chain([home.clone()]).collect());
-        assert!(told[..4].contains(&home), "{told:?}");
-        let first: std::collections::BTreeSet<_> = told[..4].iter().filter_map(relay_of).collect();
+        let advertised = for_others(all.chain([home.clone()]).collect());
+        assert!(advertised[..4].contains(&home), "{advertised:?}");
+        let first: std::collections::BTreeSet<_> = advertised[..4].iter().filter_map(relay_of).collect();
         assert_eq!(first, relays.into());
     }
 }

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn each_address_has_a_line_that_tells_most() {
+    fn each_address_shows_its_most_informative_result() {
         let mut tried = Tried::default();
         tried.failed(&address("/ip4/5.1.1.1/udp/4001/quic-v1"), "Handshake with the remote timed out.");
         assert!(tried.text(None).contains("5.1.1.1, port 4001: no answer\nthe remote machine is off"));
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_offline_learns_that_and_nothing_else() {
+    fn an_offline_machine_gets_only_that_advice() {
         let mut tried = Tried::default();
         tried.failed(&address("/ip4/5.1.1.1/tcp/4001"), "No route to host (os error 113)");
         tried.failed(&address("/ip4/5.1.1.1/udp/4001/quic-v1"), "Network is unreachable (os error 101)");

@@ -18,7 +18,7 @@ use crate::session::driver;
 use crate::session::node::{FoundingFiles, Neighbourhood, Node, NodeError};
 
 /// Interval between progress reports.
-const TELL: Duration = Duration::from_secs(1);
+const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// Peers that the session's files are fetched from at most.
 const SOURCES: usize = 8;
@@ -70,18 +70,19 @@ impl Node {
         let all = wanted.iter().map(|file| file.length).sum();
         let mut before = 0;
         let mut last = None;
-        let mut tick = tokio::time::interval_at(Instant::now() + TELL, TELL);
+        let mut tick = tokio::time::interval_at(Instant::now() + REPORT_EVERY, REPORT_EVERY);
         for DataFile { name, root, length } in &wanted {
             if last.replace(name) != Some(name) {
                 let of_name = wanted.iter().filter(|other| other.name == *name);
                 let length = of_name.map(|file| file.length).sum();
                 progress(JoinProgress::Fetching { name: name.clone(), length });
             }
-            let mut tell = |arrived| progress(JoinProgress::Arrived { bytes: before + arrived, length: all });
+            let mut report =
+                |arrived| progress(JoinProgress::Arrived { bytes: before + arrived, length: all });
             loop {
                 let fetching = plane.fetch(*root, *length, sources.clone());
-                let told = tell_meanwhile(fetching, &mut tick, || tell(plane.arrived(root).unwrap_or(0)));
-                let Err(error) = told.await else { break };
+                let fetched = with_progress(fetching, &mut tick, || report(plane.arrived(root).unwrap_or(0)));
+                let Err(error) = fetched.await else { break };
                 // More peers may have connected in the meantime.
                 let now = self.sources(session, peer, &own).await?;
                 if now.len() <= sources.len() {
@@ -116,19 +117,23 @@ impl Node {
         let Ok(Message::Hello { data, .. }) = Message::from_reply_bytes(&reply) else {
             return Err("the peer did not send its data plane address".into());
         };
-        let told: Vec<SocketAddr> = data.iter().filter_map(|text| text.parse().ok()).collect();
+        let advertised: Vec<SocketAddr> = data.iter().filter_map(|text| text.parse().ok()).collect();
         let seen = self.inner.router.seen(&peer);
-        Ok(driver::source(peer, seen, &told, &Neighbourhood::new(&self.inner.control, seen)))
+        Ok(driver::source(peer, seen, &advertised, &Neighbourhood::new(&self.inner.control, seen)))
     }
 }
 
 /// Awaits a future, reporting progress at every tick.
-async fn tell_meanwhile<T>(doing: impl Future<Output = T>, tick: &mut Interval, mut tell: impl FnMut()) -> T {
+async fn with_progress<T>(
+    doing: impl Future<Output = T>,
+    tick: &mut Interval,
+    mut report: impl FnMut(),
+) -> T {
     tokio::pin!(doing);
     loop {
         tokio::select! {
             done = &mut doing => return done,
-            _ = tick.tick() => tell(),
+            _ = tick.tick() => report(),
         }
     }
 }

@@ -15,15 +15,15 @@ fn at_home(internet: &Internet) -> (Home, Host, Person) {
 }
 
 #[test]
-fn whoever_has_no_invitation_finds_open_sessions() {
+fn a_peer_without_an_invitation_finds_open_sessions() {
     let Some(internet) = Internet::permitted() else { return };
     let public = internet.line(Families::V4).unwrap();
     let at = public.ipv4().unwrap();
     let entry = Person::at(&public.end);
     let _entry = entry.leads_others("--mirror 1GB");
-    let [(_, _, founder), (_, _, joiner)] = &[(); 2].map(|()| at_home(&internet));
+    let [(_, _, creator), (_, _, joiner)] = &[(); 2].map(|()| at_home(&internet));
     joiner.asks(&format!("join --list {at}")).done();
-    let (mut new, _) = founder.founds(&format!("--open --bootstrap {at}"));
+    let (mut new, _) = creator.creates(&format!("--open --bootstrap {at}"));
     let listed = loop {
         // Wait block by block, since the bootstrap node refreshes its list periodically.
         new.event("block");
@@ -49,8 +49,8 @@ fn makes_up_for_two_that_change_ports(by: Asked) {
         Err(failure) => return eprintln!("skipped: {failure}"),
     };
     let hosts = homes.each_ref().map(|home| home.host().unwrap());
-    let [founder, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));
-    let (mut new, invitation) = founder.founds(&format!("--bootstrap {at}"));
+    let [creator, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));
+    let (mut new, invitation) = creator.creates(&format!("--bootstrap {at}"));
     takes_part(&joiner, &invitation, &mut new);
 
     let mappings = || {
@@ -73,13 +73,13 @@ fn a_router_that_forwards_ports_by_pcp_makes_up_for_two_that_change_them() {
 }
 
 #[test]
-fn two_of_three_entry_points_may_go() {
+fn two_of_three_bootstrap_nodes_may_fail() {
     let Some(internet) = Internet::permitted() else { return };
     let lines = [(); 3].map(|()| internet.line(Families::V4).unwrap());
     let mut entries: Vec<_> = lines.iter().map(|line| Person::at(&line.end).leads_others("")).collect();
-    let [(_, _, founder), (_, _, joiner)] = &[(); 2].map(|()| at_home(&internet));
+    let [(_, _, creator), (_, _, joiner)] = &[(); 2].map(|()| at_home(&internet));
     let named = lines.each_ref().map(|line| format!("--bootstrap {}", line.ipv4().unwrap())).join(" ");
-    let (mut new, invitation) = founder.founds(&named);
+    let (mut new, invitation) = creator.creates(&named);
     drop(entries.drain(..2));
     let _join = takes_part(joiner, &invitation, &mut new);
     entries.clear();
@@ -92,20 +92,21 @@ fn traffic(host: &Namespace) -> u64 {
     let said = String::from_utf8(host.run("cat", &["/proc/net/dev"], "").unwrap()).unwrap();
     // Each interface has eight receive counters followed by the transmit counters; bytes come first in both.
     let of = |line: &str| {
-        let (name, figures) = line.split_once(':')?;
-        let figures: Vec<u64> = figures.split_whitespace().filter_map(|figure| figure.parse().ok()).collect();
-        (name.trim() != "lo").then(|| figures[0] + figures[8])
+        let (name, counters) = line.split_once(':')?;
+        let counters: Vec<u64> =
+            counters.split_whitespace().filter_map(|counter| counter.parse().ok()).collect();
+        (name.trim() != "lo").then(|| counters[0] + counters[8])
     };
     said.lines().filter_map(of).sum()
 }
 
 #[test]
-fn contributions_do_not_cross_an_entry_point() {
+fn contributions_do_not_cross_a_bootstrap_node() {
     let Some(internet) = Internet::permitted() else { return };
     let public = internet.line(Families::V4).unwrap();
     let _entry = Person::at(&public.end).leads_others("");
-    let [(_, _, founder), (_, _, joiner)] = &[(); 2].map(|()| at_home(&internet));
-    let (mut new, invitation) = founder.founds_at(
+    let [(_, _, creator), (_, _, joiner)] = &[(); 2].map(|()| at_home(&internet));
+    let (mut new, invitation) = creator.creates_at(
         "--method streaming-diloco --period 2 --batch 1",
         &format!("--bootstrap {}", public.ipv4().unwrap()),
     );
