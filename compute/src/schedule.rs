@@ -9,7 +9,7 @@ pub struct Schedule {
     pub peak: f32,
     /// Share of the budget that warms up.
     pub warm_up: f32,
-    /// What is left at the end, as a share of the peak.
+    /// The final learning rate, as a fraction of the peak.
     pub floor: f32,
 }
 

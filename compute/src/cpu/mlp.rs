@@ -151,7 +151,7 @@ impl Dense {
 }
 
 vectorised! {
-    /// What is below zero becomes zero; NaN stays.
+    /// ReLU, which preserves NaN.
     pub(crate) fn relu(x: &mut [f32]) {
         let _ = FMA;
         for value in x {

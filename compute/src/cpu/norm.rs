@@ -60,9 +60,9 @@ vectorised! {
 
 /// The gradients that a norm's backward pass adds to; each has C values.
 pub(crate) struct NormGradients<'a> {
-    /// Of the gain.
+    /// The gradient of the gain.
     pub gain: &'a mut [f32],
-    /// Of the bias.
+    /// The gradient of the bias.
     pub bias: &'a mut [f32],
 }
 

@@ -38,7 +38,7 @@ pub enum Mismatch {
     Kind {
         /// The model's kind.
         model: &'static str,
-        /// What was given.
+        /// The kind of dataset.
         data: &'static str,
     },
     /// The dataset's context length or vocabulary differs from the model's.

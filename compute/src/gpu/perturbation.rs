@@ -65,7 +65,7 @@ impl Perturbed {
     }
 }
 
-/// Of each `unit` values on the device, where in the flat buffer they begin, and how many of them are parameters.
+/// For every `unit` values on the GPU: their offset in the flat buffer, and how many of them are parameters.
 fn parts(arrangement: &Arrangement, unit: usize) -> Vec<[u32; 2]> {
     let mut parts = vec![[0; 2]; arrangement.len.div_ceil(unit)];
     for (part, place) in arrangement.parts(0..usize::MAX) {

@@ -87,7 +87,7 @@ pub(super) struct Places {
     /// (V, C): that of `tokens` where they are tied. Rows of zeros make V a multiple of four: the head reads whole vectors.
     pub head: Place,
     pub blocks: Vec<BlockPlaces>,
-    /// Of every stage's norm the gain and, of a layer norm, the bias: one stage behind the other.
+    /// The gain and, for layer norm, the bias of each stage's norm, stored consecutively.
     pub norms: Vec<Place>,
     /// Whether they are layer norms; else RMS norms.
     pub centred: bool,

@@ -70,7 +70,7 @@ pub(super) struct Rows {
     pub labels: Array,
     /// (R, classes)
     pub logits: Array,
-    /// What was sent last.
+    /// The last uploaded features.
     sent_features: Vec<f32>,
     sent_labels: Vec<u32>,
 }

@@ -80,7 +80,7 @@ pub(super) struct Attribute {
     pub ints: Vec<i64>,
     #[prost(bytes = "vec", repeated, tag = "9")]
     pub strings: Vec<Vec<u8>>,
-    /// What it holds: 1 `f`, 2 `i`, 6 `floats`, 7 `ints`, 8 `strings`.
+    /// The attribute's type: 1 `f`, 2 `i`, 6 `floats`, 7 `ints`, 8 `strings`.
     #[prost(int32, tag = "20")]
     pub kind: i32,
 }

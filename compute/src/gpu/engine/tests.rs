@@ -155,7 +155,7 @@ fn activations_of_16_bits_bring_a_loss_and_a_gradient_near_to_those_of_the_cpu_e
     near_loss_and_gradient(&gpu().binding(64 * 32 * 4).with_f16(), GPT.into(), 2e-3);
 }
 
-/// Of some drivers the largest binding is 128 MiB, less than GPT-2's table of tokens.
+/// Some drivers bind at most 128 MiB, which is less than GPT-2's token embedding.
 #[test]
 fn a_table_of_tokens_is_bound_in_slices_where_it_is_too_large() {
     // 64 tokens to a slice.
