@@ -10,7 +10,7 @@ mod site;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use driftless_protocol::agreed::block::{Closing, Item, Join};
+use driftless_protocol::agreed::block::{Closing, Item, Join, Slot};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::invitation::Ticket;
@@ -80,7 +80,7 @@ pub struct Trial {
 pub struct Outcome {
     /// How many honest sites have an update that the coordinator can derive.
     pub exposed: usize,
-    /// How many updates the honest sites sent.
+    /// How many updates the honest sites sent in the rounds of the attack.
     pub sent: usize,
     /// Why the sites refuse the block at which the attack ended, if they do.
     pub refused: Option<Invalid>,
@@ -95,7 +95,10 @@ impl Trial {
     pub fn run(self, attack: Attack) -> Outcome {
         let (mut coordinator, mut chain) = self.start();
         let refused = self.attack(attack, &mut coordinator, &mut chain).err();
-        let honest = coordinator.announcements.keys().filter(|(_, site)| chain.audience.contains(site));
+        // Under rules 5 the sites also contribute to the slot that opens after the attack's last block.
+        let (sent, voter) = (&coordinator.announcements, coordinator.own[0].key());
+        let is_attacked = |slot: &Slot| sent.contains_key(&(*slot, voter));
+        let honest = sent.keys().filter(|(slot, site)| is_attacked(slot) && chain.audience.contains(site));
         Outcome { exposed: coordinator.secrecy.exposed().len(), sent: honest.count(), refused }
     }
 

@@ -53,8 +53,9 @@ fn a_sum_needs_more_than_two_thirds_of_the_sites() {
 
 #[test]
 fn only_pinned_keys_stop_a_coordinator_that_admits_many_keys_of_its_own() {
-    for rules in [5, 6] {
-        assert_eq!(completed(&run(Attack::SumWithOwnKeys, rules, (3, 4), Sites::Default)), (1, 3));
+    // Under rules 5, four of seven keys hold enough shares to unmask every update.
+    for (rules, exposed) in [(5, 3), (6, 1)] {
+        assert_eq!(completed(&run(Attack::SumWithOwnKeys, rules, (3, 4), Sites::Default)), (exposed, 3));
         let pinned = run(Attack::SumWithOwnKeys, rules, (3, 4), Sites::PinKeys);
         assert_eq!((pinned.exposed, pinned.sent), (0, 0));
     }
