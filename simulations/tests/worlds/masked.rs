@@ -93,7 +93,7 @@ fn lose_three_of_five(rules: u32) {
     // Two sites have too few shares to unmask the sum, so the round is abandoned.
     let gone = world.now();
     let warned = |world: &World| {
-        told(world, 0, |event| matches!(event, Event::Warning(text) if text.contains("counted no updates")))
+        told(world, 0, |event| matches!(event, Event::Warning(text) if text.contains("counted nothing")))
     };
     assert!(until(&mut world, 190_000, warned), "{}", report(&world));
     assert!(world.now() >= gone + Span::seconds(60));

@@ -121,7 +121,7 @@ impl Masks {
         let entropy = self.entropy.unwrap_or_else(|| {
             cx.warn(
                 "round keys for secure aggregation are derived from the identity key, so they have no forward \
-                 secrecy. Call Session::seed_round_keys with random bytes"
+                 secrecy. Call `seed_round_keys` with random bytes"
                     .into(),
             );
             derive(&cx.signer.seed(), "entropy", &(cx.head, now.0))
