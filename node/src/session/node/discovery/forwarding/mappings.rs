@@ -1,6 +1,6 @@
 //! The port mappings that this node has at its router: all of the wanted ones, or none.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use crab_nat::PortMapping;
@@ -11,8 +11,8 @@ use super::{LEASE, LOOK, Port, Refusal, pcp, upnp};
 
 /// Where routers are asked.
 pub(super) struct Routers {
-    /// Where the UPnP search is sent.
-    pub search: SocketAddr,
+    /// How UPnP routers are searched for.
+    pub search: Box<dyn Fn() -> SearchOptions + Send + Sync>,
     /// How long a UPnP router has for each answer.
     pub timeout: Duration,
     /// Finds the PCP or NAT-PMP server.
@@ -21,7 +21,7 @@ pub(super) struct Routers {
 
 impl Default for Routers {
     fn default() -> Routers {
-        let search = SearchOptions::default().broadcast_address;
+        let search = Box::new(SearchOptions::default);
         Routers { search, timeout: Duration::from_secs(5), gateway: Box::new(pcp::default_gateway) }
     }
 }
@@ -77,7 +77,7 @@ impl Mappings {
     }
 
     async fn by_upnp(&mut self, own: IpAddr, seen: IpAddr, ports: &[Port]) -> Result<Duration, Refusal> {
-        let router = upnp::Router::find(self.routers.search, self.routers.timeout, seen).await?;
+        let router = upnp::Router::find((self.routers.search)(), self.routers.timeout, seen).await?;
         for port in ports {
             router.map(own, *port).await?;
             self.record(*port, Mapping::Upnp(Box::new(router.clone())));

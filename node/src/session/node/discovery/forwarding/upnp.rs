@@ -20,10 +20,9 @@ pub(super) struct Router {
 
 impl Router {
     /// The first router that answers a search, if its external address is `seen`.
-    pub async fn find(search: SocketAddr, limit: Duration, seen: IpAddr) -> Result<Router, Refusal> {
-        let mut options = SearchOptions::default();
-        (options.broadcast_address, options.timeout) = (search, Some(limit));
-        let gateway = search_gateway(options).await?;
+    pub async fn find(mut search: SearchOptions, limit: Duration, seen: IpAddr) -> Result<Router, Refusal> {
+        search.timeout = Some(limit);
+        let gateway = search_gateway(search).await?;
         let has = timeout(limit, gateway.get_external_ip()).await?;
         let has = has.map_err(|error| Refusal::Address(error.to_string()))?;
         if has != seen {

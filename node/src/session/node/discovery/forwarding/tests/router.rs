@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use igd_next::SearchOptions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
@@ -71,12 +72,14 @@ impl MockRouter {
     }
 
     pub fn routers(&self) -> Routers {
-        let gateway = self.gateway;
-        Routers {
-            search: self.search,
-            timeout: Duration::from_secs(30),
-            gateway: Box::new(move || Ok(gateway)),
-        }
+        let MockRouter { search, gateway, .. } = *self;
+        let search = Box::new(move || {
+            let mut options = SearchOptions::default();
+            // A router on the loopback interface is accepted only if it is listed.
+            (options.broadcast_address, options.allowed_gateway_ips) = (search, vec![search.ip()]);
+            options
+        });
+        Routers { search, timeout: Duration::from_secs(30), gateway: Box::new(move || Ok(gateway)) }
     }
 
     pub fn mapped(&self) -> Vec<String> {
