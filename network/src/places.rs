@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 /// Non-members get one permit for this many that members have.
-const STRANGERS: usize = 4;
+const MEMBERS_PER_NON_MEMBER: usize = 4;
 
 /// A peer's source: an IPv4 address, or an IPv6 prefix, since any home has unlimited IPv6 addresses. All
 /// relayed peers count as one source.
@@ -29,22 +29,22 @@ impl Origin {
 
 /// A peer that wants a permit: a member, or a non-member with its source.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Guest {
+pub(crate) enum Applicant {
     Member,
-    Stranger(Origin),
+    NonMember(Origin),
 }
 
 /// Whether one more peer can be admitted, if members have `members` permits.
-pub(crate) fn has_place(members: usize, taken: impl IntoIterator<Item = Guest>, newcomer: Guest) -> bool {
+pub(crate) fn has_permit(members: usize, taken: impl IntoIterator<Item = Applicant>, newcomer: Applicant) -> bool {
     let taken = taken.into_iter();
     match newcomer {
-        Guest::Member => taken.filter(|guest| *guest == Guest::Member).count() < members,
-        Guest::Stranger(origin) => {
+        Applicant::Member => taken.filter(|guest| *guest == Applicant::Member).count() < members,
+        Applicant::NonMember(origin) => {
             let strangers = taken.filter_map(|guest| match guest {
-                Guest::Stranger(origin) => Some(origin),
-                Guest::Member => None,
+                Applicant::NonMember(origin) => Some(origin),
+                Applicant::Member => None,
             });
-            is_free(members.div_ceil(STRANGERS), strangers, origin)
+            is_free(members.div_ceil(MEMBERS_PER_NON_MEMBER), strangers, origin)
         }
     }
 }
@@ -62,7 +62,7 @@ pub(crate) fn is_free(places: usize, taken: impl IntoIterator<Item = Origin>, ne
 
 /// A pool of permits.
 #[derive(Debug)]
-pub(crate) struct Places {
+pub(crate) struct Permits {
     most: usize,
     state: Mutex<State>,
     /// A permit was released, or a peer began to wait.
@@ -77,11 +77,11 @@ struct State {
 
 /// A permit, released when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Place(Arc<Places>, Origin);
+pub(crate) struct Permit(Arc<Permits>, Origin);
 
-impl Places {
-    pub(crate) fn new(most: usize) -> Arc<Places> {
-        Arc::new(Places { most, state: Mutex::default(), changed: Notify::new() })
+impl Permits {
+    pub(crate) fn new(most: usize) -> Arc<Permits> {
+        Arc::new(Permits { most, state: Mutex::default(), changed: Notify::new() })
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -89,16 +89,16 @@ impl Places {
     }
 
     /// A permit, if one is available to this source.
-    pub(crate) fn take(self: &Arc<Places>, origin: Origin) -> Option<Place> {
+    pub(crate) fn take(self: &Arc<Permits>, origin: Origin) -> Option<Permit> {
         let mut state = self.lock();
         is_free(self.most, state.taken.iter().copied(), origin).then(|| {
             state.taken.push(origin);
-            Place(self.clone(), origin)
+            Permit(self.clone(), origin)
         })
     }
 
     /// Waits for a permit for at most `longest`.
-    pub(crate) async fn wait(self: &Arc<Places>, origin: Origin, longest: Duration) -> Option<Place> {
+    pub(crate) async fn wait(self: &Arc<Permits>, origin: Origin, longest: Duration) -> Option<Permit> {
         if let Some(place) = self.take(origin) {
             return Some(place);
         }
@@ -121,7 +121,7 @@ impl Places {
     }
 }
 
-impl Place {
+impl Permit {
     /// Returns when a peer is waiting for a permit.
     pub(crate) async fn is_wanted(&self) {
         loop {
@@ -134,7 +134,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         let mut state = self.0.lock();
         if let Some(at) = state.taken.iter().position(|origin| *origin == self.1) {
@@ -146,10 +146,10 @@ impl Drop for Place {
 }
 
 /// Counts a waiting peer until it is dropped.
-struct Waiting<'a>(&'a Places);
+struct Waiting<'a>(&'a Permits);
 
 impl Waiting<'_> {
-    fn new(places: &Places) -> Waiting<'_> {
+    fn new(places: &Permits) -> Waiting<'_> {
         places.lock().waiting += 1;
         places.changed.notify_waiters();
         Waiting(places)
@@ -172,10 +172,10 @@ mod tests {
 
     #[test]
     fn one_address_leaves_half_of_the_permits_to_others() {
-        let places = Places::new(16);
+        let places = Permits::new(16);
         let mut held = Vec::new();
         let mut take = |text| {
-            let taken: Vec<Place> = std::iter::from_fn(|| places.take(origin(text))).collect();
+            let taken: Vec<Permit> = std::iter::from_fn(|| places.take(origin(text))).collect();
             let count = taken.len();
             held.extend(taken);
             count
@@ -190,7 +190,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_waiting_peer_is_noticed_and_gets_the_next_permit() {
-        let places = Places::new(1);
+        let places = Permits::new(1);
         let (here, elsewhere) = (origin("5.1.1.1"), origin("5.1.1.2"));
         let place = places.take(here).unwrap();
         assert!(places.wait(elsewhere, Duration::ZERO).await.is_none());
@@ -206,12 +206,12 @@ mod tests {
 
     #[test]
     fn members_and_non_members_have_separate_permits() {
-        let from = |text| Guest::Stranger(origin(text));
-        let full = [Guest::Member; 4].into_iter().chain([from("5.1.1.1")]);
-        for guest in [Guest::Member, from("5.1.1.2")] {
-            assert!(!has_place(4, full.clone(), guest), "{guest:?}");
-            assert!(has_place(4, full.clone().filter(|taken| *taken != Guest::Member), Guest::Member));
-            assert!(has_place(4, full.clone().take(4), guest) == (guest != Guest::Member));
+        let from = |text| Applicant::NonMember(origin(text));
+        let full = [Applicant::Member; 4].into_iter().chain([from("5.1.1.1")]);
+        for guest in [Applicant::Member, from("5.1.1.2")] {
+            assert!(!has_permit(4, full.clone(), guest), "{guest:?}");
+            assert!(has_permit(4, full.clone().filter(|taken| *taken != Applicant::Member), Applicant::Member));
+            assert!(has_permit(4, full.clone().take(4), guest) == (guest != Applicant::Member));
         }
     }
 

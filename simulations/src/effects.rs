@@ -14,7 +14,7 @@ use driftless_protocol::session::event::{Input, Output, Record, Recovered, Snaps
 use driftless_protocol::session::message::Message;
 
 use crate::checkers::{Caps, Checkers, Promise, Write};
-use crate::happening::Happening;
+use crate::happening::Scheduled;
 use crate::peer::Peer;
 use crate::setup::Lie;
 use crate::world::{Decided, Violation, World, read};
@@ -68,7 +68,7 @@ impl World {
         self.peers[peer].timer = timeout;
         if let Some(at) = timeout {
             let life = self.peers[peer].life;
-            self.schedule(at, Happening::Timer { peer, life, at });
+            self.schedule(at, Scheduled::Timer { peer, life, at });
         }
     }
 
@@ -96,14 +96,14 @@ impl World {
                 self.push(peer, root, &to, copies, within)?;
             }
             Output::Evaluate(job) => {
-                self.schedule(self.now + COMPUTE, Happening::Compute { peer, life, job: Box::new(job) });
+                self.schedule(self.now + COMPUTE, Scheduled::Compute { peer, life, job: Box::new(job) });
             }
             Output::Assemble(job) => {
-                self.schedule(self.now + COMPUTE, Happening::Assemble { peer, life, job: Box::new(job) });
+                self.schedule(self.now + COMPUTE, Scheduled::Assemble { peer, life, job: Box::new(job) });
             }
             Output::Reload => {
                 let input = Input::Reloaded(self.reload(peer));
-                self.schedule(self.now + COMPUTE, Happening::Input { peer, life, input: Box::new(input) });
+                self.schedule(self.now + COMPUTE, Scheduled::Input { peer, life, input: Box::new(input) });
             }
             Output::Work(work) => {
                 Checkers::ordered(self.peers[peer].orders).map_err(|broken| self.violation(peer, broken))?;
@@ -113,7 +113,7 @@ impl World {
                     self.peers[peer].trained = self.peers[peer].trained + duration;
                 }
                 let done = self.now + duration;
-                self.schedule(done, Happening::Work { peer, life, work });
+                self.schedule(done, Scheduled::Work { peer, life, work });
             }
             // A transfer on a path without access links still arrives, and does no harm.
             Output::Cancel(roots) => {
@@ -152,7 +152,7 @@ impl World {
         {
             let (life, input) =
                 (self.peers[peer].life, Input::StateDamaged("a page was corrupted in memory".into()));
-            self.schedule(self.now, Happening::Input { peer, life, input: Box::new(input) });
+            self.schedule(self.now, Scheduled::Input { peer, life, input: Box::new(input) });
             return Ok(());
         }
         self.written(peer, &record)?;
@@ -332,7 +332,7 @@ impl World {
         self.peers[from].traffic.messages_sent += bytes.len() as u64;
         for delay in self.network.message(from, to) {
             let bytes = bytes.clone();
-            self.schedule(self.now + delay, Happening::Deliver { from, to, bytes, reply });
+            self.schedule(self.now + delay, Scheduled::Deliver { from, to, bytes, reply });
         }
     }
 }

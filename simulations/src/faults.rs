@@ -2,7 +2,7 @@
 
 use driftless_protocol::basics::time::{Span, Time};
 
-use crate::happening::Happening;
+use crate::happening::Scheduled;
 use crate::random::Random;
 use crate::world::{Violation, World};
 
@@ -137,7 +137,7 @@ impl World {
             Fault::Full { peer, lasting } => {
                 let until = self.now + lasting;
                 self.peers[peer].full = self.peers[peer].full.max(Some(until));
-                self.schedule(until, Happening::Space(peer));
+                self.schedule(until, Scheduled::Space(peer));
             }
             Fault::Slow { peer, factor, lasting } => {
                 self.peers[peer].slow = Some((factor, self.now + lasting));
@@ -188,7 +188,7 @@ impl World {
         self.checkers.caps.failed(self.now);
         self.cut_flows();
         if let Some(down) = down {
-            self.schedule(self.now + down, Happening::Start(peer));
+            self.schedule(self.now + down, Scheduled::Start(peer));
         }
         self.look_around(peer);
     }

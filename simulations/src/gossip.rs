@@ -12,7 +12,7 @@ use driftless_protocol::basics::time::Time;
 use driftless_protocol::session::event::Input;
 use driftless_protocol::session::message::Message;
 
-use crate::happening::Happening;
+use crate::happening::Scheduled;
 use crate::world::{Violation, World};
 
 /// Bytes of "I have it".
@@ -95,7 +95,7 @@ impl World {
             }
             self.peers[peer].traffic.messages_sent += length;
             for delay in self.network.message(peer, to) {
-                self.schedule(self.now + delay, Happening::Gossip { from: peer, to, name });
+                self.schedule(self.now + delay, Scheduled::Gossip { from: peer, to, name });
             }
         }
     }

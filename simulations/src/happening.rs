@@ -14,7 +14,7 @@ use crate::faults::Fault;
 
 /// An event scheduled at a virtual time. Events for a peer's process are dropped after it restarts.
 #[derive(Debug)]
-pub(crate) enum Happening {
+pub(crate) enum Scheduled {
     /// A peer is switched on.
     Start(usize),
     /// A session gets an input.
@@ -51,28 +51,28 @@ pub(crate) enum Happening {
     Fault(Fault),
 }
 
-impl Happening {
+impl Scheduled {
     /// Kind, subject and a few bytes: what the trace remembers.
     pub fn trace(&self) -> (u8, usize, Cow<'_, [u8]>) {
         let nothing = Cow::Borrowed(&[][..]);
         match self {
-            Happening::Start(peer) => (0, *peer, nothing),
-            Happening::Input { peer, .. } => (1, *peer, nothing),
-            Happening::Deliver { to, bytes, .. } => (2, *to, Cow::Borrowed(&**bytes)),
-            Happening::Timer { peer, .. } => (3, *peer, nothing),
-            Happening::Work { peer, .. } => (4, *peer, nothing),
-            Happening::Compute { peer, .. } => (5, *peer, nothing),
-            Happening::Assemble { peer, .. } => (6, *peer, nothing),
-            Happening::Arrive { to, root, .. } => (7, *to, Cow::Borrowed(&root.0)),
-            Happening::Slow { peer, root, .. } => (16, *peer, Cow::Borrowed(&root.0)),
-            Happening::Push(push) => (15, 0, Cow::Owned(push.to_le_bytes().to_vec())),
-            Happening::Pushed { push, to, .. } => (8, *to, Cow::Owned(push.to_le_bytes().to_vec())),
-            Happening::Link { a, b } => (9, *a, Cow::Owned((*b as u64).to_le_bytes().to_vec())),
-            Happening::Fault(_) => (10, 0, nothing),
-            Happening::Flows { .. } => (11, 0, nothing),
-            Happening::Space(peer) => (13, *peer, nothing),
-            Happening::Wish { peer, .. } => (14, *peer, nothing),
-            Happening::Gossip { to, name, .. } => (12, *to, Cow::Owned(name.to_le_bytes().to_vec())),
+            Scheduled::Start(peer) => (0, *peer, nothing),
+            Scheduled::Input { peer, .. } => (1, *peer, nothing),
+            Scheduled::Deliver { to, bytes, .. } => (2, *to, Cow::Borrowed(&**bytes)),
+            Scheduled::Timer { peer, .. } => (3, *peer, nothing),
+            Scheduled::Work { peer, .. } => (4, *peer, nothing),
+            Scheduled::Compute { peer, .. } => (5, *peer, nothing),
+            Scheduled::Assemble { peer, .. } => (6, *peer, nothing),
+            Scheduled::Arrive { to, root, .. } => (7, *to, Cow::Borrowed(&root.0)),
+            Scheduled::Slow { peer, root, .. } => (16, *peer, Cow::Borrowed(&root.0)),
+            Scheduled::Push(push) => (15, 0, Cow::Owned(push.to_le_bytes().to_vec())),
+            Scheduled::Pushed { push, to, .. } => (8, *to, Cow::Owned(push.to_le_bytes().to_vec())),
+            Scheduled::Link { a, b } => (9, *a, Cow::Owned((*b as u64).to_le_bytes().to_vec())),
+            Scheduled::Fault(_) => (10, 0, nothing),
+            Scheduled::Flows { .. } => (11, 0, nothing),
+            Scheduled::Space(peer) => (13, *peer, nothing),
+            Scheduled::Wish { peer, .. } => (14, *peer, nothing),
+            Scheduled::Gossip { to, name, .. } => (12, *to, Cow::Owned(name.to_le_bytes().to_vec())),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use driftless_protocol::session::event::Input;
 
-use crate::happening::Happening;
+use crate::happening::Scheduled;
 use crate::world::{Violation, World};
 
 impl World {
@@ -12,7 +12,7 @@ impl World {
         for other in self.topology.neighbours(peer) {
             let told = self.reach(peer, other) || self.peers[peer].ending().is_some();
             let wait = if told { self.network.latency(peer, other) } else { self.detection };
-            self.schedule(self.now + wait, Happening::Link { a: peer, b: other });
+            self.schedule(self.now + wait, Scheduled::Link { a: peer, b: other });
         }
     }
 

@@ -55,7 +55,7 @@ impl World {
 }
 
 /// What bounds the time until the next height.
-pub(crate) fn progress_terms(setup: &Setup, charter: &Charter, nominal: Option<&Nominal>) -> Terms {
+pub(crate) fn progress_parameters(setup: &Setup, charter: &Charter, nominal: Option<&Nominal>) -> Terms {
     let links = setup.special.iter().map(|(.., link)| link).chain([&setup.link]);
     let latency = links.clone().map(|link| link.latency + link.jitter).max().unwrap_or(Span::ZERO);
     let method = &charter.manifest.method;

@@ -17,7 +17,7 @@ use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::engine::SimEngine;
 use crate::gossip::Heard;
-use crate::happening::Happening;
+use crate::happening::Scheduled;
 use crate::network::Reach;
 use crate::random::Random;
 use crate::setup::PeerSetup;
@@ -59,7 +59,7 @@ pub struct Peer {
     pub(crate) full: Option<Time>,
     /// The barrier at which its driver waits for space, and what came since.
     pub(crate) held: Option<Output>,
-    pub(crate) waiting: VecDeque<Happening>,
+    pub(crate) waiting: VecDeque<Scheduled>,
     /// The commands that its user gave while it was off.
     pub(crate) wishes: Vec<Command>,
     /// Whether its user has paused it. As in `node`, a pause outlasts a restart.

@@ -9,7 +9,7 @@ use driftless_protocol::session::event::Event;
 
 use crate::checkers::{Closed, Promise};
 use crate::engine::Nominal;
-use crate::overdue::progress_terms;
+use crate::overdue::progress_parameters;
 use crate::setup::{PeerSetup, Setup};
 use crate::world::{Decided, Violation, World};
 
@@ -71,6 +71,6 @@ pub(crate) fn usual_delay(setup: &Setup, charter: &Charter, nominal: Option<&Nom
         && !matches!(charter.manifest.pacing, Pacing::Decoupled { .. });
     let others =
         Setup { peers: setup.peers.iter().filter(|peer| !is_slow(peer)).cloned().collect(), ..setup.clone() };
-    let terms = progress_terms(&others, charter, nominal);
+    let terms = progress_parameters(&others, charter, nominal);
     watched.then(|| terms.blobs.times(2) + terms.latency.times(12) + SLACK)
 }

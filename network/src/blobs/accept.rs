@@ -11,7 +11,7 @@ use super::transport;
 use super::tunnels::is_tunnel;
 use super::wire::CLOSE_REFUSED;
 use crate::control::tunnel::Tunnel;
-use crate::places::Places;
+use crate::places::Permits;
 
 /// Handshakes in progress at a time.
 const HANDSHAKES: usize = 64;
@@ -34,7 +34,7 @@ pub(super) async fn accept_all(
     mut offers: mpsc::Receiver<Tunnel>,
     tunnel_server: Arc<ServerConfig>,
 ) {
-    let handshakes = Places::new(HANDSHAKES);
+    let handshakes = Permits::new(HANDSHAKES);
     while let Some(incoming) = next_incoming(&inner, &mut offers).await {
         let Some(place) = handshakes.take(inner.origin_of(incoming.remote_address())) else {
             incoming.refuse();

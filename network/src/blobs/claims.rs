@@ -14,7 +14,7 @@ struct Turn {
     begun: Instant,
     lock: Arc<tokio::sync::Mutex<()>>,
     /// Asks a push to yield.
-    give_way: Notify,
+    yield_now: Notify,
 }
 
 /// The downloads in progress. Bounded by the plane's limits on fetches and pushes.
@@ -44,7 +44,7 @@ impl Claims {
     }
 
     fn turn(self: &Arc<Self>, root: Hash) -> Claim {
-        let new = || Arc::new(Turn { begun: Instant::now(), lock: Arc::default(), give_way: Notify::new() });
+        let new = || Arc::new(Turn { begun: Instant::now(), lock: Arc::default(), yield_now: Notify::new() });
         let turn = self.lock().entry(root).or_insert_with(new).clone();
         Claim { claims: self.clone(), root, turn, guard: None }
     }
@@ -65,7 +65,7 @@ impl Claims {
         let guard = loop {
             match tokio::time::timeout(grace, &mut waiting).await {
                 Ok(guard) => break guard,
-                Err(_) => claim.turn.give_way.notify_waiters(),
+                Err(_) => claim.turn.yield_now.notify_waiters(),
             }
         };
         claim.guard = Some(guard);
@@ -75,8 +75,8 @@ impl Claims {
 
 impl Claim {
     /// Returns when a fetch asks this download to yield.
-    pub(crate) async fn asked_to_give_way(&self) {
-        self.turn.give_way.notified().await;
+    pub(crate) async fn asked_to_yield(&self) {
+        self.turn.yield_now.notified().await;
     }
 }
 
@@ -105,7 +105,7 @@ mod tests {
             let claims = claims.clone();
             async move { claims.claim(root).await }
         });
-        push.asked_to_give_way().await;
+        push.asked_to_yield().await;
         drop(push);
         drop(fetch.await.unwrap());
         assert!(claims.lock().is_empty());

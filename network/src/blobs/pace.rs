@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::peers::SourceError;
 use super::transfer::{STALL, write_error};
-use crate::places::Place;
+use crate::places::Permit;
 
 /// A batch may wait this long for a slow or capped receiver.
 const SEND_STALL: Duration = Duration::from_secs(120);
@@ -17,7 +17,7 @@ const SEND_STALL: Duration = Duration::from_secs(120);
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
     /// A non-member's permit, and the bytes per second below which it must give that up.
-    place: Option<(Place, u64)>,
+    place: Option<(Permit, u64)>,
     sent: u64,
     /// How long the receiver kept us waiting. Waits for our own priorities do not count.
     pub(super) waited: Duration,
@@ -25,7 +25,7 @@ pub(crate) struct Pace {
 
 impl Pace {
     /// The pace of an upload to a non-member that holds a permit.
-    pub(crate) fn of_stranger(place: Place, least: u64) -> Pace {
+    pub(crate) fn of_non_member(place: Permit, least: u64) -> Pace {
         Pace { place: Some((place, least)), ..Pace::default() }
     }
 

@@ -161,14 +161,14 @@ impl Peer {
     }
 
     /// A permit for one more request by this peer, if it is below its limit.
-    pub(crate) fn place(self: &Arc<Self>, asks: Asks) -> Option<Place> {
+    pub(crate) fn place(self: &Arc<Self>, asks: Asks) -> Option<Permit> {
         let most = match asks {
             Asks::Get => MAX_GETS_PER_PEER,
             Asks::Push => MAX_PUSHES_PER_PEER,
         };
         let taken = self.asks[asks as usize]
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| (count < most).then_some(count + 1));
-        taken.ok().map(|_| Place(self.clone(), asks))
+        taken.ok().map(|_| Permit(self.clone(), asks))
     }
 }
 
@@ -185,9 +185,9 @@ impl Drop for Dialing<'_> {
 }
 
 /// A permit for one request, released when it is dropped.
-pub(crate) struct Place(Arc<Peer>, Asks);
+pub(crate) struct Permit(Arc<Peer>, Asks);
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         self.0.asks[self.1 as usize].fetch_sub(1, Ordering::Relaxed);
     }

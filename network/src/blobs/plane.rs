@@ -26,7 +26,7 @@ use super::uplink::Uplink;
 use super::wire::{CLOSE_DONE, CLOSE_REFUSED};
 use crate::bandwidth::Caps;
 use crate::control::Control;
-use crate::places::{Guest, Origin, Places, has_place};
+use crate::places::{Applicant, Origin, Permits, has_permit};
 
 /// Events that wait for the driver; a push waits with its last answer when they are full.
 const EVENTS: usize = 256;
@@ -34,7 +34,7 @@ const EVENTS: usize = 256;
 const GRACE: Duration = Duration::from_secs(3);
 /// Slices being served, pushes being received and fetches in progress at a time.
 const SERVING: usize = 64;
-const STRANGERS: usize = SERVING / 4;
+const SERVING_NON_MEMBERS: usize = SERVING / 4;
 const RECEIVING: usize = 32;
 pub(super) const FETCHING: usize = 64;
 
@@ -116,7 +116,7 @@ pub(super) struct Inner {
     pub(super) downlink: Arc<Downlink>,
     pub(super) serving: Semaphore,
     /// The same limit for non-members.
-    pub(super) strangers: Arc<Places>,
+    pub(super) non_members: Arc<Permits>,
     /// The session's minimum bandwidth in bytes per second; 0 if it is not known.
     pub(super) slowest_link: AtomicU64,
     pub(super) receiving: Semaphore,
@@ -219,7 +219,7 @@ impl DataPlane {
             uplink: Arc::new(Uplink::new(caps)),
             downlink: Arc::default(),
             serving: Semaphore::new(SERVING),
-            strangers: Places::new(STRANGERS),
+            non_members: Permits::new(SERVING_NON_MEMBERS),
             slowest_link: AtomicU64::new(0),
             receiving: Semaphore::new(RECEIVING),
             fetching: Semaphore::new(FETCHING),
@@ -333,18 +333,18 @@ impl Inner {
 
     pub(super) fn has_room_for(&self, peer: PeerKey, connection: &Connection) -> bool {
         let guest = |peer, connection: &Connection| match (self.hooks.welcome)(peer) {
-            Welcome::Member => Guest::Member,
-            Welcome::Stranger | Welcome::No => Guest::Stranger(self.origin_of(connection.remote_address())),
+            Welcome::Member => Applicant::Member,
+            Welcome::Stranger | Welcome::No => Applicant::NonMember(self.origin_of(connection.remote_address())),
         };
         let taken = self.peers.all().into_iter().map(|(peer, connection)| guest(peer, &connection));
         (self.hooks.welcome)(peer) != Welcome::No
-            && has_place(peers::MAX_CONNECTIONS, taken, guest(peer, connection))
+            && has_permit(peers::MAX_CONNECTIONS, taken, guest(peer, connection))
     }
 
     /// The bytes per second that a non-member must download while others wait: the minimum bandwidth
     /// divided among all permits.
     pub(super) fn least_speed(&self) -> u64 {
-        self.slowest_link.load(Ordering::Relaxed) / STRANGERS as u64
+        self.slowest_link.load(Ordering::Relaxed) / SERVING_NON_MEMBERS as u64
     }
 
     /// Registers a connection and serves its peer's requests, whichever side dialed.

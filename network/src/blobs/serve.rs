@@ -19,7 +19,7 @@ use super::transfer::{ReceiveError, STALL, read_exact, receive_slice, send_slice
 use super::tree::group_count;
 use super::uplink::Kind;
 use super::wire::{GET, GET_BODY, Get, PUSH, PUSH_BODY, Push, Reply, STOP_CANCELLED};
-use crate::places::Place;
+use crate::places::Permit;
 
 /// How long a non-member's request waits for a permit. This is less than the other side's timeout.
 const WAIT: Duration = Duration::from_secs(10);
@@ -102,7 +102,7 @@ async fn answer_get(
         Welcome::Member => inner.serving.try_acquire().ok().map(Share::Member),
         Welcome::No => None,
         Welcome::Stranger => inner
-            .strangers
+            .non_members
             .wait(inner.origin_of(connection.remote_address()), WAIT)
             .await
             .map(Share::Stranger),
@@ -125,7 +125,7 @@ async fn answer_get(
     let upload = inner.uplink.begin(get.root, if page { Kind::Page } else { Kind::Contribution }, connection);
     let (pace, _permit) = match share {
         Share::Member(permit) => (Pace::default(), Some(permit)),
-        Share::Stranger(place) => (Pace::of_stranger(place, inner.least_speed()), None),
+        Share::Stranger(place) => (Pace::of_non_member(place, inner.least_speed()), None),
     };
     send_slice(send, Arc::new(blob), get.groups, &upload, pace).await
 }
@@ -133,7 +133,7 @@ async fn answer_get(
 /// A permit for one of the concurrent uploads.
 enum Share<'a> {
     Member(SemaphorePermit<'a>),
-    Stranger(Place),
+    Stranger(Permit),
 }
 
 async fn answer_push(
@@ -166,7 +166,7 @@ async fn answer_push(
     let receiving = receive_push(inner, root, len, send, recv);
     let received = tokio::select! {
         received = receiving => received,
-        () = claim.asked_to_give_way() => {
+        () = claim.asked_to_yield() => {
             let _ = recv.stop(VarInt::from_u32(STOP_CANCELLED));
             return reply(send, Reply::Busy).await;
         }

@@ -31,8 +31,8 @@ pub(crate) struct Shared {
     pub(crate) listening: RwLock<Vec<Multiaddr>>,
     /// Pending requests to keep a peer (with addresses) or to forget it, which the task has not seen
     /// yet.
-    pub(crate) wishes: Mutex<BTreeMap<PeerKey, Option<Vec<Multiaddr>>>>,
-    pub(crate) wished: Notify,
+    pub(crate) keep_requests: Mutex<BTreeMap<PeerKey, Option<Vec<Multiaddr>>>>,
+    pub(crate) keep_requested: Notify,
     /// Whether any peer has dialled this one since it started.
     pub(crate) dialled: AtomicBool,
     pub(crate) dropped: DropCounters,
@@ -90,8 +90,8 @@ impl Control {
             members: Arc::default(),
             switchboard: Arc::default(),
             listening: RwLock::default(),
-            wishes: Mutex::default(),
-            wished: Notify::new(),
+            keep_requests: Mutex::default(),
+            keep_requested: Notify::new(),
             dialled: AtomicBool::new(false),
             dropped: DropCounters::default(),
             limits: config.limits.clone(),
@@ -254,9 +254,9 @@ impl Control {
     }
 
     fn wish(&self, peer: PeerKey, addresses: Option<Vec<Multiaddr>>) {
-        let mut wishes = self.shared.wishes.lock().unwrap_or_else(PoisonError::into_inner);
-        if wishes.len() < self.shared.limits.kept || wishes.contains_key(&peer) {
-            let wish = wishes.entry(peer).or_default();
+        let mut keep_requests = self.shared.keep_requests.lock().unwrap_or_else(PoisonError::into_inner);
+        if keep_requests.len() < self.shared.limits.kept || keep_requests.contains_key(&peer) {
+            let wish = keep_requests.entry(peer).or_default();
             match (wish, addresses) {
                 (Some(known), Some(more)) => {
                     known.retain(|address| !more.contains(address));
@@ -266,7 +266,7 @@ impl Control {
                 (wish, addresses) => *wish = addresses,
             }
         }
-        drop(wishes);
-        self.shared.wished.notify_one();
+        drop(keep_requests);
+        self.shared.keep_requested.notify_one();
     }
 }

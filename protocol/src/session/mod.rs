@@ -122,7 +122,7 @@ impl Session {
         session.restart.remember_bar(&mut session.cx, recovered.bar.take());
         session.follow.snapshots.found(now, &recovered.snapshots);
         session.replay_from(now, recovered);
-        session.go_on(now);
+        session.make_progress(now);
         session
     }
 
@@ -139,7 +139,7 @@ impl Session {
 
     /// Shares this peer's validation metrics with the other members. Call it before the first input.
     pub fn tell_others_of_held_out(&mut self) {
-        self.contribute.figures.tell_others(&self.cx);
+        self.contribute.metrics.share_metrics(&self.cx);
     }
 
     /// Restricts among which members this peer releases updates. Call it before the first input.
@@ -187,7 +187,7 @@ impl Session {
             Input::Revoke(key) => self.decide.pending.revoke(&mut self.cx, key),
         }
         if matters {
-            self.go_on(now);
+            self.make_progress(now);
         }
     }
 
@@ -195,7 +195,7 @@ impl Session {
     /// blobs that the next block needs, or the head of a peer that is not ahead.
     fn matters(&self, input: &Input) -> bool {
         match input {
-            Input::BlobStored(root) => self.cx.is_voter() || self.follow.may_go_on_with(root),
+            Input::BlobStored(root) => self.cx.is_voter() || self.follow.may_advance_with(root),
             Input::Message { from, message: Message::Head { height } } => {
                 let news = *height > self.cx.height() || self.cx.state.control.seats.contains(from);
                 news || self.cx.is_complete() || self.participation.ending.is_some()
@@ -211,7 +211,7 @@ impl Session {
             decide.voting.consensus.handle_timeout(now);
         }
         contribute.outgoing.resend(now, cx);
-        self.go_on(now);
+        self.make_progress(now);
     }
 
     /// The next thing to do, if any.
@@ -253,7 +253,7 @@ impl Session {
     }
 
     /// Makes all possible progress, in the order of the data flow.
-    fn go_on(&mut self, now: Time) {
+    fn make_progress(&mut self, now: Time) {
         if self.participation.is_over() {
             return;
         }
@@ -269,7 +269,7 @@ impl Session {
         }
         self.collect.fetch_missing(now, &mut self.cx);
         self.ask_others_for_more(now);
-        if self.restart.go_on_listening(now, &mut self.cx, &self.follow.catch_up) {
+        if self.restart.continue_listening(now, &mut self.cx, &self.follow.catch_up) {
             self.speak_again(now);
         }
         self.vote_late(now);
@@ -313,7 +313,7 @@ impl Session {
             Message::RoundKey(key) => collect.masked.key_received(cx, from, key),
             Message::Unmask(shares) => collect.masked.shares_received(cx, shares),
             Message::DropOut { slot } => collect.dropout_received(cx, from, slot),
-            Message::HeldOut(word) => contribute.figures.received(cx, &word),
+            Message::HeldOut(word) => contribute.metrics.received(cx, &word),
             Message::Circle(word) => follow.ciphers.circle_received(cx, word),
             Message::Head { height } => {
                 collect.slots.came(&from);

@@ -5,7 +5,7 @@ use driftless_protocol::session::event::{Input, least_rate};
 use driftless_protocol::{Hash, PeerKey};
 
 use super::{Awaited, Transfer};
-use crate::happening::Happening;
+use crate::happening::Scheduled;
 use crate::world::World;
 
 /// After this long a fetch without any source fails.
@@ -19,7 +19,7 @@ impl World {
         let life = self.peers[peer].life;
         if self.peers[peer].disk.blob(&root).is_some() {
             let input = Input::BlobStored(root);
-            return self.schedule(self.now, Happening::Input { peer, life, input: Box::new(input) });
+            return self.schedule(self.now, Scheduled::Input { peer, life, input: Box::new(input) });
         }
         if self.transfers.coming.contains(&(peer, life, root)) {
             let awaited = Awaited { length, sources: sources.to_vec() };
@@ -29,7 +29,7 @@ impl World {
         let Some(from) = sources.iter().find_map(|key| self.holder(peer, key, &root)) else {
             let input = Input::BlobFailed(root);
             return self
-                .schedule(self.now + NO_SOURCE, Happening::Input { peer, life, input: Box::new(input) });
+                .schedule(self.now + NO_SOURCE, Scheduled::Input { peer, life, input: Box::new(input) });
         };
         self.transfer(Transfer { from, to: peer, life, root, push: None }, self.nominal_length(length));
         if self.is_slow(from)
@@ -37,7 +37,7 @@ impl World {
         {
             self.schedule(
                 self.now + SPEED_CHECK,
-                Happening::Slow { peer, life, root, length, sources: sources.to_vec() },
+                Scheduled::Slow { peer, life, root, length, sources: sources.to_vec() },
             );
         }
     }

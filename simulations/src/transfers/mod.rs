@@ -12,7 +12,7 @@ use driftless_protocol::session::event::{Input, patience};
 
 use crate::checkers::Way;
 use crate::flows::{Access, Flows, Route};
-use crate::happening::Happening;
+use crate::happening::Scheduled;
 use crate::world::{Violation, World};
 
 /// One blob on its way to one peer.
@@ -141,11 +141,11 @@ impl World {
         self.transfers.next_push += 1;
         let number = self.transfers.next_push;
         self.transfers.pushes.insert(number, push);
-        self.push_goes_on(number)
+        self.advance_push(number)
     }
 
     /// Begins what a push still needs, or ends it.
-    pub(crate) fn push_goes_on(&mut self, number: u64) -> Result<(), Violation> {
+    pub(crate) fn advance_push(&mut self, number: u64) -> Result<(), Violation> {
         while let Some((root, to)) = self.transfers.pushes.get_mut(&number).and_then(Push::next) {
             self.push_to(number, root, to);
         }
@@ -155,7 +155,7 @@ impl World {
         {
             let until = push.began + patience(self.now.since(push.began));
             push.patient_until = Some(until);
-            self.schedule(until, Happening::Push(number));
+            self.schedule(until, Scheduled::Push(number));
         }
         let over = self.transfers.pushes.get(&number).is_some_and(|push| push.is_over(self.now));
         match over.then(|| self.transfers.pushes.remove(&number)).flatten() {
@@ -184,7 +184,7 @@ impl World {
         }
         running.insert(to);
         self.transfer(Transfer { from: peer, to, life, root, push: Some(number) }, length);
-        self.schedule(self.now + within, Happening::Pushed { push: number, to, late: true });
+        self.schedule(self.now + within, Scheduled::Pushed { push: number, to, late: true });
     }
 
     /// One part of a push ended, or has taken too long.
@@ -198,7 +198,7 @@ impl World {
         } else if late {
             self.stop(|transfer| transfer.push == Some(number) && transfer.to == to);
         }
-        self.push_goes_on(number)
+        self.advance_push(number)
     }
 
     /// Transfers over access links may have finished.
@@ -278,9 +278,9 @@ impl World {
 
     fn arrives(&mut self, transfer: Transfer, at: Time) {
         let Transfer { from, to, life, root, push, .. } = transfer;
-        self.schedule(at, Happening::Arrive { from, to, life, root, fetched: push.is_none() });
+        self.schedule(at, Scheduled::Arrive { from, to, life, root, fetched: push.is_none() });
         if let Some(push) = push {
-            self.schedule(at, Happening::Pushed { push, to, late: false });
+            self.schedule(at, Scheduled::Pushed { push, to, late: false });
         }
     }
 
@@ -328,7 +328,7 @@ impl World {
         self.transfers.version += 1;
         let version = self.transfers.version;
         if let Some(end) = self.transfers.flows.next_change() {
-            self.schedule(end, Happening::Flows { version });
+            self.schedule(end, Scheduled::Flows { version });
         }
     }
 }

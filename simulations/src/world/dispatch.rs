@@ -11,54 +11,54 @@ use driftless_protocol::session::message::Message;
 use super::{NET, Violation, World};
 use crate::checkers::Promise;
 use crate::engine::EngineKind;
-use crate::happening::Happening;
+use crate::happening::Scheduled;
 use crate::peer::Peer;
 use crate::setup::Lie;
 
 impl World {
-    pub(crate) fn happen(&mut self, happening: Happening) -> Result<(), Violation> {
+    pub(crate) fn happen(&mut self, happening: Scheduled) -> Result<(), Violation> {
         match happening {
-            Happening::Start(peer) => self.start(peer),
-            Happening::Fault(fault) => self.fault(fault),
-            Happening::Space(peer) => self.space(peer),
-            Happening::Wish { peer, command } => self.wish(peer, command),
-            Happening::Link { a, b } => {
+            Scheduled::Start(peer) => self.start(peer),
+            Scheduled::Fault(fault) => self.fault(fault),
+            Scheduled::Space(peer) => self.space(peer),
+            Scheduled::Wish { peer, command } => self.wish(peer, command),
+            Scheduled::Link { a, b } => {
                 self.meet(a, b)?;
                 self.meet(b, a)
             }
-            Happening::Deliver { to, .. } | Happening::Gossip { to, .. } if self.peers[to].held.is_some() => {
+            Scheduled::Deliver { to, .. } | Scheduled::Gossip { to, .. } if self.peers[to].held.is_some() => {
                 if self.peers[to].waiting.len() < NET {
                     self.peers[to].waiting.push_back(happening);
                 }
                 Ok(())
             }
-            Happening::Deliver { from, to, bytes, reply } => self.deliver(from, to, &bytes, reply),
-            Happening::Gossip { from, to, name } => self.gossip_arrives(from, to, name),
-            Happening::Arrive { from, to, life, root, fetched } => self.arrive(from, to, life, root, fetched),
-            Happening::Flows { version } => self.flows_end(version),
-            Happening::Timer { peer, life, at } if self.lives(peer, life) => self.timer(peer, at),
-            Happening::Input { peer, life, input } if self.lives(peer, life) => self.input(peer, *input),
-            Happening::Work { peer, life, work } if self.lives(peer, life) => {
+            Scheduled::Deliver { from, to, bytes, reply } => self.deliver(from, to, &bytes, reply),
+            Scheduled::Gossip { from, to, name } => self.gossip_arrives(from, to, name),
+            Scheduled::Arrive { from, to, life, root, fetched } => self.arrive(from, to, life, root, fetched),
+            Scheduled::Flows { version } => self.flows_end(version),
+            Scheduled::Timer { peer, life, at } if self.lives(peer, life) => self.timer(peer, at),
+            Scheduled::Input { peer, life, input } if self.lives(peer, life) => self.input(peer, *input),
+            Scheduled::Work { peer, life, work } if self.lives(peer, life) => {
                 self.peers[peer].orders -= 1;
                 let done = self.work(peer, work);
                 self.input(peer, Input::WorkDone(done))
             }
-            Happening::Compute { peer, life, job } if self.lives(peer, life) => {
+            Scheduled::Compute { peer, life, job } if self.lives(peer, life) => {
                 let id = job.id;
                 let result = self.compute(peer, *job);
                 self.input(peer, Input::Candidate { id, result })
             }
-            Happening::Assemble { peer, life, job } if self.lives(peer, life) => {
+            Scheduled::Assemble { peer, life, job } if self.lives(peer, life) => {
                 let disk = &self.peers[peer].disk;
                 let result = job.run(&mut |root| read(disk, root));
                 self.input(peer, Input::Assembled(result))
             }
-            Happening::Slow { peer, life, root, length, sources } if self.lives(peer, life) => {
+            Scheduled::Slow { peer, life, root, length, sources } if self.lives(peer, life) => {
                 self.leave_slow_source(peer, root, length, sources);
                 Ok(())
             }
-            Happening::Push(push) => self.push_goes_on(push),
-            Happening::Pushed { push, to, late } => self.pushed(push, to, late),
+            Scheduled::Push(push) => self.advance_push(push),
+            Scheduled::Pushed { push, to, late } => self.pushed(push, to, late),
             // The event belongs to a process that has since restarted.
             _ => Ok(()),
         }
@@ -154,7 +154,7 @@ impl World {
     pub(crate) fn input(&mut self, peer: usize, input: Input) -> Result<(), Violation> {
         if self.peers[peer].held.is_some() {
             let (life, input) = (self.peers[peer].life, Box::new(input));
-            self.peers[peer].waiting.push_back(Happening::Input { peer, life, input });
+            self.peers[peer].waiting.push_back(Scheduled::Input { peer, life, input });
             return Ok(());
         }
         self.tell(peer)?;

@@ -28,9 +28,9 @@ use crate::checkers::{Broken, Checkers, Promise, Stalls};
 use crate::engine::{CostModel, EngineKind, Nominal};
 use crate::faults::Fault;
 use crate::gossip::Gossip;
-use crate::happening::Happening;
+use crate::happening::Scheduled;
 use crate::network::{Network, Reach};
-use crate::overdue::progress_terms;
+use crate::overdue::progress_parameters;
 use crate::peer::{Peer, SetupError};
 use crate::random::Random;
 use crate::setup::Setup;
@@ -101,7 +101,7 @@ pub struct World {
     pub(crate) checkers: Checkers,
     pub(crate) random: Random,
     pub(crate) steps: Random,
-    queue: BTreeMap<(Time, u64), Happening>,
+    queue: BTreeMap<(Time, u64), Scheduled>,
     next: u64,
     trace: blake3::Hasher,
     happened: u64,
@@ -135,7 +135,7 @@ impl World {
         let reach = setup.peers.iter().map(|peer| peer.reach).collect();
         let mut network = Network::new(setup.seed, reach, setup.link);
         setup.special.iter().for_each(|(from, to, link)| network.set(*from, *to, *link));
-        let terms = progress_terms(&setup, &charter, nominal.as_ref());
+        let terms = progress_parameters(&setup, &charter, nominal.as_ref());
         let stalls = Stalls::new(usual_delay(&setup, &charter, nominal.as_ref()));
         let access = setup.peers.iter().map(|peer| peer.access).collect();
         let signers = setup.signers();
@@ -171,10 +171,10 @@ impl World {
             happened: 0,
         };
         for peer in 0..world.peers.len() {
-            world.schedule(world.peers[peer].setup.start, Happening::Start(peer));
+            world.schedule(world.peers[peer].setup.start, Scheduled::Start(peer));
         }
         for (at, fault) in setup.faults {
-            world.schedule(at, Happening::Fault(fault));
+            world.schedule(at, Scheduled::Fault(fault));
         }
         Ok(world)
     }
@@ -234,7 +234,7 @@ impl World {
         copies[copies.len() - 1].clone()
     }
 
-    pub(crate) fn schedule(&mut self, at: Time, happening: Happening) {
+    pub(crate) fn schedule(&mut self, at: Time, happening: Scheduled) {
         self.queue.insert((at.max(self.now), self.next), happening);
         self.next += 1;
     }
@@ -247,7 +247,7 @@ impl World {
 
     /// Schedules a user command for a peer. If the peer is off then, it gets the command when it starts.
     pub fn command(&mut self, at: Time, peer: usize, command: Command) {
-        self.schedule(at, Happening::Wish { peer, command });
+        self.schedule(at, Scheduled::Wish { peer, command });
     }
 
     /// Makes a peer stay online after the session is complete, from its next start on, until it is stopped.
@@ -258,24 +258,24 @@ impl World {
     /// Gives a peer that is up an input of its driver at a moment.
     pub fn feed(&mut self, at: Time, peer: usize, input: Input) {
         let (life, input) = (self.peers[peer].life, Box::new(input));
-        self.schedule(at, Happening::Input { peer, life, input });
+        self.schedule(at, Scheduled::Input { peer, life, input });
     }
 
     /// Switches a peer on again that was stopped.
     pub fn switch_on(&mut self, at: Time, peer: usize) {
         self.peers[peer].reopen();
-        self.schedule(at, Happening::Start(peer));
+        self.schedule(at, Scheduled::Start(peer));
     }
 
     /// Schedules the delivery of an arbitrary message.
     pub fn say(&mut self, at: Time, from: usize, to: usize, message: &Message) {
         let bytes = message.to_bytes().into();
-        self.schedule(at, Happening::Deliver { from, to, bytes, reply: false });
+        self.schedule(at, Scheduled::Deliver { from, to, bytes, reply: false });
     }
 
     /// Schedules a fault.
     pub fn inject(&mut self, at: Time, fault: Fault) {
-        self.schedule(at, Happening::Fault(fault));
+        self.schedule(at, Scheduled::Fault(fault));
     }
 
     /// The present moment.

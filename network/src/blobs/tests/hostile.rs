@@ -10,7 +10,7 @@ use crate::blobs::pace::Pace;
 use crate::blobs::transfer::STALL;
 use crate::blobs::wire::{GET_BODY, Get, MAX_BLOB, PUSH, PUSH_BODY, Reply};
 use crate::blobs::{FetchError, GROUP, SourceError, Welcome, transport};
-use crate::places::{Origin, Place, Places};
+use crate::places::{Origin, Permit, Permits};
 
 fn only_failure(result: Result<crate::blobs::Fetched, FetchError>) -> SourceError {
     match result {
@@ -160,8 +160,8 @@ async fn non_members_at_their_limit_do_not_keep_members_waiting() {
     hooks.welcome = Arc::new(move |peer| if peer == known { Welcome::Member } else { Welcome::Stranger });
     let (server, stranger) = (Peer::with(1, hooks), Peer::new(2));
     let root = server.store.insert(b"hello").unwrap();
-    let places = &server.plane.inner.strangers;
-    let others: Vec<Place> =
+    let places = &server.plane.inner.non_members;
+    let others: Vec<Permit> =
         (0..=255).flat_map(|last| std::iter::from_fn(move || places.take(somewhere(last)))).collect();
     let waiting = tokio::spawn({
         let (plane, source) = (stranger.plane.clone(), server.source());
@@ -187,8 +187,8 @@ async fn a_non_member_that_reads_nothing_loses_its_permit_to_a_waiting_peer() {
     });
     let connection = liar::dial(&writer, 9, &source).await;
     let (mut send, _recv) = connection.open_bi().await.unwrap();
-    let places = Places::new(1);
-    let mut pace = Pace::of_stranger(places.take(somewhere(1)).unwrap(), 1000);
+    let places = Permits::new(1);
+    let mut pace = Pace::of_non_member(places.take(somewhere(1)).unwrap(), 1000);
     pace.waited = STALL;
     let writing = async move {
         // More than may be on the way.

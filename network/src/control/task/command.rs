@@ -151,11 +151,11 @@ impl Task {
     }
 
     /// Moves the handle's pending keep and forget requests into the address book.
-    pub(super) fn take_wishes(&mut self) {
-        let mut wishes = self.shared.wishes.lock().unwrap_or_else(PoisonError::into_inner);
-        let wishes = std::mem::take(&mut *wishes);
+    pub(super) fn take_keep_requests(&mut self) {
+        let mut keep_requests = self.shared.keep_requests.lock().unwrap_or_else(PoisonError::into_inner);
+        let keep_requests = std::mem::take(&mut *keep_requests);
         let now = self.now();
-        for (peer, addresses) in wishes {
+        for (peer, addresses) in keep_requests {
             match addresses {
                 Some(addresses) => self.book.keep(peer, addresses, self.shared.limits.kept, now),
                 None => self.book.forget(&peer),

@@ -144,7 +144,7 @@ impl Task {
                 // The driver has dropped the channel, so nothing needs to wait.
                 Wake::Unheard => self.waiting.clear(),
             }
-            self.take_wishes();
+            self.take_keep_requests();
             self.do_what_is_due();
         }
     }
@@ -155,7 +155,7 @@ impl Task {
         let full = !self.waiting.is_empty();
         tokio::select! {
             command = commands.recv() => Wake::Command(command),
-            () = self.shared.wished.notified() => Wake::Due,
+            () = self.shared.keep_requested.notified() => Wake::Due,
             event = self.swarm.select_next_some(), if !full => Wake::Swarm(Box::new(event)),
             permit = self.events.reserve(), if full => {
                 let Ok(permit) = permit else { return Wake::Unheard };

@@ -6,17 +6,17 @@ use driftless_protocol::{Hash, PeerKey};
 use libp2p::request_response::{InboundRequestId, ResponseChannel};
 
 use crate::control::config::Limits;
-use crate::places::{Guest, has_place};
+use crate::places::{Applicant, has_permit};
 
 /// The number of requests that may wait per permit.
 const WAITING: usize = 4;
 
 /// Another peer's request. Dropping it declines it.
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct Incoming {
     pub id: InboundRequestId,
     pub from: PeerKey,
-    pub guest: Guest,
+    pub guest: Applicant,
     pub session: Hash,
     pub bytes: Vec<u8>,
     pub channel: ResponseChannel<Vec<u8>>,
@@ -24,28 +24,28 @@ pub(super) struct Question {
 
 /// The incoming requests.
 #[derive(Default)]
-pub(super) struct Questions {
-    answering: HashMap<InboundRequestId, (PeerKey, Guest)>,
-    waiting: VecDeque<Question>,
+pub(super) struct IncomingQueue {
+    answering: HashMap<InboundRequestId, (PeerKey, Applicant)>,
+    waiting: VecDeque<Incoming>,
 }
 
-impl Questions {
+impl IncomingQueue {
     /// Queues a request, unless too many are waiting.
-    pub fn take(&mut self, question: Question, limits: &Limits) {
+    pub fn take(&mut self, question: Incoming, limits: &Limits) {
         let waiting = self.waiting.iter().map(|other| (other.from, other.guest));
         let of_peer = self.answering.values().copied().chain(waiting.clone());
         let of_peer = of_peer.filter(|(peer, _)| *peer == question.from).count();
         let waiting = waiting.map(|(_, guest)| guest);
-        if of_peer < limits.serving_per_peer && has_place(WAITING * limits.serving, waiting, question.guest) {
+        if of_peer < limits.serving_per_peer && has_permit(WAITING * limits.serving, waiting, question.guest) {
             self.waiting.push_back(question);
         }
     }
 
     /// The next request to answer. It holds its permit until it is `done`.
-    pub fn next(&mut self, limits: &Limits) -> Option<Question> {
+    pub fn next(&mut self, limits: &Limits) -> Option<Incoming> {
         let answering = self.answering.values().map(|(_, guest)| *guest);
-        let finds_place = |question: &Question| has_place(limits.serving, answering.clone(), question.guest);
-        let next = self.waiting.iter().position(finds_place)?;
+        let finds_permit = |question: &Incoming| has_permit(limits.serving, answering.clone(), question.guest);
+        let next = self.waiting.iter().position(finds_permit)?;
         let question = self.waiting.remove(next)?;
         self.answering.insert(question.id, (question.from, question.guest));
         Some(question)

@@ -10,7 +10,7 @@ use libp2p::request_response::{Event, Message, OutboundFailure, OutboundRequestI
 use tokio::sync::oneshot;
 
 use super::Task;
-use super::questions::{Question, Questions};
+use super::questions::{Incoming, IncomingQueue};
 use crate::control::error::RequestError;
 use crate::control::event::{ControlEvent, ReplyHandle};
 use crate::control::key::{key_of, peer_of};
@@ -23,7 +23,7 @@ pub(super) type Answer = (ResponseChannel<Vec<u8>>, Option<Vec<u8>>);
 #[derive(Default)]
 pub(super) struct Requests {
     asked: HashMap<OutboundRequestId, Replied>,
-    questions: Questions,
+    questions: IncomingQueue,
     pub(super) answers: FuturesUnordered<BoxFuture<'static, Answer>>,
 }
 
@@ -58,7 +58,7 @@ impl Task {
                 let address = self.instances.get(connection_id).map(|opened| &opened.address);
                 if let (Some(from), Some(address)) = (key_of(&peer), address) {
                     let guest = self.shared.members.guest(&from, address);
-                    self.serve(Question { id, from, guest, session, bytes, channel });
+                    self.serve(Incoming { id, from, guest, session, bytes, channel });
                 }
             }
             Event::Message { message: Message::Response { request_id, response }, .. } => {
@@ -82,7 +82,7 @@ impl Task {
         }
     }
 
-    fn serve(&mut self, question: Question) {
+    fn serve(&mut self, question: Incoming) {
         if self.admit(question.from, question.bytes.len()) {
             self.requests.questions.take(question, &self.shared.limits);
         }
@@ -92,7 +92,7 @@ impl Task {
     fn serve_next(&mut self) {
         let limit = self.shared.limits.reply;
         while let Some(question) = self.requests.questions.next(&self.shared.limits) {
-            let Question { id, from, session, bytes, channel, .. } = question;
+            let Incoming { id, from, session, bytes, channel, .. } = question;
             let (sender, answer) = oneshot::channel();
             let reply = ReplyHandle { sender, limit };
             if self.offer(ControlEvent::Request { session, from, bytes, reply }) {

@@ -12,31 +12,31 @@ use crate::session::message::Message;
 
 /// This peer's sharing of validation metrics, and those it has received.
 #[derive(Debug, Default)]
-pub(in crate::session) struct Figures {
+pub(in crate::session) struct Metrics {
     /// Whether this site shares its validation metrics.
     tells: bool,
     /// The height of each member's last report.
     heard: BTreeMap<PeerKey, Height>,
 }
 
-impl Figures {
+impl Metrics {
     pub fn holdings(&self, to: Tell<'_>) {
         tell(to, "sites that reported validation metrics", self.heard.len(), MAX_MEMBERS);
     }
 
     /// Enables sharing, if sites have their own rows.
-    pub fn tell_others(&mut self, cx: &Context) {
+    pub fn share_metrics(&mut self, cx: &Context) {
         self.tells = cx.charter.manifest.data.is_private() && cx.charter.counts_rounds();
     }
 
-    pub fn tell_held_out(&self, cx: &mut Context, loss: f64, accuracy: Option<f64>) {
+    pub fn report_held_out(&self, cx: &mut Context, loss: f64, accuracy: Option<f64>) {
         if !self.tells || !cx.is_member() {
             return;
         }
         let height = cx.height();
         cx.event(Event::HeldOut { member: cx.me, height, loss, accuracy });
-        let figures = HeldOut { height, loss: loss.to_bits(), accuracy: accuracy.map(f64::to_bits) };
-        let word = cx.signer.seal(Domain::HeldOut, cx.scope(), figures);
+        let metrics = HeldOut { height, loss: loss.to_bits(), accuracy: accuracy.map(f64::to_bits) };
+        let word = cx.signer.seal(Domain::HeldOut, cx.scope(), metrics);
         let members = cx.connected.iter().filter(|key| cx.state.control.index_of(key).is_some());
         let members = members.copied().collect();
         cx.send(members, Message::HeldOut(word));
@@ -56,7 +56,7 @@ impl Figures {
     }
 
     /// Whether all reachable members have reported metrics for the current model, if metrics are shared.
-    pub fn has_heard_figures(&self, cx: &Context) -> bool {
+    pub fn has_heard_metrics(&self, cx: &Context) -> bool {
         let told = |key: &PeerKey| self.heard.get(key).is_some_and(|height| *height >= cx.height());
         let members = cx.connected.iter().filter(|key| cx.state.control.index_of(key).is_some());
         !self.tells || members.into_iter().all(told)

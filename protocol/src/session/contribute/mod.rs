@@ -17,7 +17,7 @@ use crate::agreed::block::Block;
 use crate::agreed::membership::Member;
 use crate::basics::holdings::Tell;
 use crate::basics::time::Time;
-use held_out::Figures;
+use held_out::Metrics;
 use masks::Masks;
 use orders::Orders;
 use outgoing::Outgoing;
@@ -29,7 +29,7 @@ pub(super) struct Contribute {
     pub training: Training,
     pub orders: Orders,
     pub outgoing: Outgoing,
-    pub figures: Figures,
+    pub metrics: Metrics,
     pub release: ReleaseRule,
     pub masks: Masks,
     /// Why training is paused.
@@ -43,7 +43,7 @@ impl Contribute {
             training,
             orders: Orders::default(),
             outgoing: Outgoing::default(),
-            figures: Figures::default(),
+            metrics: Metrics::default(),
             release: ReleaseRule::default(),
             masks: Masks::default(),
             waiting: Waiting::No,
@@ -106,7 +106,7 @@ impl Contribute {
 
     pub fn holdings(&self, cx: &Context, to: Tell<'_>) {
         self.outgoing.holdings(cx.slots_at_most(), to);
-        self.figures.holdings(to);
+        self.metrics.holdings(to);
         self.training.holdings(to);
         if let Some(batch) = self.training.batch() {
             batch.holdings(to);

@@ -245,7 +245,7 @@ impl Contribute {
             (Order::Evaluate, WorkDone::Evaluated(Evaluation { loss, accuracy })) => {
                 self.orders.evaluated = true;
                 cx.event(Event::Evaluated { height: cx.height(), loss, accuracy });
-                self.figures.tell_held_out(cx, loss, accuracy);
+                self.metrics.report_held_out(cx, loss, accuracy);
             }
             (Order::Save(height, saved), WorkDone::Saved(engine)) => {
                 self.orders.checkpoint(now, cx, height, saved, engine)

@@ -44,11 +44,11 @@ impl Elections {
             self.presence_received(cx, early.by, early);
         }
         let voters = cx.other_voters();
-        self.say_present(cx, readiness, voters);
+        self.announce_presence(cx, readiness, voters);
     }
 
     /// Sends this voter's presence to other voters, if it can vote.
-    pub fn say_present(&self, cx: &mut Context, readiness: Readiness, to: Vec<PeerKey>) {
+    pub fn announce_presence(&self, cx: &mut Context, readiness: Readiness, to: Vec<PeerKey>) {
         let own = self.own.clone().filter(|_| self.block == cx.head);
         if let Some(own) = own.filter(|_| readiness.can_vote(cx)) {
             cx.send(to, Message::Presence(own));

@@ -20,7 +20,7 @@ impl Session {
     /// Advances the batch of steps and keeps the engine busy.
     pub(in crate::session) fn work(&mut self, now: Time) {
         let Session { cx, contribute, collect, follow, restart, stepping, participation, .. } = self;
-        stepping.go_on(now, cx, &mut contribute.training, &mut collect.slots);
+        stepping.make_progress(now, cx, &mut contribute.training, &mut collect.slots);
         if contribute.drive_engine(
             now,
             cx,

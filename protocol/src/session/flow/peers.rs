@@ -52,10 +52,10 @@ impl Session {
         cx.send(vec![peer], Message::Head { height });
         restart.ask_for_statements(cx, peer);
         pass_reset_on(cx, vec![peer]);
-        follow.ciphers.tell_circle(cx, vec![peer]);
+        follow.ciphers.send_circle(cx, vec![peer]);
         if cx.voters().contains(&peer) {
             contribute.outgoing.resend_now();
-            decide.elections.say_present(cx, restart.readiness(), vec![peer]);
+            decide.elections.announce_presence(cx, restart.readiness(), vec![peer]);
             // A pause is announced again.
             self.participation.paused_at = None;
         }
@@ -77,13 +77,13 @@ impl Session {
     /// Announces this peer's head, and resends whatever may have been lost.
     pub(in crate::session) fn beacon(&mut self, now: Time) {
         let Session { cx, decide, follow, restart, .. } = self;
-        let Some(to) = follow.told_now(now, cx) else { return };
+        let Some(to) = follow.beacon_recipients(now, cx) else { return };
         let height = restart.chain_end(cx);
         cx.send(to.clone(), Message::Head { height });
-        follow.ciphers.tell_circle(cx, to);
+        follow.ciphers.send_circle(cx, to);
         restart.ask_again(cx);
         let voters = cx.other_voters();
-        decide.elections.say_present(cx, restart.readiness(), voters);
+        decide.elections.announce_presence(cx, restart.readiness(), voters);
         if cx.adopted_reset().is_some() {
             let all = cx.connected.iter().copied().collect();
             pass_reset_on(cx, all);

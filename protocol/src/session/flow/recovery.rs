@@ -48,7 +48,7 @@ impl Session {
     pub(in crate::session) fn listen(&mut self, now: Time, wal: Vec<WalRecord>) {
         let Session { cx, follow, restart, .. } = self;
         restart.begin_listening(now, wal);
-        if Mutant::AsksNobody.lives() || restart.go_on_listening(now, cx, &follow.catch_up) {
+        if Mutant::AsksNobody.lives() || restart.continue_listening(now, cx, &follow.catch_up) {
             self.speak_again(now);
         }
     }

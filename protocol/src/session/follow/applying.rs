@@ -54,7 +54,7 @@ impl Follow {
     }
 
     /// Whether this blob may have been the last one missing.
-    pub fn may_go_on_with(&self, root: &Hash) -> bool {
+    pub fn may_advance_with(&self, root: &Hash) -> bool {
         let lacks = self.applying.as_ref().and_then(|applying| applying.lacks);
         lacks.is_none_or(|lacks| lacks == *root)
     }

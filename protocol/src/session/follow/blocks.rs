@@ -108,7 +108,7 @@ impl Follow {
     /// The recipients of a beacon, if one is due. Voters always send to each other, and a few other
     /// neighbours take turns. In a large session every peer has many neighbours, so it always hears from
     /// some.
-    pub fn told_now(&mut self, now: Time, cx: &Context) -> Option<Vec<PeerKey>> {
+    pub fn beacon_recipients(&mut self, now: Time, cx: &Context) -> Option<Vec<PeerKey>> {
         if now < self.next_beacon {
             return None;
         }

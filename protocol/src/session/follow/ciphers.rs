@@ -57,25 +57,25 @@ impl Ciphers {
     /// After a member was removed, the session's creator issues a new secret to the others.
     pub fn close_circle(&mut self, cx: &mut Context) {
         let out = out(cx);
-        if cx.charter.is_closed() && cx.charter.token_issuer() == Some(cx.me) && out > self.told_out() {
+        if cx.charter.is_closed() && cx.charter.token_issuer() == Some(cx.me) && out > self.announced_out() {
             self.circle_received(cx, cx.signer.seal(Domain::Circle, circle_scope(cx), Circle { out }));
         }
     }
 
     pub fn circle_received(&mut self, cx: &mut Context, word: Signed<Circle>) {
-        let is_new = cx.charter.is_closed() && word.content.out > self.told_out();
-        let is_founders = cx.charter.token_issuer() == Some(word.by);
-        if is_new && is_founders && word.holds(Domain::Circle, circle_scope(cx)) {
+        let is_new = cx.charter.is_closed() && word.content.out > self.announced_out();
+        let is_from_creator = cx.charter.token_issuer() == Some(word.by);
+        if is_new && is_from_creator && word.holds(Domain::Circle, circle_scope(cx)) {
             let cipher = Cipher::new(&cx.charter, Some(&word.signature));
             self.known.insert(word.content.out, cipher);
             self.word = Some(word);
-            self.tell_circle(cx, cx.connected.iter().copied().collect());
+            self.send_circle(cx, cx.connected.iter().copied().collect());
         }
     }
 
     /// Sends the creator's secret to the remaining members. A peer that does not yet know who was
     /// removed sends nothing.
-    pub fn tell_circle(&self, cx: &mut Context, mut to: Vec<PeerKey>) {
+    pub fn send_circle(&self, cx: &mut Context, mut to: Vec<PeerKey>) {
         if let Some(word) = &self.word
             && word.content.out <= out(cx)
         {
@@ -84,7 +84,7 @@ impl Ciphers {
         }
     }
 
-    fn told_out(&self) -> u32 {
+    fn announced_out(&self) -> u32 {
         self.word.as_ref().map_or(0, |word| word.content.out)
     }
 }

@@ -227,7 +227,7 @@ impl Stepping {
     }
 
     /// Everything about the batch that has become possible, or due.
-    pub fn go_on(&mut self, now: Time, cx: &mut Context, training: &mut Training, slots: &mut Slots) {
+    pub fn make_progress(&mut self, now: Time, cx: &mut Context, training: &mut Training, slots: &mut Slots) {
         while let Some(batch) = training.batch() {
             if self.orders(now, cx, batch)
                 && !batch.is_full()

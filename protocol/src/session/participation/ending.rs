@@ -146,7 +146,7 @@ impl Participation {
             Some(Ending::Complete(_)) if self.keeps_serving => {}
             Some(Ending::Complete(complete)) => {
                 let done = contribute.orders.evaluated && contribute.orders.saved;
-                let heard = now >= complete.grown + METRICS_WAIT || contribute.figures.has_heard_figures(cx);
+                let heard = now >= complete.grown + METRICS_WAIT || contribute.metrics.has_heard_metrics(cx);
                 if done && heard && !contribute.orders.is_working() && has_served(now, cx, complete) {
                     self.finish_with(cx, Outcome::Complete);
                 }

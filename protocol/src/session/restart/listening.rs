@@ -112,7 +112,7 @@ impl Restart {
     }
 
     /// Asks until nothing that was signed before can be missed. Returns whether that is so now.
-    pub fn go_on_listening(&mut self, now: Time, cx: &mut Context, catch_up: &CatchUp) -> bool {
+    pub fn continue_listening(&mut self, now: Time, cx: &mut Context, catch_up: &CatchUp) -> bool {
         let (needs, alone, head) = (needs(cx), decides_alone(cx), cx.height());
         let more = catch_up.has_more(head);
         let others: Vec<PeerKey> = match alone {
