@@ -35,7 +35,11 @@ pub(crate) enum Applicant {
 }
 
 /// Whether one more peer can be admitted, if members have `members` permits.
-pub(crate) fn has_permit(members: usize, taken: impl IntoIterator<Item = Applicant>, newcomer: Applicant) -> bool {
+pub(crate) fn has_permit(
+    members: usize,
+    taken: impl IntoIterator<Item = Applicant>,
+    newcomer: Applicant,
+) -> bool {
     let taken = taken.into_iter();
     match newcomer {
         Applicant::Member => taken.filter(|guest| *guest == Applicant::Member).count() < members,
@@ -210,7 +214,11 @@ mod tests {
         let full = [Applicant::Member; 4].into_iter().chain([from("5.1.1.1")]);
         for guest in [Applicant::Member, from("5.1.1.2")] {
             assert!(!has_permit(4, full.clone(), guest), "{guest:?}");
-            assert!(has_permit(4, full.clone().filter(|taken| *taken != Applicant::Member), Applicant::Member));
+            assert!(has_permit(
+                4,
+                full.clone().filter(|taken| *taken != Applicant::Member),
+                Applicant::Member
+            ));
             assert!(has_permit(4, full.clone().take(4), guest) == (guest != Applicant::Member));
         }
     }

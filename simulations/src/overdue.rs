@@ -66,7 +66,7 @@ pub(crate) fn progress_parameters(setup: &Setup, charter: &Charter, nominal: Opt
     // to all.
     let path = links.filter_map(|link| link.bandwidth).min().map(|rate| (one, rate));
     let rates = setup.peers.iter().flat_map(|peer| [peer.access.up, peer.access.down]);
-    // Nobody waits for a link that carries nothing.
+    // No peer waits for a link that carries nothing.
     let line = rates.flatten().filter(|rate| *rate > 1).min().map(|rate| (one.saturating_mul(peers), rate));
     let time = |(bytes, rate): (u64, u64)| Span(bytes.saturating_mul(1_000_000) / rate.max(1));
     let blobs = path.map(time).into_iter().chain(line.map(time)).max().unwrap_or(Span::ZERO);

@@ -1,4 +1,4 @@
-//! What the checker of stalls is told about a world: whether to watch it, and how each slot closed.
+//! Feeds the stall checker: decides whether it watches a simulation, and reports how each slot closed.
 
 use driftless_protocol::agreed::block::Slot;
 use driftless_protocol::agreed::charter::Charter;
@@ -48,8 +48,8 @@ impl World {
     }
 }
 
-/// How long it takes at most from the last announcement to the block, if no timeout expires. Returns `None` for a world in
-/// which slots are delayed by design, or by more than one slow link.
+/// How long it takes at most from the last announcement to the block, if no timeout expires. Returns
+/// `None` for a simulation in which slots are delayed by design, or by more than one slow link.
 pub(crate) fn usual_delay(setup: &Setup, charter: &Charter, nominal: Option<&Nominal>) -> Option<Span> {
     let is_slow = |peer: &&PeerSetup| {
         [peer.access.up, peer.access.down]

@@ -334,7 +334,9 @@ impl Inner {
     pub(super) fn has_room_for(&self, peer: PeerKey, connection: &Connection) -> bool {
         let guest = |peer, connection: &Connection| match (self.hooks.welcome)(peer) {
             Welcome::Member => Applicant::Member,
-            Welcome::Stranger | Welcome::No => Applicant::NonMember(self.origin_of(connection.remote_address())),
+            Welcome::Stranger | Welcome::No => {
+                Applicant::NonMember(self.origin_of(connection.remote_address()))
+            }
         };
         let taken = self.peers.all().into_iter().map(|(peer, connection)| guest(peer, &connection));
         (self.hooks.welcome)(peer) != Welcome::No

@@ -153,7 +153,7 @@ fn a_session_in_which_every_link_is_slow_counts_everybody() {
     assert!(times.iter().all(|times| *times >= 12), "{times:?}");
 }
 
-/// One member of this world has a twentieth of the admitted uplink.
+/// One member of this simulation has a twentieth of the admitted uplink.
 #[test]
 fn world_2995_ends_in_time() {
     assert_eq!(try_out(&Draw::new(2_995)), Ok(()));

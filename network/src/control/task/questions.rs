@@ -36,7 +36,8 @@ impl IncomingQueue {
         let of_peer = self.answering.values().copied().chain(waiting.clone());
         let of_peer = of_peer.filter(|(peer, _)| *peer == question.from).count();
         let waiting = waiting.map(|(_, guest)| guest);
-        if of_peer < limits.serving_per_peer && has_permit(WAITING * limits.serving, waiting, question.guest) {
+        if of_peer < limits.serving_per_peer && has_permit(WAITING * limits.serving, waiting, question.guest)
+        {
             self.waiting.push_back(question);
         }
     }
@@ -44,7 +45,8 @@ impl IncomingQueue {
     /// The next request to answer. It holds its permit until it is `done`.
     pub fn next(&mut self, limits: &Limits) -> Option<Incoming> {
         let answering = self.answering.values().map(|(_, guest)| *guest);
-        let finds_permit = |question: &Incoming| has_permit(limits.serving, answering.clone(), question.guest);
+        let finds_permit =
+            |question: &Incoming| has_permit(limits.serving, answering.clone(), question.guest);
         let next = self.waiting.iter().position(finds_permit)?;
         let question = self.waiting.remove(next)?;
         self.answering.insert(question.id, (question.from, question.guest));

@@ -1,5 +1,5 @@
-//! Worlds in which one member does not deliver and nothing else goes wrong, so that the checker of stalls watches them to
-//! their end.
+//! Generates simulations in which one member does not deliver and nothing else goes wrong, so that the
+//! checker of stalls watches them to their end.
 
 use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::method::Overrun;
@@ -13,7 +13,7 @@ use crate::network::Link;
 use crate::random::Random;
 use crate::setup::{PeerSetup, Setup};
 
-/// One seed in this many has such a world.
+/// One seed in this many has such a simulation.
 const EVERY: u64 = 20;
 /// Slots until the end, if all other members are counted in each.
 const SLOTS: u64 = 30;
@@ -22,7 +22,7 @@ const BLOCKED: Span = Span::seconds(600);
 /// The link of a member that gets messages but no blobs: every transfer hangs.
 const NO_BLOBS: Access = Access { up: Some(1), down: Some(1) };
 
-/// The world of a seed, if it is one of these. The last peer is the one that does not deliver.
+/// The simulation of a seed, if it is one of these. The last peer is the one that does not deliver.
 pub(super) fn straggler(seed: u64) -> Option<Draw> {
     if seed % EVERY != EVERY - 1 {
         return None;

@@ -120,7 +120,8 @@ impl Slots {
 }
 
 impl OpenSlot {
-    /// Stops waiting for stragglers, unless nobody else is expected. A retry begins with a new slot, so that it has a whole one.
+    /// Stops waiting for stragglers, unless no other member is expected. A retry begins with a new slot,
+    /// so that it has a whole one.
     pub(super) fn skip(&mut self, mut stragglers: BTreeSet<PeerKey>) {
         stragglers.extend(self.late.iter().filter(|key| self.drawn.binary_search(key).is_ok()));
         if self.drawn.iter().all(|key| stragglers.contains(key) || self.excused.contains(key)) {

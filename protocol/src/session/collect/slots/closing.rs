@@ -156,8 +156,9 @@ impl Slots {
             .fold(deadline, Time::min)
     }
 
-    /// When a member that is still missing would have delivered over the slowest admitted link. This holds once half of the
-    /// awaited contributions are here, and counts from the last of them, so a session in which all links are slow goes on.
+    /// When a member that is still missing would have delivered over the slowest admitted link. This
+    /// holds once half of the awaited contributions are here, and counts from the last of them, so a
+    /// session in which all links are slow continues.
     fn link_deadline(&self, open: &OpenSlot) -> Option<Time> {
         let (allowance, turn) = (open.allowance.as_ref()?, open.first?);
         let (mut here, mut missing, mut ready) = (0, 0, turn);
@@ -180,7 +181,7 @@ impl Slots {
                 }
             }
         }
-        // Nobody is expected to have a faster link than this voter.
+        // No member is expected to have a faster link than this voter.
         let transfers = allowance.transfers.max(self.exchange_time(open) + self.push_time);
         (missing > 0 && here >= missing).then(|| ready + transfers + self.minimum)
     }
