@@ -167,7 +167,7 @@ fn the_creator_replaces_voters_that_greet_and_never_vote() {
     let paused = height(&world);
     world.command(world.now(), 0, Command::Reset);
     assert!(!within(&mut world, 60, |world| height(world) > paused), "two of four decide nothing");
-    let refused = |event: &Event| matches!(event, Event::Warning(text) if text.contains("--seats"));
+    let refused = |event: &Event| matches!(event, Event::Warning(text) if text.contains("--voters"));
     assert!(told(&world, 0, refused), "all four answer");
     let seats = [0, third].map(|peer| world.peers()[peer].key).to_vec();
     world.feed(world.now(), 0, Input::Reseat(seats));

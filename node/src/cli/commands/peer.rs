@@ -71,7 +71,7 @@ pub(crate) async fn run(options: &PeerArguments, dir: PathBuf, output: Output) -
     let session = manifest.id();
     let folder = foreground.node().folder().session(session);
     if !folder.exists() {
-        found(foreground.node().clone(), manifest, options.data.clone(), folder).await?;
+        create_folder(foreground.node().clone(), manifest, options.data.clone(), folder).await?;
     }
     write_addresses(foreground.node())?;
     foreground.say_started();
@@ -136,7 +136,7 @@ fn read_manifest(path: &Path) -> Result<SignedManifest, CommandError> {
     Ok(SignedManifest::from_bytes(&bytes).map_err(wrong)?)
 }
 
-async fn found(
+async fn create_folder(
     node: Node,
     manifest: SignedManifest,
     data: Vec<PathBuf>,

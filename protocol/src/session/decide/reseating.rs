@@ -20,7 +20,7 @@ pub(super) fn seats_of_those_in_reach(now: Time, cx: &Context) -> Result<Vec<Pee
     if heard.len() >= cx.charter.quorum(control.seats.len()) {
         return Err(format!(
             "{} of {} voters are reachable, which is a quorum, so no reset is needed. If some of them are \
-             reachable but never vote, name the new voters with `driftless reset --seats KEY,...`",
+             reachable but never vote, name the new voters with `driftless reset --voters KEY,...`",
             heard.len(),
             control.seats.len()
         ));

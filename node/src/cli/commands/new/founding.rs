@@ -43,7 +43,7 @@ fn build(
     output: Output,
 ) -> Result<Founding, CommandError> {
     if let Some(path) = &options.manifest {
-        return super::manifest_file::found(path, options, signer, scratch, output);
+        return super::manifest_file::create(path, options, signer, scratch, output);
     }
     if let Some(method) = options.method.filter(|method| method.is_for_silos() && !options.table.private) {
         return Err(CommandError::Usage(format!(
@@ -54,7 +54,7 @@ fn build(
         match options.from.as_deref().map(|from| from::source(from, folder, scratch)).transpose()? {
             Some(Source::Session(parent)) => {
                 refuse_epochs(options)?;
-                return from::found(&parent, options, signer, output);
+                return from::create(&parent, options, signer, output);
             }
             Some(Source::Model(imported)) if options.model.is_none() => Some(imported),
             Some(Source::Model(_)) => {
@@ -66,7 +66,7 @@ fn build(
         };
     if imported.is_none() && tables::are_described(&options.data, options.model.as_deref()) {
         refuse_epochs(options)?;
-        match super::table::found(options, signer, output) {
+        match super::table::create(options, signer, output) {
             Err(CommandError::Table(error @ TableError::TooWide { .. })) if options.model.is_none() => {
                 return Err(CommandError::Usage(format!(
                     "{error}. To train on it without a schema, give a model with all its sizes, such as \

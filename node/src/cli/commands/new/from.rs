@@ -118,7 +118,7 @@ fn with_room_for(tokenizer: &Path, model: Imported, output: Output) -> Result<Im
 }
 
 /// Verifies the parent session's folder and creates a session from its state.
-pub(super) fn found(
+pub(super) fn create(
     parent: &SessionFolder,
     options: &NewArguments,
     signer: &Signer,

@@ -20,7 +20,7 @@ use crate::founding::terms::{self, Founding, TermsError};
 use crate::founding::texts::{self, Reads};
 
 /// Creates a session from a manifest file. `name`, `seed`, `data`, `committee` and `admission` are optional.
-pub(super) fn found(
+pub(super) fn create(
     path: &Path,
     options: &NewArguments,
     signer: &Signer,

@@ -88,7 +88,7 @@ pub(super) fn refuse_options(options: &NewArguments) -> Result<(), CommandError>
 }
 
 /// Creates a session on tabular data.
-pub(super) fn found(
+pub(super) fn create(
     options: &NewArguments,
     signer: &Signer,
     output: Output,
