@@ -4,6 +4,8 @@
 //! sessions of connected peers (`directory`) and serves their files to joining peers (`mirror`). It stores
 //! only its key and a cache.
 
+#![allow(unreachable_pub, reason = "a program has no public API")]
+
 mod arguments;
 mod contacts;
 mod directory;

@@ -36,6 +36,7 @@
 #[doc(hidden)]
 pub mod adversary;
 pub mod checkers;
+#[allow(unreachable_pub)]
 mod clock;
 pub mod commands;
 pub mod disk;
@@ -43,8 +44,10 @@ mod effects;
 pub mod engine;
 pub mod faults;
 pub mod federated;
+#[allow(unreachable_pub)]
 pub mod flows;
 mod gossip;
+#[allow(unreachable_pub)]
 mod happening;
 mod meeting;
 pub mod network;
@@ -61,7 +64,9 @@ pub mod setup;
 mod stalled;
 pub mod table;
 pub mod timesheet;
+#[allow(unreachable_pub)]
 mod topology;
+#[allow(unreachable_pub)]
 mod transfers;
 pub mod world;
 

@@ -39,6 +39,8 @@
 //! | `released_paths` | no process: what the library crates offered is still there |
 //! | `workspace` | no process: who may depend on whom, licences, versions |
 
+#![allow(unreachable_pub, reason = "a program has no public API")]
+
 mod absences;
 mod adapters;
 mod bad_input;

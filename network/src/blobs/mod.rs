@@ -38,6 +38,7 @@ mod store;
 mod tests;
 mod transfer;
 mod transport;
+#[allow(unreachable_pub)]
 mod tree;
 mod tunnels;
 mod uplink;

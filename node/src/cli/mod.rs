@@ -6,6 +6,7 @@ pub mod commands;
 pub mod demo;
 pub mod error;
 mod files;
+#[allow(unreachable_pub)]
 mod foreground;
 pub(crate) mod hints;
 pub mod kept;
@@ -13,6 +14,7 @@ pub mod local_socket;
 pub mod output;
 pub mod report;
 pub mod settings;
+#[allow(unreachable_pub)]
 mod signals;
 #[doc(hidden)]
 pub mod streams;

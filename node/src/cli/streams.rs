@@ -84,7 +84,7 @@ pub(crate) struct Stdout;
 
 impl Stdout {
     /// The error that lost output, if there was one. A reader that closes its end early, as `head` does, is no error.
-    pub fn lost() -> Option<&'static String> {
+    pub(crate) fn lost() -> Option<&'static String> {
         LOST.get()
     }
 }

@@ -31,13 +31,13 @@ pub(crate) struct Gate<E> {
 }
 
 impl<E: Engine> Gate<E> {
-    pub fn new(engine: E, charter: &Charter, site: Arc<Site>) -> Result<Gate<E>, LayoutError> {
+    pub(crate) fn new(engine: E, charter: &Charter, site: Arc<Site>) -> Result<Gate<E>, LayoutError> {
         let worker = Worker::new(Noised { engine, site: site.clone(), protected: false }, charter)?;
         Ok(Gate { worker, site, measured: None })
     }
 
     /// Carries out one order. A full disk delays the result for as long as it `is_wanted`.
-    pub fn execute(&mut self, work: Work, is_wanted: impl Fn() -> bool) -> WorkDone {
+    pub(crate) fn execute(&mut self, work: Work, is_wanted: impl Fn() -> bool) -> WorkDone {
         let measuring = if let Work::Measure { opening, .. } = &work { Some(opening.ordinal) } else { None };
         let done = self.worker.execute(work);
         let noise = std::mem::take(&mut self.worker.engine().protected);

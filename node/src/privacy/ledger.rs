@@ -61,7 +61,7 @@ impl FileIdentity {
 }
 
 impl Book {
-    pub fn new(terms: Terms) -> Book {
+    pub(super) fn new(terms: Terms) -> Book {
         let (copied, assumed_spent) = (false, false);
         Book { terms, released: 0, inherited: 0, copied, assumed_spent, moved_to: None, identity: None }
     }
@@ -69,7 +69,7 @@ impl Book {
 
 impl Ledger {
     /// Reads a folder's budget, if it has one. A budget whose file is missing or invalid is an error.
-    pub fn open(folder: &SessionFolder) -> Result<Option<Ledger>, PrivacyError> {
+    pub(crate) fn open(folder: &SessionFolder) -> Result<Option<Ledger>, PrivacyError> {
         let path = folder.path().join(FILE);
         let failed = |error| StoreError::io(&path, error);
         let mut file = match plain::open(&path) {
@@ -91,33 +91,33 @@ impl Ledger {
     }
 
     /// The differential privacy parameters.
-    pub fn terms(&self) -> Terms {
+    pub(crate) fn terms(&self) -> Terms {
         self.book.terms
     }
 
     /// The number of updates that may have left.
-    pub fn released(&self) -> u64 {
+    pub(crate) fn released(&self) -> u64 {
         self.book.released
     }
 
     /// How many of those left in the sessions that this one continues.
-    pub fn inherited(&self) -> u64 {
+    pub(crate) fn inherited(&self) -> u64 {
         self.book.inherited
     }
 
     /// The epsilon spent so far.
-    pub fn epsilon(&self) -> f64 {
+    pub(crate) fn epsilon(&self) -> f64 {
         self.book.terms.epsilon(self.book.released)
     }
 
     /// Records the user's confirmation that this is the only and newest copy of the folder.
-    pub fn confirm_moved(&mut self) -> Result<(), StoreError> {
+    pub(crate) fn confirm_moved(&mut self) -> Result<(), StoreError> {
         self.book.copied = false;
         self.write()
     }
 
     /// Why no further update may leave, if so.
-    pub fn refusal(&self) -> Option<String> {
+    pub(crate) fn refusal(&self) -> Option<String> {
         let book = &self.book;
         if let Some(successor) = &book.moved_to {
             Some(format!("the privacy budget was carried over to the session in {}", successor.display()))

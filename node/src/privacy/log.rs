@@ -56,7 +56,11 @@ pub(super) struct AuditLog {
 
 impl AuditLog {
     /// Opens the log, or begins it at `height`.
-    pub fn open(folder: &SessionFolder, height: Height, complete: bool) -> Result<AuditLog, StoreError> {
+    pub(super) fn open(
+        folder: &SessionFolder,
+        height: Height,
+        complete: bool,
+    ) -> Result<AuditLog, StoreError> {
         let path = folder.path().join(FILE);
         let failed = |error| StoreError::io(&path, error);
         if !path.try_exists().map_err(failed)? {
@@ -68,7 +72,7 @@ impl AuditLog {
     }
 
     /// Appends an entry and waits until it is durable.
-    pub fn append(&mut self, height: Height, what: Logged) -> Result<(), StoreError> {
+    pub(super) fn append(&mut self, height: Height, what: Logged) -> Result<(), StoreError> {
         let written = line(height, what).and_then(|line| {
             // A crash or a failed write may have left part of a line, whose update was never sent.
             self.file.set_len(self.length)?;
@@ -106,7 +110,7 @@ pub(crate) struct Logbook {
 
 impl Logbook {
     /// Reads a folder's log, if it has one. A node may be appending to it.
-    pub fn read(folder: &SessionFolder) -> Result<Option<Logbook>, StoreError> {
+    pub(crate) fn read(folder: &SessionFolder) -> Result<Option<Logbook>, StoreError> {
         let path = folder.path().join(FILE);
         let failed = |error| StoreError::io(&path, error);
         let mut reader = match plain::open(&path) {
@@ -125,12 +129,12 @@ impl Logbook {
     }
 
     /// Whether the log goes back to the folder's first run.
-    pub fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.entries.first().is_some_and(|entry| entry.what == Logged::Begun { complete: true })
     }
 
     /// The peers that showed this site an invitation and never became members.
-    pub fn followers(&self) -> BTreeSet<PeerKey> {
+    pub(crate) fn followers(&self) -> BTreeSet<PeerKey> {
         let keys = |wanted: bool| -> BTreeSet<PeerKey> {
             let key = |entry: &Entry| match entry.what {
                 Logged::Recipient { key, member } if member == wanted => Some(key),
@@ -142,7 +146,7 @@ impl Logbook {
     }
 
     /// Whether an update may have left.
-    pub fn has_sent(&self) -> bool {
+    pub(crate) fn has_sent(&self) -> bool {
         let has_update = self.entries.iter().any(|entry| matches!(entry.what, Logged::Update { .. }));
         has_update || self.damaged > 0 || !self.is_complete()
     }

@@ -22,7 +22,7 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
-pub use budget::Terms;
+pub(crate) use budget::Terms;
 pub(crate) use gate::Gate;
 pub(crate) use ledger::Ledger;
 pub(crate) use promise::promise;

@@ -34,7 +34,7 @@ pub(crate) struct Requirements {
 
 impl Requirements {
     /// Reads a folder's requirements. Without the file there are none.
-    pub fn read(folder: &SessionFolder) -> Result<Requirements, PrivacyError> {
+    pub(crate) fn read(folder: &SessionFolder) -> Result<Requirements, PrivacyError> {
         let path = folder.path().join(FILE);
         match std::fs::read_to_string(&path) {
             Ok(text) => {
@@ -46,7 +46,7 @@ impl Requirements {
     }
 
     /// Stores them durably, unless the folder has them already.
-    pub fn write(&self, folder: &SessionFolder) -> Result<(), PrivacyError> {
+    pub(crate) fn write(&self, folder: &SessionFolder) -> Result<(), PrivacyError> {
         if Requirements::read(folder)? == *self {
             return Ok(());
         }
@@ -62,7 +62,7 @@ impl Requirements {
     }
 
     /// These requirements, and the `earlier` ones where these state nothing.
-    pub fn or(self, earlier: Requirements) -> Requirements {
+    pub(crate) fn or(self, earlier: Requirements) -> Requirements {
         Requirements {
             closed: self.closed || earlier.closed,
             secure_aggregation: self.secure_aggregation || earlier.secure_aggregation,
@@ -74,12 +74,12 @@ impl Requirements {
     }
 
     /// All keys that may take part, if the user pinned them.
-    pub fn expected_keys(&self) -> Option<Vec<PeerKey>> {
+    pub(crate) fn expected_keys(&self) -> Option<Vec<PeerKey>> {
         (!self.sites.is_empty()).then(|| self.sites.iter().copied().chain(self.creator).collect())
     }
 
     /// Checks a session whose manifest `creator` signed.
-    pub fn check(&self, charter: &Charter, creator: PeerKey) -> Result<(), PrivacyError> {
+    pub(crate) fn check(&self, charter: &Charter, creator: PeerKey) -> Result<(), PrivacyError> {
         let unmet = |flag, reason: String| Err(PrivacyError::Unmet { flag, reason });
         let (rules, rows) = (charter.manifest.rules, rows_per_update(&charter.manifest));
         if let Some(expected) = self.creator.filter(|expected| *expected != creator) {

@@ -34,7 +34,7 @@ struct Records {
 
 impl Site {
     /// Opens the files of a session that `creator` signed and that starts from `recovered`.
-    pub fn open(
+    pub(crate) fn open(
         folder: &SessionFolder,
         charter: &Charter,
         creator: PeerKey,
@@ -63,22 +63,22 @@ impl Site {
     }
 
     /// The differential privacy parameters, if the site has a budget.
-    pub fn budget(&self) -> Option<Terms> {
+    pub(crate) fn budget(&self) -> Option<Terms> {
         self.budget
     }
 
     /// Whether the site keeps an audit log.
-    pub fn is_audited(&self) -> bool {
+    pub(crate) fn is_audited(&self) -> bool {
         self.records.is_some()
     }
 
     /// Whether validation metrics go to the other members.
-    pub fn shares_metrics(&self) -> bool {
+    pub(crate) fn shares_metrics(&self) -> bool {
         self.shares_metrics
     }
 
     /// Among which members the session may release updates.
-    pub fn release_rule(&self) -> ReleaseRule {
+    pub(crate) fn release_rule(&self) -> ReleaseRule {
         // A budget that cannot be spent needs no saving, and the user should hear of that at once.
         let can_spend = |records: MutexGuard<'_, Records>| {
             records.ledger.as_ref().is_some_and(|ledger| ledger.refusal().is_none())
@@ -88,7 +88,7 @@ impl Site {
 
     /// Compares the budget with the session's state at `height`, which has `counted` updates of this key. More updates than
     /// were charged, or a `twin` that signs with this key, prove that another copy of the folder sent some.
-    pub fn observe(&self, height: Height, counted: u64, twin: bool) -> Result<(), StoreError> {
+    pub(crate) fn observe(&self, height: Height, counted: u64, twin: bool) -> Result<(), StoreError> {
         let Some(mut records) = self.records() else { return Ok(()) };
         records.height = height;
         match &mut records.ledger {
@@ -100,7 +100,10 @@ impl Site {
     }
 
     /// Logs peers that can fetch updates, each with whether it is a member.
-    pub fn add_recipients(&self, peers: impl Iterator<Item = (PeerKey, bool)>) -> Result<(), StoreError> {
+    pub(crate) fn add_recipients(
+        &self,
+        peers: impl Iterator<Item = (PeerKey, bool)>,
+    ) -> Result<(), StoreError> {
         let Some(mut records) = self.records() else { return Ok(()) };
         let Records { log, height, recipients, .. } = &mut *records;
         for (key, member) in peers {

@@ -4,6 +4,8 @@
 //! `recorder`) while a peer goes through random records, restarts, kills and full disks (`life`, `session`).
 //! The recording yields disk images as a power cut could leave them (`crash`), in which unsynced changes are
 //! kept, dropped or torn. Each image is opened and compared with what had been acknowledged (`check`).
+
+#![allow(unreachable_pub, reason = "a program has no public API")]
 #![cfg(all(target_os = "linux", target_pointer_width = "64"))]
 
 mod check;

@@ -5,6 +5,7 @@
 
 pub mod archive;
 pub mod block;
+#[allow(unreachable_pub)]
 pub(crate) mod cache;
 pub mod charter;
 pub mod circle;

@@ -17,6 +17,7 @@
 //! | `advice.rs` | the recommended method |
 
 mod advice;
+#[allow(unreachable_pub)]
 mod control;
 mod deliveries;
 mod disk;

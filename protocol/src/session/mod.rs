@@ -25,20 +25,28 @@
 //! After every input, each part does what has become possible: follow and decide for as long as the
 //! chain advances, then collect, restart, one_byte, contribute and participation.
 
+#[allow(unreachable_pub)]
 pub mod collect;
+#[allow(unreachable_pub)]
 mod context;
+#[allow(unreachable_pub)]
 pub mod contribute;
+#[allow(unreachable_pub)]
 pub mod decide;
 pub mod event;
 mod flow;
+#[allow(unreachable_pub)]
 pub mod follow;
 mod ground;
 mod machines;
 pub mod message;
 mod obstacle;
+#[allow(unreachable_pub)]
 pub mod one_byte;
+#[allow(unreachable_pub)]
 mod participation;
 mod readiness;
+#[allow(unreachable_pub)]
 mod restart;
 mod status;
 

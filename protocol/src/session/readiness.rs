@@ -28,17 +28,17 @@ pub(super) struct Readiness {
 
 impl Readiness {
     /// Whether the state in memory is the peer's latest, and can be trusted.
-    pub fn knows_itself(self) -> bool {
+    pub(super) fn knows_itself(self) -> bool {
         !self.replaying && !self.repairing && !self.halted
     }
 
     /// Whether anything may be signed.
-    pub fn may_sign(self) -> bool {
+    pub(super) fn may_sign(self) -> bool {
         !self.listening && !self.barred
     }
 
     /// Whether this peer takes part in consensus on the next height.
-    pub fn can_vote(self, cx: &Context) -> bool {
+    pub(super) fn can_vote(self, cx: &Context) -> bool {
         cx.is_voter()
             && self.may_sign()
             && cx.height() + 1 >= self.vote_from
@@ -47,12 +47,12 @@ impl Readiness {
     }
 
     /// Whether a contribution to the slots of this ordinal cannot contradict one that the key signed elsewhere.
-    pub fn may_contribute_to(self, ordinal: u32) -> bool {
+    pub(super) fn may_contribute_to(self, ordinal: u32) -> bool {
         !self.duplicated && self.contribute_after.is_none_or(|last| ordinal > last)
     }
 
     /// Whether a contribution may be signed now. That can change while the contribution is encoded and pushed.
-    pub fn may_announce(self, slot: Slot) -> bool {
+    pub(super) fn may_announce(self, slot: Slot) -> bool {
         self.may_sign() && self.may_contribute_to(slot.ordinal) && !self.repairing && !self.halted
     }
 }

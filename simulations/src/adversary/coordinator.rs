@@ -28,11 +28,11 @@ pub(super) struct Chain {
 }
 
 impl Chain {
-    pub fn members(&self) -> Vec<PeerKey> {
+    pub(super) fn members(&self) -> Vec<PeerKey> {
         self.state.control.members.iter().map(|member| member.key).collect()
     }
 
-    pub fn slot(&self) -> Slot {
+    pub(super) fn slot(&self) -> Slot {
         self.state.control.next_slot()
     }
 }
@@ -51,7 +51,7 @@ pub(super) struct Coordinator {
 }
 
 impl Coordinator {
-    pub fn new(charter: Arc<Charter>, own: Vec<Signer>, sites: Vec<Site>) -> Coordinator {
+    pub(super) fn new(charter: Arc<Charter>, own: Vec<Signer>, sites: Vec<Site>) -> Coordinator {
         Coordinator {
             secrecy: Secrecy::new(own.iter().map(Signer::key).collect()),
             charter,
@@ -64,16 +64,16 @@ impl Coordinator {
         }
     }
 
-    pub fn scope(&self) -> Scope {
+    pub(super) fn scope(&self) -> Scope {
         Scope { session: self.charter.session, generation: 0 }
     }
 
-    pub fn round(&self, slot: Slot) -> Round {
+    pub(super) fn round(&self, slot: Slot) -> Round {
         Round { session: self.charter.session, slot }
     }
 
     /// Certifies a block and shows it to the chain's audience. Fails if the sites would refuse it.
-    pub fn certify(&mut self, chain: &mut Chain, items: Vec<Item>) -> Result<(), Invalid> {
+    pub(super) fn certify(&mut self, chain: &mut Chain, items: Vec<Item>) -> Result<(), Invalid> {
         let plan =
             transition::check(&self.charter, Parent { state: &chain.state, hash: chain.head }, &items)?;
         let job = CandidateJob::new(0, self.charter.clone(), chain.state.clone(), plan);
@@ -132,7 +132,7 @@ impl Coordinator {
     }
 
     /// Takes the open round as far as the contributions, as an honest coordinator would.
-    pub fn collect(&mut self, chain: &mut Chain) -> Result<(), Invalid> {
+    pub(super) fn collect(&mut self, chain: &mut Chain) -> Result<(), Invalid> {
         let (slot, mut sites) = (chain.slot(), chain.members());
         if self.charter.has_round_keys() {
             for own in &self.own {
@@ -160,7 +160,11 @@ impl Coordinator {
     }
 
     /// Certifies a sum of the contributions of the chosen members.
-    pub fn gather(&mut self, chain: &mut Chain, chosen: impl Fn(&PeerKey) -> bool) -> Result<(), Invalid> {
+    pub(super) fn gather(
+        &mut self,
+        chain: &mut Chain,
+        chosen: impl Fn(&PeerKey) -> bool,
+    ) -> Result<(), Invalid> {
         let slot = chain.slot();
         let counted =
             (0..).zip(chain.members()).filter(|(_, key)| chosen(key)).filter_map(|(member, key)| {
@@ -172,7 +176,7 @@ impl Coordinator {
     }
 
     /// The item with all shares that it has for the gathered sum.
-    pub fn unmask(&self, chain: &Chain) -> Item {
+    pub(super) fn unmask(&self, chain: &Chain) -> Item {
         let (height, sum) = (chain.state.control.height, gathered(&chain.state.control));
         let own = self.own.iter().filter_map(|own| {
             let parts = self.with_keyring(chain, own, |keyring| keyring.reveal(&sum))?;
@@ -185,7 +189,7 @@ impl Coordinator {
     }
 
     /// The item that removes a member.
-    pub fn revoke(&self, key: PeerKey) -> Item {
+    pub(super) fn revoke(&self, key: PeerKey) -> Item {
         Item::Convict(Evidence::Revoked(self.own[0].seal(
             Domain::Revocation,
             self.scope(),
@@ -194,7 +198,7 @@ impl Coordinator {
     }
 
     /// Unmasks the gathered sum and closes its slot.
-    pub fn close(&mut self, chain: &mut Chain) -> Result<(), Invalid> {
+    pub(super) fn close(&mut self, chain: &mut Chain) -> Result<(), Invalid> {
         let closing = chain.state.control.gathered().cloned().map(Item::Close);
         let items = std::iter::once(self.unmask(chain)).chain(closing).collect();
         self.certify(chain, items)

@@ -32,7 +32,12 @@ pub(super) struct Site {
 }
 
 impl Site {
-    pub fn new(charter: &Arc<Charter>, signer: Signer, coordinator: PeerKey, landscape: Landscape) -> Site {
+    pub(super) fn new(
+        charter: &Arc<Charter>,
+        signer: Signer,
+        coordinator: PeerKey,
+        landscape: Landscape,
+    ) -> Site {
         let worker = Worker::new(StandIn::new(charter, landscape, None), charter);
         let (now, options, genesis) = (Time(0), Options::default(), || charter.genesis_state());
         let mut session =
@@ -44,11 +49,11 @@ impl Site {
     }
 
     /// Gives the site a message from the coordinator. Returns everything that it sends until it has to wait.
-    pub fn receive(&mut self, message: Message, blobs: &mut Blobs) -> Vec<Message> {
+    pub(super) fn receive(&mut self, message: Message, blobs: &mut Blobs) -> Vec<Message> {
         let from = self.coordinator;
         let (mut inputs, mut sent) = (VecDeque::from([Input::Message { from, message }]), Vec::new());
         while let Some(input) = inputs.pop_front() {
-            self.now = self.now + Span::millis(1);
+            self.now += Span::millis(1);
             self.session.handle_input(self.now, input);
             while let Some(output) = self.session.poll_output() {
                 match output {

@@ -1,17 +1,27 @@
 //! The invariant checkers, which run at every step of every simulation. Each invariant has its own file.
 
+#[allow(unreachable_pub)]
 mod bounds;
+#[allow(unreachable_pub)]
 mod caps;
+#[allow(unreachable_pub)]
 mod clock;
+#[allow(unreachable_pub)]
 mod contributions;
 mod counted_once;
 mod fold;
+#[allow(unreachable_pub)]
 mod influence;
+#[allow(unreachable_pub)]
 mod innocent;
+#[allow(unreachable_pub)]
 mod members;
+#[allow(unreachable_pub)]
 mod one_digest;
+#[allow(unreachable_pub)]
 mod progress;
 mod quorum;
+#[allow(unreachable_pub)]
 mod seats;
 mod secrecy;
 mod signed_once;

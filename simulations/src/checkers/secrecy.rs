@@ -40,17 +40,17 @@ pub(crate) struct Secrecy {
 }
 
 impl Secrecy {
-    pub fn new(corrupt: BTreeSet<PeerKey>) -> Secrecy {
+    pub(crate) fn new(corrupt: BTreeSet<PeerKey>) -> Secrecy {
         Secrecy { corrupt, ..Secrecy::default() }
     }
 
     /// An honest site sent a contribution. `update` is the hash of its bytes before masking.
-    pub fn observe_contribution(&mut self, masked: Masked<'_>, update: Hash) {
+    pub(crate) fn observe_contribution(&mut self, masked: Masked<'_>, update: Hash) {
         self.contributions.insert(masked.root, (masked.house, update, masked.sealed.clone()));
     }
 
     /// The shares that `holder` revealed for a sum, laid out as in an `Unmasking`.
-    pub fn observe_shares(&mut self, holder: PeerKey, sum: &[Masked<'_>], shares: &[Secret]) {
+    pub(crate) fn observe_shares(&mut self, holder: PeerKey, sum: &[Masked<'_>], shares: &[Secret]) {
         let mut shares = shares.iter();
         for masked in sum {
             let sites = &masked.sealed.houses;
@@ -65,7 +65,7 @@ impl Secrecy {
     }
 
     /// The coordinator can compute the seeds with these hashes.
-    pub fn observe_seeds(&mut self, hashes: &[Hash]) {
+    pub(crate) fn observe_seeds(&mut self, hashes: &[Hash]) {
         self.stolen.extend(hashes);
     }
 
@@ -77,7 +77,7 @@ impl Secrecy {
     }
 
     /// The sites with an update that the coordinator can derive.
-    pub fn exposed(&self) -> BTreeSet<PeerKey> {
+    pub(crate) fn exposed(&self) -> BTreeSet<PeerKey> {
         let known = self.known_seeds();
         let equation = |(author, update, sealed): &(PeerKey, Hash, Sealed)| {
             let masks = sealed.houses.iter().zip(&sealed.secrets);

@@ -37,21 +37,21 @@ pub(crate) struct Stalls {
 }
 
 impl Stalls {
-    pub fn new(usual: Option<Span>) -> Stalls {
+    pub(crate) fn new(usual: Option<Span>) -> Stalls {
         Stalls { usual, caused: BTreeMap::new() }
     }
 
-    pub fn is_watching(&self) -> bool {
+    pub(crate) fn is_watching(&self) -> bool {
         self.usual.is_some()
     }
 
     /// Something has happened that delays blocks for another reason.
-    pub fn stop_watching(&mut self) {
+    pub(crate) fn stop_watching(&mut self) {
         self.usual = None;
     }
 
     /// Checks a slot that closes now. The error names the peer that has caused a timeout too many.
-    pub fn observe(&mut self, now: Time, slot: &Closed) -> Result<(), (usize, String)> {
+    pub(crate) fn observe(&mut self, now: Time, slot: &Closed) -> Result<(), (usize, String)> {
         for peer in &slot.counted {
             self.caused.entry(*peer).and_modify(|(timeouts, _)| *timeouts = timeouts.saturating_sub(1));
         }

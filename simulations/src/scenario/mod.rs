@@ -1,7 +1,10 @@
 //! Scenarios: simulations described in TOML. `docs/scenarios.md` is their reference.
 
+#[allow(unreachable_pub)]
 mod cost;
+#[allow(unreachable_pub)]
 mod faults;
+#[allow(unreachable_pub)]
 mod peers;
 mod plan;
 

@@ -3,6 +3,7 @@
 
 mod scenarios;
 mod stalls; // members that do not deliver
+#[allow(unreachable_pub)]
 mod support;
 
 mod chaos; // peers that keep failing

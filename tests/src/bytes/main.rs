@@ -4,6 +4,8 @@
 //! IP, UDP, QUIC, acknowledgements, lists, signatures, votes, blocks and gossip. The counters are read
 //! whenever a batch is certified, so that its sequencer can be distinguished from the other peers.
 
+#![allow(unreachable_pub, reason = "a program has no public API")]
+
 mod args;
 mod session;
 

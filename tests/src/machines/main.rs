@@ -6,6 +6,8 @@
 //! | `joining` | the time from joining to the first block that counts both peers |
 //! | `moving` | addresses change while a session runs |
 
+#![allow(unreachable_pub, reason = "a program has no public API")]
+
 mod joining;
 mod moving;
 

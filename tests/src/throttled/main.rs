@@ -9,6 +9,8 @@
 //! | `compare` | the estimate for the same conditions |
 //! | `report` | text and JSON output |
 
+#![allow(unreachable_pub, reason = "a program has no public API")]
+
 mod args;
 mod compare;
 mod measure;

@@ -14,6 +14,8 @@
 //!
 //! The code that creates, starts, monitors and partitions the processes is in `tests/src/peers/`.
 
+#![allow(unreachable_pub, reason = "a program has no public API")]
+
 mod args;
 mod checks;
 mod faults;

@@ -3,6 +3,7 @@
 mod command;
 mod inbound;
 mod peers;
+#[allow(unreachable_pub)]
 mod questions;
 mod requests;
 

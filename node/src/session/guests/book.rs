@@ -72,7 +72,7 @@ pub(crate) struct GuestBook {
 }
 
 impl GuestBook {
-    pub fn read(folder: &SessionFolder) -> Result<GuestBook, StoreError> {
+    pub(crate) fn read(folder: &SessionFolder) -> Result<GuestBook, StoreError> {
         match read_json::<GuestBook>(folder, FILE)? {
             Some(book) if book.format == FORMAT => Ok(book),
             Some(book) => {
@@ -87,7 +87,7 @@ impl GuestBook {
     }
 
     /// Applies `change`, which is durable when this returns.
-    pub fn update<T>(
+    pub(crate) fn update<T>(
         folder: &SessionFolder,
         change: impl FnOnce(&mut GuestBook) -> T,
     ) -> Result<T, StoreError> {
@@ -104,25 +104,25 @@ impl GuestBook {
     }
 
     /// Records an invitation. Call this before it is handed out.
-    pub fn issue(&mut self, ticket: PeerKey, restrictions: Wish) {
+    pub(crate) fn issue(&mut self, ticket: PeerKey, restrictions: Wish) {
         if !self.has_issued(&ticket) {
             self.issued.push(Issued { ticket, created: Some(now()), restrictions });
         }
     }
 
-    pub fn has_issued(&self, ticket: &PeerKey) -> bool {
+    pub(crate) fn has_issued(&self, ticket: &PeerKey) -> bool {
         self.issued.iter().any(|issued| issued.ticket == *ticket)
     }
 
     /// Everything that this peer wants revoked: what its user named, and the invitations that have expired.
-    pub fn withdrawn(&self) -> BTreeSet<PeerKey> {
+    pub(crate) fn withdrawn(&self) -> BTreeSet<PeerKey> {
         let now = now();
         let expired =
             self.issued.iter().filter(|issued| issued.restrictions.until.is_some_and(|until| until <= now));
         expired.map(|issued| issued.ticket).chain(self.revoked.iter().copied()).collect()
     }
 
-    pub fn redeemed_by(&self, issuer: &PeerKey, ticket: &PeerKey) -> Option<PeerKey> {
+    pub(crate) fn redeemed_by(&self, issuer: &PeerKey, ticket: &PeerKey) -> Option<PeerKey> {
         self.redeemed.get(issuer)?.get(ticket).copied()
     }
 }

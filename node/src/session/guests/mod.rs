@@ -74,23 +74,23 @@ pub(crate) enum RevokeError {
 }
 
 impl Guests {
-    pub fn new(charter: Arc<Charter>, me: PeerKey, folder: SessionFolder, control: Control) -> Guests {
+    pub(crate) fn new(charter: Arc<Charter>, me: PeerKey, folder: SessionFolder, control: Control) -> Guests {
         let inner = Inner { control, admitted: BTreeMap::new(), unannounced: Vec::new() };
         Guests { charter, me, folder, inner: Mutex::new(inner) }
     }
 
     /// Whether this peer is the creator, or has presented an invitation that is still valid.
-    pub fn includes(&self, peer: &PeerKey) -> bool {
+    pub(crate) fn includes(&self, peer: &PeerKey) -> bool {
         self.is_creator(peer) || self.lock().admitted.contains_key(peer)
     }
 
     /// The peers that have presented an invitation that is still valid.
-    pub fn admitted(&self) -> Vec<PeerKey> {
+    pub(crate) fn admitted(&self) -> Vec<PeerKey> {
         self.lock().admitted.keys().copied().collect()
     }
 
     /// Checks a peer's invitation, and returns whether it is valid.
-    pub fn admit(&self, peer: PeerKey, shown: &Admittance) -> bool {
+    pub(crate) fn admit(&self, peer: PeerKey, shown: &Admittance) -> bool {
         let control = self.control();
         let Ok((grant, issuer)) = check_invited(&self.charter, &control, shown, peer) else { return false };
         let presented =
@@ -123,12 +123,12 @@ impl Guests {
     }
 
     /// The uses of this peer's single-use invitations since the last call.
-    pub fn take_unannounced(&self) -> Vec<Redemption> {
+    pub(crate) fn take_unannounced(&self) -> Vec<Redemption> {
         std::mem::take(&mut self.lock().unannounced)
     }
 
     /// All uses of this peer's single-use invitations that the chain does not record.
-    pub fn redemptions(&self) -> Vec<Redemption> {
+    pub(crate) fn redemptions(&self) -> Vec<Redemption> {
         let control = self.control();
         let own = self.book().and_then(|mut book| book.redeemed.remove(&self.me)).unwrap_or_default();
         let matters = |(ticket, _): &Redemption| {
@@ -138,7 +138,7 @@ impl Guests {
     }
 
     /// An issuer says who used one of its single-use invitations. That overrides what this peer saw.
-    pub fn redemption_received(&self, issuer: PeerKey, (ticket, guest): Redemption) {
+    pub(crate) fn redemption_received(&self, issuer: PeerKey, (ticket, guest): Redemption) {
         if !may_invite(&self.charter, &self.control(), &issuer) {
             return;
         }
@@ -152,7 +152,7 @@ impl Guests {
     }
 
     /// Follows the chain: drops the peers whose invitations are no longer valid.
-    pub fn follow(&self, control: &Control) {
+    pub(crate) fn follow(&self, control: &Control) {
         let mut inner = self.lock();
         inner.admitted.retain(|peer, Presented { ticket, issuer, .. }| {
             check_ticket(control, ticket, *peer).is_ok()
@@ -164,7 +164,7 @@ impl Guests {
 
     /// Checks and stores this peer's revocation of a peer or ticket. `is_own` says that this peer is known to have signed the
     /// ticket, even if the guest book does not list it.
-    pub fn revoke(&self, key: PeerKey, is_own: bool) -> Result<(), RevokeError> {
+    pub(crate) fn revoke(&self, key: PeerKey, is_own: bool) -> Result<(), RevokeError> {
         if self.is_revoked(key) {
             return Ok(());
         }
@@ -179,12 +179,12 @@ impl Guests {
     }
 
     /// Whether a block has revoked this peer, or this ticket of ours.
-    pub fn is_revoked(&self, key: PeerKey) -> bool {
+    pub(crate) fn is_revoked(&self, key: PeerKey) -> bool {
         is_revoked(&self.control(), self.me, key)
     }
 
     /// Whether `key` is that of a member, a connected guest or an invitation, as far as this peer knows.
-    pub fn knows(&self, key: PeerKey) -> bool {
+    pub(crate) fn knows(&self, key: PeerKey) -> bool {
         let is_guest =
             self.lock().admitted.iter().any(|(peer, presented)| [*peer, presented.ticket].contains(&key));
         is_guest || self.control().has_part(&key) || self.book().is_some_and(|book| book.has_issued(&key))
@@ -192,7 +192,7 @@ impl Guests {
 
     /// Whether `by` may revoke `key`, as far as this peer can tell. Under rules 5 a block may hold a delegate's revocation of any
     /// key that is not a member's, so voters decline to propose those that they know to be wrong.
-    pub fn allows_revocation(&self, by: PeerKey, key: PeerKey) -> bool {
+    pub(crate) fn allows_revocation(&self, by: PeerKey, key: PeerKey) -> bool {
         if self.is_creator(&by) {
             return true;
         }
@@ -206,7 +206,7 @@ impl Guests {
     }
 
     /// If `key` is a peer: the tickets with which its owner could come back under a new key, as far as this peer knows them.
-    pub fn ways_back(&self, key: PeerKey) -> BTreeSet<PeerKey> {
+    pub(crate) fn ways_back(&self, key: PeerKey) -> BTreeSet<PeerKey> {
         let (control, presented) = {
             let inner = self.lock();
             (inner.control.clone(), inner.admitted.get(&key).copied())
@@ -226,7 +226,7 @@ impl Guests {
     }
 
     /// Submits stored revocations and expired invitations until blocks have them. Never returns.
-    pub async fn submit_revocations(&self, commands: mpsc::WeakSender<Input>) {
+    pub(crate) async fn submit_revocations(&self, commands: mpsc::WeakSender<Input>) {
         let mut tick = tokio::time::interval(RESUBMIT);
         loop {
             tick.tick().await;

@@ -6,7 +6,9 @@ mod error;
 mod founding;
 mod inviting;
 mod joining;
+#[allow(unreachable_pub)]
 mod prepared;
+#[allow(unreachable_pub)]
 mod router;
 #[cfg(test)]
 mod tests;

@@ -6,9 +6,11 @@
 //! `rules` number pins.
 
 mod candidate;
+#[allow(unreachable_pub)]
 mod contributions;
 mod federated;
 mod guests;
+#[allow(unreachable_pub)]
 pub(crate) mod masked;
 mod statements;
 

@@ -26,6 +26,7 @@ mod f32;
 mod largest;
 mod masked;
 mod name;
+#[allow(unreachable_pub)]
 mod noise;
 mod random;
 mod sign;

@@ -17,6 +17,7 @@
 //! rules 5 they use their identity keys, and a simple majority of shares recovers a seed.
 
 mod keys;
+#[allow(unreachable_pub)]
 mod sharing;
 #[cfg(test)]
 mod tests;

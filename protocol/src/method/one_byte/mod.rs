@@ -23,6 +23,7 @@
 
 mod audit;
 pub mod byte;
+#[allow(unreachable_pub)]
 mod direction;
 mod estimate;
 mod log;

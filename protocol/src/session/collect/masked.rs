@@ -30,14 +30,14 @@ pub(in crate::session) struct MaskedRound {
 }
 
 impl MaskedRound {
-    pub fn holdings(&self, to: Tell<'_>) {
+    pub(crate) fn holdings(&self, to: Tell<'_>) {
         tell(to, "round keys", self.keys.len(), MAX_MEMBERS);
         tell(to, "sites that dropped out of a round", self.dropouts.len(), MOST);
         tell(to, "revealed mask shares", self.shares.len(), MAX_SHARES);
     }
 
     /// Keeps a member's key for the open slot or the one after it.
-    pub fn key_received(&mut self, cx: &Context, from: PeerKey, key: Signed<RoundKey>) {
+    pub(crate) fn key_received(&mut self, cx: &Context, from: PeerKey, key: Signed<RoundKey>) {
         let (control, slot) = (&cx.state.control, key.content.slot);
         let open = control.next_slot().ordinal;
         if cx.is_voter()
@@ -53,11 +53,11 @@ impl MaskedRound {
     }
 
     /// A site that restarts loses its private round key.
-    pub fn forget_key(&mut self, site: &PeerKey) {
+    pub(crate) fn forget_key(&mut self, site: &PeerKey) {
         self.keys.remove(site);
     }
 
-    pub fn shares_received(&mut self, cx: &Context, shares: Signed<Unmasking>) {
+    pub(crate) fn shares_received(&mut self, cx: &Context, shares: Signed<Unmasking>) {
         let heights = cx.height()..=cx.height() + 1;
         let known = self.shares.get(&shares.by).is_some_and(|known| known.content == shares.content);
         let room = self.shares.len() < MAX_SHARES || self.shares.contains_key(&shares.by);
@@ -113,7 +113,7 @@ impl Collect {
     }
 
     /// A member does not contribute: it is paused, or it takes no further part in a round of secure aggregation.
-    pub fn dropout_received(&mut self, cx: &Context, member: PeerKey, slot: Slot) {
+    pub(crate) fn dropout_received(&mut self, cx: &Context, member: PeerKey, slot: Slot) {
         let control = &cx.state.control;
         let is_open = slot == control.next_slot();
         let is_excused = match control.roster() {
@@ -129,7 +129,7 @@ impl Collect {
     }
 
     /// The items about slots that this voter would propose now.
-    pub fn slot_items(&self, now: Time, cx: &Context) -> Vec<Item> {
+    pub(crate) fn slot_items(&self, now: Time, cx: &Context) -> Vec<Item> {
         if !cx.charter.is_masked() {
             return self.slots.closable(now, cx.ground()).into_iter().map(Item::Close).collect();
         }
@@ -191,7 +191,12 @@ impl Collect {
     }
 
     /// The closings of a proposal that this voter compares with its own slots. Returns `None` while it withholds its vote.
-    pub fn to_compare<'a>(&self, now: Time, cx: &Context, block: &'a Block) -> Option<Vec<&'a Closing>> {
+    pub(crate) fn to_compare<'a>(
+        &self,
+        now: Time,
+        cx: &Context,
+        block: &'a Block,
+    ) -> Option<Vec<&'a Closing>> {
         let control = &cx.state.control;
         if control.gathered().is_some() {
             let agrees = match &block.items[..] {

@@ -36,16 +36,16 @@ pub(in crate::session) struct Masks {
 }
 
 impl Masks {
-    pub fn seed(&mut self, entropy: Secret) {
+    pub(crate) fn seed(&mut self, entropy: Secret) {
         self.entropy = Some(entropy);
     }
 
-    pub fn expect(&mut self, cx: &Context, keys: Option<&BTreeSet<PeerKey>>) {
+    pub(crate) fn expect(&mut self, cx: &Context, keys: Option<&BTreeSet<PeerKey>>) {
         self.expected = keys.map(|keys| keys.iter().copied().chain([cx.me]).collect());
     }
 
     /// Adopts a new head.
-    pub fn begin(&mut self, cx: &Context) {
+    pub(crate) fn begin(&mut self, cx: &Context) {
         let slot = cx.state.control.next_slot();
         self.repeat_at = None;
         self.round_key.take_if(|(of, _)| *of != slot);
@@ -73,7 +73,12 @@ impl Masks {
     }
 
     /// Whether this site trains for a round for which these sites are sampled. If not, the user is told why.
-    pub fn accepts_sample(&mut self, cx: &mut Context, readiness: Readiness, drawn: &[PeerKey]) -> bool {
+    pub(crate) fn accepts_sample(
+        &mut self,
+        cx: &mut Context,
+        readiness: Readiness,
+        drawn: &[PeerKey],
+    ) -> bool {
         if !cx.charter.is_masked() || !drawn.contains(&cx.me) {
             return true;
         }
@@ -88,7 +93,7 @@ impl Masks {
     }
 
     /// Tells the user about a round that was abandoned.
-    pub fn applied(&mut self, cx: &mut Context, block: &Block) {
+    pub(crate) fn applied(&mut self, cx: &mut Context, block: &Block) {
         match block.closings().next().filter(|_| cx.charter.is_masked()) {
             Some(closing) if closing.counted.is_empty() => {
                 let text =
@@ -109,7 +114,7 @@ impl Masks {
 
     /// The update for `slot` is ready. Returns whether it may be encoded, which is what spends a privacy budget. If the
     /// round has no roster yet, this site applies for a place in it.
-    pub fn may_encode(&mut self, now: Time, cx: &mut Context, slot: Slot) -> bool {
+    pub(crate) fn may_encode(&mut self, now: Time, cx: &mut Context, slot: Slot) -> bool {
         if cx.charter.has_round_keys() && cx.state.control.roster().is_none() && self.round_key.is_none() {
             self.round_key = Some((slot, self.next_round_key(now, cx)));
             self.repeat_at = None;
@@ -131,7 +136,7 @@ impl Masks {
     }
 
     /// This site cannot contribute now, so it withdraws from the round.
-    pub fn withdraw(&mut self) {
+    pub(crate) fn withdraw(&mut self) {
         if self.round_key.take().is_some() {
             self.repeat_at = None;
         }
@@ -167,13 +172,13 @@ impl Masks {
     }
 
     /// Masks an update that was encoded for the open slot. Returns `None` if it must not be sent.
-    pub fn mask(&self, cx: &Context, work: &Work, bytes: &mut [u8]) -> Option<Box<Sealed>> {
+    pub(crate) fn mask(&self, cx: &Context, work: &Work, bytes: &mut [u8]) -> Option<Box<Sealed>> {
         let sites = self.partners(cx)?;
         self.keyring(cx)?.mask(&sites, weight(&cx.charter, work), bytes).map(Box::new)
     }
 
     /// The message for the voters, if one is due.
-    pub fn poll_message(&mut self, now: Time, cx: &Context) -> Option<Message> {
+    pub(crate) fn poll_message(&mut self, now: Time, cx: &Context) -> Option<Message> {
         if !cx.charter.is_masked() || cx.is_complete() || self.repeat_at.is_some_and(|at| now < at) {
             return None;
         }
@@ -182,7 +187,7 @@ impl Masks {
         message
     }
 
-    pub fn timeout(&self) -> Option<Time> {
+    pub(crate) fn timeout(&self) -> Option<Time> {
         self.repeat_at
     }
 

@@ -10,6 +10,7 @@ mod frontier;
 pub mod learning;
 pub mod methods;
 pub mod one_byte;
+#[allow(unreachable_pub)]
 mod results;
 pub mod traffic;
 pub mod utilization;

@@ -68,7 +68,7 @@ pub(super) struct Record {
 
 impl Record {
     /// Reads what `key` sent from a session's folder.
-    pub fn read(
+    pub(super) fn read(
         folder: &SessionFolder,
         charter: &Charter,
         key: PeerKey,

@@ -14,14 +14,21 @@
 //! crosses a relay. If both peers are behind symmetric NAT, they exchange blobs through a third member that
 //! both can reach. Where UDP does not get through, blobs are tunnelled over a direct control connection.
 
+#[allow(unreachable_pub)]
 pub(super) mod acquaintances;
 pub(super) mod addresses;
+#[allow(unreachable_pub)]
 pub(super) mod bootstraps;
+#[allow(unreachable_pub)]
 pub(super) mod data_ports;
+#[allow(unreachable_pub)]
 pub(super) mod entrances;
+#[allow(unreachable_pub)]
 pub(super) mod forwarding;
 pub(super) mod listen;
+#[allow(unreachable_pub)]
 pub(super) mod met;
 pub(super) mod neighbourhood;
 pub(super) mod sockets;
+#[allow(unreachable_pub)]
 pub(super) mod tried;

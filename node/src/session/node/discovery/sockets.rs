@@ -33,7 +33,11 @@ pub(crate) struct Sockets {
 
 impl Sockets {
     /// Binds both planes; `config.listen` is replaced. Call it under the folder's lock.
-    pub async fn open(listen: Listen, folder: &Folder, config: &ControlConfig) -> Result<Sockets, NodeError> {
+    pub(crate) async fn open(
+        listen: Listen,
+        folder: &Folder,
+        config: &ControlConfig,
+    ) -> Result<Sockets, NodeError> {
         match listen {
             Listen::At { control, data } => Sockets::at(control, data, config).await,
             Listen::Kept(ip) => {
@@ -44,7 +48,11 @@ impl Sockets {
     }
 
     /// The sockets of a node that uses a proxy: none for UDP, and for TCP only those that the user named.
-    pub async fn behind(proxy: Proxy, listen: Listen, config: ControlConfig) -> Result<Sockets, NodeError> {
+    pub(crate) async fn behind(
+        proxy: Proxy,
+        listen: Listen,
+        config: ControlConfig,
+    ) -> Result<Sockets, NodeError> {
         let mut listen = match listen {
             Listen::At { control, data } => listen::to_bind(control, data).0,
             Listen::Kept(_) => Vec::new(),

@@ -68,38 +68,38 @@ pub(super) enum Blame {
 pub(super) struct Stragglers(BTreeMap<PeerKey, Straggler>);
 
 impl Stragglers {
-    pub fn held(&self) -> usize {
+    pub(super) fn held(&self) -> usize {
         self.0.len()
     }
 
     /// The members that caused a timeout lately, skipped or not.
-    pub fn keys(&self) -> impl Iterator<Item = &PeerKey> {
+    pub(super) fn keys(&self) -> impl Iterator<Item = &PeerKey> {
         self.0.keys()
     }
 
-    pub fn is_skipped(&self, key: &PeerKey) -> bool {
+    pub(super) fn is_skipped(&self, key: &PeerKey) -> bool {
         self.0.get(key).is_some_and(|straggler| straggler.skipped.is_some())
     }
 
     /// Those of `drawn` that are skipped.
-    pub fn skipped(&self, drawn: &[PeerKey]) -> BTreeSet<PeerKey> {
+    pub(super) fn skipped(&self, drawn: &[PeerKey]) -> BTreeSet<PeerKey> {
         drawn.iter().filter(|key| self.is_skipped(key)).copied().collect()
     }
 
     /// Whether a peer is skipped and is not known to have the block before `head`.
-    pub fn lags(&self, key: &PeerKey, head: Height) -> bool {
+    pub(super) fn lags(&self, key: &PeerKey, head: Height) -> bool {
         self.is_skipped(key) && self.0[key].height.saturating_add(1) < head
     }
 
     /// A peer has applied the block of this height.
-    pub fn reached(&mut self, key: &PeerKey, height: Height) {
+    pub(super) fn reached(&mut self, key: &PeerKey, height: Height) {
         if let Some(straggler) = self.0.get_mut(key) {
             straggler.height = straggler.height.max(height);
         }
     }
 
     /// The head block closed a slot that waited for `member` without it.
-    pub fn missed(&mut self, now: Time, control: &ControlPage, member: &Member, blame: Blame) {
+    pub(super) fn missed(&mut self, now: Time, control: &ControlPage, member: &Member, blame: Blame) {
         if self.0.len() >= MAX_GONE && !self.0.contains_key(&member.key) {
             self.0.retain(|key, _| control.index_of(key).is_some());
         }
@@ -116,7 +116,7 @@ impl Stragglers {
     }
 
     /// The head block counted `member`.
-    pub fn counted(&mut self, member: &Member, head: Height) {
+    pub(super) fn counted(&mut self, member: &Member, head: Height) {
         let Some(straggler) = self.0.get_mut(&member.key) else { return };
         straggler.proven = true;
         straggler.height = straggler.height.max(head);
@@ -134,7 +134,7 @@ impl Stragglers {
     }
 
     /// Stops skipping the members whose retry is due. `timeout` is about what a failed retry costs.
-    pub fn retry(&mut self, now: Time, control: &ControlPage, timeout: Span) {
+    pub(super) fn retry(&mut self, now: Time, control: &ControlPage, timeout: Span) {
         for Straggler { skipped, timeouts, proven, height } in self.0.values_mut() {
             let backoff = match timeouts.saturating_sub(u32::from(*proven)) {
                 0 => 0,

@@ -33,16 +33,26 @@
 //! the caller limits each sender first. The log of a height grows by at most a few kilobytes per
 //! attempt, and by each valid block once.
 
+#[allow(unreachable_pub)]
 mod admission;
+#[allow(unreachable_pub)]
 mod context;
+#[allow(unreachable_pub)]
 mod early;
+#[allow(unreachable_pub)]
 mod instance;
+#[allow(unreachable_pub)]
 mod output;
+#[allow(unreachable_pub)]
 mod own;
+#[allow(unreachable_pub)]
 mod proposals;
+#[allow(unreachable_pub)]
 mod replay;
 mod seats;
+#[allow(unreachable_pub)]
 mod tally;
+#[allow(unreachable_pub)]
 mod timers;
 mod wal;
 

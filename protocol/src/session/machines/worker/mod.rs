@@ -5,8 +5,10 @@
 //! node and inline in the simulator, so that both run the same method code.
 
 mod engine;
+#[allow(unreachable_pub)]
 mod gradients;
 mod speculation;
+#[allow(unreachable_pub)]
 mod steps;
 mod work;
 

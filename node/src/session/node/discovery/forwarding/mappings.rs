@@ -46,12 +46,17 @@ pub(super) struct Mappings {
 }
 
 impl Mappings {
-    pub fn new(routers: Routers, seed: &[u8; 32]) -> Mappings {
+    pub(super) fn new(routers: Routers, seed: &[u8; 32]) -> Mappings {
         Mappings { routers, secret: blake3::derive_key("driftless PCP nonces", seed), open: Vec::new() }
     }
 
     /// Makes or renews mappings from `seen` to `own` for exactly these ports. Returns the time until the next renewal.
-    pub async fn update(&mut self, own: IpAddr, seen: IpAddr, ports: &[Port]) -> Result<Duration, Refusal> {
+    pub(super) async fn update(
+        &mut self,
+        own: IpAddr,
+        seen: IpAddr,
+        ports: &[Port],
+    ) -> Result<Duration, Refusal> {
         self.keep_only(ports).await;
         let methods = match self.open.first() {
             Some((_, Mapping::Pcp(_))) => [Method::Pcp, Method::Upnp],
@@ -72,7 +77,7 @@ impl Mappings {
         Err(Refusal::All(refusals.join("; ")))
     }
 
-    pub async fn remove_all(&mut self) {
+    pub(super) async fn remove_all(&mut self) {
         self.keep_only(&[]).await;
     }
 

@@ -19,7 +19,7 @@ use crate::basics::positions::Positions;
 use crate::basics::time::Span;
 use crate::method::masking::{Keyring, Round, threshold};
 
-pub struct Generator<'a> {
+pub(super) struct Generator<'a> {
     pub state: State,
     pub head: Hash,
     charter: &'a Charter,
@@ -30,16 +30,16 @@ pub struct Generator<'a> {
 }
 
 impl<'a> Generator<'a> {
-    pub fn new(charter: &'a Charter, signers: &'a [Signer], seed: u8) -> Generator<'a> {
+    pub(super) fn new(charter: &'a Charter, signers: &'a [Signer], seed: u8) -> Generator<'a> {
         let (state, rng) = (charter.genesis_state(), ChaCha8Rng::from_seed([seed; 32]));
         Generator { state, head: charter.session, charter, signers, blobs: BTreeMap::new(), rng }
     }
 
-    pub fn blob(&self, root: &Hash) -> Result<Vec<u8>, String> {
+    pub(super) fn blob(&self, root: &Hash) -> Result<Vec<u8>, String> {
         self.blobs.get(root).cloned().ok_or_else(|| "no such blob".into())
     }
 
-    pub fn one_in(&mut self, count: u64) -> bool {
+    pub(super) fn one_in(&mut self, count: u64) -> bool {
         self.below(count) == 0
     }
 
@@ -66,7 +66,7 @@ impl<'a> Generator<'a> {
     }
 
     /// The items of one block: usually what is due next, and now and then anything else.
-    pub fn items(&mut self) -> Vec<Item> {
+    pub(super) fn items(&mut self) -> Vec<Item> {
         let control = self.state.control.clone();
         let outsider = self.signers.iter().find(|signer| {
             control.index_of(&signer.key()).is_none() && !control.convicted.contains(&signer.key())

@@ -12,12 +12,12 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use super::super::mappings::Routers;
 
 /// The router's external address. Nothing is sent there.
-pub const EXTERNAL: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
+pub(super) const EXTERNAL: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
 const SERVICE: &str = "urn:schemas-upnp-org:service:WANPPPConnection:1";
 const LIFETIME: u32 = 120;
 
 #[derive(Clone, Copy)]
-pub enum Upnp {
+pub(super) enum Upnp {
     /// Answers error 725 unless the lease is 0.
     PermanentOnly,
     /// Answers error 718 for this port.
@@ -27,7 +27,7 @@ pub enum Upnp {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-pub enum Pcp {
+pub(super) enum Pcp {
     /// Checks the nonce of every renewal and removal.
     Strict,
     Refuses,
@@ -39,14 +39,14 @@ pub enum Pcp {
 type Table = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
 
 /// It runs as long as the test's runtime.
-pub struct MockRouter {
+pub(super) struct MockRouter {
     table: Table,
     search: SocketAddr,
     gateway: Ipv4Addr,
 }
 
 impl MockRouter {
-    pub async fn start(upnp: Upnp, pcp: Pcp) -> MockRouter {
+    pub(super) async fn start(upnp: Upnp, pcp: Pcp) -> MockRouter {
         let table = Table::default();
         let http = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let ssdp = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -71,7 +71,7 @@ impl MockRouter {
         router
     }
 
-    pub fn routers(&self) -> Routers {
+    pub(super) fn routers(&self) -> Routers {
         let MockRouter { search, gateway, .. } = *self;
         let search = Box::new(move || {
             let mut options = SearchOptions::default();
@@ -82,7 +82,7 @@ impl MockRouter {
         Routers { search, timeout: Duration::from_secs(30), gateway: Box::new(move || Ok(gateway)) }
     }
 
-    pub fn mapped(&self) -> Vec<String> {
+    pub(super) fn mapped(&self) -> Vec<String> {
         self.table.lock().unwrap().keys().cloned().collect()
     }
 }
