@@ -18,6 +18,8 @@
 //! Text that others chose goes through [`printable`] on its way to a terminal, and through [`without_formula`] into a CSV file.
 //! HTML is built with [`Page`], which escapes it.
 
+#![doc(hidden)]
+
 mod file;
 mod folder;
 mod inputs;

@@ -38,6 +38,7 @@ pub mod adversary;
 pub mod checkers;
 #[allow(unreachable_pub)]
 mod clock;
+#[doc(hidden)]
 pub mod commands;
 pub mod disk;
 mod effects;
@@ -45,6 +46,7 @@ pub mod engine;
 pub mod faults;
 pub mod federated;
 #[allow(unreachable_pub)]
+#[doc(hidden)]
 pub mod flows;
 mod gossip;
 #[allow(unreachable_pub)]
@@ -53,16 +55,21 @@ mod meeting;
 pub mod network;
 mod overdue;
 pub mod peer;
+#[doc(hidden)]
 pub mod random;
+#[doc(hidden)]
 pub mod record;
+#[doc(hidden)]
 pub mod replay;
 pub mod report;
 pub mod scenario;
 pub mod search;
+#[doc(hidden)]
 pub mod session_folder;
 pub mod setup;
 mod stalled;
 pub mod table;
+#[doc(hidden)]
 pub mod timesheet;
 #[allow(unreachable_pub)]
 mod topology;

@@ -19,6 +19,7 @@
 //! | `uplink`, `downlink` | upload and download priorities |
 
 mod accept;
+#[doc(hidden)]
 pub mod bench;
 mod claims;
 mod dial;

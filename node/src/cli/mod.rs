@@ -1,18 +1,25 @@
 //! Defines the command line and dispatches to the subcommands in `commands/`.
 
 mod addresses;
+#[doc(hidden)]
 pub mod child;
+#[doc(hidden)]
 pub mod commands;
+#[doc(hidden)]
 pub mod demo;
 pub mod error;
 mod files;
 #[allow(unreachable_pub)]
 mod foreground;
 pub(crate) mod hints;
+#[doc(hidden)]
 pub mod kept;
+#[doc(hidden)]
 pub mod local_socket;
+#[doc(hidden)]
 pub mod output;
 pub mod report;
+#[doc(hidden)]
 pub mod settings;
 #[allow(unreachable_pub)]
 mod signals;

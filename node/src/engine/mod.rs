@@ -3,12 +3,16 @@
 pub(crate) mod data;
 pub mod device;
 mod encoding;
+#[doc(hidden)]
 pub mod memory;
 mod orders;
+#[doc(hidden)]
 pub mod parameters;
 pub mod predictor;
 pub mod quality;
+#[doc(hidden)]
 pub mod quality_page;
+#[doc(hidden)]
 pub mod thread;
 
 use std::ops::Range;

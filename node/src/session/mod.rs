@@ -5,5 +5,7 @@
 pub mod driver;
 pub(crate) mod guests;
 pub mod node;
+#[doc(hidden)]
 pub mod slow_line;
+#[doc(hidden)]
 pub mod wait;

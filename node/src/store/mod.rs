@@ -61,6 +61,7 @@ mod snapshots;
 mod sweep;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
 pub mod thread;
 
 pub use chain::{ChainReader, ReadBlock, TornTail};

@@ -26,22 +26,26 @@
 //! chain advances, then collect, restart, one_byte, contribute and participation.
 
 #[allow(unreachable_pub)]
+#[doc(hidden)]
 pub mod collect;
 #[allow(unreachable_pub)]
 mod context;
 #[allow(unreachable_pub)]
 pub mod contribute;
 #[allow(unreachable_pub)]
+#[doc(hidden)]
 pub mod decide;
 pub mod event;
 mod flow;
 #[allow(unreachable_pub)]
+#[doc(hidden)]
 pub mod follow;
 mod ground;
 mod machines;
 pub mod message;
 mod obstacle;
 #[allow(unreachable_pub)]
+#[doc(hidden)]
 pub mod one_byte;
 #[allow(unreachable_pub)]
 mod participation;
