@@ -94,9 +94,18 @@ fn three_voters_keep_their_rate_beside_a_fourth_that_does_not_deliver() {
     others_keep_nine_tenths(3, |members| session(members, true));
 }
 
+/// The creator has no other mirror, so its first pushes hang until they time out.
 #[test]
-fn a_creator_keeps_its_rate_beside_its_only_member() {
-    others_keep_nine_tenths(1, |members| session(members, false));
+fn a_creator_gets_its_rate_back_beside_its_only_member() {
+    let later = |mut world: World| {
+        until(&mut world, MEASURED, |_| false);
+        slots_after(&world, MEASURED / 3).filter(|counted| counted.contains(&0)).count()
+    };
+    let alone = later(world(session(1, false)));
+    let beside = [Trouble::Paused, Trouble::Blocked, Trouble::NoBlobs, Trouble::SlowUplink]
+        .map(|trouble| (trouble, later(troubled(session(2, false), trouble))));
+    println!("{alone} alone, {beside:?}");
+    assert!(alone > 100 && beside.iter().all(|(_, counted)| 10 * counted >= 9 * alone));
 }
 
 #[test]

@@ -21,7 +21,7 @@ pub(in crate::session) struct Blobs {
     pub(super) held: BTreeSet<Hash>,
     /// Asked for; `Some` is when a failed one may be asked for again.
     pub(super) fetching: BTreeMap<Hash, Option<Time>>,
-    /// Peers that caused a timeout lately. They are asked last.
+    /// Stragglers that are asked last.
     pub(super) slow: BTreeSet<PeerKey>,
 }
 

@@ -68,6 +68,11 @@ impl Slots {
         self.stragglers.keys().copied().collect()
     }
 
+    /// The stragglers that should not be asked for blobs while others have them.
+    pub(crate) fn slow_sources(&self) -> BTreeSet<PeerKey> {
+        self.stragglers.unreliable().copied().collect()
+    }
+
     /// Whether a peer caused a timeout and has not kept up with the chain since, which ends at `head`.
     pub(crate) fn lags(&self, peer: &PeerKey, head: Height) -> bool {
         self.stragglers.lags(peer, head)

@@ -10,6 +10,7 @@ use super::{COPIES, OpenSlot, Slots};
 use crate::agreed::block::{Closing, Counted, Slot};
 use crate::basics::identity::PeerKey;
 use crate::basics::time::{Span, Time};
+use crate::session::event::patience;
 
 /// How long a voter that has all awaited contributions keeps rejecting proposals that omit one it
 /// considers valid. With a one-byte method, other voters may have audited what it did not. Two voters
@@ -143,12 +144,12 @@ impl Slots {
     }
 
     fn deadline(&self, slot: Slot, open: &OpenSlot) -> Time {
-        let patience = self.deadlines[usize::from(slot.stream)].deadline(self.slot_time(open));
+        let timeout = self.deadlines[usize::from(slot.stream)].deadline(self.slot_time(open));
         // Its contributions were held back until its turn, but the earlier slots may have waited in vain
         // for a member.
         let turn = open.first.map_or(Time(u64::MAX), |first| first + self.turn_time(open));
         let start = open.roster_at.unwrap_or(open.opened);
-        let deadline = turn.clamp(start + patience, start + patience.times(2));
+        let deadline = turn.clamp(start + timeout, start + timeout.times(2));
         let whole = open.whole.map(|since| since + INSISTENCE);
         [whole, self.grace_end(slot, open), self.link_deadline(open)]
             .into_iter()
@@ -181,9 +182,12 @@ impl Slots {
                 }
             }
         }
-        // No member is expected to have a faster link than this voter.
-        let transfers = allowance.transfers.max(self.exchange_time(open) + self.push_time);
-        (missing > 0 && here >= missing).then(|| ready + transfers + self.minimum)
+        // No member is expected to have a faster link than this voter. One slow mirror can delay a push by `patience`.
+        let pushes = Span(self.push_time.0.saturating_sub(patience(Span::ZERO).0));
+        let own = Span(pushes.times((open.drawn.len() + 1) as u64).times(open.longest).0 / COPIES as u64);
+        let latencies = Span(self.minimum.0 / 4);
+        let delivered = ready + allowance.transfers.max(own) + latencies;
+        (missing > 0 && here >= missing).then(|| delivered.max(turn + self.minimum))
     }
 
     /// When the grace window ends.

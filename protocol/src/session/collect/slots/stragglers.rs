@@ -77,6 +77,14 @@ impl Stragglers {
         self.0.keys()
     }
 
+    /// The members that are skipped or have caused several timeouts. After a single one a member must carry its share again:
+    /// on saturated links, everything that it does not serve delays the slot.
+    pub(super) fn unreliable(&self) -> impl Iterator<Item = &PeerKey> {
+        let unreliable =
+            self.0.iter().filter(|(_, straggler)| straggler.skipped.is_some() || straggler.timeouts > 1);
+        unreliable.map(|(key, _)| key)
+    }
+
     pub(super) fn is_skipped(&self, key: &PeerKey) -> bool {
         self.0.get(key).is_some_and(|straggler| straggler.skipped.is_some())
     }
