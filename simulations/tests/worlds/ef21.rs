@@ -135,7 +135,8 @@ fn a_silent_member_is_removed_and_comes_back_with_a_whole_gradient() {
 fn a_member_too_slow_for_whole_gradients_sends_a_part_now_and_then() {
     let mut setup = setup(2, 4, 40);
     let mut slow = PeerSetup::contributor();
-    slow.step = slow.step.times(12);
+    // No slot waits for it, so one of its steps has to fit into the six of the others.
+    slow.step = Span::millis(350);
     setup.peers.push(slow);
     let mut world = world(setup);
     complete(&mut world, 600);

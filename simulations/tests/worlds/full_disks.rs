@@ -8,7 +8,7 @@ use crate::support::{at, closings, complete, counted, until, world};
 
 /// The disk of one peer is full from 3 to 18 s.
 fn full(setup: &mut Setup, peer: usize) {
-    setup.manifest.stop_at = Some(8 * 6 * setup.peers.len() as u64 * 30);
+    setup.manifest.stop_at = Some(8 * 6 * setup.peers.len() as u64 * 60);
     setup.faults.push((at(3_000), Fault::Full { peer, lasting: Span::seconds(15) }));
 }
 
@@ -23,7 +23,7 @@ fn a_full_disk_silences_its_peer_and_stalls_no_other() {
     let mut setup = Setup::small(1, 4);
     full(&mut setup, 3);
     let mut world = world(setup);
-    // By then it has something to write. A silent peer is waited for, in each slot and as a proposer.
+    // By then it has something to write.
     until(&mut world, 5_000, |_| false);
     let (silent, other) = (traces(&world, 3), traces(&world, 0));
     until(&mut world, 17_999, |_| false);

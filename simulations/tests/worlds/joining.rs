@@ -98,7 +98,7 @@ fn a_sole_voter_decides_what_three_contributors_did() {
 fn a_laggard_catches_up_and_is_counted_again() {
     for (seed, snapshot_every) in [(1, 4), (2, 4), (3, 16), (4, 1_000)] {
         let mut setup = Setup::small(seed, 4);
-        setup.manifest.stop_at = Some(8 * 6 * 4 * 30);
+        setup.manifest.stop_at = Some(8 * 6 * 4 * 60);
         setup.manifest.snapshot_every = snapshot_every;
         setup.peers.iter_mut().for_each(|peer| peer.options.keep_history = snapshot_every == 1_000);
         setup.faults = vec![(at(2_000), Fault::Partition(vec![0, 0, 0, 1])), (at(30_000), Fault::Heal)];
