@@ -57,11 +57,7 @@ fn sites_with_outgoing_tcp_only_are_counted_and_get_each_others_updates() {
     let mut first = is_counted(&first_site, &invitation, "");
     let _second = second.starts(&format!("join {invitation} --data patients.csv --threads 1"));
     first.until("a block that counts all three", counts(3));
-    // The two sites meet through the creator's relay, which carries no blobs. A push that waited for the other site
-    // would take at least two seconds.
-    while first_site.asks("status").object()["connected"] != 2 {
-        first.event("block");
-    }
+    // The two sites have no direct connection. A push that waited for the other site would take at least two seconds.
     let from = first_site.height();
     let is_later = |line: &Value| counts(3)(line) && line["height"].as_u64().unwrap() > from;
     first.until("a later block that counts all three", is_later);
