@@ -1,8 +1,6 @@
 //! Mutation tests: each seeded protocol bug is detected in a simulation that `driftless-sim mutants`
 //! found.
 
-use std::mem::discriminant;
-
 use driftless_protocol::basics::mutant::Mutant;
 use driftless_sim::search::{Draw, quietly, shrink, try_out};
 
@@ -12,16 +10,16 @@ const CAUGHT: [(Mutant, u64, &str); 22] = [
     (Mutant::VotesBeforeFsync, 7, "signed once"),
     (Mutant::SkipsLock, 7, "innocent"),
     (Mutant::ForgetsVotes, 7, "innocent"),
-    (Mutant::ForgetsContributions, 5, "innocent"),
-    (Mutant::AsksNobody, 333, "signed once"),
-    (Mutant::ShrugsAtItself, 396, "signed once"),
+    (Mutant::ForgetsContributions, 7, "innocent"),
+    (Mutant::AsksNobody, 273, "signed once"),
+    (Mutant::ShrugsAtItself, 448, "signed once"),
     (Mutant::ForgetsProposals, 7, "innocent"),
     (Mutant::LeasesTwice, 0, "counted once"),
     (Mutant::KeepsLeases, 0, "counted once"),
     (Mutant::TakesStaleBase, 190, "contributions"),
     (Mutant::KeepsWrongState, 0, "one digest"),
     (Mutant::BelievesProposers, 151, "fold"),
-    (Mutant::BelievesCertificates, 167, "quorum"),
+    (Mutant::BelievesCertificates, 322, "quorum"),
     (Mutant::SaysOnce, 3, "progress"),
     (Mutant::ConvictsVoters, 0, "progress"),
     (Mutant::SeatsAnybody, 25, "seats"),
@@ -32,23 +30,6 @@ const CAUGHT: [(Mutant, u64, &str); 22] = [
     (Mutant::WritesAlways, 5, "caps"),
 ];
 
-/// How many more simulations are tried if the listed one does not detect a mutant.
-const FALLBACKS: usize = 200;
-
-/// `seed`, then other seeds whose simulations have all of its kinds of fault. A change of timing in the protocol can move a
-/// rare bug from one such simulation to another.
-fn similar(seed: u64) -> impl Iterator<Item = u64> {
-    let kinds = |seed| -> Vec<_> {
-        Draw::new(seed).setup.faults.iter().map(|(_, fault)| discriminant(fault)).collect()
-    };
-    let wanted = kinds(seed);
-    let others = (0..100_000).filter(move |other| {
-        let found = kinds(*other);
-        *other != seed && wanted.iter().all(|kind| found.contains(kind))
-    });
-    std::iter::once(seed).chain(others.take(FALLBACKS))
-}
-
 /// A single test, because a process has only one enabled mutant at a time.
 #[test]
 fn every_mutant_is_caught_and_a_finding_is_made_small() {
@@ -56,18 +37,13 @@ fn every_mutant_is_caught_and_a_finding_is_made_small() {
     let mut wrong = Vec::new();
     quietly();
     for (mutant, seed, by) in CAUGHT {
-        Mutant::release(Some(mutant));
-        let detects = |seed: &u64| try_out(&Draw::new(*seed)).is_err_and(|found| found.by() == by);
-        let Some(found) = similar(seed).find(detects) else {
-            wrong.push(format!("{mutant:?}: \"{by}\" detects it neither in seed {seed} nor in similar ones"));
-            continue;
-        };
-        if found != seed {
-            println!("{mutant:?} is detected in seed {found}: list that seed to save time");
-        }
+        let draw = Draw::new(seed);
         Mutant::release(None);
-        if let Err(finding) = try_out(&Draw::new(found)) {
-            wrong.push(format!("seed {found} fails without {mutant:?} too: {finding}"));
+        let whole = try_out(&draw);
+        Mutant::release(Some(mutant));
+        let found = try_out(&draw);
+        if whole.is_err() || !found.as_ref().is_err_and(|found| found.by() == by) {
+            wrong.push(format!("{mutant:?}, seed {seed}: {found:?}, without it {whole:?}"));
         }
     }
     // This test's own panics must be printed.
