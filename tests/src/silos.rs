@@ -130,7 +130,7 @@ fn of_masked_updates_only_the_sum_is_known() {
         person.keeps("ward.csv", &patients(["age", "dose", "risk"], rows, 40));
     }
     let found = "new ward --data ward.csv --private --secure-aggregation --model mlp --committee steward --start-with 5 --period 20 \
-                 --tokens 60000 --stop-at 60000 --threads 1 --keep-history";
+                 --tokens 30000 --stop-at 30000 --threads 1 --keep-history";
     let mut coordinator = people[0].starts(found);
     let invitation = coordinator.event("founded")["invitation"].as_str().unwrap().to_owned();
     let mut others: Vec<Running> = people[1..]

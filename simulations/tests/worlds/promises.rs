@@ -29,7 +29,8 @@ fn writes_keep_to_what_a_user_allows() {
     assert!(all > 40 && few < all / 2 && few > 1, "{few} snapshots of {all}");
 }
 
-/// One of four voters is off for good. The others continue within the bound, and not far below it.
+/// One of four voters is off for good. That costs the others one timeout, right after the fault, when the bound is several
+/// minutes. A later timeout of 3 s would take 50 thousandths of the usual bound of a minute.
 #[test]
 fn the_remaining_voters_continue_within_the_bound() {
     let mut setup = Setup::small(5, 4);
@@ -39,7 +40,7 @@ fn the_remaining_voters_continue_within_the_bound() {
         world.peers().iter().enumerate().all(|(index, peer)| index == 1 || peer.ending().is_some())
     });
     assert!(done);
-    assert!((50..1_000).contains(&world.slowest_height()), "{} of 1000", world.slowest_height());
+    assert!((1..50).contains(&world.slowest_height()), "{} of 1000", world.slowest_height());
 }
 
 /// Without a quorum there is no liveness guarantee: the simulation waits and no invariant is violated.
