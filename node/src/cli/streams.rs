@@ -1,7 +1,7 @@
 //! Standard output and standard error as byte streams.
 //!
 //! A command that only prints a result waits for its reader, as any program does. A command that runs a node must not:
-//! after [`stop_blocking`] everything goes through a [`Spool`], and [`drain`] writes out the rest at the end.
+//! after `stop_blocking` everything goes through a [`Spool`], and `drain` writes out the rest at the end.
 
 use std::fs::File;
 use std::io::{self, Write};

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | x_t, x_(t-1) | the replicated arrays 0 and 2 |
 //! | m_t | the replicated array 1 |
-//! | x_t - x_i[t,tau] | what is sent for slot t, through `codec` |
+//! | `x_t - x_i[t,tau]` | what is sent for slot t, through `codec` |
 //! | tau (inner steps) | `period` |
 //! | outer learning rate alpha, momentum beta, clipping phi | `eta`, `beta`, `phi` |
 //! | staleness gap penalty Lambda_t | `penalty` |

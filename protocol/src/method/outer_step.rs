@@ -13,7 +13,7 @@ impl Method {
     ///
     /// On an error the arrays are as they were; it names the contribution at fault by its index.
     ///
-    /// A batch of steps is replayed instead ([`OneByte::replay`]): it is more than one sum.
+    /// A batch of steps is replayed instead (`OneByte::replay`): it is more than one sum.
     ///
     /// # Panics
     /// If `arrays` are not [`Method::arrays`] many, or differ in length.

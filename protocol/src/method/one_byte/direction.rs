@@ -70,7 +70,7 @@ impl Direction {
     }
 
     /// Adds `by` times the next values to `to`. Except in the last call, its length must be a multiple
-    /// of [`PER_WORD`].
+    /// of `PER_WORD`.
     pub fn add(&mut self, by: f32, to: &mut [f32]) {
         match self.from {
             Directions::Rademacher => {

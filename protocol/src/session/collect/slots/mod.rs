@@ -114,7 +114,7 @@ pub struct Slots {
     missed: BTreeMap<u16, Missed>,
     /// How long this peer works on a slot, if it knows.
     own_slot_time: Option<Span>,
-    /// How long it takes to push a contribution of the usual length to [`COPIES`] others.
+    /// How long it takes to push a contribution of the usual length to `COPIES` others.
     push_time: Span,
     /// A fallback for the own slot time, from the members' certified speeds. After a restart, or on a
     /// voter that does not train, nothing else says how long a slot may take.
@@ -181,7 +181,7 @@ impl Slots {
         self.own_slot_time = Some(span);
     }
 
-    /// How long it takes after that until [`COPIES`] others hold a contribution of the usual length.
+    /// How long it takes after that until `COPIES` others hold a contribution of the usual length.
     pub fn set_push_time(&mut self, span: Span) {
         self.push_time = span;
     }
