@@ -30,7 +30,7 @@ pub struct PeerRates {
     /// Their bytes.
     pub bytes: Rate,
     /// Offences forgiven: each message over the limit is one, each rejected gossip message
-    /// [`REJECT_STRIKES`]. A peer that uses them up is banned for a while.
+    /// `REJECT_STRIKES`. A peer that uses them up is banned for a while.
     pub strikes: Rate,
 }
 
