@@ -74,24 +74,29 @@ fn contributions(mut world: World, peers: usize) -> usize {
     slots_after(&world, 0).flatten().filter(|peer| **peer < peers).count()
 }
 
+const TROUBLES: [Trouble; 5] =
+    [Trouble::Paused, Trouble::Blocked, Trouble::NoBlobs, Trouble::SlowUplink, Trouble::SlowLink];
+
 #[track_caller]
-fn others_keep_nine_tenths(others: usize, setup: impl Fn(usize) -> Setup) {
-    use Trouble::{Blocked, NoBlobs, Paused, SlowLink, SlowUplink};
+fn others_keep_nine_tenths(others: usize, troubles: &[Trouble], setup: impl Fn(usize) -> Setup) {
     let alone = contributions(world(setup(others)), others);
-    let beside = [Paused, Blocked, NoBlobs, SlowUplink, SlowLink]
-        .map(|trouble| (trouble, contributions(troubled(setup(others + 1), trouble), others)));
+    let beside: Vec<_> = troubles
+        .iter()
+        .map(|trouble| (trouble, contributions(troubled(setup(others + 1), *trouble), others)))
+        .collect();
     println!("{alone} alone, {beside:?}");
     assert!(alone > 50 * others && beside.iter().all(|(_, counted)| 10 * counted >= 9 * alone));
 }
 
 #[test]
 fn three_members_keep_their_rate_beside_a_fourth_that_does_not_deliver() {
-    others_keep_nine_tenths(3, |members| session(members, false));
+    others_keep_nine_tenths(3, &TROUBLES, |members| session(members, false));
 }
 
+/// A voter whose link is slow in both directions is not tried: it does slow the others, as `docs/how-it-works.md` says.
 #[test]
 fn three_voters_keep_their_rate_beside_a_fourth_that_does_not_deliver() {
-    others_keep_nine_tenths(3, |members| session(members, true));
+    others_keep_nine_tenths(3, &TROUBLES[..4], |members| session(members, true));
 }
 
 /// The creator has no other mirror, so its first pushes hang until they time out.
@@ -111,7 +116,7 @@ fn a_creator_gets_its_rate_back_beside_its_only_member() {
 #[test]
 fn members_that_train_during_the_exchange_keep_their_rate_too() {
     let co2 = Co2 { period: 6, eta: 1.0, beta: 0.2, phi: 1.0, penalty: true, codec: Codec::E3M0 };
-    others_keep_nine_tenths(3, |members| {
+    others_keep_nine_tenths(3, &TROUBLES, |members| {
         let mut setup = session(members, false);
         setup.manifest.method = Method::Co2(co2.clone());
         setup
