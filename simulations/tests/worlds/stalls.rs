@@ -93,10 +93,9 @@ fn three_members_keep_their_rate_beside_a_fourth_that_does_not_deliver() {
     others_keep_nine_tenths(3, &TROUBLES, |members| session(members, false));
 }
 
-/// A voter whose link is slow in both directions is not tried: it does slow the others, as `docs/how-it-works.md` says.
 #[test]
 fn three_voters_keep_their_rate_beside_a_fourth_that_does_not_deliver() {
-    others_keep_nine_tenths(3, &TROUBLES[..4], |members| session(members, true));
+    others_keep_nine_tenths(3, &TROUBLES, |members| session(members, true));
 }
 
 /// The creator has no other mirror, so its first pushes hang until they time out.

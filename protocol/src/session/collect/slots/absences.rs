@@ -27,7 +27,10 @@ impl Slots {
             self.note_stragglers(now, ground, slot, &open);
             self.missed.extend(open.missed(slot.ordinal).map(|missed| (slot.stream, missed)));
         }
-        self.stragglers.retry(now, control, self.certified_slot_time.unwrap_or_default() + self.minimum);
+        let slot_time = self.certified_slot_time.unwrap_or_default();
+        // A member reports a block after this voter has applied it, and the report may take as long as the shortest deadline.
+        let lag = 1 + self.minimum.times(control.closed.len() as u64).0 / slot_time.0.max(1);
+        self.stragglers.retry(now, control, slot_time + self.minimum, lag);
     }
 
     /// Records who was counted in a slot that the head closed, and who was waited for in vain.

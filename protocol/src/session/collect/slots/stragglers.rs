@@ -1,9 +1,10 @@
 //! Members that a slot waited for in vain, and when a slot waits for them again.
 //!
 //! A member that misses a slot that waited for it is skipped: later slots count its contribution if it is there in time,
-//! but do not wait for it. It is waited for again only after it has applied the block that left it out, which a member
-//! that is blocked or cannot fetch blobs never does. A member that follows the chain may still be too slow, and only
-//! waiting can show that. So it is retried with exponential backoff, at once only if it has been counted before.
+//! but do not wait for it. It is waited for again only after it has applied the block that left it out and is close to the
+//! head, which never happens to a member that is blocked or downloads too slowly. A member that follows the chain may still
+//! be too slow, and only waiting can show that. So it is retried with exponential backoff, at once only if it has been
+//! counted before.
 //!
 //! This is local policy, not a replicated rule. It is computed from certified blocks as far as possible, so that voters
 //! skip and retry a member in the same slots.
@@ -141,15 +142,16 @@ impl Stragglers {
         }
     }
 
-    /// Stops skipping the members whose retry is due. `timeout` is about what a failed retry costs.
-    pub(super) fn retry(&mut self, now: Time, control: &ControlPage, timeout: Span) {
+    /// Stops skipping the members whose retry is due. `timeout` is about what a failed retry costs, and `lag` is the
+    /// number of blocks by which a member that follows the chain may seem to be behind.
+    pub(super) fn retry(&mut self, now: Time, control: &ControlPage, timeout: Span, lag: Height) {
         for Straggler { skipped, timeouts, proven, height } in self.0.values_mut() {
             let backoff = match timeouts.saturating_sub(u32::from(*proven)) {
                 0 => 0,
                 step => BACKOFF_FACTOR.pow((step - 1).min(BACKOFF_STEPS)),
             };
             skipped.take_if(|miss| {
-                *height >= miss.height
+                *height >= miss.height.max(control.height.saturating_sub(lag))
                     && now.since(miss.at) >= timeout.times(BACKOFF_TIMEOUTS * backoff)
                     && u64::from(control.closed[0].saturating_sub(miss.slots)) >= BACKOFF_SLOTS * backoff
             });
