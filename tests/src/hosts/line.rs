@@ -69,6 +69,16 @@ impl Line {
         self.core.ip(&(up + &self.routes("replace")))
     }
 
+    /// Limits what the machine sends, in kbit/s.
+    pub fn limit_uplink(&self, kbit: u32) -> Result<(), Failure> {
+        limit(&self.end, "eth0", kbit)
+    }
+
+    /// Limits what the machine receives, in kbit/s.
+    pub fn limit_downlink(&self, kbit: u32) -> Result<(), Failure> {
+        limit(&self.core, &self.port(), kbit)
+    }
+
     /// Changes its IPv4 address, as providers do overnight.
     pub fn renumber(&mut self) -> Result<(), Failure> {
         let Some(before) = self.ipv4() else { return Ok(()) };
@@ -111,4 +121,10 @@ impl Line {
     fn port(&self) -> String {
         format!("line{}", self.number)
     }
+}
+
+/// Puts a token bucket on the traffic that leaves through a device.
+fn limit(host: &Namespace, device: &str, kbit: u32) -> Result<(), Failure> {
+    let shaping = format!("qdisc add dev {device} root tbf rate {kbit}kbit burst 3200 latency 200ms");
+    host.run("tc", &["-batch", "-"], &shaping)
 }

@@ -15,6 +15,8 @@ const OTHERS: u64 = 3;
 const REQUIRED: f64 = 0.9;
 /// Steps sleep for most of their 200 ms, so that the rate does not depend on the number of cores.
 const STEPS: &str = "--least-step 200000";
+/// A twentieth of the 1 Mbit/s that sessions admit by default.
+const SLOW_KBIT: u32 = 50;
 /// The last member listens on this port, and transfers blobs on the next one.
 const PORT: u16 = 4001;
 
@@ -38,10 +40,14 @@ enum Trouble {
     Paused,
     /// Its process is frozen.
     Blocked,
-    /// A firewall drops the traffic of its port for blobs.
+    /// A firewall drops the traffic of its port for blobs, so that they have to travel over TCP.
     Firewalled,
+    /// It restarts with a download limit so low that no blob arrives in time.
+    NoBlobs,
     /// Its uplink has a twentieth of the admitted bandwidth.
     Slow,
+    /// Its uplink and its downlink have a twentieth of the admitted bandwidth.
+    SlowBothWays,
 }
 
 fn main() -> ExitCode {
@@ -77,7 +83,7 @@ fn measure(trouble: Trouble, time: Duration) -> Result<[f64; 2], Failure> {
     creator.until("a block that counts three", |line| counted(line) == OTHERS);
     let alone = rate(&mut creator, time);
 
-    let (fourth, host) = (join(&people[3]), &lines[3].end);
+    let (mut fourth, host) = (join(&people[3]), &lines[3].end);
     creator.until("a block that counts four", |line| counted(line) > OTHERS);
     match trouble {
         Trouble::Paused => drop(people[3].asks("pause").done()),
@@ -86,16 +92,20 @@ fn measure(trouble: Trouble, time: Duration) -> Result<[f64; 2], Failure> {
             let chain = format!("type filter hook input priority 0; udp dport {} drop;", PORT + 1);
             host.run("nft", &["-f", "-"], &format!("table inet stalls {{\nchain input {{ {chain} }}\n}}\n"))?;
         }
-        Trouble::Slow => {
-            // Sessions admit 1 Mbit/s by default.
-            host.run(
-                "tc",
-                &["-batch", "-"],
-                "qdisc add dev eth0 root tbf rate 50kbit burst 3200 latency 200ms",
-            )?;
+        Trouble::NoBlobs => {
+            fourth.signal(libc::SIGTERM);
+            fourth.wait();
+            fourth = people[3].starts(&format!("run --down 1kbit {STEPS}"));
+        }
+        Trouble::Slow => lines[3].limit_uplink(SLOW_KBIT)?,
+        Trouble::SlowBothWays => {
+            lines[3].limit_uplink(SLOW_KBIT)?;
+            lines[3].limit_downlink(SLOW_KBIT)?;
         }
     }
-    Ok([alone, rate(&mut creator, time)])
+    let beside = rate(&mut creator, time);
+    drop(fourth);
+    Ok([alone, beside])
 }
 
 /// The contributions per second that the next blocks count, up to three in each slot.
