@@ -126,5 +126,5 @@ impl Line {
 /// Puts a token bucket on the traffic that leaves through a device.
 fn limit(host: &Namespace, device: &str, kbit: u32) -> Result<(), Failure> {
     let shaping = format!("qdisc add dev {device} root tbf rate {kbit}kbit burst 3200 latency 200ms");
-    host.run("tc", &["-batch", "-"], &shaping)
+    host.run("tc", &["-batch", "-"], &shaping).map(drop)
 }
