@@ -32,7 +32,7 @@ pub mod disk_use;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzz;
-mod places;
+mod permits;
 #[doc(hidden)]
 pub mod spool;
 

@@ -27,9 +27,9 @@ const CANDIDATES: usize = 16;
 impl World {
     /// Acts on a session's outputs in order, until there are none, or the power goes, or the disk is full.
     pub(crate) fn drain(&mut self, peer: usize) -> Result<(), Violation> {
-        self.peers[peer].told = self.peers[peer].told.wrapping_add(1);
-        if let Peer { session: Some(session), told, .. } = &self.peers[peer] {
-            Checkers::holds(session, *told).map_err(|broken| self.violation(peer, broken))?;
+        self.peers[peer].inputs = self.peers[peer].inputs.wrapping_add(1);
+        if let Peer { session: Some(session), inputs, .. } = &self.peers[peer] {
+            Checkers::holds(session, *inputs).map_err(|broken| self.violation(peer, broken))?;
         }
         loop {
             match self.peers[peer].doom {

@@ -168,8 +168,8 @@ impl World {
             self.act(peer, barrier)?;
             self.drain(peer)?;
         }
-        while let Some(happening) = self.peers[peer].waiting.pop_front() {
-            self.happen(happening)?;
+        while let Some(event) = self.peers[peer].waiting.pop_front() {
+            self.happen(event)?;
         }
         Ok(())
     }

@@ -89,8 +89,8 @@ impl World {
         for to in mesh {
             self.peers[peer].traffic.messages_sent += HAVE;
             self.peers[to].traffic.messages_received += HAVE;
-            let word = self.peers[to].heard.get(&name).map(|at| *at + self.network.latency(to, peer));
-            if Some(to) == from || word.is_some_and(|word| word <= self.now) {
+            let heard_at = self.peers[to].heard.get(&name).map(|at| *at + self.network.latency(to, peer));
+            if Some(to) == from || heard_at.is_some_and(|heard_at| heard_at <= self.now) {
                 continue;
             }
             self.peers[peer].traffic.messages_sent += length;

@@ -10,8 +10,8 @@ impl World {
     /// notice soon; the others notice after the detection time.
     pub(crate) fn look_around(&mut self, peer: usize) {
         for other in self.topology.neighbours(peer) {
-            let told = self.reach(peer, other) || self.peers[peer].ending().is_some();
-            let wait = if told { self.network.latency(peer, other) } else { self.detection };
+            let notified = self.reach(peer, other) || self.peers[peer].ending().is_some();
+            let wait = if notified { self.network.latency(peer, other) } else { self.detection };
             self.schedule(self.now + wait, Scheduled::Link { a: peer, b: other });
         }
     }

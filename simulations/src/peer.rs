@@ -81,7 +81,7 @@ pub struct Peer {
     /// Gossip that it heard lately.
     pub(crate) heard: Heard,
     /// The number of inputs that it has handled since it started.
-    pub(crate) told: u32,
+    pub(crate) inputs: u32,
     pub(crate) orders: u32,
     /// The control page of the state that was checked last.
     pub(crate) checked: Option<Control>,
@@ -134,7 +134,7 @@ impl Peer {
             life: 0,
             met: BTreeMap::new(),
             heard: Heard::new(),
-            told: 0,
+            inputs: 0,
             orders: 0,
             checked: None,
             timer: None,
@@ -226,7 +226,7 @@ impl Peer {
         self.life += 1;
         self.met.clear();
         self.heard.clear();
-        (self.told, self.orders) = (0, 0);
+        (self.inputs, self.orders) = (0, 0);
         self.checked = None;
         self.timer = None;
         self.doom = None;

@@ -32,8 +32,9 @@ impl World {
 
     fn closed(&self, parent: Hash, slot: Slot, counted: &[usize]) -> Closed {
         let control = &self.certified().control;
-        let drawn = control.drawn(slot.ordinal, parent, self.charter.manifest.max_contributors.into());
-        let drawn = drawn.iter().filter_map(|key| Some((self.index(key)?, control.seats.contains(key))));
+        let selected = control.drawn(slot.ordinal, parent, self.charter.manifest.max_contributors.into());
+        let selected =
+            selected.iter().filter_map(|key| Some((self.index(key)?, control.seats.contains(key))));
         let announced = |peer: &usize| {
             let is_it = |event: &Event| matches!(event, Event::Announced { slot: of, .. } if *of == slot);
             self.peers[*peer].events().iter().rfind(|(_, event)| is_it(event)).map_or(self.now, |(at, _)| *at)
@@ -43,7 +44,7 @@ impl World {
             ordinal: slot.ordinal,
             counted: counted.to_vec(),
             complete: counted.iter().map(announced).chain(before).max().unwrap_or(self.now),
-            missing: drawn.filter(|(peer, _)| !counted.contains(peer)).collect(),
+            missing: selected.filter(|(peer, _)| !counted.contains(peer)).collect(),
         }
     }
 }

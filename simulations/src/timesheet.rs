@@ -56,11 +56,11 @@ impl Timesheet {
 
     fn add(&mut self, peer: &Peer, end: Time) {
         let switched = peer.switched.iter().map(|(at, on)| (*at, on.then_some(Waiting::No)));
-        let told = peer.events().iter().filter_map(|(at, event)| match event {
+        let events = peer.events().iter().filter_map(|(at, event)| match event {
             Event::Waiting(why) => Some((*at, Some(*why))),
             _ => None,
         });
-        let mut changes: Vec<(Time, Option<Waiting>)> = switched.chain(told).collect();
+        let mut changes: Vec<(Time, Option<Waiting>)> = switched.chain(events).collect();
         changes.sort_by_key(|(at, state)| (*at, state.is_none()));
         let (mut since, mut state) = (Time(0), None);
         for (at, next) in changes.into_iter().chain([(end, None)]) {

@@ -4,7 +4,7 @@ use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use driftless_tables::{Wishes, describe, read};
+use driftless_tables::{SchemaOptions, describe, read};
 
 const COLUMNS: usize = 50;
 
@@ -16,7 +16,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let megabytes = std::fs::metadata(&path)?.len() as f64 / 1e6;
         let files: [PathBuf; 1] = [path];
         let begin = Instant::now();
-        let schema = describe(&files, &Wishes::default())?.schema;
+        let schema = describe(&files, &SchemaOptions::default())?.schema;
         let described = begin.elapsed().as_secs_f64();
         let begin = Instant::now();
         let table = read(&files, &schema)?;

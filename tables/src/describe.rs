@@ -101,16 +101,16 @@ fn describe_with(paths: &[PathBuf], options: &Wishes, hide_rare: bool) -> Result
     let at = table.label(options)?;
     let label = Label { name: first.names()[at].clone(), holds: table.target(at, options)? };
     let (mut described, mut left_out) = (Vec::new(), Vec::new());
-    for (place, name) in first.names().iter().enumerate().filter(|(place, _)| *place != at) {
-        match table.kind(place, options.scaling)? {
-            Ok(Kind::Category(_)) if hide_rare && has_rare_values(&columns[place]) => {
+    for (position, name) in first.names().iter().enumerate().filter(|(position, _)| *position != at) {
+        match table.kind(position, options.scaling)? {
+            Ok(Kind::Category(_)) if hide_rare && has_rare_values(&columns[position]) => {
                 let reason = format!(
                     "most of its values occur in fewer than {RARE} rows and could identify people (name it in --schema to use it)"
                 );
                 left_out.push(LeftOut { name: name.clone(), reason });
             }
             Ok(holds) => {
-                table.check_missing_values(place, options)?;
+                table.check_missing_values(position, options)?;
                 described.push(Column { name: name.clone(), holds });
             }
             Err(reason) => left_out.push(LeftOut { name: name.clone(), reason }),

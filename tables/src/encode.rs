@@ -73,11 +73,11 @@ fn bits(number: f32) -> u32 {
 impl Words {
     fn new(words: &[String]) -> Words {
         let mut all = Words::default();
-        for (word, place) in words.iter().zip(0..) {
-            all.exact.insert(word.clone(), place);
-            all.folded.entry(spelling::key(word)).or_insert(place);
+        for (word, position) in words.iter().zip(0..) {
+            all.exact.insert(word.clone(), position);
+            all.folded.entry(spelling::key(word)).or_insert(position);
             let number = word.parse().ok().or_else(|| truth(word).map(|truth| f32::from(u8::from(truth))));
-            number.map(|number| all.numbers.entry(bits(number)).or_insert(place));
+            number.map(|number| all.numbers.entry(bits(number)).or_insert(position));
         }
         all
     }
@@ -100,7 +100,7 @@ pub struct Encoder<'s> {
     sheet: &'s Sheet,
     schema: &'s Schema,
     /// The file's column index for each of the schema's columns.
-    places: Vec<usize>,
+    positions: Vec<usize>,
     label: Option<usize>,
     marks: Vec<Mark>,
     /// The lookup table of each categorical column.
@@ -114,7 +114,7 @@ impl<'s> Encoder<'s> {
     /// # Errors
     /// Fails if a feature column is missing.
     pub fn new(sheet: &'s Sheet, schema: &'s Schema) -> Result<Encoder<'s>, TableError> {
-        let (places, label) = matching::places(sheet, schema)?;
+        let (positions, label) = matching::positions(sheet, schema)?;
         let words = schema.columns.iter().map(|column| match &column.holds {
             Kind::Category(words) => Words::new(words),
             Kind::Number(_) | Kind::Date(_) => Words::default(),
@@ -126,7 +126,7 @@ impl<'s> Encoder<'s> {
         Ok(Encoder {
             sheet,
             schema,
-            places,
+            positions,
             label,
             marks: Mark::all(sheet)?,
             words: words.collect(),
@@ -151,8 +151,8 @@ impl<'s> Encoder<'s> {
     /// # Errors
     /// Fails if a cell does not fit its column's type.
     pub fn features(&self, line: u64, cells: &[Cell<'_>], into: &mut Vec<f32>) -> Result<bool, TableError> {
-        for ((column, place), words) in self.schema.columns.iter().zip(&self.places).zip(&self.words) {
-            let (cell, mark, name) = (&cells[*place], self.marks[*place], &column.name);
+        for ((column, position), words) in self.schema.columns.iter().zip(&self.positions).zip(&self.words) {
+            let (cell, mark, name) = (&cells[*position], self.marks[*position], &column.name);
             let wrong = |error| TableError::cell(self.sheet.path(), line, error);
             if *cell == Cell::Empty {
                 match self.schema.gaps {
@@ -190,8 +190,8 @@ impl<'s> Encoder<'s> {
     /// # Errors
     /// Fails for an unknown class, or a regression target that is not a number.
     pub fn label(&self, line: u64, cells: &[Cell<'_>]) -> Result<Option<u32>, TableError> {
-        let Some(place) = self.label else { return Ok(None) };
-        let (cell, mark, column) = (&cells[place], self.marks[place], self.schema.label.name.clone());
+        let Some(position) = self.label else { return Ok(None) };
+        let (cell, mark, column) = (&cells[position], self.marks[position], self.schema.label.name.clone());
         let wrong = |error| TableError::cell(self.sheet.path(), line, error);
         if *cell == Cell::Empty {
             return match self.schema.gaps {

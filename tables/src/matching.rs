@@ -24,11 +24,12 @@ pub(crate) fn usual_labels(sheet: &Sheet) -> Vec<usize> {
 }
 
 /// The file's indices of the schema's columns, and of the label if it has one.
-pub(crate) fn places(sheet: &Sheet, schema: &Schema) -> Result<(Vec<usize>, Option<usize>), TableError> {
-    let by_place = |name: &String| name.strip_prefix('x')?.parse::<usize>().ok()?.checked_sub(1);
-    let numbered: Option<Vec<usize>> = schema.columns.iter().map(|column| by_place(&column.name)).collect();
+pub(crate) fn positions(sheet: &Sheet, schema: &Schema) -> Result<(Vec<usize>, Option<usize>), TableError> {
+    let by_position = |name: &String| name.strip_prefix('x')?.parse::<usize>().ok()?.checked_sub(1);
+    let numbered: Option<Vec<usize>> =
+        schema.columns.iter().map(|column| by_position(&column.name)).collect();
     let width = sheet.names().len();
-    if let Some(places) = &numbered
+    if let Some(positions) = &numbered
         && !schema.columns.iter().all(|column| find(sheet, &column.name).is_some() && sheet.has_header())
     {
         // The creator's label was the last column.
@@ -37,13 +38,14 @@ pub(crate) fn places(sheet: &Sheet, schema: &Schema) -> Result<(Vec<usize>, Opti
         } else {
             width - 1
         };
-        let without: Vec<usize> = (0..width).filter(|place| *place != label).collect();
-        let found: Option<Vec<usize>> = places.iter().map(|place| without.get(*place).copied()).collect();
-        let needed = places.iter().max().map_or(0, |last| last + 1);
+        let without: Vec<usize> = (0..width).filter(|position| *position != label).collect();
+        let found: Option<Vec<usize>> =
+            positions.iter().map(|position| without.get(*position).copied()).collect();
+        let needed = positions.iter().max().map_or(0, |last| last + 1);
         return match found {
             Some(found) => Ok((found, Some(label))),
             // Rows to predict have no label.
-            None if width == needed => Ok((places.clone(), None)),
+            None if width == needed => Ok((positions.clone(), None)),
             None => Err(TableError::file(
                 sheet.path(),
                 format!("the table has {width} columns, but {} are needed", needed + 1),
@@ -65,18 +67,18 @@ pub(crate) fn places(sheet: &Sheet, schema: &Schema) -> Result<(Vec<usize>, Opti
         let reason = format!("it has no column {}; it has {}", some(&missing), some(sheet.names()));
         return Err(TableError::file(sheet.path(), reason));
     }
-    let places = schema.columns.iter().filter_map(|column| find(sheet, &column.name)).collect();
-    Ok((places, find(sheet, &schema.label.name)))
+    let positions = schema.columns.iter().filter_map(|column| find(sheet, &column.name)).collect();
+    Ok((positions, find(sheet, &schema.label.name)))
 }
 
 /// The indices of the first file's columns in another file.
 pub(crate) fn same_columns(first: &Sheet, other: &Sheet) -> Result<Vec<usize>, TableError> {
-    let place = |name: &String| match first.has_header() && other.has_header() {
+    let position = |name: &String| match first.has_header() && other.has_header() {
         true => find(other, name),
         false => first.names().iter().position(|known| known == name).filter(|at| *at < other.names().len()),
     };
-    let places: Option<Vec<usize>> = first.names().iter().map(place).collect();
-    places.ok_or_else(|| {
+    let positions: Option<Vec<usize>> = first.names().iter().map(position).collect();
+    positions.ok_or_else(|| {
         let reason = format!(
             "its columns are {}, but those of {} are {}",
             some(other.names()),

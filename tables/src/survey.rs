@@ -144,12 +144,12 @@ pub(crate) fn survey(sheets: &[Sheet]) -> Result<(u64, Vec<Column>), TableError>
     let mut columns: Vec<Column> = first.names().iter().map(|_| Column::new()).collect();
     let mut rows = 0;
     for sheet in sheets {
-        let places = crate::matching::same_columns(first, sheet)?;
+        let positions = crate::matching::same_columns(first, sheet)?;
         let marks = Mark::all(sheet)?;
         sheet.rows::<TableError>(&mut |line, cells| {
             rows += 1;
-            for ((column, place), name) in columns.iter_mut().zip(&places).zip(first.names()) {
-                let seen = column.see(line, &cells[*place], marks[*place], name);
+            for ((column, position), name) in columns.iter_mut().zip(&positions).zip(first.names()) {
+                let seen = column.see(line, &cells[*position], marks[*position], name);
                 seen.map_err(|error| TableError::cell(sheet.path(), line, error))?;
             }
             Ok(())

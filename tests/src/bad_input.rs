@@ -28,10 +28,10 @@ fn data_files_that_are_missing_empty_or_short_are_named() {
 }
 
 #[test]
-fn wrong_words_are_wrong_use() {
+fn unknown_arguments_are_usage_errors() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path();
-    let refused = |arguments: &[&str], words: &[&str]| run(arguments).refused(2, words);
+    let refused = |arguments: &[&str], phrases: &[&str]| run(arguments).refused(2, phrases);
     refused(&["fly"], &["fly"]);
     refused(&["demo", "--peers", "0"], &["--peers"]);
     refused(&["demo", "--model", "gpt:huge"], &["gpt:huge", "gpt:tiny"]);
@@ -115,14 +115,14 @@ fn a_damaged_manifest_in_a_folder_is_named_and_the_other_sessions_run() {
     let middle = whole.len() / 2;
     let flipped = [&whole[..middle], &[whole[middle] ^ 1], &whole[middle + 1..]].concat();
     let future = [&whole[..4], &[9], &whole[5..]].concat();
-    for (bytes, words) in [
+    for (bytes, phrases) in [
         (flipped, "manifest"),
         (whole[..middle].to_vec(), "malformed"),
         (b"name = \"x\"".to_vec(), "not a Driftless manifest"),
         (future, "format version 9"),
     ] {
         std::fs::write(&path, bytes).unwrap();
-        run(["eval", &ids[0], "--dir", text(&dir)]).refused(1, &[words, "manifest"]);
+        run(["eval", &ids[0], "--dir", text(&dir)]).refused(1, &[phrases, "manifest"]);
     }
     let mut both = Running::start(["run", "--dir", text(&dir)].iter().chain(&listen));
     let error = both.event("error");
@@ -138,7 +138,7 @@ fn a_damaged_manifest_in_a_folder_is_named_and_the_other_sessions_run() {
 }
 
 #[test]
-fn manifest_files_and_settings_with_unknown_words_are_refused_with_their_place() {
+fn unknown_keys_in_manifests_and_settings_are_refused_with_their_location() {
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("data");
     let printed = new(&dir, &["--data", text(&data), "--print-manifest"]).done();
@@ -160,7 +160,7 @@ fn manifest_files_and_settings_with_unknown_words_are_refused_with_their_place()
 }
 
 #[test]
-fn folders_that_are_not_there_are_told_apart_from_empty_ones() {
+fn missing_folders_are_distinguished_from_empty_ones() {
     let folder = tempfile::tempdir().unwrap();
     let nowhere = folder.path().join("nowhere");
     for command in ["status", "run", "eval", "sample", "leave"] {

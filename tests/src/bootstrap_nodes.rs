@@ -17,7 +17,7 @@ fn at_home(internet: &Internet) -> (Home, Host, Person) {
 #[test]
 fn a_peer_without_an_invitation_finds_open_sessions() {
     let Some(internet) = Internet::permitted() else { return };
-    let public = internet.line(Families::V4).unwrap();
+    let public = internet.link(Families::V4).unwrap();
     let at = public.ipv4().unwrap();
     let entry = Person::at(&public.end);
     let _entry = entry.leads_others("--mirror 1GB");
@@ -40,12 +40,12 @@ fn a_peer_without_an_invitation_finds_open_sessions() {
 /// Both peers are behind symmetric NAT, and the creator's router forwards ports through this protocol.
 fn makes_up_for_two_that_change_ports(by: Asked) {
     let Some(internet) = Internet::permitted() else { return };
-    let public = internet.line(Families::V4).unwrap();
+    let public = internet.link(Families::V4).unwrap();
     let at = public.ipv4().unwrap();
     let _entry = Person::at(&public.end).leads_others("");
     let homes = [(); 2].map(|()| internet.home(Ports::Changed, Families::V4).unwrap());
-    let _obliging = match homes[0].oblige(by) {
-        Ok(obliging) => obliging,
+    let _port_forwarding = match homes[0].forward_on_request(by) {
+        Ok(port_forwarding) => port_forwarding,
         Err(failure) => return eprintln!("skipped: {failure}"),
     };
     let hosts = homes.each_ref().map(|home| home.host().unwrap());
@@ -54,7 +54,7 @@ fn makes_up_for_two_that_change_ports(by: Asked) {
     takes_part(&joiner, &invitation, &mut new);
 
     let mappings = || {
-        let rules = homes[0].line.end.run("nft", &["list", "chain", "inet", "upnp", "asked"], "").unwrap();
+        let rules = homes[0].link.end.run("nft", &["list", "chain", "inet", "upnp", "asked"], "").unwrap();
         String::from_utf8(rules).unwrap().matches("dnat").count()
     };
     assert_ne!(mappings(), 0);
@@ -75,10 +75,10 @@ fn a_router_that_forwards_ports_by_pcp_makes_up_for_two_that_change_them() {
 #[test]
 fn two_of_three_bootstrap_nodes_may_fail() {
     let Some(internet) = Internet::permitted() else { return };
-    let lines = [(); 3].map(|()| internet.line(Families::V4).unwrap());
-    let mut entries: Vec<_> = lines.iter().map(|line| Person::at(&line.end).leads_others("")).collect();
+    let links = [(); 3].map(|()| internet.link(Families::V4).unwrap());
+    let mut entries: Vec<_> = links.iter().map(|link| Person::at(&link.end).leads_others("")).collect();
     let [(_, _, creator), (_, _, joiner)] = &[(); 2].map(|()| at_home(&internet));
-    let named = lines.each_ref().map(|line| format!("--bootstrap {}", line.ipv4().unwrap())).join(" ");
+    let named = links.each_ref().map(|link| format!("--bootstrap {}", link.ipv4().unwrap())).join(" ");
     let (mut new, invitation) = creator.creates(&named);
     drop(entries.drain(..2));
     let _join = takes_part(joiner, &invitation, &mut new);
@@ -103,7 +103,7 @@ fn traffic(host: &Namespace) -> u64 {
 #[test]
 fn contributions_do_not_cross_a_bootstrap_node() {
     let Some(internet) = Internet::permitted() else { return };
-    let public = internet.line(Families::V4).unwrap();
+    let public = internet.link(Families::V4).unwrap();
     let _entry = Person::at(&public.end).leads_others("");
     let [(_, _, creator), (_, _, joiner)] = &[(); 2].map(|()| at_home(&internet));
     let (mut new, invitation) = creator.creates_at(

@@ -28,9 +28,9 @@ fn five_kills_lose_nothing() {
 
 #[test]
 fn invalid_usage_and_a_failed_run_have_different_exit_codes() {
-    let code = |words: &[&str]| {
+    let code = |argv: &[&str]| {
         let mut torture = Command::new(env!("CARGO_BIN_EXE_driftless-torture"));
-        torture.args(words).output().unwrap().status.code()
+        torture.args(argv).output().unwrap().status.code()
     };
     assert_eq!(code(&["--peers", "3"]), Some(2));
     assert_eq!(code(&["--kills", "1", "--program", "/nowhere/driftless"]), Some(1));

@@ -19,8 +19,8 @@ fn one_byte_per_sample_leads_cpus_and_gpus_to_the_same_bits() {
 fn mixed(session: &str) {
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("D");
-    let words = ["demo", "--device", "gpu", "--dir", text(&dir), "--data", text(&data)];
-    let mut demo = Running::start(words.into_iter().chain(session.split_whitespace()));
+    let argv = ["demo", "--device", "gpu", "--dir", text(&dir), "--data", text(&data)];
+    let mut demo = Running::start(argv.into_iter().chain(session.split_whitespace()));
     assert_eq!(demo.wait(), Some(0));
     let summary = demo.said.last().unwrap();
     assert_eq!(summary["replicas_identical"], true, "{summary}");

@@ -31,7 +31,7 @@ fn commands(text: &str) -> Vec<Vec<String>> {
 /// A session's creator and a guest, each with a data folder, and the files that the documents mention.
 struct Reader {
     creator: Option<Running>,
-    guest: Option<Running>,
+    joiner: Option<Running>,
     invitation: String,
     folder: TempDir,
 }
@@ -62,7 +62,7 @@ impl Reader {
             std::fs::create_dir(at(model)).unwrap();
             write_model(&at(model));
         }
-        Reader { creator: None, guest: None, invitation: String::new(), folder }
+        Reader { creator: None, joiner: None, invitation: String::new(), folder }
     }
 
     fn program(&self, who: &str) -> Command {
@@ -102,9 +102,9 @@ impl Reader {
                 demo.event("block");
                 stop(Some(demo));
             }
-            "join" => drop(self.guest.insert(Running::of(&mut command)).event("joined")),
+            "join" => drop(self.joiner.insert(Running::of(&mut command)).event("joined")),
             "new" | "run" => {
-                [self.guest.take(), self.creator.take()].into_iter().for_each(stop);
+                [self.joiner.take(), self.creator.take()].into_iter().for_each(stop);
                 let creator = self.creator.insert(Running::of(&mut command));
                 if words[0] == "new" {
                     self.invitation = creator.event("founded")["invitation"].as_str().unwrap().into();

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `absences` | a pause outlasts a restart; `serve` gives the final model to a member that missed the end |
 //! | `adapters` | LoRA fine-tuning on chat data with two processes |
-//! | `brought` | models and datasets saved by other programs |
+//! | `foreign_formats` | models and datasets saved by other programs |
 //! | `crashes` | a short run of `driftless-torture`: five times processes are killed, nothing is lost |
 //! | `demo` | several peers end with one state; its folders are of use afterwards |
 //! | `demo_faults` | a peer is killed; the demo is killed; Ctrl-C; a peer keeps failing |
@@ -12,7 +12,7 @@
 //! | `joining` | a fifth process joins a running session by the invitation alone |
 //! | `bootstrap_nodes` | bootstrap nodes list open sessions and relay; two of three may fail |
 //! | `elected` | a committee grows from its creator and continues without it |
-//! | `founding` | `new`, the local socket, stop, `run`, `leave` |
+//! | `life_cycle` | `new`, the local socket, stop, `run`, `leave` |
 //! | `help` | the help uses standard terms; the earlier spellings of options still work |
 //! | `sites` | three sites train on private tables; a table moves; a manifest names another creator |
 //! | `sole_voter` | a sole-voter session: a member dies, the creator restarts on its port, and the member returns |
@@ -45,7 +45,6 @@ mod absences;
 mod adapters;
 mod bad_input;
 mod bootstrap_nodes;
-mod brought;
 mod crashes;
 mod demo;
 mod demo_faults;
@@ -53,11 +52,12 @@ mod devices;
 mod documents;
 mod elected;
 mod fine_tuning;
-mod founding;
+mod foreign_formats;
 mod fuzz_targets;
 mod help;
 mod invitations;
 mod joining;
+mod life_cycle;
 mod models;
 mod outputs;
 mod plan;

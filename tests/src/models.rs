@@ -94,9 +94,9 @@ fn a_missing_tensor_is_named_and_nothing_is_kept() {
     let weights = at("hf").join("model.safetensors");
     let whole = std::fs::read(&weights).unwrap();
     let name = b"transformer.h.2.attn.c_proj.bias";
-    let place = whole.windows(name.len()).position(|window| window == name).unwrap();
+    let position = whole.windows(name.len()).position(|window| window == name).unwrap();
     let mut renamed = whole.clone();
-    renamed[place..place + 11].copy_from_slice(b"transfermer");
+    renamed[position..position + 11].copy_from_slice(b"transfermer");
     let import = || run(["import", text(&at("hf")), "--dir", text(&at("data"))]);
     std::fs::write(&weights, &renamed).unwrap();
     import().refused(1, &["model.safetensors", "h.2.attn.c_proj.bias", "missing"]);

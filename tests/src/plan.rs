@@ -34,8 +34,8 @@ fn what_does_not_fit_is_refused_with_the_sum_and_what_does_fit() {
     let plan = ["plan", "--model", "gpt:gpt2", "--method", "muloco", "--memory", "2GB"];
     let outcome = run(plan);
     assert_eq!(outcome.code, Some(1), "{outcome:?}");
-    for words in ["optimizer moments", "but only 2.0 GB is available", "--model gpt:small fits"] {
-        assert!(outcome.stderr.contains(words), "{words:?}: {outcome:?}");
+    for phrase in ["optimizer moments", "but only 2.0 GB is available", "--model gpt:small fits"] {
+        assert!(outcome.stderr.contains(phrase), "{phrases:?}: {outcome:?}");
     }
     run(["plan", "--peers", "2", "--voters", "3"]).refused(2, &["--voters 3", "number of peers (2)"]);
     run(["plan", "--steps-per-second", "0"]).refused(2, &["--steps-per-second"]);

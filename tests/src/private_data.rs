@@ -8,9 +8,9 @@ use driftless_tests::peers::program::{Running, run, text};
 
 /// Writes the manifest of a session that trains on its creator's private text.
 fn manifest(folder: &Path, own: &Path, dir: &Path) -> PathBuf {
-    let words = "new draft --period 2 --stop-at 20000 --tokens 20000 --committee steward --print-manifest";
+    let argv = "new draft --period 2 --stop-at 20000 --tokens 20000 --committee steward --print-manifest";
     let draft = ["--data", text(own), "--dir", text(dir)];
-    let printed = run(words.split(' ').chain(draft)).done();
+    let printed = run(argv.split(' ').chain(draft)).done();
     let (before, rest) = printed.split_once("[data.public]").unwrap();
     let (_, after) = rest.split_once("[deadline]").unwrap();
     let private = "[data.private]\nmax_tokens_per_slot = 100000\n\n[deadline]";
@@ -50,8 +50,8 @@ fn sites_train_on_private_datasets_that_no_other_peer_gets() {
         ["new", "silos", "--private", "--data", text(&own), "--dir", text(&dir), "--committee", "steward"];
     let terms = ["--period", "2", "--stop-at", "20000", "--tokens", "20000"];
     let mut creator = Running::start(found.iter().chain(&terms).chain(&node));
-    let founded = creator.event("founded");
-    let [session, invitation] = ["session", "invitation"].map(|name| founded[name].as_str().unwrap());
+    let created = creator.event("founded");
+    let [session, invitation] = ["session", "invitation"].map(|name| created[name].as_str().unwrap());
 
     let join = ["join", invitation, "--dir", text(&joiner)];
     let bare = run(join.iter().chain(&node));

@@ -61,7 +61,7 @@ fn same_bits(method: MethodName) {
     // So short that training gets into a second epoch.
     std::fs::write(&data, &driftless_compute::TINY_SHAKESPEARE[..8_000]).unwrap();
     let dir = folder.path();
-    let manifest = found(method, dir, &data);
+    let manifest = create(method, dir, &data);
     let mut peers: Vec<Running> = (0..PEERS).map(|peer| start(dir, peer, &data)).collect();
     peers.iter_mut().for_each(|peer| drop(peer.event("started")));
     let order = Order { peers: (0..PEERS).map(|peer| addresses(dir, peer)).collect() };
@@ -95,7 +95,7 @@ fn same_bits(method: MethodName) {
 
 /// The demo's configuration, except that slots wait for all peers however busy the machine is. The chain does
 /// not record when an omitted peer learned of its omission.
-fn found(method: MethodName, dir: &Path, data: &Path) -> Manifest {
+fn create(method: MethodName, dir: &Path, data: &Path) -> Manifest {
     let identity =
         |peer| Folder::create(dir.join(format!("peer-{peer}"))).unwrap().identity_or_new().unwrap();
     let signers: Vec<Signer> = (0..PEERS).map(identity).collect();

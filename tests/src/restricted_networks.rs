@@ -30,8 +30,8 @@ fn with_table(machine: &Namespace, rows: std::ops::Range<u32>) -> Person {
 
 /// Creates a closed session on private tables.
 fn creates(creator: &Person, options: &str) -> (Running, String) {
-    let words = "new ward --private --data patients.csv --model linear --threads 1 --least-step 10000";
-    let mut new = creator.starts(&format!("{words} {options}"));
+    let argv = "new ward --private --data patients.csv --model linear --threads 1 --least-step 10000";
+    let mut new = creator.starts(&format!("{argv} {options}"));
     let invitation = new.event("founded")["invitation"].as_str().unwrap().to_owned();
     (new, invitation)
 }
@@ -47,12 +47,12 @@ fn is_counted(site: &Person, invitation: &str, options: &str) -> Running {
 #[test]
 fn sites_with_outgoing_tcp_only_are_counted_and_get_each_others_updates() {
     let Some(internet) = Internet::permitted() else { return };
-    let lines = [(); 3].map(|()| internet.line(Families::V4).unwrap());
-    for line in &lines[1..] {
-        line.end.run("nft", &["-f", "-"], TCP_ONLY).unwrap();
+    let links = [(); 3].map(|()| internet.link(Families::V4).unwrap());
+    for link in &links[1..] {
+        link.end.run("nft", &["-f", "-"], TCP_ONLY).unwrap();
     }
     let [creator, first_site, second] =
-        [0, 1, 2].map(|at| with_table(&lines[at as usize].end, at * 100..at * 100 + 100));
+        [0, 1, 2].map(|at| with_table(&links[at as usize].end, at * 100..at * 100 + 100));
     let (_new, invitation) = creates(&creator, "");
     let mut first = is_counted(&first_site, &invitation, "");
     let _second = second.starts(&format!("join {invitation} --data patients.csv --threads 1"));
@@ -66,9 +66,9 @@ fn sites_with_outgoing_tcp_only_are_counted_and_get_each_others_updates() {
 #[test]
 fn a_dataset_is_fetched_over_tcp() {
     let Some(internet) = Internet::permitted() else { return };
-    let lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
-    lines[1].end.run("nft", &["-f", "-"], TCP_ONLY).unwrap();
-    let [creator, joiner] = lines.each_ref().map(|line| Person::at(&line.end));
+    let links = [(); 2].map(|()| internet.link(Families::V4).unwrap());
+    links[1].end.run("nft", &["-f", "-"], TCP_ONLY).unwrap();
+    let [creator, joiner] = links.each_ref().map(|link| Person::at(&link.end));
     let (mut new, invitation) = creator.creates("");
     takes_part(&joiner, &invitation, &mut new);
 }
@@ -76,10 +76,10 @@ fn a_dataset_is_fetched_over_tcp() {
 #[test]
 fn a_site_that_listens_on_ipv4_joins_a_creator_on_ipv6() {
     let Some(internet) = Internet::permitted() else { return };
-    let lines = [Families::V6, Families::Both].map(|families| internet.line(families).unwrap());
-    let (creator, site) = (with_table(&lines[0].end, 0..100), with_table(&lines[1].end, 100..200));
+    let links = [Families::V6, Families::Both].map(|families| internet.link(families).unwrap());
+    let (creator, site) = (with_table(&links[0].end, 0..100), with_table(&links[1].end, 100..200));
     let (_new, invitation) = creates(&creator, "");
-    is_counted(&site, &invitation, &format!("--listen {}:4001", lines[1].ipv4().unwrap()));
+    is_counted(&site, &invitation, &format!("--listen {}:4001", links[1].ipv4().unwrap()));
 }
 
 /// Starts an HTTP proxy on port 3128 that knows one user, `ann:secret`, and one destination, `creator.test:4001`.
@@ -114,16 +114,16 @@ fn start_proxy(machine: &Namespace, creator: SocketAddr) {
 #[test]
 fn a_site_behind_a_proxy_is_counted_sends_nothing_past_it_and_remembers_it() {
     let Some(internet) = Internet::permitted() else { return };
-    let lines = [(); 3].map(|()| internet.line(Families::V4).unwrap());
-    let [creator_ip, _, proxy_ip] = lines.each_ref().map(|line| line.ipv4().unwrap());
-    start_proxy(&lines[2].end, (creator_ip, 4001).into());
+    let links = [(); 3].map(|()| internet.link(Families::V4).unwrap());
+    let [creator_ip, _, proxy_ip] = links.each_ref().map(|link| link.ipv4().unwrap());
+    start_proxy(&links[2].end, (creator_ip, 4001).into());
     let firewall = format!(
         "table ip site {{
             chain out {{ type filter hook output priority 0; ip daddr {proxy_ip} tcp dport 3128 accept; counter drop; }}
         }}"
     );
-    lines[1].end.run("nft", &["-f", "-"], &firewall).unwrap();
-    let (creator, site) = (with_table(&lines[0].end, 0..100), with_table(&lines[1].end, 100..200));
+    links[1].end.run("nft", &["-f", "-"], &firewall).unwrap();
+    let (creator, site) = (with_table(&links[0].end, 0..100), with_table(&links[1].end, 100..200));
     let (_new, invitation) = creates(&creator, "--listen 4001 --advertise /dns/creator.test/tcp/4001");
 
     let mut join = is_counted(&site, &invitation, &format!("-vv --proxy http://ann:secret@{proxy_ip}:3128"));
@@ -134,7 +134,7 @@ fn a_site_behind_a_proxy_is_counted_sends_nothing_past_it_and_remembers_it() {
     site.starts("run").until("a later block that counts both", |line| {
         counts(2)(line) && line["height"].as_u64().unwrap() > height
     });
-    let rules = String::from_utf8(lines[1].end.run("nft", &["list", "ruleset"], "").unwrap()).unwrap();
+    let rules = String::from_utf8(links[1].end.run("nft", &["list", "ruleset"], "").unwrap()).unwrap();
     assert!(rules.contains("counter packets 0 "), "something bypassed the proxy: {rules}");
 }
 

@@ -69,7 +69,7 @@ fn each_invitation_lets_in_whom_it_was_made_for_and_can_be_taken_back() {
     let invite = |how: &str| invite_by(creator, how);
     let join = |invitation: &str| format!("join {invitation} --data ward.csv --threads 1");
 
-    let turned_away = |invitation: &str| {
+    let refused = |invitation: &str| {
         let mut join = non_member.starts(&join(invitation));
         let text = join.event("error")["text"].as_str().unwrap().to_owned();
         assert!(text.contains("was revoked; ask the session's creator"), "{text}");
@@ -77,7 +77,7 @@ fn each_invitation_lets_in_whom_it_was_made_for_and_can_be_taken_back() {
     };
 
     let for_ward = invite(&format!("--role invite --for {}", key(ward)));
-    turned_away(&for_ward);
+    refused(&for_ward);
     let mut wards = ward.starts(&join(&for_ward));
     wards.event("joined");
 
@@ -85,17 +85,17 @@ fn each_invitation_lets_in_whom_it_was_made_for_and_can_be_taken_back() {
     let once = invite_by(ward, "--once");
     let mut labs = lab.starts(&join(&once));
     labs.event("joined");
-    turned_away(&once);
+    refused(&once);
 
     let revoked = |new: &mut Running, what: &str| {
         creator.asks(&format!("revoke {what}")).done();
         new.event("revoked")["key"].as_str().unwrap().to_owned()
     };
     revoked(&mut new, &creators);
-    turned_away(&creators);
+    refused(&creators);
     let ends = invite("--until 1s");
     new.event("revoked");
-    turned_away(&ends);
+    refused(&ends);
 
     let labs_key = key(lab);
     assert_eq!(revoked(&mut new, &format!("{} ward", &labs_key[..8])), labs_key);
@@ -137,8 +137,8 @@ fn of_masked_updates_only_the_sum_is_known() {
         .iter()
         .map(|person| person.starts(&format!("join {invitation} --data ward.csv --threads 1")))
         .collect();
-    let counted = |running: &mut Running, houses: u64| {
-        running.until("a sum", |line| line["counted"].as_u64() == Some(houses));
+    let counted = |running: &mut Running, sites: u64| {
+        running.until("a sum", |line| line["counted"].as_u64() == Some(sites));
     };
     counted(&mut coordinator, 5);
     let mut gone = others.remove(3);

@@ -41,8 +41,8 @@ impl Site {
         Running::start(join.iter().chain(&NODE))
     }
 
-    fn asks(&self, words: &[&str]) -> Value {
-        run(["--json"].iter().chain(words).chain(&["--dir", text(&self.dir)])).object()
+    fn asks(&self, argv: &[&str]) -> Value {
+        run(["--json"].iter().chain(argv).chain(&["--dir", text(&self.dir)])).object()
     }
 }
 
@@ -57,8 +57,8 @@ fn sites_train_together_and_each_keeps_its_rows() {
     let found = ["new", "ward", "--data", text(&creator.table), "--dir", text(&creator.dir), "--private"];
     let terms = ["--model", "linear", "--start-with", "3", "--tokens", "40000", "--stop-at", "40000"];
     let mut first = Running::start(found.iter().chain(&terms).chain(&NODE));
-    let founded = first.event("founded");
-    let [session, invitation] = ["session", "invitation"].map(|name| founded[name].as_str().unwrap());
+    let created = first.event("founded");
+    let [session, invitation] = ["session", "invitation"].map(|name| created[name].as_str().unwrap());
     let wrong = creator.dir.with_file_name("wrong.csv");
     std::fs::write(&wrong, "age;weight;risk\r\n50;80;low\r\n60;70;high\r\n").unwrap();
     let join = ["join", invitation, "--dir", text(&reordered.dir), "--data", text(&wrong)];

@@ -42,7 +42,7 @@ fn a_creator_restarts_on_the_same_port_while_a_member_is_dead() {
     let both = |line: &serde_json::Value| line["event"] == "block" && line["counted"] == 2;
     new.until("a block that counts both", both);
 
-    let ask = |words: &[&str]| run(words.iter().copied().chain(["--dir", text(&creator)]));
+    let ask = |argv: &[&str]| run(argv.iter().copied().chain(["--dir", text(&creator)]));
     ask(&["leave"]).refused(1, &["1 other members", "--yes"]);
     ask(&["finish"]).refused(1, &["1 other members", "--yes"]);
 

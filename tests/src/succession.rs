@@ -68,15 +68,15 @@ fn another_peer_continues_from_its_folder_and_a_third_joins_it() {
     let parent = load(&heir, "plays");
     let new = ["new", "again", "--from", "plays", "--dir", text(&heir)];
     let mut new = Running::start(new.into_iter().chain(LISTEN));
-    let founded = new.event("founded");
-    let on = &founded["founded_on"];
+    let created = new.event("founded");
+    let on = &created["founded_on"];
     assert_eq!(on["session"], parent.charter.session.to_string());
     assert_eq!((&on["height"], &on["digest"]), (&orphaned.last["height"], &orphaned.last["digest"]));
     assert_eq!(on["tokens"], orphaned.last["tokens"]);
     let first = new.event("block");
     assert!(first["height"] == 1 && first["tokens"].as_u64() > on["tokens"].as_u64(), "{first}");
 
-    let invitation = founded["invitation"].as_str().unwrap().to_owned();
+    let invitation = created["invitation"].as_str().unwrap().to_owned();
     let mut joiner = Running::start(["join", &invitation, "--dir", text(&third)].into_iter().chain(LISTEN));
     joiner.until("a block that counts both", |line| line["event"] == "block" && line["counted"] == 2);
     joiner.event("block");
@@ -92,7 +92,7 @@ fn another_peer_continues_from_its_folder_and_a_third_joins_it() {
     new.signal(libc::SIGINT);
     assert_eq!(new.wait(), Some(0));
 
-    let session = &founded["session"];
+    let session = &created["session"];
     let [own, others] = [&new, &joiner].map(|peer| digests(peer, session));
     let common: Vec<u64> = own.keys().copied().filter(|height| others.contains_key(height)).collect();
     assert!(common.len() > 1, "{own:?} {others:?}");
@@ -127,12 +127,12 @@ fn a_damaged_parent_and_contradictory_options_are_refused() {
     let orphaned = orphaned();
     let [heir, other] = ["heir", "other"].map(|name| orphaned.dir(name));
     let new = |from: &Path, more: &[&str]| {
-        let words = ["new", "again", "--from", text(from), "--dir", text(&other)];
-        run(words.into_iter().chain(LISTEN).chain(more.iter().copied()))
+        let argv = ["new", "again", "--from", text(from), "--dir", text(&other)];
+        run(argv.into_iter().chain(LISTEN).chain(more.iter().copied()))
     };
     let in_heir = |more: &[&str]| {
-        let words = ["new", "again", "--dir", text(&heir)];
-        run(words.into_iter().chain(LISTEN).chain(more.iter().copied()))
+        let argv = ["new", "again", "--dir", text(&heir)];
+        run(argv.into_iter().chain(LISTEN).chain(more.iter().copied()))
     };
     in_heir(&["--from", "nobody"]).refused(1, &["no such folder", "no session here is called", "plays"]);
     in_heir(&["--from", "plays", "--model", "gpt:small"]).refused(2, &["a different model", "--model"]);

@@ -63,9 +63,9 @@ fn what_status_suggests_can_be_pasted_and_is_what_run_does() {
     creator.signal(libc::SIGINT);
     assert_eq!(creator.wait(), Some(0));
 
-    let words = shlex::split(here("status").stderr.split('`').nth(1).unwrap()).unwrap();
-    assert_eq!(words, ["driftless", "run", "--dir", text(&dir)]);
-    let mut creator = Running::start(&words[1..]);
+    let argv = shlex::split(here("status").stderr.split('`').nth(1).unwrap()).unwrap();
+    assert_eq!(argv, ["driftless", "run", "--dir", text(&dir)]);
+    let mut creator = Running::start(&argv[1..]);
     creator.event("trained");
     here("finish").done();
     assert_eq!(creator.wait(), Some(0));

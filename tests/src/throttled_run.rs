@@ -6,9 +6,9 @@ use serde_json::Value;
 
 use driftless_tests::peers::program;
 
-fn throttled(words: &str) -> Output {
+fn throttled(argv: &str) -> Output {
     let mut throttled = Command::new(env!("CARGO_BIN_EXE_driftless-throttled"));
-    throttled.args(words.split(' ')).arg("--program").arg(program::path());
+    throttled.args(argv.split(' ')).arg("--program").arg(program::path());
     throttled.stdin(Stdio::null()).output().unwrap()
 }
 

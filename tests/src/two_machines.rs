@@ -24,8 +24,8 @@ pub fn takes_part(joiner: &Person, invitation: &str, creator: &mut Running) -> R
 #[test]
 fn an_invitation_lets_another_machine_in() {
     let Some(internet) = Internet::permitted() else { return };
-    let lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
-    let [creator, joiner] = lines.each_ref().map(|line| Person::at(&line.end));
+    let links = [(); 2].map(|()| internet.link(Families::V4).unwrap());
+    let [creator, joiner] = links.each_ref().map(|link| Person::at(&link.end));
     let (mut new, invitation) = creator.creates("");
     takes_part(&joiner, &invitation, &mut new);
 }
@@ -39,7 +39,7 @@ fn a_creator_behind_nat_forwards_its_ports() {
         homes[0].forward(port, &hosts[0]).unwrap();
     }
     let [creator, joiner] = hosts.each_ref().map(|host| Person::at(&host.inside));
-    let advertised = homes[0].line.ipv4().unwrap();
+    let advertised = homes[0].link.ipv4().unwrap();
     let (mut new, invitation) = creator.creates(&format!("--listen 4001 --advertise {advertised}:4001"));
     takes_part(&joiner, &invitation, &mut new);
 }
@@ -47,7 +47,7 @@ fn a_creator_behind_nat_forwards_its_ports() {
 #[test]
 fn two_peers_behind_nat_meet_through_a_public_peer() {
     let Some(internet) = Internet::permitted() else { return };
-    let public = internet.line(Families::V4).unwrap();
+    let public = internet.link(Families::V4).unwrap();
     let entry = Person::at(&public.end);
     let at = format!("{}:4001", public.ipv4().unwrap());
     let _other_session = entry.creates(&format!("--listen 4001 --advertise {at}"));
@@ -62,7 +62,7 @@ fn two_peers_behind_nat_meet_through_a_public_peer() {
 
 /// Runs a test with two users behind symmetric NAT, and an invitation from the first.
 fn behind_symmetric_nat(internet: &Internet, test: impl FnOnce([&Person; 2], &Person, &mut Running, &str)) {
-    let public = internet.line(Families::V4).unwrap();
+    let public = internet.link(Families::V4).unwrap();
     let entry = Person::at(&public.end);
     let _entry = entry.leads_others("");
     let homes = [(); 2].map(|()| internet.home(Ports::Changed, Families::V4).unwrap());
@@ -120,8 +120,8 @@ fn two_hosts_at_home_find_each_other_there() {
 fn ipv6_is_enough() {
     let Some(internet) = Internet::permitted() else { return };
     for families in [Families::V6, Families::Both] {
-        let lines = [families, Families::V6].map(|families| internet.line(families).unwrap());
-        let [creator, joiner] = lines.each_ref().map(|line| Person::at(&line.end));
+        let links = [families, Families::V6].map(|families| internet.link(families).unwrap());
+        let [creator, joiner] = links.each_ref().map(|link| Person::at(&link.end));
         let (mut new, invitation) = creator.creates("");
         takes_part(&joiner, &invitation, &mut new);
     }
@@ -130,15 +130,15 @@ fn ipv6_is_enough() {
 #[test]
 fn a_new_invitation_brings_a_member_back_to_a_creator_that_moved() {
     let Some(internet) = Internet::permitted() else { return };
-    let mut lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
-    let [creator, member] = lines.each_ref().map(|line| Person::at(&line.end));
+    let mut links = [(); 2].map(|()| internet.link(Families::V4).unwrap());
+    let [creator, member] = links.each_ref().map(|link| Person::at(&link.end));
     let (mut new, invitation) = creator.creates("");
     let mut join = takes_part(&member, &invitation, &mut new);
     for running in [&mut join, &mut new] {
         running.signal(libc::SIGINT);
         assert_eq!(running.wait(), Some(0));
     }
-    lines.iter_mut().for_each(|line| line.renumber().unwrap());
+    links.iter_mut().for_each(|link| link.renumber().unwrap());
 
     let mut again = creator.starts("run");
     again.event("block");
@@ -150,13 +150,13 @@ fn a_new_invitation_brings_a_member_back_to_a_creator_that_moved() {
 #[test]
 fn a_member_is_back_after_its_cable_was_out() {
     let Some(internet) = Internet::permitted() else { return };
-    let lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
-    let [creator, member] = lines.each_ref().map(|line| Person::at(&line.end));
+    let links = [(); 2].map(|()| internet.link(Families::V4).unwrap());
+    let [creator, member] = links.each_ref().map(|link| Person::at(&link.end));
     let (mut new, invitation) = creator.creates("");
     let _join = takes_part(&member, &invitation, &mut new);
-    lines[1].pull().unwrap();
+    links[1].pull().unwrap();
     let alone = await_alone(&creator, &mut new);
-    lines[1].plug().unwrap();
+    links[1].plug().unwrap();
     new.until("a later block that counts both", |line| {
         counts(2)(line) && line["height"].as_u64().unwrap() > alone
     });
@@ -166,12 +166,12 @@ fn a_member_is_back_after_its_cable_was_out() {
 fn members_that_hang_are_dropped() {
     let Some(internet) = Internet::permitted() else { return };
     let hanging = ["tcp/4001", "udp/4001/quic-v1"].map(|transport| {
-        let lines = [(); 2].map(|()| internet.line(Families::V4).unwrap());
-        let [creator, member] = lines.each_ref().map(|line| Person::at(&line.end));
+        let links = [(); 2].map(|()| internet.link(Families::V4).unwrap());
+        let [creator, member] = links.each_ref().map(|link| Person::at(&link.end));
         let (mut new, invitation) = creator.creates(&format!("--listen /ip4/0.0.0.0/{transport}"));
         let join = takes_part(&member, &invitation, &mut new);
         join.signal(libc::SIGSTOP);
-        (lines, creator, new, join)
+        (links, creator, new, join)
     });
     for (_, creator, mut new, _join) in hanging {
         await_alone(&creator, &mut new);

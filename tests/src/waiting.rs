@@ -10,17 +10,17 @@ use serde_json::Value;
 use super::two_machines::{counts, takes_part};
 
 /// Creates a session with a block every `period` steps, and returns it with its invitation.
-fn found(dir: &Path, data: &Path, period: &str) -> (Running, String) {
-    let words = ["new", "plays", "--period", period, "--listen", "127.0.0.1:0", "--threads", "1"];
+fn create(dir: &Path, data: &Path, period: &str) -> (Running, String) {
+    let argv = ["new", "plays", "--period", period, "--listen", "127.0.0.1:0", "--threads", "1"];
     let folders = ["--model", SMALL, "--least-step", "100000", "--dir", text(dir), "--data", text(data)];
-    let mut creator = Running::start(words.into_iter().chain(folders));
+    let mut creator = Running::start(argv.into_iter().chain(folders));
     let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();
     (creator, invitation)
 }
 
 fn join(dir: &Path, invitation: &str, more: &[&str]) -> Running {
-    let words = ["join", invitation, "--dir", text(dir), "--listen", "127.0.0.1:0", "--threads", "1"];
-    Running::start(words.iter().chain(more))
+    let argv = ["join", invitation, "--dir", text(dir), "--listen", "127.0.0.1:0", "--threads", "1"];
+    Running::start(argv.iter().chain(more))
 }
 
 /// What training waits for, once it is this.
@@ -32,8 +32,8 @@ fn waits_for(peer: &mut Running, matter: &str) -> Value {
 #[test]
 fn a_members_invitation_says_that_it_does_not_allow_training() {
     let (folder, data) = folder_with_text();
-    let [founding, member, guest] = ["founder", "member", "guest"].map(|name| folder.path().join(name));
-    let (creator, invitation) = found(&founding, &data, "2");
+    let [founding, member, joiner] = ["founder", "member", "guest"].map(|name| folder.path().join(name));
+    let (creator, invitation) = create(&founding, &data, "2");
     let key = run(["identity", "--dir", text(&founding)]).done();
     let invited = run(["invite", "--json", "--dir", text(&founding)]).object();
     assert_eq!(invited["lets_train"], true);
@@ -44,8 +44,8 @@ fn a_members_invitation_says_that_it_does_not_allow_training() {
     assert_eq!(invited["lets_train"], false);
     assert!(invited["note"].as_str().unwrap().contains(&key[..8]), "{invited}");
 
-    let mut guest_runs = join(&guest, invited["invitation"].as_str().unwrap(), &[]);
-    let wait = waits_for(&mut guest_runs, "uninvited");
+    let mut joiner_process = join(&joiner, invited["invitation"].as_str().unwrap(), &[]);
+    let wait = waits_for(&mut joiner_process, "uninvited");
     assert!(wait["what"].as_str().unwrap().contains(&key[..8]), "{wait}");
 
     // A former member that rejoins as a follower does not delay the others.
@@ -62,7 +62,7 @@ fn a_peer_on_a_slow_link_follows_and_a_download_reports_its_progress() {
     // Six seconds at that rate.
     std::fs::write(&data, &driftless_compute::TINY_SHAKESPEARE[..600_000]).unwrap();
     // No block during the test, since following it on that link would take long.
-    let (creator, invitation) = found(&folder.path().join("founder"), &data, "100");
+    let (creator, invitation) = create(&folder.path().join("founder"), &data, "100");
     let dir = folder.path().join("slow");
     let mut slow = join(&dir, &invitation, &["--down", "800kbit"]);
     let fetching = slow.event("fetching");

@@ -11,7 +11,7 @@ use super::transport;
 use super::tunnels::is_tunnel;
 use super::wire::CLOSE_REFUSED;
 use crate::control::tunnel::Tunnel;
-use crate::places::Permits;
+use crate::permits::Permits;
 
 /// Handshakes in progress at a time.
 const HANDSHAKES: usize = 64;
@@ -36,7 +36,7 @@ pub(super) async fn accept_all(
 ) {
     let handshakes = Permits::new(HANDSHAKES);
     while let Some(incoming) = next_incoming(&inner, &mut offers).await {
-        let Some(place) = handshakes.take(inner.origin_of(incoming.remote_address())) else {
+        let Some(permit) = handshakes.take(inner.origin_of(incoming.remote_address())) else {
             incoming.refuse();
             continue;
         };
@@ -47,7 +47,7 @@ pub(super) async fn accept_all(
         }
         let (inner, tunnel_server) = (inner.clone(), tunnel_server.clone());
         tokio::spawn(async move {
-            let _place = place;
+            let _permit = permit;
             let tunnelled = is_tunnel(incoming.remote_address());
             let accepted = if tunnelled { incoming.accept_with(tunnel_server) } else { incoming.accept() };
             let Ok(connecting) = accepted else { return };

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::peers::SourceError;
 use super::transfer::{STALL, write_error};
-use crate::places::Permit;
+use crate::permits::Permit;
 
 /// A batch may wait this long for a slow or capped receiver.
 const SEND_STALL: Duration = Duration::from_secs(120);
@@ -17,7 +17,7 @@ const SEND_STALL: Duration = Duration::from_secs(120);
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
     /// A non-member's permit, and the bytes per second below which it must give that up.
-    place: Option<(Permit, u64)>,
+    permit: Option<(Permit, u64)>,
     sent: u64,
     /// How long the receiver kept us waiting. Waits for our own priorities do not count.
     pub(super) waited: Duration,
@@ -25,8 +25,8 @@ pub(crate) struct Pace {
 
 impl Pace {
     /// The pace of an upload to a non-member that holds a permit.
-    pub(crate) fn of_non_member(place: Permit, least: u64) -> Pace {
-        Pace { place: Some((place, least)), ..Pace::default() }
+    pub(crate) fn of_non_member(permit: Permit, least: u64) -> Pace {
+        Pace { permit: Some((permit, least)), ..Pace::default() }
     }
 
     /// Hands a batch to the receiver.
@@ -46,13 +46,13 @@ impl Pace {
 
     /// Returns when the receiver is too slow and another peer is waiting for its permit.
     async fn has_to_go(&self) {
-        let Some((place, least)) = &self.place else { return std::future::pending().await };
-        tokio::time::sleep(self.patience(*least)).await;
-        place.is_wanted().await;
+        let Some((permit, least)) = &self.permit else { return std::future::pending().await };
+        tokio::time::sleep(self.timeout(*least)).await;
+        permit.is_wanted().await;
     }
 
     /// How much longer the receiver may take for the next batch.
-    fn patience(&self, least: u64) -> Duration {
+    fn timeout(&self, least: u64) -> Duration {
         let allowed = STALL + Duration::from_secs(self.sent / least.max(1));
         allowed.saturating_sub(self.waited)
     }
@@ -64,10 +64,10 @@ mod tests {
 
     #[test]
     fn a_receiver_earns_time_with_what_it_takes() {
-        let pace = |sent, waited| Pace { place: None, sent, waited: Duration::from_secs(waited) };
-        assert_eq!(pace(0, 0).patience(1000), STALL);
-        assert_eq!(pace(60_000, 60).patience(1000), STALL);
-        assert_eq!(pace(60_000, 70).patience(1000), STALL - Duration::from_secs(10));
-        assert_eq!(pace(60_000, 120).patience(1000), Duration::ZERO);
+        let pace = |sent, waited| Pace { permit: None, sent, waited: Duration::from_secs(waited) };
+        assert_eq!(pace(0, 0).timeout(1000), STALL);
+        assert_eq!(pace(60_000, 60).timeout(1000), STALL);
+        assert_eq!(pace(60_000, 70).timeout(1000), STALL - Duration::from_secs(10));
+        assert_eq!(pace(60_000, 120).timeout(1000), Duration::ZERO);
     }
 }

@@ -161,7 +161,7 @@ impl Peer {
     }
 
     /// A permit for one more request by this peer, if it is below its limit.
-    pub(crate) fn place(self: &Arc<Self>, asks: Asks) -> Option<Permit> {
+    pub(crate) fn permit(self: &Arc<Self>, asks: Asks) -> Option<Permit> {
         let most = match asks {
             Asks::Get => MAX_GETS_PER_PEER,
             Asks::Push => MAX_PUSHES_PER_PEER,

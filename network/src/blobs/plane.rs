@@ -26,7 +26,7 @@ use super::uplink::Uplink;
 use super::wire::{CLOSE_DONE, CLOSE_REFUSED};
 use crate::bandwidth::Caps;
 use crate::control::Control;
-use crate::places::{Applicant, Origin, Permits, has_permit};
+use crate::permits::{Applicant, Origin, Permits, has_permit};
 
 /// Events that wait for the driver; a push waits with its last answer when they are full.
 const EVENTS: usize = 256;
@@ -265,7 +265,7 @@ impl DataPlane {
     /// Sets the priorities of contributions. The earliest are uploaded and downloaded first, and pages
     /// are uploaded last.
     pub fn set_priorities(&self, priorities: Priorities) {
-        self.inner.uplink.order(priorities);
+        self.inner.uplink.set_priorities(priorities);
     }
 
     /// Sets the session's minimum bandwidth. A non-member that downloads more slowly than its share of

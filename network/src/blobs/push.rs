@@ -76,11 +76,11 @@ impl DataPlane {
         drop(upload);
         // If it stopped us in the middle it says why.
         let mut last = [0];
-        let answered = match timeout(self.inner.patience(), recv.read_exact(&mut last)).await {
+        let answered = match timeout(self.inner.answer_timeout(), recv.read_exact(&mut last)).await {
             Ok(Ok(())) => Reply::from_byte(last[0]).ok_or(SourceError::Malformed),
             Ok(Err(quinn::ReadExactError::FinishedEarly(_))) => Err(SourceError::Truncated),
             Ok(Err(quinn::ReadExactError::ReadError(error))) => Err(read_error(error)),
-            Err(_) => Err(SourceError::Stalled(self.inner.patience())),
+            Err(_) => Err(SourceError::Stalled(self.inner.answer_timeout())),
         };
         match (answered, sent) {
             (Ok(Reply::Stored), _) => Ok(Pushed::Stored),
@@ -154,7 +154,7 @@ impl Inner {
 
     /// How long a receiver may take for its last answer, once everything was handed to quinn: what
     /// is still buffered must leave under the cap, arrive, and be made durable.
-    fn patience(&self) -> Duration {
+    fn answer_timeout(&self) -> Duration {
         let buffered = self.caps.up.limit().map_or(0, |rate| 4 * SEND_WINDOW / rate);
         LAST_ANSWER + Duration::from_secs(buffered)
     }

@@ -19,7 +19,7 @@ use super::transfer::{ReceiveError, STALL, read_exact, receive_slice, send_slice
 use super::tree::group_count;
 use super::uplink::Kind;
 use super::wire::{GET, GET_BODY, Get, PUSH, PUSH_BODY, Push, Reply, STOP_CANCELLED};
-use crate::places::Permit;
+use crate::permits::Permit;
 
 /// How long a non-member's request waits for a permit. This is less than the other side's timeout.
 const WAIT: Duration = Duration::from_secs(10);
@@ -97,7 +97,9 @@ async fn answer_get(
     get: Get,
     send: &mut SendStream,
 ) -> Result<(), SourceError> {
-    let Some(_place) = inner.peers.get(&peer).place(Asks::Get) else { return reply(send, Reply::Busy).await };
+    let Some(_peer_permit) = inner.peers.get(&peer).permit(Asks::Get) else {
+        return reply(send, Reply::Busy).await;
+    };
     let share = match (inner.hooks.welcome)(peer) {
         Welcome::Member => inner.serving.try_acquire().ok().map(Share::Member),
         Welcome::No => None,
@@ -125,7 +127,7 @@ async fn answer_get(
     let upload = inner.uplink.begin(get.root, if page { Kind::Page } else { Kind::Contribution }, connection);
     let (pace, _permit) = match share {
         Share::Member(permit) => (Pace::default(), Some(permit)),
-        Share::Stranger(place) => (Pace::of_non_member(place, inner.least_speed()), None),
+        Share::Stranger(permit) => (Pace::of_non_member(permit, inner.least_speed()), None),
     };
     send_slice(send, Arc::new(blob), get.groups, &upload, pace).await
 }
@@ -159,7 +161,7 @@ async fn answer_push(
         return reply(send, Reply::Have).await;
     }
     let Ok(_permit) = inner.receiving.try_acquire() else { return reply(send, Reply::Busy).await };
-    let Some(_place) = inner.peers.get(&peer).place(Asks::Push) else {
+    let Some(_peer_permit) = inner.peers.get(&peer).permit(Asks::Push) else {
         return reply(send, Reply::Busy).await;
     };
     let Some(claim) = inner.claims.try_claim(root) else { return reply(send, Reply::Busy).await };

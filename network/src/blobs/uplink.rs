@@ -98,7 +98,7 @@ impl Uplink {
     }
 
     /// The priorities from now on.
-    pub(crate) fn order(&self, priorities: Priorities) {
+    pub(crate) fn set_priorities(&self, priorities: Priorities) {
         let mut state = self.lock();
         if state.priorities != priorities {
             state.priorities = priorities;

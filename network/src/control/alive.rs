@@ -35,7 +35,7 @@ pub(crate) struct Behaviour {
     /// The interval at which the deadlines are checked.
     awaited: HashMap<ConnectionId, (PeerId, Instant, Duration)>,
     /// The timeout on QUIC.
-    patience: Duration,
+    timeout: Duration,
     look: Interval,
 }
 
@@ -49,15 +49,15 @@ impl Behaviour {
             quic: pings(every),
             tcp: pings(every.min(PING)),
             awaited: HashMap::new(),
-            patience: MISSED * every,
+            timeout: MISSED * every,
             look,
         }
     }
 
     fn pings(&mut self, connection: ConnectionId, peer: PeerId, address: &Multiaddr) -> &mut ping::Behaviour {
         let hides = address.iter().any(|part| matches!(part, Protocol::Tcp(_) | Protocol::P2pCircuit));
-        let (pings, patience) = if hides { (&mut self.tcp, SILENT) } else { (&mut self.quic, self.patience) };
-        self.awaited.insert(connection, (peer, Instant::now() + patience, patience));
+        let (pings, timeout) = if hides { (&mut self.tcp, SILENT) } else { (&mut self.quic, self.timeout) };
+        self.awaited.insert(connection, (peer, Instant::now() + timeout, timeout));
         pings
     }
 }
@@ -101,8 +101,8 @@ impl NetworkBehaviour for Behaviour {
         connection: ConnectionId,
         answer: THandlerOutEvent<Self>,
     ) {
-        if let (Ok(_), Some((_, until, patience))) = (answer, self.awaited.get_mut(&connection)) {
-            *until = Instant::now() + *patience;
+        if let (Ok(_), Some((_, until, timeout))) = (answer, self.awaited.get_mut(&connection)) {
+            *until = Instant::now() + *timeout;
         }
     }
 

@@ -9,13 +9,13 @@ use libp2p::Multiaddr;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::book::ADDRESSES;
+use super::capacity::{Belongs, Members};
 use super::config::{ControlConfig, Limits};
 use super::direct::Links;
 use super::error::{ControlError, RequestError, SendError};
 use super::event::{ControlEvent, GossipId, Verdict};
 use super::frame::frame;
 use super::key::keypair_of;
-use super::places::{Belongs, Members};
 use super::proxy::Proxy;
 use super::task::{self, Command};
 use super::traffic::{Meter, Traffic};
@@ -159,12 +159,12 @@ impl Control {
     /// Keeps a connection with `peer`: dials it, now and after every loss, with growing pauses,
     /// until it is forgotten. Calling again adds addresses; all are tried side by side.
     pub fn keep(&self, peer: PeerKey, addresses: Vec<Multiaddr>) {
-        self.wish(peer, Some(addresses));
+        self.request_keep(peer, Some(addresses));
     }
 
     /// Ends `keep`. An existing connection stays until it is idle.
     pub fn forget(&self, peer: PeerKey) {
-        self.wish(peer, None);
+        self.request_keep(peer, None);
     }
 
     /// Whether any peer has dialled this one since it started, which shows that it is dialable.
@@ -253,17 +253,17 @@ impl Control {
         receiver.await.ok()
     }
 
-    fn wish(&self, peer: PeerKey, addresses: Option<Vec<Multiaddr>>) {
+    fn request_keep(&self, peer: PeerKey, addresses: Option<Vec<Multiaddr>>) {
         let mut keep_requests = self.shared.keep_requests.lock().unwrap_or_else(PoisonError::into_inner);
         if keep_requests.len() < self.shared.limits.kept || keep_requests.contains_key(&peer) {
-            let wish = keep_requests.entry(peer).or_default();
-            match (wish, addresses) {
+            let pending = keep_requests.entry(peer).or_default();
+            match (pending, addresses) {
                 (Some(known), Some(more)) => {
                     known.retain(|address| !more.contains(address));
                     known.splice(..0, more);
                     known.truncate(ADDRESSES);
                 }
-                (wish, addresses) => *wish = addresses,
+                (pending, addresses) => *pending = addresses,
             }
         }
         drop(keep_requests);

@@ -14,10 +14,11 @@
 //! - a peer over its rate: its message is dropped and counted; a peer that persists is banned for a
 //!   minute;
 //! - streams and connections: refused by the bounds in [`Limits`]; members have reserved capacity, and
-//!   no address gets more than half of the non-members' (`places`). Requests wait for a permit.
+//!   no address gets more than half of the non-members' (`capacity`). Requests wait for a permit.
 
 mod alive;
 mod book;
+mod capacity;
 mod checks;
 mod config;
 mod direct;
@@ -30,7 +31,6 @@ mod key;
 mod link;
 mod listen;
 mod names;
-mod places;
 mod ports;
 mod proxy;
 mod rate;
@@ -44,12 +44,12 @@ mod traffic;
 pub(crate) mod tunnel;
 mod wrap;
 
+pub use capacity::Belongs;
 pub use config::{ControlConfig, Limits};
 pub use error::{ControlError, DialFailure, RequestError, SendError};
 pub use event::{ControlEvent, GossipId, ReplyHandle, Verdict};
 pub use handle::{Control, Dropped};
 pub use key::{key_of, peer_of};
-pub use places::Belongs;
 #[doc(hidden)]
 pub use proxy::{InvalidProxy, Proxy};
 pub use rate::{PeerRates, Rate};

@@ -18,6 +18,7 @@ use libp2p::{
 };
 
 use super::alive;
+use super::capacity;
 use super::checks;
 use super::config::{ControlConfig, Limits};
 use super::direct::{self, DirectLimits};
@@ -26,7 +27,6 @@ use super::frame::RequestCodec;
 use super::handle::Shared;
 use super::instances::with_instance;
 use super::names::SystemNames;
-use super::places;
 use super::ports::Tcp;
 use super::proxy::Proxy;
 use super::relays;
@@ -45,7 +45,7 @@ const STREAMS_PER_CONNECTION: usize = 64;
 #[derive(NetworkBehaviour)]
 pub(crate) struct Behaviour {
     pub(crate) limits: connection_limits::Behaviour,
-    pub(crate) places: places::Behaviour,
+    pub(crate) capacity: capacity::Behaviour,
     pub(crate) blocked: allow_block_list::Behaviour<allow_block_list::BlockedPeers>,
     pub(crate) identify: identify::Behaviour,
     pub(crate) alive: alive::Behaviour,
@@ -207,7 +207,7 @@ fn behaviour(
     };
     Ok(Behaviour {
         limits: connection_limits::Behaviour::new(connection_bounds(limits)),
-        places: places::Behaviour::new(limits, shared.members.clone()),
+        capacity: capacity::Behaviour::new(limits, shared.members.clone()),
         blocked: allow_block_list::Behaviour::default(),
         identify: identify::Behaviour::new(identify),
         alive: alive::Behaviour::new(limits.ping),
@@ -223,7 +223,7 @@ fn behaviour(
     })
 }
 
-/// What others open has its bounds in `places`.
+/// What others open has its bounds in `capacity`.
 fn connection_bounds(limits: &Limits) -> ConnectionLimits {
     ConnectionLimits::default()
         .with_max_pending_outgoing(Some(limits.pending_outgoing))

@@ -47,7 +47,7 @@ pub(crate) fn addresses(
 }
 
 /// Parses the address of a bootstrap node, given by host name or IP address.
-pub(crate) fn entrance(text: &str) -> Result<Vec<Multiaddr>, ConfigError> {
+pub(crate) fn seed_address(text: &str) -> Result<Vec<Multiaddr>, ConfigError> {
     if text.starts_with('/') || text.parse::<SocketAddr>().is_ok() {
         return Ok(addresses(text, "use as a bootstrap node")?.0);
     }
@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn bootstrap_nodes_are_given_by_name_or_ip_address() {
         let read = |text: &str| -> Vec<String> {
-            entrance(text).unwrap().iter().map(Multiaddr::to_string).collect()
+            seed_address(text).unwrap().iter().map(Multiaddr::to_string).collect()
         };
         assert_eq!(
             read("boot.example.org:4001"),
@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(read("boot.example.org"), read("boot.example.org:4001"));
         assert_eq!(read("5.1.1.1"), read("5.1.1.1:4001"));
         for wrong in ["", "4001", ":4001", "a b:1", "host:port"] {
-            let error = entrance(wrong).unwrap_err().to_string();
+            let error = seed_address(wrong).unwrap_err().to_string();
             assert!(error.contains(wrong) && error.contains("bootstrap node"), "{error}");
         }
     }

@@ -17,7 +17,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use crate::session::node::Wish;
+use crate::session::node::InvitationOptions;
 use crate::store::{Folder, StoreError, set_private_mode};
 
 /// The version of requests.
@@ -73,7 +73,7 @@ pub struct Question {
     pub seats: Vec<PeerKey>,
     /// The restrictions of an invitation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub guest: Option<Wish>,
+    pub guest: Option<InvitationOptions>,
     /// The peer key or ticket key to revoke.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<PeerKey>,
@@ -96,7 +96,7 @@ impl Question {
     }
 
     /// Sets the restrictions of an invitation.
-    pub fn letting_in(self, guest: Option<Wish>) -> Question {
+    pub fn letting_in(self, guest: Option<InvitationOptions>) -> Question {
         Question { guest, ..self }
     }
 
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_folder_that_cannot_hold_the_socket_points_to_another_place() {
+    async fn a_folder_that_cannot_hold_the_socket_points_to_another_path() {
         let directory = tempfile::tempdir().unwrap();
         let folder = Folder::open(directory.path()).unwrap();
         std::fs::create_dir(folder.socket()).unwrap();

@@ -5,7 +5,6 @@ pub mod device;
 mod encoding;
 #[doc(hidden)]
 pub mod memory;
-mod orders;
 #[doc(hidden)]
 pub mod parameters;
 pub mod predictor;
@@ -14,6 +13,7 @@ pub mod quality;
 pub mod quality_page;
 #[doc(hidden)]
 pub mod thread;
+mod worker;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

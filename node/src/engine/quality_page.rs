@@ -67,16 +67,16 @@ fn add_confusion_matrix(page: &mut Page, metrics: &Classes) {
 }
 
 type Root<'a> = DrawingArea<SVGBackend<'a>, plotters::coord::Shift>;
-type Drawn = Result<(), Box<dyn std::error::Error>>;
+type PlotResult = Result<(), Box<dyn std::error::Error>>;
 
-fn add_plot(page: &mut Page, caption: &str, draw: impl Fn(&Root<'_>) -> Drawn) {
+fn add_plot(page: &mut Page, caption: &str, draw: impl Fn(&Root<'_>) -> PlotResult) {
     let mut svg = String::new();
-    let drawn = {
+    let plotted = {
         let root = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
         draw(&root).and_then(|()| Ok(root.present()?))
     };
     // Drawing into memory fails only if there is nothing to draw.
-    match drawn {
+    match plotted {
         Ok(()) => page.figure(caption, svg),
         Err(_) => page.paragraph("There is not enough data to plot."),
     };
@@ -105,7 +105,7 @@ fn roc_curve(class: u32, classes: usize, predictions: &[f32], labels: &[u32]) ->
     Some(points)
 }
 
-fn draw_curves(root: &Root<'_>, curves: &[(String, Vec<(f64, f64)>)]) -> Drawn {
+fn draw_curves(root: &Root<'_>, curves: &[(String, Vec<(f64, f64)>)]) -> PlotResult {
     root.fill(&WHITE)?;
     let mut builder = ChartBuilder::on(root);
     let mut chart = builder
@@ -137,7 +137,7 @@ fn draw_curves(root: &Root<'_>, curves: &[(String, Vec<(f64, f64)>)]) -> Drawn {
     Ok(())
 }
 
-fn draw_points(root: &Root<'_>, points: &[(f64, f64)]) -> Drawn {
+fn draw_points(root: &Root<'_>, points: &[(f64, f64)]) -> PlotResult {
     root.fill(&WHITE)?;
     let all = || points.iter().flat_map(|point| [point.0, point.1]);
     let (least, most) = (all().fold(f64::INFINITY, f64::min), all().fold(f64::NEG_INFINITY, f64::max));

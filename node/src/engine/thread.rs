@@ -25,7 +25,7 @@ pub(crate) fn slow_down(step: Duration) {
 /// Sends commands to the compute thread, one at a time. The thread ends when this is dropped and its last
 /// command is done.
 pub struct ComputeWorker {
-    orders: Option<SyncSender<Work>>,
+    jobs: Option<SyncSender<Work>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -47,24 +47,24 @@ impl ComputeWorker {
         answers: mpsc::Sender<Input>,
     ) -> Result<ComputeWorker, LayoutError> {
         let gate = Gate::new(engine, charter, site)?;
-        let (orders, receiver) = sync_channel(1);
+        let (jobs, receiver) = sync_channel(1);
         let thread = std::thread::Builder::new()
             .name("compute".into())
             .spawn(move || work(gate, &receiver, &answers))
             .map_err(|error| tracing::error!(%error, "cannot start the compute thread"))
             .ok();
-        Ok(ComputeWorker { orders: Some(orders), thread })
+        Ok(ComputeWorker { jobs: Some(jobs), thread })
     }
 
     /// Sends a command. Returns false if the thread has exited.
     pub fn order(&self, work: Work) -> bool {
-        self.orders.as_ref().is_some_and(|orders| orders.try_send(work).is_ok())
+        self.jobs.as_ref().is_some_and(|jobs| jobs.try_send(work).is_ok())
     }
 }
 
 impl Drop for ComputeWorker {
     fn drop(&mut self) {
-        self.orders = None;
+        self.jobs = None;
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
@@ -73,9 +73,9 @@ impl Drop for ComputeWorker {
     }
 }
 
-fn work(mut gate: Gate<impl Engine>, orders: &Receiver<Work>, answers: &mpsc::Sender<Input>) {
+fn work(mut gate: Gate<impl Engine>, jobs: &Receiver<Work>, answers: &mpsc::Sender<Input>) {
     driftless_compute::give_way();
-    while let Ok(work) = orders.recv() {
+    while let Ok(work) = jobs.recv() {
         let begun = Instant::now();
         let done: WorkDone = gate.execute(work, || !answers.is_closed());
         if let (WorkDone::Trained(losses), Some(step)) = (&done, LEAST_STEP.get()) {

@@ -1,9 +1,9 @@
 //! Runs sessions: a `node` owns the identity and sockets, and a `driver` per session connects the protocol to
 //! them.
 
+pub(crate) mod admissions;
 #[allow(unreachable_pub)]
 pub mod driver;
-pub(crate) mod guests;
 pub mod node;
 #[doc(hidden)]
 pub mod slow_line;

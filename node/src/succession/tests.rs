@@ -15,9 +15,9 @@ use crate::verify::FoundedOn;
 use crate::verify::tests::Run;
 
 /// Options with only a name and a dataset.
-fn options() -> Wishes {
+fn options() -> SuccessionOptions {
     let key = creator().key();
-    Wishes {
+    SuccessionOptions {
         name: "again".into(),
         model: None,
         data: vec!["own.txt".into()],
@@ -39,7 +39,7 @@ fn parent_of(run: &Run) -> Result<Offline, SuccessionError> {
     read_parent(&run.folder(), &mut |_| {})
 }
 
-fn found(run: &Run, options: &Wishes) -> Result<Founding, SuccessionError> {
+fn create(run: &Run, options: &SuccessionOptions) -> Result<Founding, SuccessionError> {
     found_on(&parent_of(run)?, options, &creator())
 }
 
@@ -64,7 +64,7 @@ fn the_arrays_are_the_parents_bit_for_bit_and_the_control_page_is_reset() {
     run.snapshot(last, state);
     run.add_block();
     run.add_block();
-    let founding = found(&run, &options()).unwrap();
+    let founding = create(&run, &options()).unwrap();
     let manifest = founding.manifest.manifest();
     assert_ne!(founding.manifest.id(), run.charter.session);
     assert_eq!(manifest.origin.parent().unwrap().session, run.charter.session);
@@ -94,20 +94,20 @@ fn the_arrays_are_the_parents_bit_for_bit_and_the_control_page_is_reset() {
 fn the_configuration_is_inherited_unless_overridden() {
     let run = Run::of(2);
     let before = &run.charter.manifest;
-    let founding = found(&run, &options()).unwrap();
+    let founding = create(&run, &options()).unwrap();
     let manifest = founding.manifest.manifest();
     assert_eq!((manifest.model, &manifest.method), (before.model, &before.method));
     assert_eq!((&manifest.training, &manifest.data), (&before.training, &before.data));
     assert_eq!((manifest.seed, manifest.stop_at), (before.seed, None));
     let overrides = Overrides { period: Some(3), budget_tokens: Some(1000), ..Overrides::default() };
     let stop_at = Some(1 << 20);
-    let founding = found(&run, &Wishes { overrides, stop_at, ..options() }).unwrap();
+    let founding = create(&run, &SuccessionOptions { overrides, stop_at, ..options() }).unwrap();
     let manifest = founding.manifest.manifest();
     assert_eq!((manifest.method.period(), manifest.training.budget_tokens), (3, 1000));
     assert_eq!((manifest.stop_at, manifest.training.learning_rate), (stop_at, before.training.learning_rate));
     assert_ne!(
-        found(&run, &options()).unwrap().manifest.id(),
-        found(&run, &options()).unwrap().manifest.id()
+        create(&run, &options()).unwrap().manifest.id(),
+        create(&run, &options()).unwrap().manifest.id()
     );
 }
 
@@ -129,24 +129,31 @@ fn sessions_of_one_byte_per_sample_can_be_continued() {
 fn what_contradicts_the_parent_is_refused() {
     let run = Run::of(2);
     let counted = run.state.control.counted_tokens;
-    let refuse = |options: Wishes, word: &str| {
-        let error = found(&run, &options).unwrap_err().to_string();
-        assert!(error.contains(word), "{error}");
+    let refuse = |options: SuccessionOptions, phrase: &str| {
+        let error = create(&run, &options).unwrap_err().to_string();
+        assert!(error.contains(phrase), "{error}");
     };
-    refuse(Wishes { model: Some(Model::named("gpt:tiny").unwrap()), ..options() }, "--model");
+    refuse(SuccessionOptions { model: Some(Model::named("gpt:tiny").unwrap()), ..options() }, "--model");
     let file = run.dir.path().join("tokenizer.json");
     fs::write(&file, "{}").unwrap();
-    refuse(Wishes { tokenizer: Some(file), ..options() }, "--tokenizer");
-    refuse(Wishes { stop_at: Some(counted), ..options() }, "--stop-at");
-    found(&run, &Wishes { stop_at: Some(counted + 1), model: Some(run.charter.manifest.model), ..options() })
-        .unwrap();
+    refuse(SuccessionOptions { tokenizer: Some(file), ..options() }, "--tokenizer");
+    refuse(SuccessionOptions { stop_at: Some(counted), ..options() }, "--stop-at");
+    create(
+        &run,
+        &SuccessionOptions {
+            stop_at: Some(counted + 1),
+            model: Some(run.charter.manifest.model),
+            ..options()
+        },
+    )
+    .unwrap();
     // The parent's dataset is private, so it is not in the folder.
-    refuse(Wishes { data: Vec::new(), ..options() }, "private");
+    refuse(SuccessionOptions { data: Vec::new(), ..options() }, "private");
 }
 
 #[test]
 fn a_session_without_a_block_cannot_be_continued() {
-    assert!(matches!(found(&Run::of(0), &options()), Err(SuccessionError::Nothing(_))));
+    assert!(matches!(create(&Run::of(0), &options()), Err(SuccessionError::Nothing(_))));
 }
 
 #[test]
@@ -156,27 +163,27 @@ fn a_damaged_folder_cannot_be_continued() {
     run.snapshot(last, state);
     run.add_block();
     let folder = run.folder();
-    for place in [folder.chain(), folder.pages(), folder.blobs()] {
-        for entry in fs::read_dir(place).unwrap() {
+    for dir in [folder.chain(), folder.pages(), folder.blobs()] {
+        for entry in fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
             let whole = fs::read(&path).unwrap();
             let mut damaged = whole.clone();
             damaged[whole.len() / 2] ^= 1;
             fs::write(&path, &damaged).unwrap();
-            let error = found(&run, &options()).unwrap_err();
+            let error = create(&run, &options()).unwrap_err();
             assert!(matches!(error, SuccessionError::Damaged { .. }), "{}: {error}", path.display());
             fs::write(&path, &whole).unwrap();
         }
     }
-    found(&run, &options()).unwrap();
+    create(&run, &options()).unwrap();
     fs::write(folder.manifest_path(), b"DLMF").unwrap();
-    assert!(matches!(found(&run, &options()), Err(SuccessionError::Offline(_))));
+    assert!(matches!(create(&run, &options()), Err(SuccessionError::Offline(_))));
 }
 
 #[test]
 fn verify_says_where_a_session_comes_from_and_looks_it_up_beside_it() {
     let run = Run::of(4);
-    let founding = found(&run, &options()).unwrap();
+    let founding = create(&run, &options()).unwrap();
     let verified = |dir: &Path| verify(&keep(&founding, dir), true, &mut |_| {}).unwrap();
     let elsewhere = tempfile::tempdir().unwrap();
     let [far, near] = [elsewhere.path(), run.dir.path()].map(verified);
@@ -190,7 +197,7 @@ fn verify_says_where_a_session_comes_from_and_looks_it_up_beside_it() {
 #[test]
 fn verify_finds_a_manifest_that_says_of_its_parent_what_was_never_certified() {
     let run = Run::of(4);
-    let terms = found(&run, &options()).unwrap();
+    let terms = create(&run, &options()).unwrap();
     let lies: [fn(&mut Parent, &Run); 3] = [
         |parent, _| parent.tokens += 1,
         |parent, _| parent.height = 3,

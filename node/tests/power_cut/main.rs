@@ -52,9 +52,9 @@ fn nothing_acknowledged_is_lost_in_300_power_cuts() {
                     Ok(found) => next = Some((tree, found)),
                     Err(lost) => {
                         let of = life.recording.changes.len();
-                        let place =
+                        let path =
                             format!("session {seed}, life {number}, image {image}, change {at} of {of}");
-                        failures.push(format!("{place}: {lost}"));
+                        failures.push(format!("{path}: {lost}"));
                     }
                 }
             }

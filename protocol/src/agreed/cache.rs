@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bincode::Encode;
 
 use super::transition::Plan;
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Domain, Hash, PeerKey, Scope, Signature, Signed};
 use crate::basics::wire;
 
@@ -49,8 +49,8 @@ impl Cache {
     pub fn holdings(&self, to: Tell<'_>) {
         let signatures = entered(&self.signatures.0);
         let length = signatures.younger.len() + signatures.older.len();
-        tell(to, "verified signatures", length, SIGNATURES);
-        tell(to, "plans", entered(&self.plans).len(), PLANS);
+        report_size(to, "verified signatures", length, SIGNATURES);
+        report_size(to, "plans", entered(&self.plans).len(), PLANS);
     }
 
     /// The plan of a block, if it is cached.

@@ -118,8 +118,8 @@ impl Charter {
         let Some(method) = self.manifest.method.fedcompass() else { return control };
         let mut coordination = Coordination::default();
         if self.has_begun(&control) {
-            let founders = control.members.iter().map(|member| member.key);
-            founders.for_each(|key| coordination.schedule.join(&method.rules(), 0.0, key, 0));
+            let first_members = control.members.iter().map(|member| member.key);
+            first_members.for_each(|key| coordination.schedule.join(&method.rules(), 0.0, key, 0));
         }
         let federation = Federation { coordination: Some(coordination), ..Federation::default() };
         ControlPage { federation: Tail(Some(federation)), ..control }
@@ -174,7 +174,7 @@ impl Charter {
 
     /// Members that have to join before anything is counted.
     pub fn awaited(&self, control: &ControlPage) -> usize {
-        let together = self.manifest.data.houses().map_or(0, |houses| usize::from(houses.start_with));
+        let together = self.manifest.data.houses().map_or(0, |sites| usize::from(sites.start_with));
         let together = if self.is_masked() { together.max(masking::FEWEST) } else { together };
         let scheduled = control.coordination().into_iter().any(|known| !known.schedule.clients.is_empty());
         match scheduled || control.closed.iter().any(|closed| *closed > 0) {
@@ -183,15 +183,15 @@ impl Charter {
         }
     }
 
-    /// The inputs of an open slot's batch of steps, for which `drawn` members are selected.
-    pub fn opening(&self, state: &State, slot: Slot, drawn: usize) -> Opening {
+    /// The inputs of an open slot's batch of steps, to which `selected` members may contribute.
+    pub fn opening(&self, state: &State, slot: Slot, selected: usize) -> Opening {
         Opening {
             base: state.base(&self.manifest.method, slot).digest(),
             ordinal: slot.ordinal,
             counted: state.control.counted_tokens,
             budget: self.manifest.training.budget_tokens,
             tokens: u64::from(self.manifest.training.batch) * self.tokens_per_sample(),
-            drawn,
+            drawn: selected,
         }
     }
 

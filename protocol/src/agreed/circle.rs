@@ -68,10 +68,10 @@ mod tests {
         assert_eq!(sealed, Cipher::of(b"a secret").seal(message));
         assert_eq!(cipher.open(&sealed).as_deref(), Some(&message[..]));
         assert_eq!(Cipher::of(b"another").open(&sealed), None);
-        for place in 0..sealed.len() {
+        for position in 0..sealed.len() {
             let mut changed = sealed.clone();
-            changed[place] ^= 1;
-            assert_eq!(cipher.open(&changed), None, "byte {place}");
+            changed[position] ^= 1;
+            assert_eq!(cipher.open(&changed), None, "byte {position}");
         }
         assert_eq!(cipher.open(&sealed[..NONCE - 1]), None);
     }

@@ -226,14 +226,14 @@ mod tests {
 
     fn sample() -> Invitation {
         let session = Hash::of(b"session");
-        let founder = Signer::from_seed([1; 32]);
+        let creator = Signer::from_seed([1; 32]);
         Invitation {
             session,
             height: 4242,
             block: Hash::of(b"block"),
             seats: (1..=4).map(|n| Signer::from_seed([n; 32]).key()).collect(),
             addresses: vec!["/ip4/192.0.2.7/tcp/4001".into(), "/dns/example.org/udp/4001/quic-v1".into()],
-            ticket: Some(Ticket::issue(&founder, session, 9)),
+            ticket: Some(Ticket::issue(&creator, session, 9)),
         }
     }
 
@@ -272,32 +272,32 @@ mod tests {
 
     #[test]
     fn what_a_joiner_publishes_admits_no_other_key() {
-        let (session, founder) = (Hash::of(b"session"), Signer::from_seed([1; 32]));
+        let (session, creator) = (Hash::of(b"session"), Signer::from_seed([1; 32]));
         let [joiner, thief] = [2, 3].map(|n| Signer::from_seed([n; 32]).key());
-        let ticket = Ticket::issue(&founder, session, 0);
+        let ticket = Ticket::issue(&creator, session, 0);
         let admittance = ticket.admit(session, joiner);
-        assert!(admittance.admits(session, founder.key(), joiner));
-        assert!(!admittance.admits(session, founder.key(), thief));
+        assert!(admittance.admits(session, creator.key(), joiner));
+        assert!(!admittance.admits(session, creator.key(), thief));
         assert!(!admittance.admits(session, thief, joiner));
-        assert!(!admittance.admits(Hash::of(b"another"), founder.key(), joiner));
+        assert!(!admittance.admits(Hash::of(b"another"), creator.key(), joiner));
         let forged = Ticket::issue(&Signer::from_seed([3; 32]), session, 0).admit(session, thief);
-        assert!(!forged.admits(session, founder.key(), thief));
-        assert_ne!(ticket, Ticket::issue(&founder, session, 1));
+        assert!(!forged.admits(session, creator.key(), thief));
+        assert_ne!(ticket, Ticket::issue(&creator, session, 1));
     }
 
     #[test]
     fn a_ticket_for_one_key_is_of_no_use_to_another() {
-        let (session, founder) = (Hash::of(b"session"), Signer::from_seed([1; 32]));
+        let (session, creator) = (Hash::of(b"session"), Signer::from_seed([1; 32]));
         let [joiner, thief] = [2, 3].map(|n| Signer::from_seed([n; 32]).key());
         let guests = [Guest::Anybody, Guest::One, Guest::Key(joiner)];
         let roles = [Role::Follow, Role::Contribute, Role::Vote, Role::Invite];
         for grant in roles.into_iter().flat_map(|role| guests.map(|guest| Grant { guest, role })) {
-            let ticket = Ticket::granting(grant, &founder, session, 4);
+            let ticket = Ticket::granting(grant, &creator, session, 4);
             let shown = ticket.admit(session, joiner);
-            assert_eq!(shown.grant(session, founder.key(), joiner), Some(grant));
-            assert_eq!(shown.admits(session, founder.key(), joiner), grant == Grant::default());
-            assert_eq!(ticket.lets_contribute(session, founder.key(), joiner), grant.role != Role::Follow);
-            let stolen = ticket.admit(session, thief).grant(session, founder.key(), thief);
+            assert_eq!(shown.grant(session, creator.key(), joiner), Some(grant));
+            assert_eq!(shown.admits(session, creator.key(), joiner), grant == Grant::default());
+            assert_eq!(ticket.lets_contribute(session, creator.key(), joiner), grant.role != Role::Follow);
+            let stolen = ticket.admit(session, thief).grant(session, creator.key(), thief);
             assert_eq!(stolen, Some(grant).filter(|grant| grant.guest != Guest::Key(joiner)));
         }
     }

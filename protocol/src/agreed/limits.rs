@@ -61,11 +61,11 @@ pub(crate) fn check_block(what: &'static str, block: &Block) -> Result<(), WireE
     }
     let updates = block.arrivals().map(|arrival| &arrival.update.content.payload).chain(block.counted());
     updates.into_iter().try_for_each(|payload| check_payload(what, payload))?;
-    let told = block.items.iter().filter_map(|item| match item {
-        Item::Unmask(told) => Some(told),
+    let revealed = block.items.iter().filter_map(|item| match item {
+        Item::Unmask(revealed) => Some(revealed),
         _ => None,
     });
-    if told.flatten().any(|word| !is_possible(word)) {
+    if revealed.flatten().any(|statement| !is_possible(statement)) {
         return out("parts of masks");
     }
     let joins = block.items.iter().filter(|item| matches!(item, Item::Join(_))).count();
@@ -82,8 +82,8 @@ pub(crate) fn check_block(what: &'static str, block: &Block) -> Result<(), WireE
 }
 
 /// Whether the message has at most one share per contribution and site.
-pub(crate) fn is_possible(word: &Signed<Unmasking>) -> bool {
-    word.content.parts.len() <= MOST * MOST
+pub(crate) fn is_possible(statement: &Signed<Unmasking>) -> bool {
+    statement.content.parts.len() <= MOST * MOST
 }
 
 pub(crate) fn check_payload(what: &'static str, payload: &Payload) -> Result<(), WireError> {

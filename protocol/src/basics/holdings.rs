@@ -21,6 +21,6 @@ pub struct Holding {
 pub type Tell<'a> = &'a mut dyn FnMut(Holding);
 
 /// Reports one collection to the callback.
-pub(crate) fn tell(to: Tell<'_>, name: &'static str, length: usize, bound: usize) {
+pub(crate) fn report_size(to: Tell<'_>, name: &'static str, length: usize, bound: usize) {
     to(Holding { name, length, bound });
 }

@@ -131,8 +131,8 @@ mod tests {
         const GAMMA: f64 = 0.005_859_121;
         let product = |a: &[f64; 3], x: &[f64; 3]| a.iter().zip(x).map(|(a, x)| a * x).sum::<f64>();
         let gradient = |a: &[f64; 3], x: &[f64; 3]| -> Vec<f32> {
-            let slope = 2.0 * product(a, x);
-            a.iter().zip(x).map(|(a, x)| (GAMMA * (slope * a + x / 2.0)) as f32).collect()
+            let derivative = 2.0 * product(a, x);
+            a.iter().zip(x).map(|(a, x)| (GAMMA * (derivative * a + x / 2.0)) as f32).collect()
         };
         let value = |x: &[f64; 3]| {
             let squares = x.iter().map(|x| x * x).sum::<f64>() / 4.0;

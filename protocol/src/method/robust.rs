@@ -150,8 +150,8 @@ pub(super) fn combine(
             codec.decode_part(&contribution.bytes, index, row);
             row.iter_mut().for_each(|value| *value *= scale);
         }
-        for (place, out) in out.iter_mut().enumerate() {
-            let values = decoded.iter().skip(place).step_by(chunk);
+        for (position, out) in out.iter_mut().enumerate() {
+            let values = decoded.iter().skip(position).step_by(chunk);
             column.iter_mut().zip(values).for_each(|(into, value)| *into = *value);
             column.sort_unstable_by(f32::total_cmp);
             *out = combine.reduce(&column);
@@ -225,8 +225,8 @@ mod tests {
             let said: Vec<Vec<f32>> = parts(&honest, codec).iter().map(decode).collect();
             for combine in [Combine::Median, Combine::TrimmedMean { trim: 0.3 }] {
                 let found = combined(&rows, combine, codec);
-                for (place, value) in found.iter().enumerate() {
-                    let column = said.iter().map(|row| row[place]);
+                for (position, value) in found.iter().enumerate() {
+                    let column = said.iter().map(|row| row[position]);
                     let (low, high) = column.fold((f32::MAX, f32::MIN), |(low, high), value| {
                         (low.min(value), high.max(value))
                     });

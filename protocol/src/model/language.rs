@@ -96,11 +96,11 @@ impl LanguageShape {
     /// The trainable tensors.
     pub(super) fn tensors(&self) -> Vec<Tensor> {
         let Some(Adapters { rank, .. }) = self.adapters else { return self.family.tensors() };
-        let is_stored_turned = matches!(self.family, Family::Gpt(_));
+        let is_transposed = matches!(self.family, Family::Gpt(_));
         let pair = |tensor: Tensor| {
             let name = tensor.name.strip_suffix(".weight").filter(|_| tensor.shape.len() == 2)?;
             let Placement::Block(_) = tensor.placement else { return None };
-            let (outputs, inputs) = match is_stored_turned {
+            let (outputs, inputs) = match is_transposed {
                 true => (tensor.shape[1], tensor.shape[0]),
                 false => (tensor.shape[0], tensor.shape[1]),
             };

@@ -158,11 +158,11 @@ mod tests {
     /// An engine that keeps its tensors in the given order.
     fn engine(tensors: &[Tensor]) -> Engine<'_> {
         let mut end = 0;
-        let mut place = |len: usize| {
+        let mut position = |len: usize| {
             end += len;
             (end - len, len)
         };
-        let placed = tensors.iter().map(|tensor| (tensor.name.as_str(), place(tensor.len() as usize)));
+        let placed = tensors.iter().map(|tensor| (tensor.name.as_str(), position(tensor.len() as usize)));
         placed.map(|(name, (offset, len))| (name, offset, len)).collect()
     }
 

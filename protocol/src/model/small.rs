@@ -74,10 +74,10 @@ const fn one() -> u16 {
 }
 
 /// A layer's weights and biases.
-fn layer(place: u32, index: u16, weight: Vec<u32>, inputs: u32) -> [Tensor; 2] {
+fn layer(position: u32, index: u16, weight: Vec<u32>, inputs: u32) -> [Tensor; 2] {
     let outputs = weight[0];
     let tensor = |what: &str, shape, init| Tensor {
-        name: format!("{place}.{what}"),
+        name: format!("{position}.{what}"),
         shape,
         init,
         placement: Placement::Block(index),
@@ -152,8 +152,8 @@ impl CnnShape {
     pub(super) fn tensors(&self) -> Vec<Tensor> {
         let CnnShape { side, channels, filters, classes } = *self;
         let second = filters.saturating_mul(2);
-        let convolution = |place, index, outputs, inputs: u32| {
-            layer(place, index, vec![outputs, inputs, 3, 3], inputs.saturating_mul(9))
+        let convolution = |position, index, outputs, inputs: u32| {
+            layer(position, index, vec![outputs, inputs, 3, 3], inputs.saturating_mul(9))
         };
         let pooled = second.saturating_mul(side / 4).saturating_mul(side / 4);
         [

@@ -48,12 +48,12 @@ pub(super) struct MessageBytes {
     pub received: f64,
 }
 
-/// The messages of a slot to which `drawn` contribute.
-pub(super) fn messages(manifest: &Manifest, peers: &Peers, drawn: u32) -> SlotMessages {
+/// The messages of a slot to which `selected` contribute.
+pub(super) fn messages(manifest: &Manifest, peers: &Peers, selected: u32) -> SlotMessages {
     let elected = matches!(manifest.committee, Committee::Elected { .. });
     let present = if elected { peers.voters.saturating_sub(1) } else { 0 };
     let (payload, work) = contribution(manifest);
-    let block = block(&payload, &work, drawn as usize, present as usize);
+    let block = block(&payload, &work, selected as usize, present as usize);
     // Not fewer than a quorum: a proposer that hears more has more of them.
     let quorum = manifest.committee.quorum_rule().needed(peers.voters as usize);
     let precommits = (0..quorum).map(|seat| (seat as u8, SIGNATURE)).collect();
@@ -75,8 +75,8 @@ pub(super) fn messages(manifest: &Manifest, peers: &Peers, drawn: u32) -> SlotMe
         } else {
             0.0
         },
-        drawn: f64::from(drawn),
-        steps: manifest.method.one_byte().map(|method| steps(method, drawn)),
+        drawn: f64::from(selected),
+        steps: manifest.method.one_byte().map(|method| steps(method, selected)),
     }
 }
 
@@ -131,13 +131,13 @@ fn signed<T>(content: T) -> Signed<T> {
     Signed { by: PeerKey::default(), content, signature: SIGNATURE }
 }
 
-fn steps(method: &OneByte, drawn: u32) -> Steps {
+fn steps(method: &OneByte, selected: u32) -> Steps {
     let (step, samples) = (method.batch_steps / 2, usize::from(method.samples));
     let length = |message: Message| message.to_bytes().len() as f64;
     // Batches are long: of these messages most name a small number.
     let slot = Slot { stream: 0, ordinal: 100 };
-    let others = vec![0; samples * drawn.saturating_sub(1) as usize];
-    let listed = u64::MAX >> (64 - drawn.clamp(1, 64));
+    let others = vec![0; samples * selected.saturating_sub(1) as usize];
+    let listed = u64::MAX >> (64 - selected.clamp(1, 64));
     Steps {
         count: f64::from(method.batch_steps),
         samples: length(Message::Samples { slot, step, bytes: vec![0; samples] }),

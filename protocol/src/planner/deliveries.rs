@@ -58,14 +58,14 @@ impl Author {
     }
 }
 
-/// Deliveries among `peers` where `drawn` contribute.
-pub(super) fn deliveries(peers: &Peers, drawn: u32) -> Deliveries {
-    let [contributors, voters, all, drawn] =
-        [peers.contributors, peers.voters, peers.count(), drawn].map(f64::from);
+/// Deliveries among `peers` where `selected` contribute.
+pub(super) fn deliveries(peers: &Peers, selected: u32) -> Deliveries {
+    let [contributors, voters, all, selected] =
+        [peers.contributors, peers.voters, peers.count(), selected].map(f64::from);
     // The probability that a contributor is selected.
-    let share = drawn / contributors;
+    let share = selected / contributors;
     // Voters and selected contributors, which are preferred as mirrors.
-    let wanted = voters + drawn * (1.0 - voters / contributors);
+    let wanted = voters + selected * (1.0 - voters / contributors);
     let copies = COPIES.min(all - 1.0);
     let first = copies.min(wanted - 1.0);
     let of_voters = voters / contributors;
@@ -73,30 +73,30 @@ pub(super) fn deliveries(peers: &Peers, drawn: u32) -> Deliveries {
     let unseated = Author::of(voters, wanted - 1.0, first);
     let mean = |of: fn(&Author) -> f64| of_voters * of(&seated) + (1.0 - of_voters) * of(&unseated);
     // What one mirror of either kind sends to voters.
-    let selected_non_voters = drawn * (1.0 - of_voters);
-    let by_voter = drawn * mean(|author| author.from_voters) / voters;
+    let selected_non_voters = selected * (1.0 - of_voters);
+    let by_voter = selected * mean(|author| author.from_voters) / voters;
     let by_other = if selected_non_voters > 0.0 {
-        drawn * mean(|author| author.from_others) / selected_non_voters
+        selected * mean(|author| author.from_others) / selected_non_voters
     } else {
         0.0
     };
     // An author sends its pushes, and a copy to every non-voter that got none.
     let gives = |author: &Author, seat: f64| all - voters - (1.0 - seat) + author.voting_mirrors;
-    let pushed = if wanted > 1.0 { drawn * first / wanted } else { 0.0 };
+    let pushed = if wanted > 1.0 { selected * first / wanted } else { 0.0 };
     let delivered = |role: Role| match role {
         Role::Voter => Delivered {
             sent: share * gives(&seated, 1.0) + by_voter,
-            received: drawn - share,
+            received: selected - share,
             sent_first: share * copies + by_voter,
             pushed,
         },
         Role::Contributor => Delivered {
             sent: share * (gives(&unseated, 0.0) + by_other),
-            received: drawn - share,
+            received: selected - share,
             sent_first: share * (copies + by_other),
             pushed: share * pushed,
         },
-        Role::Follower => Delivered { received: drawn, ..Delivered::default() },
+        Role::Follower => Delivered { received: selected, ..Delivered::default() },
     };
     Deliveries {
         per_peer: ByRole::new(delivered),
@@ -106,18 +106,18 @@ pub(super) fn deliveries(peers: &Peers, drawn: u32) -> Deliveries {
 
 /// The deliveries of a one-byte method. Contributors get all samples from the lists, so only the other
 /// peers fetch blobs.
-pub(super) fn deliveries_beside_lists(peers: &Peers, drawn: u32) -> Deliveries {
-    let share = f64::from(drawn) / f64::from(peers.contributors);
+pub(super) fn deliveries_beside_lists(peers: &Peers, selected: u32) -> Deliveries {
+    let share = f64::from(selected) / f64::from(peers.contributors);
     let apart = f64::from(peers.with_role(Role::Follower))
         + (1.0 - share) * f64::from(peers.with_role(Role::Contributor));
     let delivered = |role: Role| match role {
         Role::Voter => Delivered { sent: share * apart, ..Delivered::default() },
         Role::Contributor => Delivered {
             sent: share * apart,
-            received: (1.0 - share) * f64::from(drawn),
+            received: (1.0 - share) * f64::from(selected),
             ..Delivered::default()
         },
-        Role::Follower => Delivered { received: f64::from(drawn), ..Delivered::default() },
+        Role::Follower => Delivered { received: f64::from(selected), ..Delivered::default() },
     };
     Deliveries { per_peer: ByRole::new(delivered), voters_fetch: false }
 }
@@ -128,16 +128,16 @@ mod tests {
 
     #[test]
     fn what_is_sent_is_received() {
-        for (contributors, voters, followers, drawn) in
+        for (contributors, voters, followers, selected) in
             [(4, 4, 0, 4), (2, 2, 0, 2), (8, 3, 0, 8), (8, 3, 4, 8), (40, 16, 10, 20), (100, 1, 0, 64)]
         {
             let peers = Peers { contributors, voters, followers };
-            let Deliveries { per_peer, .. } = deliveries(&peers, drawn);
+            let Deliveries { per_peer, .. } = deliveries(&peers, selected);
             let sum = |of: fn(&Delivered) -> f64| -> f64 {
                 Role::ALL.iter().map(|role| f64::from(peers.with_role(*role)) * of(per_peer.of(*role))).sum()
             };
             let (sent, received) = (sum(|one| one.sent), sum(|one| one.received));
-            let all = f64::from(drawn) * f64::from(peers.count() - 1);
+            let all = f64::from(selected) * f64::from(peers.count() - 1);
             assert!((received - all).abs() < 1e-6, "{peers:?}: {received} of {all}");
             assert!((sent - all).abs() < 1e-6, "{peers:?}: {sent} of {all}");
         }

@@ -44,7 +44,7 @@ pub(super) fn disk(
     role: Role,
     slots: f64,
     pace: &Pace,
-    drawn: u32,
+    selected: u32,
     blobs: &[u64],
 ) -> Disk {
     let method = &manifest.method;
@@ -52,7 +52,7 @@ pub(super) fn disk(
     // Assumes the largest number of members.
     let kept = manifest.arrays() as f64 + f64::from(method.estimates().unwrap_or(0));
     let snapshot = n as f64 * 4.0 * kept;
-    let contributions = blobs.iter().sum::<u64>() as f64 / blobs.len() as f64 * f64::from(drawn);
+    let contributions = blobs.iter().sum::<u64>() as f64 / blobs.len() as f64 * f64::from(selected);
     // A height for every slot.
     let height = pace.period / blobs.len() as f64;
     let a_day = contributions * DAY / height;
@@ -66,7 +66,7 @@ pub(super) fn disk(
     Disk {
         snapshots: (snapshot * (kept + 1.0)) as u64,
         blobs: (contributions * heights) as u64,
-        chain: (control::messages(manifest, &around.peers, drawn).block() * slots) as u64,
+        chain: (control::messages(manifest, &around.peers, selected).block() * slots) as u64,
         checkpoints: match role {
             _ if method.one_byte().is_some() => 0,
             Role::Contributor | Role::Voter => CHECKPOINTS * n * (12 + residual),

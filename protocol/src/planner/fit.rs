@@ -81,12 +81,12 @@ impl fmt::Display for Misfit {
                 size(*rate),
                 size(*slowest)
             ),
-            Misfit::Slot { bytes, drawn, blob, slowest, longest } => write!(
+            Misfit::Slot { bytes, drawn: selected, blob, slowest, longest } => write!(
                 f,
                 "slowest link: a slot's {} contributions of {} total {} with overhead and take {} s at \
                  the session's minimum bandwidth of {}/s (`slowest_link`), but a slot times out after \
                  {longest} s (`deadline.maximum`)",
-                drawn.saturating_sub(1),
+                selected.saturating_sub(1),
                 size(*blob),
                 size(*bytes),
                 bytes / slowest.max(&1),

@@ -44,8 +44,8 @@ fn sum(items: &[(&'static str, u64)]) -> u64 {
     items.iter().fold(0, |sum: u64, (_, bytes)| sum.saturating_add(*bytes))
 }
 
-/// The memory of a session whose slots count `drawn` contributions, with `threads` compute threads.
-pub fn memory(manifest: &Manifest, drawn: u32, threads: u32) -> Memory {
+/// The memory of a session whose slots count `selected` contributions, with `threads` compute threads.
+pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
     let method = &manifest.method;
     let n = manifest.model.parameters();
     let fragment = manifest.layout().fragments.iter().map(|fragment| fragment.len).max().unwrap_or(0);
@@ -56,7 +56,7 @@ pub fn memory(manifest: &Manifest, drawn: u32, threads: u32) -> Memory {
     let members = u64::from(method.estimates().unwrap_or(0));
     let estimates = times(n, 4 * members);
     // With EF21, also plain copies of all estimates, and new pages for the counted members.
-    let counted = members.min(u64::from(drawn));
+    let counted = members.min(u64::from(selected));
     let candidate = times(fragment, 4 * (arrays + arrays + 1 + members + counted));
     let kept = if method.feedback().is_some() { 4 } else { 0 };
     // The checkpoint record and its inputs: the residual, or the whole state for a small model.
@@ -69,7 +69,7 @@ pub fn memory(manifest: &Manifest, drawn: u32, threads: u32) -> Memory {
     let window = u64::from(method.window());
     let returning = if window > 1 { times(blob, window + 1) } else { 0 };
     if let Some(method) = method.one_byte() {
-        return forward_only(manifest, threads, method.blob_bytes().saturating_mul(u64::from(drawn)));
+        return forward_only(manifest, threads, method.blob_bytes().saturating_mul(u64::from(selected)));
     }
     let adapted = manifest.model.language().filter(|model| model.adapters.is_some());
     let held = [
@@ -94,7 +94,7 @@ pub fn memory(manifest: &Manifest, drawn: u32, threads: u32) -> Memory {
         ("candidate state", candidate),
         // Its pages are shared until the state has moved on.
         ("a snapshot being written", times(n, 4 * (arrays + counted))),
-        ("a slot's contributions", times(blob, u64::from(drawn))),
+        ("a slot's contributions", times(blob, u64::from(selected))),
         ("a checkpoint or contribution being written", checkpoint.max(encoding)),
     ];
     // Pages are allocated and freed constantly. Two real peers with gpt:small used a fifth more than the

@@ -224,21 +224,21 @@ pub fn plan(manifest: &Manifest, around: &Circumstances) -> Plan {
     let steps = steps(manifest, around.steps_per_second);
     let lengths = manifest.layout().fragments.into_iter().map(|fragment| fragment.len);
     let blobs: Vec<u64> = lengths.map(|values| manifest.method.usual_bytes(values as usize)).collect();
-    let drawn = contributors.min(u32::from(manifest.max_contributors));
+    let selected = contributors.min(u32::from(manifest.max_contributors));
     let mean = blobs.iter().sum::<u64>() as f64 / blobs.len() as f64;
 
     let deliveries = match manifest.method.one_byte() {
-        Some(_) => deliveries::deliveries_beside_lists(&around.peers, drawn),
-        None => deliveries::deliveries(&around.peers, drawn),
+        Some(_) => deliveries::deliveries_beside_lists(&around.peers, selected),
+        None => deliveries::deliveries(&around.peers, selected),
     };
-    let messages = control::messages(manifest, &around.peers, drawn);
+    let messages = control::messages(manifest, &around.peers, selected);
     let once =
         pace::pace(manifest, around, steps, &blobs, &deliveries, &messages.bytes(&around.peers, false));
     let again = once.exchange > control::RESENT_AFTER;
     let messages = messages.bytes(&around.peers, again);
     let steps = stretched(manifest, steps, once.exchange * around.steps_per_second);
     let tokens = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
-    let round = f64::from(steps) * tokens * f64::from(drawn);
+    let round = f64::from(steps) * tokens * f64::from(selected);
     let slots = around.tokens as f64 / round * blobs.len() as f64;
     let pace = pace::pace(manifest, around, steps, &blobs, &deliveries, &messages);
     let roles = ByRole::new(|role| {
@@ -249,11 +249,11 @@ pub fn plan(manifest: &Manifest, around: &Circumstances) -> Plan {
             control_sent: message_bytes.sent,
             control_received: message_bytes.received,
         };
-        let memory = memory(manifest, drawn, around.threads);
-        let disk = disk::disk(manifest, around, role, slots, &pace, drawn, &blobs);
+        let memory = memory(manifest, selected, around.threads);
+        let disk = disk::disk(manifest, around, role, slots, &pace, selected, &blobs);
         Needs { bytes, memory, disk }
     });
-    Plan { parameters: manifest.model.parameters(), steps, blobs, drawn, roles, pace, slots }
+    Plan { parameters: manifest.model.parameters(), steps, blobs, drawn: selected, roles, pace, slots }
 }
 
 /// Inner steps between two contributions of a peer of this speed to a stream.

@@ -105,9 +105,9 @@ pub(super) fn pace(
     method.set_period(steps);
     let stride = stride(manifest, around, message_bytes, step, steps);
     let utilization = play(&method, stride, &exchanges) * step / stride;
-    let drawn = around.peers.contributors.min(u32::from(manifest.max_contributors));
+    let selected = around.peers.contributors.min(u32::from(manifest.max_contributors));
     let per_step = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
-    let tokens_per_second = f64::from(drawn) * per_step * around.steps_per_second * utilization;
+    let tokens_per_second = f64::from(selected) * per_step * around.steps_per_second * utilization;
     Pace {
         transfer: largest.transfer,
         exchange: largest.whole,

@@ -18,7 +18,7 @@ use crate::agreed::limits;
 use crate::agreed::membership::MAX_MEMBERS;
 use crate::agreed::state::{Page, State};
 use crate::agreed::transition::{self, Parent, Plan};
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Hash, PeerKey, Scope, Signed, Signer};
 use crate::basics::mutant::Mutant;
 use crate::basics::time::{Span, Time};
@@ -307,9 +307,9 @@ impl Context {
     }
 
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "reachable peers", self.connected.len(), MAX_IN_REACH);
-        tell(to, "voters heard", self.heard_at.len(), MAX_SEATS);
-        tell(to, "outputs of one call", self.outputs.len(), self.fetched_at_most() + FEW);
+        report_size(to, "reachable peers", self.connected.len(), MAX_IN_REACH);
+        report_size(to, "voters heard", self.heard_at.len(), MAX_SEATS);
+        report_size(to, "outputs of one call", self.outputs.len(), self.fetched_at_most() + FEW);
         self.charter.cache.holdings(to);
     }
 

@@ -42,8 +42,8 @@ impl Ground<'_> {
     }
 
     /// How many times as long as usual a contribution to a slot may be: a member's first may have another encoding.
-    pub(super) fn longest(&self, slot: Slot, drawn: &[PeerKey]) -> u64 {
-        let is_new = |member: &Member| member.counted == 0 && drawn.binary_search(&member.key).is_ok();
+    pub(super) fn longest(&self, slot: Slot, selected: &[PeerKey]) -> u64 {
+        let is_new = |member: &Member| member.counted == 0 && selected.binary_search(&member.key).is_ok();
         if !self.state.control.members.iter().any(is_new) {
             return 1;
         }

@@ -318,15 +318,15 @@ impl Session {
             }
             Message::Join(join) => decide.pending.join_received(cx, join),
             Message::Leave(leave) => decide.pending.leave_received(cx, leave),
-            Message::Stand(word) => decide.pending.stand_received(cx, word),
+            Message::Stand(statement) => decide.pending.stand_received(cx, statement),
             Message::Presence(presence) => decide.elections.presence_received(cx, from, presence),
             Message::Reset(reset) => self.reset_received(now, from, reset),
-            Message::Revoke(word) => decide.pending.revocation_received(cx, word),
+            Message::Revoke(statement) => decide.pending.revocation_received(cx, statement),
             Message::RoundKey(key) => collect.masked.key_received(cx, from, key),
             Message::Unmask(shares) => collect.masked.shares_received(cx, shares),
             Message::DropOut { slot } => collect.dropout_received(cx, from, slot),
-            Message::HeldOut(word) => contribute.metrics.received(cx, &word),
-            Message::Circle(word) => follow.ciphers.circle_received(cx, word),
+            Message::HeldOut(statement) => contribute.metrics.received(cx, &statement),
+            Message::Circle(statement) => follow.ciphers.circle_received(cx, statement),
             Message::Head { height } => {
                 collect.slots.came(&from);
                 let news = follow.head_received(cx, from, height);

@@ -102,7 +102,7 @@ impl Session {
     /// The latest secret of a closed session's gossip, which a driver stores for [`Session::restore_circle`].
     #[doc(hidden)]
     pub fn circle(&self) -> Option<&Signed<Circle>> {
-        self.follow.ciphers.word()
+        self.follow.ciphers.statement()
     }
 
     /// Encrypts a message for gossip, if the session is closed.
@@ -131,7 +131,7 @@ impl Session {
         decide.holdings(to);
         follow.holdings(cx, to);
         restart.recall.holdings(to);
-        let drawn = usize::from(cx.charter.manifest.max_contributors);
-        stepping.holdings(cx.charter.manifest.method.one_byte(), drawn, to);
+        let selected = usize::from(cx.charter.manifest.max_contributors);
+        stepping.holdings(cx.charter.manifest.method.one_byte(), selected, to);
     }
 }

@@ -18,7 +18,7 @@ use crate::random::Random;
 pub(super) type Blobs = BTreeMap<Hash, Vec<u8>>;
 
 pub(super) fn read(blobs: &Blobs, root: &Hash) -> Result<Vec<u8>, String> {
-    blobs.get(root).cloned().ok_or_else(|| "nobody has made this blob".into())
+    blobs.get(root).cloned().ok_or_else(|| "no peer has made this blob".into())
 }
 
 pub(super) struct Site {

@@ -113,7 +113,7 @@ pub(super) fn accused(evidence: &Evidence) -> PeerKey {
         Evidence::Announcements(pair) => pair[0].by,
         Evidence::Votes(pair) => pair[0].by,
         Evidence::Proposals(pair) => pair[0].by,
-        Evidence::Revoked(word) => word.content.key,
+        Evidence::Revoked(statement) => statement.content.key,
     }
 }
 

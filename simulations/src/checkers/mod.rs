@@ -306,8 +306,8 @@ impl Checkers {
     ///
     /// # Errors
     /// A collection exceeds its bound.
-    pub fn holds(session: &Session, told: u32) -> Result<(), Broken> {
-        if !told.is_multiple_of(EVERY) {
+    pub fn holds(session: &Session, inputs: u32) -> Result<(), Broken> {
+        if !inputs.is_multiple_of(EVERY) {
             return Ok(());
         }
         bounds::observe(session).map_err(|what| Promise::Bounds.broken(what))

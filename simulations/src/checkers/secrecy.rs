@@ -55,10 +55,10 @@ impl Secrecy {
         for masked in sum {
             let sites = &masked.sealed.houses;
             let Some(x) = (1..).zip(sites).find(|(_, site)| **site == holder).map(|(x, _)| x) else { return };
-            for (place, site) in sites.iter().enumerate() {
+            for (position, site) in sites.iter().enumerate() {
                 let cancels = *site != masked.house && sum.iter().any(|other| other.house == *site);
                 if !cancels && let Some(share) = shares.next() {
-                    self.shares.entry((masked.root, place)).or_default().entry(x).or_insert(*share);
+                    self.shares.entry((masked.root, position)).or_default().entry(x).or_insert(*share);
                 }
             }
         }

@@ -50,22 +50,22 @@ impl Digits {
     /// # Errors
     /// The task cannot be set up.
     pub fn new(parts: Parts, seed: u64) -> Result<(Digits, Vec<f32>), String> {
-        let words = |error: &dyn std::fmt::Display| error.to_string();
+        let message = |error: &dyn std::fmt::Display| error.to_string();
         let table =
-            Table::embedded(DIGITS, TableOptions::default(), [0; 32]).map_err(|error| words(&error))?;
+            Table::embedded(DIGITS, TableOptions::default(), [0; 32]).map_err(|error| message(&error))?;
         let shape = MlpShape { inputs: 64, hidden: 64, layers: 1, classes: CLASSES };
         let sgd = Optimizer::Sgd(Sgd { weight_decay: 0.0, clip: 1.0e6 });
         let options = EngineOptions { threads: 1, batch: BATCH, optimizer: sgd };
-        let engine = CpuEngine::new(shape, options).map_err(|error| words(&error))?;
+        let engine = CpuEngine::new(shape, options).map_err(|error| message(&error))?;
         let setup = Setup::real(seed, 1, "mlp:64-64-10", 1)?;
-        let charter = Charter::new(setup.sealed_manifest()).map_err(|error| words(&error))?;
+        let charter = Charter::new(setup.sealed_manifest()).map_err(|error| message(&error))?;
         let genesis = charter.genesis_state().outer(0).to_vec();
         let tensors: Vec<(&str, usize, usize)> = engine
             .tensors()
             .iter()
             .map(|tensor| (tensor.name.as_str(), tensor.offset, tensor.len()))
             .collect();
-        let ranges = charter.layout.locate(&tensors).map_err(|error| words(&error))?;
+        let ranges = charter.layout.locate(&tensors).map_err(|error| message(&error))?;
         let mut start = vec![0.0; genesis.len()];
         let mut from = 0;
         for range in &ranges[0] {
@@ -136,10 +136,10 @@ impl Digits {
         self.engine.write(0..w.len(), w);
         let Batch::Rows { features, labels } = self.table.rows(training..all) else { return Ok(0.0) };
         let Ok(given) = self.engine.predict(features) else { return Ok(0.0) };
-        let told = given.chunks(CLASSES).map(|logits| {
+        let predicted = given.chunks(CLASSES).map(|logits| {
             (0..CLASSES).max_by(|one, other| logits[*one].total_cmp(&logits[*other])).unwrap_or(0)
         });
-        let right = told.zip(labels).filter(|(told, label)| *told == **label as usize).count();
+        let right = predicted.zip(labels).filter(|(predicted, label)| *predicted == **label as usize).count();
         Ok(right as f64 / labels.len() as f64)
     }
 }

@@ -73,7 +73,7 @@ struct Replay {
 pub fn replay(
     folder: &SessionFolder,
     options: Options,
-    told: &mut dyn FnMut(&Progress),
+    on_progress: &mut dyn FnMut(&Progress),
 ) -> Result<Report, ReplayError> {
     let mut replay = Replay::new(folder, options)?;
     for certified in &folder.chain {
@@ -83,7 +83,7 @@ pub fn replay(
         }
         let steps = replay.peers.iter().map(|peer| peer.steps).sum();
         let counted_tokens = replay.state.control.counted_tokens;
-        told(&Progress {
+        on_progress(&Progress {
             height: certified.block.height,
             of: folder.chain.len() as u64,
             steps,
@@ -152,11 +152,11 @@ impl Replay {
     fn unknowable(&self, closing: &Closing) -> Option<String> {
         let Slot { stream, ordinal } = closing.slot;
         let ground = Ground { charter: &self.charter, state: &self.state, head: self.head };
-        let (drawn, counted) = (ground.drawn(ordinal).len(), closing.counted.len());
+        let (selected, counted) = (ground.drawn(ordinal).len(), closing.counted.len());
         let slot = format!("slot {ordinal} of stream {stream}");
-        if counted < drawn {
+        if counted < selected {
             return Some(format!(
-                "{slot} counts {counted} of {drawn} peers, and the chain does not record when the others \
+                "{slot} counts {counted} of {selected} peers, and the chain does not record when the others \
                  learned that it closed without them"
             ));
         }
@@ -179,8 +179,9 @@ impl Replay {
         let stuck: BTreeMap<_, _> = std::thread::scope(|scope| {
             let slots = &slots;
             let work = |peers: &mut [Peer]| {
-                let told = peers.iter_mut().map(|peer| (peer.key, peer.advance(state, slots, certificates)));
-                told.filter_map(|(key, told)| Some((key, told.err()?))).collect::<Vec<_>>()
+                let outcomes =
+                    peers.iter_mut().map(|peer| (peer.key, peer.advance(state, slots, certificates)));
+                outcomes.filter_map(|(key, outcome)| Some((key, outcome.err()?))).collect::<Vec<_>>()
             };
             let parts = self.peers.chunks_mut(share);
             let threads: Vec<_> = parts.map(|peers| scope.spawn(move || work(peers))).collect();
@@ -191,9 +192,9 @@ impl Replay {
             for counted in &closing.counted {
                 let member = self.state.control.members.get(usize::from(counted.member))?;
                 let peer = self.peers.iter().find(|peer| peer.key == member.key)?;
-                let recorded = verdict::told(blob_root(&counted.payload), &counted.work);
+                let recorded = verdict::describe(blob_root(&counted.payload), &counted.work);
                 let found = match (peer.contribution(closing.slot), stuck.get(&peer.key)) {
-                    (Some(made), _) => verdict::told(Some(made.root), &made.work),
+                    (Some(made), _) => verdict::describe(Some(made.root), &made.work),
                     (None, why) => why.cloned().unwrap_or_default(),
                 };
                 if recorded != found {

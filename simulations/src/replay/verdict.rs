@@ -113,7 +113,7 @@ impl std::fmt::Display for Difference {
 
 /// Describes a contribution such that two descriptions are equal exactly if the contributions are. The
 /// measured speed is omitted.
-pub(super) fn told(root: Option<Hash>, work: &Work) -> String {
+pub(super) fn describe(root: Option<Hash>, work: &Work) -> String {
     let Work { steps, tokens, samples, speed: _ } = work;
     let first = samples.iter().next().unwrap_or_default();
     let samples = format!("{} samples in {} ranges from {first}", samples.len(), samples.pieces().len());

@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 pub fn search(
     seeds: std::ops::Range<u64>,
     threads: usize,
-    told: &(dyn Fn(u64) + Sync),
+    on_progress: &(dyn Fn(u64) + Sync),
 ) -> Option<(u64, Finding)> {
     let (next, done, stop) = (AtomicU64::new(seeds.start), AtomicU64::new(0), AtomicBool::new(false));
     let found: Mutex<Option<(u64, Finding)>> = Mutex::new(None);
@@ -36,7 +36,7 @@ pub fn search(
                     *found = Some((seed, finding));
                 }
             }
-            told(done.fetch_add(1, Ordering::Relaxed) + 1);
+            on_progress(done.fetch_add(1, Ordering::Relaxed) + 1);
         }
     };
     std::thread::scope(|scope| {

@@ -6,7 +6,7 @@ use super::trial::{Finding, try_out};
 
 /// Removes the peers, faults, commands and tokens that are not needed for a failure of the same kind,
 /// calling the callback for every smaller simulation. Returns the reduced simulation and its failure.
-pub fn shrink(draw: &Draw, finding: Finding, told: &mut dyn FnMut(&Cut)) -> (Cut, Finding) {
+pub fn shrink(draw: &Draw, finding: Finding, on_progress: &mut dyn FnMut(&Cut)) -> (Cut, Finding) {
     let mut cut = Cut {
         peers: Some(draw.setup.peers.len()),
         faults: Some((0..draw.setup.faults.len()).collect()),
@@ -23,7 +23,7 @@ pub fn shrink(draw: &Draw, finding: Finding, told: &mut dyn FnMut(&Cut)) -> (Cut
             Some(smaller) => (cut, finding) = smaller,
             None => return (cut, finding),
         }
-        told(&cut);
+        on_progress(&cut);
     }
 }
 

@@ -158,8 +158,8 @@ thread_local! {
 /// Keeps panics for [`try_out`] instead of printing them.
 pub fn quietly() {
     panic::set_hook(Box::new(|info| {
-        let place = info.location().map_or(String::new(), |at| format!(" at {}:{}", at.file(), at.line()));
-        LAST.set(Some(format!("{}{place}", message(info.payload()))));
+        let location = info.location().map_or(String::new(), |at| format!(" at {}:{}", at.file(), at.line()));
+        LAST.set(Some(format!("{}{location}", message(info.payload()))));
     }));
 }
 

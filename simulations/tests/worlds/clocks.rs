@@ -31,8 +31,8 @@ fn peers_whose_clocks_part_by_a_thousandth_stay_together() {
 fn a_fast_clock_measures_a_low_speed() {
     let world = ended(100_000);
     let speed = |peer: usize| {
-        let told = world.peers()[peer].events().iter().rev();
-        let speed = told.filter_map(|(_, event)| match event {
+        let events = world.peers()[peer].events().iter().rev();
+        let speed = events.filter_map(|(_, event)| match event {
             Event::Trained { speed, .. } => Some(f64::from(*speed)),
             _ => None,
         });

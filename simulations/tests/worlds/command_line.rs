@@ -62,9 +62,9 @@ fn wrong_use_is_exit_code_2_with_what_to_do() {
         (&["sweep", &partition, "--vary", "sed=1,2"], "`seed`?"),
         (&["sweep", &partition, "--vary", "seed"], "FIELD=VALUE"),
     ];
-    for (arguments, words) in cases {
+    for (arguments, phrase) in cases {
         let (code, _, err) = said(&sim(folder.path(), arguments));
-        assert!(code == Some(2) && err.contains(words), "{arguments:?}: {code:?} {err}");
+        assert!(code == Some(2) && err.contains(phrase), "{arguments:?}: {code:?} {err}");
     }
     // A failed write is not a usage error.
     std::fs::write(folder.path().join("taken"), "").unwrap();

@@ -5,7 +5,7 @@ use driftless_protocol::session::event::{Command, Ending, Event, Waiting};
 use driftless_sim::faults::Fault;
 use driftless_sim::{PeerSetup, Setup, World};
 
-use crate::support::{all_ended, at, complete, counted, report, told, until, world};
+use crate::support::{all_ended, at, complete, counted, has_event, report, until, world};
 
 /// Four voters and a contributor without a seat, for twenty slots.
 fn five(seed: u64) -> World {
@@ -31,7 +31,7 @@ fn a_paused_peer_follows_and_votes_and_trains_again_when_resumed() {
     world.command(at(2_000), 3, Command::Pause);
     world.command(at(12_000), 3, Command::Resume);
     until(&mut world, 11_900, |_| false);
-    assert!(told(&world, 3, |event| *event == Event::Waiting(Waiting::Paused)));
+    assert!(has_event(&world, 3, |event| *event == Event::Waiting(Waiting::Paused)));
     let paused = counted(&world, 3).len();
     let height = |peer: usize| world.peers()[peer].session().unwrap().state().control.height;
     assert_eq!(height(3), height(0));
@@ -47,7 +47,7 @@ fn leaving_takes_effect_in_a_block() {
         ends_with(&mut world, peer, Ending::Left);
         let key = world.peers()[peer].key;
         assert!(world.certified().control.member(&key).is_none());
-        assert!(told(&world, peer, |event| matches!(event, Event::Removed { .. })));
+        assert!(has_event(&world, peer, |event| matches!(event, Event::Removed { .. })));
     }
 }
 

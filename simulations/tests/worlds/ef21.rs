@@ -9,7 +9,7 @@ use driftless_sim::faults::{self, Fault};
 use driftless_sim::network::Link;
 use driftless_sim::{PeerSetup, Setup, World};
 
-use crate::support::{at, complete, report, told, until, world};
+use crate::support::{at, complete, has_event, report, until, world};
 
 fn ef21(eta: f32) -> Method {
     let codec = Codec::TopK(TopK { keep: 8, of: 64, whole: false, statistical: false });
@@ -55,7 +55,7 @@ fn a_joiner_takes_a_snapshot_with_all_estimates_and_is_counted() {
         setup.peers.push(joiner);
         let mut world = world(setup);
         complete(&mut world, 120);
-        assert!(told(&world, 4, |event| matches!(event, Event::Joined { .. })));
+        assert!(has_event(&world, 4, |event| matches!(event, Event::Joined { .. })));
         let key = world.peers()[4].key;
         let counted = world.certified().control.member(&key).map_or(0, |member| member.counted);
         assert!(counted >= 3, "seed {seed}: {counted}\n{}", report(&world));
@@ -140,14 +140,14 @@ fn a_member_too_slow_for_whole_gradients_sends_a_part_now_and_then() {
     setup.peers.push(slow);
     let mut world = world(setup);
     complete(&mut world, 600);
-    let joined = told_times(&world, 4, |event| matches!(event, Event::Joined { .. }));
-    let removed = told_times(&world, 4, |event| matches!(event, Event::Removed { .. }));
+    let joined = event_count(&world, 4, |event| matches!(event, Event::Joined { .. }));
+    let removed = event_count(&world, 4, |event| matches!(event, Event::Removed { .. }));
     assert_eq!((joined, removed), (1, 0), "{}", report(&world));
     let key = world.peers()[4].key;
     assert!(world.certified().control.member(&key).is_some_and(|member| member.counted > 0));
 }
 
-fn told_times(world: &World, peer: usize, wanted: impl Fn(&Event) -> bool) -> usize {
+fn event_count(world: &World, peer: usize, wanted: impl Fn(&Event) -> bool) -> usize {
     world.peers()[peer].events().iter().filter(|(_, event)| wanted(event)).count()
 }
 
@@ -171,6 +171,6 @@ fn a_session_takes_no_more_members_than_its_memory_is_planned_for() {
     setup.peers.push(PeerSetup::contributor());
     let mut world = world(setup);
     complete_of(&mut world, 120);
-    assert!(!told(&world, 4, |event| matches!(event, Event::Joined { .. })));
+    assert!(!has_event(&world, 4, |event| matches!(event, Event::Joined { .. })));
     assert_eq!(world.certified().control.members.len(), 4);
 }

@@ -6,7 +6,7 @@ use driftless_sim::faults::Fault;
 use driftless_sim::network::Link;
 use driftless_sim::{PeerSetup, Setup, World};
 
-use crate::support::{at, told, until, world};
+use crate::support::{at, has_event, until, world};
 
 /// A creator and this many candidates, in a session without an end.
 fn created(seed: u64, candidates: usize) -> Setup {
@@ -139,7 +139,7 @@ fn six_of_sixteen_pause_the_session_and_a_reset_brings_it_back() {
     world.command(world.now(), other, Command::Reset);
     within(&mut world, 5, |_| false);
     let refused = |event: &Event| matches!(event, Event::Warning(text) if text.contains("creator"));
-    assert!(told(&world, other, refused) && height(&world) == paused);
+    assert!(has_event(&world, other, refused) && height(&world) == paused);
     world.command(world.now(), 0, Command::Reset);
     assert!(within(&mut world, 30, |world| height(world) > paused + 10));
     assert_eq!((world.certified().control.generation, sitting(&world)), (1, 10));
@@ -168,7 +168,7 @@ fn the_creator_replaces_voters_that_greet_and_never_vote() {
     world.command(world.now(), 0, Command::Reset);
     assert!(!within(&mut world, 60, |world| height(world) > paused), "two of four decide nothing");
     let refused = |event: &Event| matches!(event, Event::Warning(text) if text.contains("--voters"));
-    assert!(told(&world, 0, refused), "all four answer");
+    assert!(has_event(&world, 0, refused), "all four answer");
     let seats = [0, third].map(|peer| world.peers()[peer].key).to_vec();
     world.feed(world.now(), 0, Input::Reseat(seats));
     assert!(within(&mut world, 60, |world| height(world) > paused + 10));
@@ -204,7 +204,7 @@ fn a_peer_that_holds_a_higher_certificate_stops_a_reset() {
     world.inject(world.now(), Fault::Heal);
     world.command(world.now() + Span::millis(1), 0, Command::Reset);
     assert!(within(&mut world, 60, |world| at(world, 0) > paused + 10));
-    assert!(told(&world, 0, |event| matches!(event, Event::Reset { .. })), "it was signed");
+    assert!(has_event(&world, 0, |event| matches!(event, Event::Reset { .. })), "it was signed");
     assert_eq!(world.certified().control.generation, 0, "and is void");
 }
 
@@ -221,7 +221,7 @@ fn a_late_joiner_is_led_to_the_seats_of_a_snapshot() {
     assert!(until(&mut world, 89_000, |world| sitting(world) == 7));
     // Only the late peer is available to lead the later one.
     let joined =
-        |world: &World, peer: usize| told(world, peer, |event| matches!(event, Event::Joined { .. }));
+        |world: &World, peer: usize| has_event(world, peer, |event| matches!(event, Event::Joined { .. }));
     assert!(until(&mut world, 110_000, |world| joined(world, 7)));
     let snapshots = |world: &World, peer: usize| world.peers()[peer].disk().snapshot_offer(0).is_some();
     assert!(snapshots(&world, 7) && !world.peers()[7].disk().blocks().contains_key(&1));

@@ -6,7 +6,7 @@ use driftless_sim::flows::Access;
 use driftless_sim::network::Link;
 use driftless_sim::{PeerSetup, Setup};
 
-use crate::support::{at, closings, complete, told, world};
+use crate::support::{at, closings, complete, has_event, world};
 
 #[test]
 fn four_peers_without_faults_reach_the_end_with_one_digest() {
@@ -73,7 +73,7 @@ fn the_smallest_committees_work() {
     for peers in 1..=3 {
         let mut world = world(Setup::small(9, peers));
         complete(&mut world, 60);
-        assert!(!told(&world, 0, |event| matches!(event, Event::Warning(_))));
+        assert!(!has_event(&world, 0, |event| matches!(event, Event::Warning(_))));
     }
 }
 

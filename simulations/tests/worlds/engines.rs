@@ -6,7 +6,7 @@ use driftless_protocol::session::event::{Command, Event, Waiting};
 use driftless_sim::engine::{EngineKind, Landscape};
 use driftless_sim::{Setup, World};
 
-use crate::support::{at, complete, counted, told, until, world};
+use crate::support::{at, complete, counted, has_event, until, world};
 
 /// An engine that fails at its step 15.
 fn breaking(failure: EngineFailure) -> EngineKind {
@@ -20,7 +20,7 @@ fn a_loss_that_is_not_finite_stops_training_here_and_nothing_leaves() {
     let mut world = world(setup);
     complete(&mut world, 240);
     let stopped = |event: &Event| *event == Event::Waiting(Waiting::Stopped);
-    assert!(told(&world, 2, stopped) && !told(&world, 0, stopped));
+    assert!(has_event(&world, 2, stopped) && !has_event(&world, 0, stopped));
     // The slots of steps 6 and 12, and no other.
     assert_eq!(counted(&world, 2).len(), 2);
 }
@@ -46,7 +46,7 @@ fn a_lost_gpu_costs_the_work_that_was_not_counted() {
     let mut world = world(setup);
     complete(&mut world, 240);
     let stopped = |event: &Event| *event == Event::Waiting(Waiting::Stopped);
-    assert!(!told(&world, 2, stopped));
+    assert!(!has_event(&world, 2, stopped));
     assert!(counted(&world, 2).len() > 10, "{}", counted(&world, 2).len());
 }
 

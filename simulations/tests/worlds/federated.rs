@@ -12,7 +12,7 @@ use driftless_protocol::session::event::{Command, Event};
 use driftless_sim::faults::Fault;
 use driftless_sim::{PeerSetup, Setup, World};
 
-use crate::support::{at, complete, report, told, until, world};
+use crate::support::{at, complete, has_event, report, until, world};
 
 /// A coordinator that trains as well, and sites that take 1 to 8 times as long for a step.
 fn setup(seed: u64, sites: u64, rounds: u64) -> Setup {
@@ -103,7 +103,7 @@ fn sites_come_go_and_are_cut_off_in_the_middle() {
             until(&mut world, 900_000, |world| world.peers().iter().all(|peer| peer.ending().is_some()));
         assert!(done, "{}", report(&world));
         merged_once(&world);
-        assert!(told(&world, 5, |event| matches!(event, Event::Joined { .. })));
+        assert!(has_event(&world, 5, |event| matches!(event, Event::Joined { .. })));
         let key = world.peers()[5].key;
         let counted = world.certified().control.member(&key).map_or(0, |member| member.counted);
         assert!(counted >= 2, "{counted}\n{}", report(&world));

@@ -15,7 +15,7 @@ use driftless_sim::{PeerSetup, Setup, World, faults};
 
 use crate::support::{at, closings_of, complete, report, world};
 
-fn on_a_slope(seed: u64) -> Setup {
+fn with_gradient(seed: u64) -> Setup {
     let mut setup = Setup::small(seed, 4);
     let method = setup.method();
     (method.alpha, method.eta, method.mu, method.codec) = (0.0, 1.0, 0.0, Codec::F32);
@@ -58,7 +58,7 @@ fn audit(world: &World) -> (u64, f64) {
 
 #[test]
 fn without_faults_all_but_the_steps_that_merges_throw_away_arrive() {
-    let mut world = world(on_a_slope(1));
+    let mut world = world(with_gradient(1));
     complete(&mut world, 120);
     let (claimed, found) = audit(&world);
     assert!(found > 0.7 * claimed as f64, "{found} of {claimed}");
@@ -67,7 +67,7 @@ fn without_faults_all_but_the_steps_that_merges_throw_away_arrive() {
 #[test]
 fn with_power_cuts_and_losses_nothing_arrives_twice() {
     for seed in 0..25 {
-        let mut setup = on_a_slope(seed);
+        let mut setup = with_gradient(seed);
         setup.link =
             Link { latency: Span::millis(20), jitter: Span::millis(80), loss: 50, ..Link::default() };
         setup.faults = faults::crashes(seed, 5, 7, at(14_000), Span::seconds(3));
@@ -80,7 +80,7 @@ fn with_power_cuts_and_losses_nothing_arrives_twice() {
 #[test]
 fn with_partitions_and_slow_peers_nothing_arrives_twice() {
     for seed in 0..12 {
-        let mut setup = on_a_slope(seed);
+        let mut setup = with_gradient(seed);
         setup.peers[1].step = Span::millis(190);
         setup.peers[4].step = Span::millis(330);
         setup.link = Link { latency: Span::millis(60), jitter: Span::millis(200), ..Link::default() };
@@ -95,7 +95,7 @@ fn with_partitions_and_slow_peers_nothing_arrives_twice() {
 #[test]
 fn stopping_at_any_moment_and_going_on_carries_nothing_twice() {
     for moment in 0..40 {
-        let mut world = world(on_a_slope(3));
+        let mut world = world(with_gradient(3));
         let stop = at(2_400 + 17 * moment);
         world.command(stop, 3, Command::Stop);
         crate::support::until(&mut world, 5_000, |world| world.peers()[3].ending().is_some());

@@ -6,10 +6,10 @@ use driftless_sim::faults::Fault;
 use driftless_sim::network::Link;
 use driftless_sim::{PeerSetup, Setup, World};
 
-use crate::support::{at, complete, told, until, world};
+use crate::support::{at, complete, has_event, until, world};
 
 fn joined(world: &World, peer: usize) -> bool {
-    told(world, peer, |event| matches!(event, Event::Joined { .. }))
+    has_event(world, peer, |event| matches!(event, Event::Joined { .. }))
 }
 
 /// Five peers; the last one, without a seat, starts at `start` milliseconds.

@@ -7,7 +7,7 @@ use driftless_protocol::session::event::Event;
 use driftless_sim::faults::Fault;
 use driftless_sim::{Lie, PeerSetup, Setup, World};
 
-use crate::support::{at, told, until, world};
+use crate::support::{at, has_event, until, world};
 
 #[test]
 fn an_equivocating_announcer_is_banned_and_the_session_continues() {
@@ -37,8 +37,9 @@ fn a_false_head_keeps_no_peer_from_joining() {
         setup.peers.push(PeerSetup { lie: Some(Lie::Boasts), ..PeerSetup::follower() });
         setup.peers.push(PeerSetup { start: at(3_000), ..PeerSetup::contributor() });
         let mut world = world(setup);
-        let joined =
-            until(&mut world, 30_000, |world| told(world, 5, |event| matches!(event, Event::Joined { .. })));
+        let joined = until(&mut world, 30_000, |world| {
+            has_event(world, 5, |event| matches!(event, Event::Joined { .. }))
+        });
         assert!(joined, "seed {seed}: {}", crate::support::report(&world));
     }
 }

@@ -23,6 +23,7 @@ mod engines; // losses that are not finite, the product's engine
 mod federated; // FedCompass: no slots, a coordinator
 mod full_disks; // and drivers that wait for space
 mod honest_work; // no step is contributed twice
+mod invariants; // writes, progress, bounds
 mod joining; // late joiners, followers, laggards, stewards
 mod liars; // an equivocator
 mod masked; // sums of what nobody can read
@@ -34,7 +35,6 @@ mod one_byte; // batches of steps
 mod overlap; // rounds that hide an exchange
 mod pacing; // slow peers, overrun
 mod planned; // bytes that a plan foretells
-mod promises; // writes, progress, bounds
 mod random_worlds; // what a seed makes up
 mod recorded; // a session computed again, and as a scenario
 mod textbook; // the paper's loop without a session

@@ -9,7 +9,7 @@ use driftless_sim::faults::Fault;
 use driftless_sim::search::{Draw, try_out};
 use driftless_sim::{PeerSetup, Setup, World};
 
-use crate::support::{at, closings, complete, report, told, until, world};
+use crate::support::{at, closings, complete, has_event, report, until, world};
 
 const BOTH_RULES: [u32; 2] = [TABLE_RULES, STRICT_RULES];
 
@@ -93,7 +93,7 @@ fn lose_three_of_five(rules: u32) {
     // Two sites have too few shares to unmask the sum, so the round is abandoned.
     let gone = world.now();
     let warned = |world: &World| {
-        told(world, 0, |event| matches!(event, Event::Warning(text) if text.contains("counted nothing")))
+        has_event(world, 0, |event| matches!(event, Event::Warning(text) if text.contains("counted nothing")))
     };
     assert!(until(&mut world, 190_000, warned), "{}", report(&world));
     assert!(world.now() >= gone + Span::seconds(60));

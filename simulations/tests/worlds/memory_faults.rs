@@ -7,10 +7,10 @@ use driftless_sim::faults::Fault;
 use driftless_sim::network::Link;
 use driftless_sim::{PeerSetup, Setup, World};
 
-use crate::support::{at, complete, report, told, until, world};
+use crate::support::{at, complete, has_event, report, until, world};
 
-fn warned(world: &World, peer: usize, words: &str) -> bool {
-    told(world, peer, |event| matches!(event, Event::Warning(text) if text.contains(words)))
+fn warned(world: &World, peer: usize, phrase: &str) -> bool {
+    has_event(world, peer, |event| matches!(event, Event::Warning(text) if text.contains(phrase)))
 }
 
 fn with_a_flipped_bit(seed: u64, peer: usize) -> World {

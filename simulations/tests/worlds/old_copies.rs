@@ -12,7 +12,7 @@ use driftless_sim::faults::Fault;
 use driftless_sim::network::Link;
 use driftless_sim::{PeerSetup, Setup, World};
 
-use crate::support::{all_ended, at, complete, counted, report, told, until, world};
+use crate::support::{all_ended, at, complete, counted, has_event, report, until, world};
 
 /// Four voters and a contributor; `peer` copies its folder and gets that copy back later.
 fn with_an_old_copy(seed: u64, peer: usize, copied: u64, restored: u64) -> World {
@@ -51,8 +51,11 @@ fn a_voter_from_an_older_copy_finds_out_and_signs_nothing() {
         assert!(world.certified().control.convicted.is_empty(), "seed {seed}");
         assert!(!counted(&world, 2).is_empty(), "seed {seed}: it took part before");
         // The youngest copies may miss nothing that was signed.
-        let noticed =
-            told(&world, 2, |event| matches!(event, Event::Warning(text) if text.contains("older copy")));
+        let noticed = has_event(
+            &world,
+            2,
+            |event| matches!(event, Event::Warning(text) if text.contains("older copy")),
+        );
         assert!(seed < 8 || noticed, "seed {seed}\n{}", report(&world));
     }
 }
@@ -141,7 +144,7 @@ fn a_sole_voter_from_an_older_copy_does_not_fork_its_session() {
         let mut world = world(setup);
         until(&mut world, 30_000, |_| false);
         assert!(barred(&world, 0), "seed {seed}\n{}", report(&world));
-        assert!(told(
+        assert!(has_event(
             &world,
             0,
             |event| matches!(event, Event::Warning(text) if text.contains("older copy"))
@@ -270,7 +273,7 @@ fn its_own_old_statements_do_not_bar_a_peer_that_replays_its_disk() {
             (0..40).for_each(|moment| world.say(crashed + down + Span(moment * 2_500), 1, 2, &vote));
         }
         assert!(until(&mut world, 240_000, all_ended), "seed {seed}\n{}", report(&world));
-        assert!(!told(
+        assert!(!has_event(
             &world,
             2,
             |event| matches!(event, Event::Warning(text) if text.contains("older copy"))
@@ -294,5 +297,5 @@ fn unrequested_statements_are_ignored() {
         (0..100).for_each(|moment| world.say(at(2_000 + moment * 20), 4, 2, &statements));
     }
     complete(&mut world, 240);
-    assert!(!told(&world, 2, |event| matches!(event, Event::Warning(_))), "{}", report(&world));
+    assert!(!has_event(&world, 2, |event| matches!(event, Event::Warning(_))), "{}", report(&world));
 }

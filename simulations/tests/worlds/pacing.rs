@@ -8,7 +8,7 @@ use driftless_sim::faults::Fault;
 use driftless_sim::network::Link;
 use driftless_sim::{Setup, World};
 
-use crate::support::{at, complete, counted, told, world};
+use crate::support::{at, complete, counted, has_event, world};
 
 /// Four times slower than the others.
 fn with_a_slow_peer(seed: u64) -> Setup {
@@ -55,7 +55,7 @@ fn with_far_peers(overrun: Overrun) -> World {
 
 #[test]
 fn strict_waits_for_each_certificate_and_the_default_trains_on() {
-    let waits = |world: &World| told(world, 0, |event| *event == Event::Waiting(Waiting::Certificate));
+    let waits = |world: &World| has_event(world, 0, |event| *event == Event::Waiting(Waiting::Certificate));
     let (strict, default) = (with_far_peers(Overrun::Strict), with_far_peers(Overrun::Slot));
     assert!(waits(&strict));
     // The same slots, but training continues while they are decided.
@@ -69,7 +69,9 @@ fn without_latency_strict_never_waits() {
     setup.method().max_overrun = Overrun::Strict;
     let mut world = world(setup);
     complete(&mut world, 60);
-    assert!((0..4).all(|peer| !told(&world, peer, |event| *event == Event::Waiting(Waiting::Certificate))));
+    assert!(
+        (0..4).all(|peer| !has_event(&world, peer, |event| *event == Event::Waiting(Waiting::Certificate)))
+    );
 }
 
 /// The configuration of the learning table with the stand-in engine: no peer misses a slot.

@@ -73,6 +73,6 @@ pub fn counted(world: &World, peer: usize) -> Vec<Counted> {
 }
 
 /// Whether a peer ever emitted such an event.
-pub fn told(world: &World, peer: usize, wanted: impl Fn(&Event) -> bool) -> bool {
+pub fn has_event(world: &World, peer: usize, wanted: impl Fn(&Event) -> bool) -> bool {
     world.peers()[peer].events().iter().any(|(_, event)| wanted(event))
 }

@@ -161,28 +161,28 @@ impl Writer {
         self.graph.input.push(value(name, STRING, &[None, Some(1)]));
         // Include the other spellings of each category, where they are unambiguous.
         let mut keys: Vec<(String, f32)> =
-            words.iter().cloned().zip((0..).map(|place: u16| f32::from(place))).collect();
-        for (word, place) in keys.clone() {
+            words.iter().cloned().zip((0..).map(|position: u16| f32::from(position))).collect();
+        for (word, position) in keys.clone() {
             for other in [word.to_lowercase(), word.to_uppercase()] {
                 if !keys.iter().any(|(known, _)| *known == other) {
-                    keys.push((other, place));
+                    keys.push((other, position));
                 }
             }
         }
-        let (keys, places): (Vec<String>, Vec<f32>) = keys.into_iter().unzip();
+        let (keys, positions): (Vec<String>, Vec<f32>) = keys.into_iter().unzip();
         let none = Attribute { name: "default_float".into(), f: -1.0, kind: 1, ..Attribute::default() };
-        let places =
-            Attribute { name: "values_floats".into(), floats: places, kind: 6, ..Attribute::default() };
-        let place = self.name();
+        let positions =
+            Attribute { name: "values_floats".into(), floats: positions, kind: 6, ..Attribute::default() };
+        let position = self.name();
         self.add(
             "LabelEncoder",
             LEARNING,
             &[name],
-            vec![strings("keys_strings", &keys), places, none],
-            place.clone(),
+            vec![strings("keys_strings", &keys), positions, none],
+            position.clone(),
         );
-        let all = self.floats(&[1, words.len()], (0..words.len()).map(|place| place as f32).collect());
-        let same = self.node("Equal", &[&place, &all], Vec::new());
+        let all = self.floats(&[1, words.len()], (0..words.len()).map(|position| position as f32).collect());
+        let same = self.node("Equal", &[&position, &all], Vec::new());
         self.node("Cast", &[&same], vec![int("to", FLOAT.into())])
     }
 

@@ -8,12 +8,12 @@ use super::*;
 
 fn check(forms: Vec<(&str, Vec<u8>)>) {
     let folder = Folder::new();
-    let expected = folder.describe("reference.csv", text(",", "\n"), &Wishes::default()).unwrap();
+    let expected = folder.describe("reference.csv", text(",", "\n"), &SchemaOptions::default()).unwrap();
     assert_eq!((expected.rows, expected.left_out.len(), expected.schema.inputs()), (30, 0, 6));
     let numbers = folder.read("reference.csv", text(",", "\n"), &expected.schema).unwrap();
     assert_eq!((numbers.labels.len(), numbers.features.len()), (30, 180));
     for (name, content) in forms {
-        let described = folder.describe(name, &content, &Wishes::default());
+        let described = folder.describe(name, &content, &SchemaOptions::default());
         let described = described.unwrap_or_else(|error| panic!("{error}"));
         assert_eq!((described.schema, described.rows), (expected.schema.clone(), 30), "{name}");
         let found = folder.read(name, &content, &expected.schema).unwrap_or_else(|error| panic!("{error}"));
@@ -108,7 +108,7 @@ fn numbers_and_dates_are_read_by_their_column() {
 #[test]
 fn another_site_may_have_its_columns_in_another_order() {
     let folder = Folder::new();
-    let schema = folder.describe("a.csv", text(",", "\n"), &Wishes::default()).unwrap().schema;
+    let schema = folder.describe("a.csv", text(",", "\n"), &SchemaOptions::default()).unwrap().schema;
     let expected = folder.read("a.csv", text(",", "\n"), &schema).unwrap();
     let turned = edited(|at, line| {
         let mut cells: Vec<String> = line.split(',').map(str::to_owned).collect();
@@ -139,10 +139,14 @@ fn csv_and_libsvm_give_the_same_numbers() {
         };
         rows.iter().zip(0..).map(row).collect()
     };
-    let expected = folder.describe("rows.csv", &csv, &Wishes::default()).unwrap().schema;
+    let expected = folder.describe("rows.csv", &csv, &SchemaOptions::default()).unwrap().schema;
     let numbers = folder.read("rows.csv", &csv, &expected).unwrap();
     for (name, content) in [("one.svm", sparse(1)), ("zero.svm", sparse(0))] {
-        assert_eq!(folder.describe(name, &content, &Wishes::default()).unwrap().schema, expected, "{name}");
+        assert_eq!(
+            folder.describe(name, &content, &SchemaOptions::default()).unwrap().schema,
+            expected,
+            "{name}"
+        );
         assert!(folder.read(name, &content, &expected).unwrap() == numbers, "{name}");
     }
     let named = format!("a,b,c,label\n{csv}");

@@ -34,10 +34,10 @@ fn files_cut_or_changed_do_no_harm() {
         [&include_bytes!("data/patients.xlsx")[..], include_bytes!("data/patients.parquet")]
             .map(<[u8]>::to_vec);
     for good in [text, xlsx, parquet] {
-        for place in (0..good.len()).step_by(good.len() / 60) {
-            harmless(&folder, &good[..place]);
+        for position in (0..good.len()).step_by(good.len() / 60) {
+            harmless(&folder, &good[..position]);
             let mut changed = good.clone();
-            changed[place] ^= 0x55;
+            changed[position] ^= 0x55;
             harmless(&folder, &changed);
         }
     }

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use driftless_protocol::agreed::manifest::{Gaps, Schema};
 
-use crate::{Described, Encoded, TableError, Wishes, describe, read};
+use crate::{Described, Encoded, SchemaOptions, TableError, describe, read};
 
 /// Files in a folder of their own.
 struct Folder(tempfile::TempDir);
@@ -29,7 +29,7 @@ impl Folder {
         &self,
         name: &str,
         content: impl AsRef<[u8]>,
-        options: &Wishes,
+        options: &SchemaOptions,
     ) -> Result<Described, TableError> {
         describe(&[self.file(name, content)], options)
     }
@@ -39,8 +39,8 @@ impl Folder {
     }
 }
 
-fn gaps(gaps: Gaps) -> Wishes {
-    Wishes { gaps, ..Wishes::default() }
+fn gaps(gaps: Gaps) -> SchemaOptions {
+    SchemaOptions { gaps, ..SchemaOptions::default() }
 }
 
 /// 30 patients: numbers with and without fractions, a word, a date and a label.

@@ -8,7 +8,7 @@ use zip::{CompressionMethod, ZipArchive, ZipWriter};
 use super::*;
 
 fn refusal(bytes: &[u8]) -> String {
-    Folder::new().describe("file", bytes, &Wishes::default()).unwrap_err().to_string()
+    Folder::new().describe("file", bytes, &SchemaOptions::default()).unwrap_err().to_string()
 }
 
 /// Zstandard frames can be concatenated: `start`, then `piece` many times.
@@ -94,6 +94,6 @@ fn repeats_in_an_open_document_count_only_if_they_hold_values() {
         assert!(error.contains("too large"), "{error}");
     }
     // LibreOffice pads formatted sheets like this.
-    let padded = Folder::new().describe("file", ods(1_048_000, 16_384, ">"), &Wishes::default());
+    let padded = Folder::new().describe("file", ods(1_048_000, 16_384, ">"), &SchemaOptions::default());
     assert_eq!(padded.unwrap().rows, 30);
 }

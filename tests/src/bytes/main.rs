@@ -25,9 +25,9 @@ fn main() -> ExitCode {
 
 /// Whether a sample costs no more than is allowed.
 fn run(args: &Arguments) -> Result<bool, Failure> {
-    let place = tempfile::Builder::new().prefix("driftless-bytes-").tempdir();
-    let place = place.map_err(Failure::system("a temporary folder"))?;
-    let measured = session::run(args, place.path())?;
+    let path = tempfile::Builder::new().prefix("driftless-bytes-").tempdir();
+    let path = path.map_err(Failure::system("a temporary folder"))?;
+    let measured = session::run(args, path.path())?;
     let naive = naive(args);
     if args.json {
         println!("{}", object(args, &measured, naive));

@@ -34,19 +34,19 @@ pub struct Measured {
     pub steps_per_second: f64,
 }
 
-/// Runs it in `place`.
-pub fn run(args: &Arguments, place: &Path) -> Result<Measured, Failure> {
+/// Runs it in `path`.
+pub fn run(args: &Arguments, path: &Path) -> Result<Measured, Failure> {
     let (peers, program) = (usize::from(args.peers), processes::program(args.program.as_deref())?);
     let network = Network::build(peers).map_err(|failure| {
         Failure::setup(format!("creating network namespaces needs root and the `ip` program: {failure}"))
     })?;
     let homes: Vec<_> = (0..peers).map(netns::home).collect();
-    let session = founding::found(&wanted(args, place)?, place, &homes)?;
+    let session = founding::found(&wanted(args, path)?, path, &homes)?;
     let part = |peer: usize| Part {
         dir: session.folders[peer].path().to_owned(),
         listen: homes[peer],
         network: Some(network.namespace(peer)),
-        records: place.join(format!("peer-{peer}")),
+        records: path.join(format!("peer-{peer}")),
         keep_history: false,
     };
     let keys: Vec<PeerKey> = session
@@ -129,7 +129,7 @@ impl Counts<'_> {
     }
 }
 
-fn wanted(args: &Arguments, place: &Path) -> Result<Wanted, Failure> {
+fn wanted(args: &Arguments, path: &Path) -> Result<Wanted, Failure> {
     let mut preset = Manifest::preset(MODEL).map_err(Failure::setup)?.with_method(MethodName::Spsa);
     if let Method::OneByte(method) = &mut preset.method {
         (method.samples, method.batch_steps) = (args.samples, args.batch_steps);
@@ -139,7 +139,7 @@ fn wanted(args: &Arguments, place: &Path) -> Result<Wanted, Failure> {
     let shape = driftless::engine::shape_of(&preset.model);
     let example =
         Example::of(&shape).ok_or_else(|| Failure::setup("there is no built-in dataset for this model"))?;
-    let text = place.join(example.name);
+    let text = path.join(example.name);
     std::fs::write(&text, example.bytes).map_err(Failure::system(text.display().to_string()))?;
     Ok(Wanted {
         seed: args.seed,

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use super::{Line, machine, routes};
+use super::{Link, machine, routes};
 use crate::peers::failure::Failure;
 use crate::peers::namespace::Namespace;
 
@@ -20,7 +20,7 @@ pub enum Ports {
 /// IPv6.
 pub struct Home {
     /// Its link to the internet.
-    pub line: Line,
+    pub link: Link,
     hosts: Cell<u8>,
 }
 
@@ -33,9 +33,9 @@ pub struct Host {
 }
 
 impl Home {
-    pub(super) fn new(line: Line, ports: Ports) -> Result<Home, Failure> {
-        let home = Home { line, hosts: Cell::new(1) };
-        let router = &home.line.end;
+    pub(super) fn new(link: Link, ports: Ports) -> Result<Home, Failure> {
+        let home = Home { link, hosts: Cell::new(1) };
+        let router = &home.link.end;
         routes(router)?;
         router.ip("link add lan type bridge\nlink set lan up")?;
         home.settle(router, "lan", 1)?;
@@ -51,7 +51,7 @@ impl Home {
     pub fn host(&self) -> Result<Host, Failure> {
         let number = self.hosts.get() + 1;
         self.hosts.set(number);
-        let (router, inside) = (&self.line.end, machine()?);
+        let (router, inside) = (&self.link.end, machine()?);
         let (port, at) = (format!("host{number}"), inside.path());
         router.ip(&format!("link add {port} type veth peer name eth0 netns {at}"))?;
         router.ip(&format!("link set {port} master lan up"))?;
@@ -68,7 +68,7 @@ impl Home {
     pub fn forward(&self, port: u16, host: &Host) -> Result<(), Failure> {
         let ip = host.ip;
         let rule = format!("add element inet home forwarded {{ tcp . {port} : {ip}, udp . {port} : {ip} }}");
-        self.line.end.run("nft", &["-f", "-"], &rule).map(drop)
+        self.link.end.run("nft", &["-f", "-"], &rule).map(drop)
     }
 
     fn settle(&self, machine: &Namespace, device: &str, number: u8) -> Result<(), Failure> {
@@ -81,7 +81,7 @@ impl Home {
 
     /// A host's IPv6 address, if the link has IPv6.
     fn ipv6(&self, number: u8) -> Option<Ipv6Addr> {
-        let [first, second, ..] = self.line.ipv6()?.segments();
+        let [first, second, ..] = self.link.ipv6()?.segments();
         Some(Ipv6Addr::new(first, second, 0, 1, 0, 0, 0, number.into()))
     }
 }

@@ -6,15 +6,15 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `line` | a machine's link, which can be disconnected, reconnected and renumbered |
+//! | `link` | a machine's link, which can be disconnected, reconnected and renumbered |
 //! | `home` | a NAT router and the hosts behind it |
-//! | `obliging` | port forwarding on request (UPnP, PCP) |
+//! | `port_forwarding` | port forwarding on request (UPnP, PCP) |
 //! | `person` | a user who runs commands on a host |
 
 mod home;
-mod line;
-mod obliging;
+mod link;
 mod person;
+mod port_forwarding;
 #[cfg(test)]
 mod tests;
 
@@ -26,14 +26,14 @@ use crate::peers::failure::Failure;
 use crate::peers::namespace::Namespace;
 
 pub use home::{Home, Host, Ports};
-pub use line::{Families, Line};
-pub use obliging::Asked;
+pub use link::{Families, Link};
 pub use person::Person;
+pub use port_forwarding::Asked;
 
 /// The core network between all links. It only routes, so broadcasts do not cross it.
 pub struct Internet {
     core: Namespace,
-    lines: Cell<u8>,
+    links: Cell<u8>,
 }
 
 impl Internet {
@@ -43,7 +43,7 @@ impl Internet {
         core.run("nft", &["list", "tables"], "")?;
         routes(&core)?;
         core.ip("route add blackhole 0.0.0.0/0\nroute add blackhole ::/0")?;
-        Ok(Internet { core, lines: Cell::new(0) })
+        Ok(Internet { core, links: Cell::new(0) })
     }
 
     /// The same for a test. If it cannot be built, the reason is printed past the harness, which hides the
@@ -56,14 +56,14 @@ impl Internet {
     }
 
     /// A link with a public host at its end.
-    pub fn line(&self, families: Families) -> Result<Line, Failure> {
-        self.lines.set(self.lines.get() + 1);
-        Line::new(&self.core, self.lines.get(), families)
+    pub fn link(&self, families: Families) -> Result<Link, Failure> {
+        self.links.set(self.links.get() + 1);
+        Link::new(&self.core, self.links.get(), families)
     }
 
     /// A link with a NAT router at its end.
     pub fn home(&self, ports: Ports, families: Families) -> Result<Home, Failure> {
-        Home::new(self.line(families)?, ports)
+        Home::new(self.link(families)?, ports)
     }
 }
 

@@ -26,13 +26,13 @@ impl Person {
     }
 
     /// Starts `driftless WORDS` in the background.
-    pub fn starts(&self, words: &str) -> Running {
-        Running::of(self.command(words).stdin(Stdio::null()))
+    pub fn starts(&self, argv: &str) -> Running {
+        Running::of(self.command(argv).stdin(Stdio::null()))
     }
 
     /// Runs `driftless WORDS` to completion.
-    pub fn asks(&self, words: &str) -> Outcome {
-        Outcome::of(&mut self.command(words))
+    pub fn asks(&self, argv: &str) -> Outcome {
+        Outcome::of(&mut self.command(argv))
     }
 
     /// Creates a session with a block every few steps. Returns the process and its invitation.
@@ -90,14 +90,14 @@ impl Person {
         None
     }
 
-    fn command(&self, words: &str) -> Command {
-        self.typed(program::path(), words)
+    fn command(&self, argv: &str) -> Command {
+        self.typed(program::path(), argv)
     }
 
-    fn typed(&self, program: &Path, words: &str) -> Command {
+    fn typed(&self, program: &Path, argv: &str) -> Command {
         let home: &Path = self.home.path();
         let mut command = Command::new(program);
-        command.arg("--json").args(words.split_whitespace());
+        command.arg("--json").args(argv.split_whitespace());
         command.current_dir(home).env("HOME", home).env_remove("XDG_DATA_HOME");
         self.machine.hold(&mut command);
         command

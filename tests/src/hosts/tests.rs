@@ -27,22 +27,22 @@ fn hear(socket: &UdpSocket, word: &str) -> SocketAddr {
 #[test]
 fn a_router_translates_and_drops_unsolicited_packets() {
     let Some(internet) = Internet::permitted() else { return };
-    let [asked, unrelated] = [(); 2].map(|()| internet.line(Families::V4).unwrap());
-    let [public, other] = [&asked, &unrelated].map(|line| listener(&line.end, "0.0.0.0"));
+    let [asked, unrelated] = [(); 2].map(|()| internet.link(Families::V4).unwrap());
+    let [public, other] = [&asked, &unrelated].map(|link| listener(&link.end, "0.0.0.0"));
     for ports in [Ports::Kept, Ports::Changed] {
         let home = internet.home(ports, Families::V4).unwrap();
         let host = home.host().unwrap();
         let inside = listener(&host.inside, "0.0.0.0");
         inside.send_to(b"hello", (asked.ipv4().unwrap(), PORT)).unwrap();
         let seen = hear(&public, "hello");
-        assert_eq!(seen.ip(), home.line.ipv4().unwrap());
+        assert_eq!(seen.ip(), home.link.ipv4().unwrap());
         assert_eq!(seen.port() == PORT, ports == Ports::Kept, "{seen}");
         other.send_to(b"unasked", seen).unwrap();
         public.send_to(b"answer", seen).unwrap();
         hear(&inside, "answer");
 
         home.forward(PORT, &host).unwrap();
-        other.send_to(b"forwarded", (home.line.ipv4().unwrap(), PORT)).unwrap();
+        other.send_to(b"forwarded", (home.link.ipv4().unwrap(), PORT)).unwrap();
         hear(&inside, "forwarded");
     }
 }
@@ -50,31 +50,31 @@ fn a_router_translates_and_drops_unsolicited_packets() {
 #[test]
 fn ipv6_reaches_into_a_home_only_as_an_answer() {
     let Some(internet) = Internet::permitted() else { return };
-    let line = internet.line(Families::V6).unwrap();
+    let link = internet.link(Families::V6).unwrap();
     let home = internet.home(Ports::Kept, Families::Both).unwrap();
     let [one, two] = [(); 2].map(|()| home.host().unwrap());
-    let public = listener(&line.end, "::");
+    let public = listener(&link.end, "::");
     let [inside, neighbour] = [&one, &two].map(|host| listener(&host.inside, "::"));
-    inside.send_to(b"hello", (line.ipv6().unwrap(), PORT)).unwrap();
+    inside.send_to(b"hello", (link.ipv6().unwrap(), PORT)).unwrap();
     let host = hear(&public, "hello");
     assert_eq!(host.port(), PORT);
-    neighbour.send_to(b"hello", (line.ipv6().unwrap(), PORT)).unwrap();
+    neighbour.send_to(b"hello", (link.ipv6().unwrap(), PORT)).unwrap();
     assert_ne!(hear(&public, "hello").ip(), host.ip());
     neighbour.send_to(b"neighbour", host).unwrap();
     hear(&inside, "neighbour");
     // No IPv4 there.
     let error =
-        line.end.visit(|| UdpSocket::bind("0.0.0.0:0")?.send_to(b"lost", ("5.1.0.1", PORT))).unwrap_err();
+        link.end.visit(|| UdpSocket::bind("0.0.0.0:0")?.send_to(b"lost", ("5.1.0.1", PORT))).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::NetworkUnreachable);
 }
 
 #[test]
 fn a_cable_is_pulled_and_put_back_and_an_address_changes() {
     let Some(internet) = Internet::permitted() else { return };
-    let [mut moving, still] = [(); 2].map(|()| internet.line(Families::Both).unwrap());
-    let [one, two] = [&moving, &still].map(|line| listener(&line.end, "::"));
-    let reaches = |line: &super::Line| {
-        for address in line.addresses() {
+    let [mut moving, still] = [(); 2].map(|()| internet.link(Families::Both).unwrap());
+    let [one, two] = [&moving, &still].map(|link| listener(&link.end, "::"));
+    let reaches = |link: &super::Link| {
+        for address in link.addresses() {
             let sender = still.end.visit(|| UdpSocket::bind("[::]:0")).unwrap();
             let address = match address {
                 IpAddr::V4(ip) => ip.to_ipv6_mapped(),

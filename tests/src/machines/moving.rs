@@ -21,7 +21,7 @@ struct Session {
 
 impl Session {
     fn new(internet: &Internet, pace: &str) -> Result<Session, Failure> {
-        let public = internet.line(Families::V4)?;
+        let public = internet.link(Families::V4)?;
         let entry = Person::at(&public.end).leads_others("");
         let homes = [(); 3].map(|()| internet.home(Ports::Kept, Families::V4));
         let homes = homes.into_iter().collect::<Result<Vec<Home>, Failure>>()?;
@@ -43,7 +43,7 @@ impl Session {
 
     fn moves(&mut self, who: impl IntoIterator<Item = usize>) -> Result<Option<Duration>, Failure> {
         let height = self.people[0].height();
-        who.into_iter().try_for_each(|one| self.homes[one].line.renumber())?;
+        who.into_iter().try_for_each(|one| self.homes[one].link.renumber())?;
         Ok(self.time_until_whole(height + UNDER_WAY))
     }
 }

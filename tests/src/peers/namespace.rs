@@ -49,9 +49,9 @@ impl Namespace {
     }
 
     /// Runs a program with `input` on standard input, and returns its output.
-    pub fn run(&self, program: &str, words: &[&str], input: &str) -> Result<Vec<u8>, Failure> {
+    pub fn run(&self, program: &str, argv: &[&str], input: &str) -> Result<Vec<u8>, Failure> {
         let mut command = Command::new(program);
-        command.args(words).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.args(argv).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         self.hold(&mut command);
         let mut child = command.spawn().map_err(Failure::system(program))?;
         // A program that exits early reports its own error.
@@ -61,7 +61,7 @@ impl Namespace {
             true => Ok(said.stdout),
             false => Err(Failure::setup(format!(
                 "{program} {}: {}\n{input}",
-                words.join(" "),
+                argv.join(" "),
                 String::from_utf8_lossy(&said.stderr).trim()
             ))),
         }

@@ -102,13 +102,13 @@ impl Outcome {
         serde_json::from_str(&text).unwrap()
     }
 
-    /// Exit code `code`, nothing on standard output, and all of `words` in the error.
+    /// Exit code `code`, nothing on standard output, and all of `phrases` in the error.
     #[track_caller]
-    pub fn refused(self, code: i32, words: &[&str]) {
+    pub fn refused(self, code: i32, phrases: &[&str]) {
         assert_eq!(self.code, Some(code), "{self:?}");
         assert_eq!(self.stdout, "", "{self:?}");
-        for word in words {
-            assert!(self.stderr.contains(word), "{word:?} is not in {:?}", self.stderr);
+        for phrase in phrases {
+            assert!(self.stderr.contains(phrase), "{phrase:?} is not in {:?}", self.stderr);
         }
         assert!(!self.stderr.contains("panicked"), "{:?}", self.stderr);
     }

@@ -63,8 +63,8 @@ impl Transcript {
 
     /// Whether all of these peers say that too few voters answer.
     pub fn say_no_quorum(&self, peers: &[usize]) -> bool {
-        let words = waiting_for(Waiting::Quorum);
-        peers.iter().all(|peer| self.peers[*peer].waits_for.as_deref() == Some(words))
+        let phrases = waiting_for(Waiting::Quorum);
+        peers.iter().all(|peer| self.peers[*peer].waits_for.as_deref() == Some(phrases))
     }
 
     /// A peer's process begins again.
@@ -153,7 +153,7 @@ impl Transcript {
             "the certified block at height",
             "rebuilding the state",
         ];
-        match grave.iter().any(|words| text.contains(words)) {
+        match grave.iter().any(|phrases| text.contains(phrases)) {
             true => Failure::broken(format!("peer {peer} warns: {text}")),
             false => Ok(()),
         }

@@ -106,11 +106,11 @@ fn session(arguments: &Arguments, name: &str, split: &Split, number: u64) -> f64
     }
     let test = put(folder.path().join("test.csv"), &split.test);
     let tables = split.sites.each_ref().map(|rows| rows.as_str());
-    let places = [0, 1, 2].map(|site| folder.path().join(site.to_string()));
+    let paths = [0, 1, 2].map(|site| folder.path().join(site.to_string()));
     let files = [0, 1, 2].map(|site| put(folder.path().join(format!("{site}.csv")), tables[site]));
     let node = |site: usize| {
-        let place: &Path = &places[site];
-        ["--data", text(&files[site]), "--dir", text(place), "--listen", "127.0.0.1:0", "--threads", "1"]
+        let path: &Path = &paths[site];
+        ["--data", text(&files[site]), "--dir", text(path), "--listen", "127.0.0.1:0", "--threads", "1"]
     };
     let tokens = arguments.tokens.to_string();
     let terms = [
@@ -134,7 +134,7 @@ fn session(arguments: &Arguments, name: &str, split: &Split, number: u64) -> f64
     for other in &mut others {
         other.wait();
     }
-    let judged = run(["--json", "eval", "houses", "--data", text(&test), "--dir", text(&places[0])]).object();
+    let judged = run(["--json", "eval", "houses", "--data", text(&test), "--dir", text(&paths[0])]).object();
     let quality = &judged["quality"];
     quality["accuracy"].as_f64().or(quality["r2"].as_f64()).expect("the result has an accuracy or an R2")
 }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
-use driftless_tests::hosts::{Families, Internet, Line, Person};
+use driftless_tests::hosts::{Families, Internet, Link, Person};
 use driftless_tests::peers::failure::{Failure, exit_code};
 use driftless_tests::peers::program::{Running, SMALL};
 use serde_json::Value;
@@ -73,8 +73,8 @@ fn run(arguments: &Arguments) -> Result<bool, Failure> {
 /// The rate of three members before a fourth joins, and after it has got into trouble.
 fn measure(trouble: Trouble, time: Duration) -> Result<[f64; 2], Failure> {
     let internet = Internet::build()?;
-    let lines: Vec<Line> = (0..=OTHERS).map(|_| internet.line(Families::V4)).collect::<Result<_, _>>()?;
-    let people: Vec<Person> = lines.iter().map(|line| Person::at(&line.end)).collect();
+    let links: Vec<Link> = (0..=OTHERS).map(|_| internet.link(Families::V4)).collect::<Result<_, _>>()?;
+    let people: Vec<Person> = links.iter().map(|link| Person::at(&link.end)).collect();
     let (mut creator, invitation) =
         people[0].creates_at(&format!("--model {SMALL} --period 10 --batch 2 {STEPS}"), "");
     let join =
@@ -83,7 +83,7 @@ fn measure(trouble: Trouble, time: Duration) -> Result<[f64; 2], Failure> {
     creator.until("a block that counts three", |line| counted(line) == OTHERS);
     let alone = rate(&mut creator, time);
 
-    let (mut fourth, host) = (join(&people[3]), &lines[3].end);
+    let (mut fourth, host) = (join(&people[3]), &links[3].end);
     creator.until("a block that counts four", |line| counted(line) > OTHERS);
     match trouble {
         Trouble::Paused => drop(people[3].asks("pause").done()),
@@ -97,10 +97,10 @@ fn measure(trouble: Trouble, time: Duration) -> Result<[f64; 2], Failure> {
             fourth.wait();
             fourth = people[3].starts(&format!("run --down 1kbit {STEPS}"));
         }
-        Trouble::Slow => lines[3].limit_uplink(SLOW_KBIT)?,
+        Trouble::Slow => links[3].limit_uplink(SLOW_KBIT)?,
         Trouble::SlowBothWays => {
-            lines[3].limit_uplink(SLOW_KBIT)?;
-            lines[3].limit_downlink(SLOW_KBIT)?;
+            links[3].limit_uplink(SLOW_KBIT)?;
+            links[3].limit_downlink(SLOW_KBIT)?;
         }
     }
     let beside = rate(&mut creator, time);

@@ -57,9 +57,9 @@ fn run(args: &Arguments) -> Result<bool, Failure> {
     for (index, name) in args.methods.iter().enumerate() {
         let made = tempfile::Builder::new().prefix("driftless-throttled-").tempdir();
         let temporary = made.map_err(Failure::system("a temporary folder"))?;
-        let place = args.dir.as_ref().map_or(temporary.path().to_owned(), |dir| dir.join(name.as_str()));
-        std::fs::create_dir_all(&place).map_err(Failure::system(place.display().to_string()))?;
-        let compared = compared(args, index, *name, &place)?;
+        let path = args.dir.as_ref().map_or(temporary.path().to_owned(), |dir| dir.join(name.as_str()));
+        std::fs::create_dir_all(&path).map_err(Failure::system(path.display().to_string()))?;
+        let compared = compared(args, index, *name, &path)?;
         match args.json {
             true => println!("{}", report::object(&compared)),
             false => println!("{}", report::row(&compared)),
@@ -69,8 +69,8 @@ fn run(args: &Arguments) -> Result<bool, Failure> {
     Ok(near)
 }
 
-fn compared(args: &Arguments, index: usize, name: MethodName, place: &Path) -> Result<Compared, Failure> {
-    let session = session::run(args, name, args.period_of(index), place)?;
+fn compared(args: &Arguments, index: usize, name: MethodName, path: &Path) -> Result<Compared, Failure> {
+    let session = session::run(args, name, args.period_of(index), path)?;
     let measured: Option<Vec<_>> =
         session.said.iter().map(|lines| measure::measure(lines, args.skip, args.slots)).collect();
     let compared = measured.and_then(|peers| {

@@ -30,23 +30,18 @@ pub struct Session {
     pub carried: Vec<[Carried; 2]>,
 }
 
-/// Runs a session of a method in `place` until every peer is through with its periods.
-pub fn run(
-    args: &Arguments,
-    name: MethodName,
-    period: Option<u32>,
-    place: &Path,
-) -> Result<Session, Failure> {
+/// Runs a session of a method in `path` until every peer is through with its periods.
+pub fn run(args: &Arguments, name: MethodName, period: Option<u32>, path: &Path) -> Result<Session, Failure> {
     let (peers, program) = (usize::from(args.peers), processes::program(args.program.as_deref())?);
     let network = network(args)?;
     let homes: Vec<_> = (0..peers).map(netns::home).collect();
-    let wanted = wanted(args, name, period, place)?;
-    let session = founding::found(&wanted, place, &homes)?;
+    let wanted = wanted(args, name, period, path)?;
+    let session = founding::found(&wanted, path, &homes)?;
     let part = |peer: usize| Part {
         dir: session.folders[peer].path().to_owned(),
         listen: homes[peer],
         network: Some(network.namespace(peer)),
-        records: records(place, peer),
+        records: records(path, peer),
         keep_history: false,
     };
     let mut processes = Processes::new(program, (0..peers).map(part).collect());
@@ -55,7 +50,7 @@ pub fn run(
     let carried = (0..peers).map(|peer| network.carried(peer)).collect::<Result<_, _>>()?;
     let all = processes.all_peers();
     processes.end(&all, libc::SIGINT)?;
-    let said = (0..peers).map(|peer| read(&records(place, peer))).collect::<Result<_, _>>()?;
+    let said = (0..peers).map(|peer| read(&records(path, peer))).collect::<Result<_, _>>()?;
     Ok(Session { manifest, said, carried })
 }
 
@@ -95,7 +90,7 @@ fn network(args: &Arguments) -> Result<Network, Failure> {
     Ok(network)
 }
 
-fn wanted(args: &Arguments, name: MethodName, period: Option<u32>, place: &Path) -> Result<Wanted, Failure> {
+fn wanted(args: &Arguments, name: MethodName, period: Option<u32>, path: &Path) -> Result<Wanted, Failure> {
     let preset = Manifest::preset(&args.model).map_err(Failure::setup)?;
     let overrides = Overrides {
         method: Some(name),
@@ -104,7 +99,7 @@ fn wanted(args: &Arguments, name: MethodName, period: Option<u32>, place: &Path)
         strict: args.strict,
         ..Overrides::default()
     };
-    let text = place.join("text.txt");
+    let text = path.join("text.txt");
     std::fs::write(&text, driftless_compute::TINY_SHAKESPEARE)
         .map_err(Failure::system(text.display().to_string()))?;
     Ok(Wanted {
@@ -117,8 +112,8 @@ fn wanted(args: &Arguments, name: MethodName, period: Option<u32>, place: &Path)
     })
 }
 
-fn records(place: &Path, peer: usize) -> PathBuf {
-    place.join(format!("peer-{peer}"))
+fn records(path: &Path, peer: usize) -> PathBuf {
+    path.join(format!("peer-{peer}"))
 }
 
 /// Reads all events of a peer.

@@ -46,7 +46,7 @@ pub fn run(args: &Arguments, report: &mut Report) -> Result<(), Failure> {
     let program = processes::program(args.program.as_deref())?;
     let mut faults = plan::draw(args);
     let permitted = permissions(args, report);
-    let place = Place::new(args)?;
+    let workspace = Workspace::new(args)?;
     let network = network(args, report, permitted);
     let disks = args.full_disks > 0 && permitted;
     faults.retain(|fault| match fault.kind {
@@ -56,7 +56,7 @@ pub fn run(args: &Arguments, report: &mut Report) -> Result<(), Failure> {
     });
     let peers = usize::from(args.peers);
     let small: Vec<PathBuf> = match disks {
-        true => (0..peers).map(|peer| place.path().join(format!("peer-{peer}"))).collect(),
+        true => (0..peers).map(|peer| workspace.path().join(format!("peer-{peer}"))).collect(),
         false => Vec::new(),
     };
     small.iter().try_for_each(|folder| tmpfs::mount_disk(folder))?;
@@ -64,17 +64,17 @@ pub fn run(args: &Arguments, report: &mut Report) -> Result<(), Failure> {
         Some(_) => (0..peers).map(netns::home).collect(),
         None => own_addresses(peers),
     };
-    let session = founding::found(&terms::wanted(args, place.path())?, place.path(), &homes)?;
+    let session = founding::found(&terms::wanted(args, workspace.path())?, workspace.path(), &homes)?;
     let part = |peer: usize| Part {
         dir: session.folders[peer].path().to_owned(),
         listen: homes[peer],
         network: network.as_ref().map(|network| network.namespace(peer)),
-        records: place.path().join(format!("peer-{peer}")),
+        records: workspace.path().join(format!("peer-{peer}")),
         keep_history: peer == 0,
     };
     let mut processes = Processes::new(program.clone(), (0..peers).map(part).collect());
     processes.least_step = args.goodput.map(|_| goodput::STEP);
-    report.note(&format!("session {} in {}", session.charter.session, place.path().display()));
+    report.note(&format!("session {} in {}", session.charter.session, workspace.path().display()));
     let mut stage = Stage { report, processes, session, program, network, set_aside: Vec::new() };
     let result = stage.play(args, &faults);
     drop(stage.processes);
@@ -86,7 +86,7 @@ pub fn run(args: &Arguments, report: &mut Report) -> Result<(), Failure> {
             Ok(())
         }
         Err(failure) => {
-            stage.report.note(&place.keep(disks));
+            stage.report.note(&workspace.keep(disks));
             Err(failure)
         }
     }
@@ -169,14 +169,14 @@ impl Stage<'_> {
     }
 
     /// Runs a command of the program on a peer's folder.
-    pub fn ask(&self, peer: usize, words: &[&str]) -> Result<Vec<Value>, Failure> {
+    pub fn ask(&self, peer: usize, argv: &[&str]) -> Result<Vec<Value>, Failure> {
         let dir = &self.processes.part(peer).dir;
         let mut command = Command::new(&self.program);
-        command.arg("--json").args(words).arg("--dir").arg(dir).stdin(Stdio::null());
+        command.arg("--json").args(argv).arg("--dir").arg(dir).stdin(Stdio::null());
         let said = command.output().map_err(Failure::system(self.program.display().to_string()))?;
         if !said.status.success() {
             let text = String::from_utf8_lossy(&said.stderr);
-            return Failure::broken(format!("driftless {} fails at peer {peer}: {text}", words.join(" ")));
+            return Failure::broken(format!("driftless {} fails at peer {peer}: {text}", argv.join(" ")));
         }
         let text = String::from_utf8_lossy(&said.stdout);
         let objects: Result<Vec<Value>, _> = text.lines().map(serde_json::from_str).collect();
@@ -216,37 +216,37 @@ fn own_addresses(count: usize) -> Vec<SocketAddr> {
 }
 
 /// Where the run keeps its files.
-enum Place {
+enum Workspace {
     Kept(PathBuf),
     Temporary(tempfile::TempDir),
 }
 
-impl Place {
-    fn new(args: &Arguments) -> Result<Place, Failure> {
+impl Workspace {
+    fn new(args: &Arguments) -> Result<Workspace, Failure> {
         match &args.dir {
             Some(dir) => {
                 std::fs::create_dir_all(dir).map_err(Failure::system(dir.display().to_string()))?;
-                dir.canonicalize().map(Place::Kept).map_err(Failure::system(dir.display().to_string()))
+                dir.canonicalize().map(Workspace::Kept).map_err(Failure::system(dir.display().to_string()))
             }
             None => {
                 let made = tempfile::Builder::new().prefix("driftless-torture-").tempdir();
-                made.map(Place::Temporary).map_err(Failure::system("a temporary folder"))
+                made.map(Workspace::Temporary).map_err(Failure::system("a temporary folder"))
             }
         }
     }
 
     fn path(&self) -> &Path {
         match self {
-            Place::Kept(path) => path,
-            Place::Temporary(folder) => folder.path(),
+            Workspace::Kept(path) => path,
+            Workspace::Temporary(folder) => folder.path(),
         }
     }
 
     /// Keeps the files of a run that went wrong, also those in memory; says where.
     fn keep(self, in_memory: bool) -> String {
         let path = match self {
-            Place::Kept(path) => path,
-            Place::Temporary(folder) => folder.keep(),
+            Workspace::Kept(path) => path,
+            Workspace::Temporary(folder) => folder.keep(),
         };
         if in_memory {
             let copy = path.join("copy");

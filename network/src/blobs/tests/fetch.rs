@@ -68,10 +68,10 @@ async fn a_large_blob_comes_from_several_sources_at_once() {
 #[tokio::test]
 async fn a_source_far_below_the_minimum_bandwidth_is_replaced() {
     let caps = Caps { up: Rate::bytes_per_second(100_000), ..Caps::default() };
-    let (thin, good, client) = (Peer::capped(1, open_hooks(), caps), Peer::new(2), Peer::new(3));
+    let (slow, good, client) = (Peer::capped(1, open_hooks(), caps), Peer::new(2), Peer::new(3));
     let bytes = noise(5_000_000, 1);
-    let [root, _] = [&thin, &good].map(|server| server.store.insert(&bytes).unwrap());
-    let sources = vec![thin.source(), good.source()];
+    let [root, _] = [&slow, &good].map(|server| server.store.insert(&bytes).unwrap());
+    let sources = vec![slow.source(), good.source()];
     let fetched =
         client.plane.fetch_expecting(root, 5_000_000, sources, least_rate(2_000_000)).await.unwrap();
     assert_eq!(client.store.read(&root).unwrap(), bytes);
@@ -83,11 +83,11 @@ async fn sources_without_the_blob_are_skipped_and_named() {
     let (empty, server, client) = (Peer::new(1), Peer::new(2), Peer::new(3));
     let bytes = noise(100_000, 1);
     let root = server.store.insert(&bytes).unwrap();
-    let nobody = Source { peer: Peer::new(4).plane.key(), addresses: vec![] };
-    let sources = vec![nobody.clone(), empty.source(), server.source()];
+    let unreachable = Source { peer: Peer::new(4).plane.key(), addresses: vec![] };
+    let sources = vec![unreachable.clone(), empty.source(), server.source()];
     let fetched = client.plane.fetch(root, 100_000, sources).await.unwrap();
     assert_eq!(fetched.failures.len(), 2);
-    assert!(matches!(&fetched.failures[0], (peer, SourceError::Unreachable(_)) if *peer == nobody.peer));
+    assert!(matches!(&fetched.failures[0], (peer, SourceError::Unreachable(_)) if *peer == unreachable.peer));
     assert_eq!(fetched.failures[1], (empty.plane.key(), SourceError::NotFound));
     assert_eq!(fetched.bytes[2].1, slice_len(100_000, 0..7));
 }

@@ -10,7 +10,7 @@ use crate::blobs::pace::Pace;
 use crate::blobs::transfer::STALL;
 use crate::blobs::wire::{GET_BODY, Get, MAX_BLOB, PUSH, PUSH_BODY, Reply};
 use crate::blobs::{FetchError, GROUP, SourceError, Welcome, transport};
-use crate::places::{Origin, Permit, Permits};
+use crate::permits::{Origin, Permit, Permits};
 
 fn only_failure(result: Result<crate::blobs::Fetched, FetchError>) -> SourceError {
     match result {
@@ -145,10 +145,10 @@ async fn a_peer_that_is_not_admitted_is_refused() {
     let friend = Peer::new(3);
     let only = friend.plane.key();
     hooks.welcome = Arc::new(move |peer| if peer == only { Welcome::Member } else { Welcome::No });
-    let (server, stranger) = (Peer::with(1, hooks), Peer::new(2));
+    let (server, non_member) = (Peer::with(1, hooks), Peer::new(2));
     let root = server.store.insert(b"hello").unwrap();
     friend.plane.fetch(root, 5, vec![server.source()]).await.unwrap();
-    let failure = only_failure(stranger.plane.fetch(root, 5, vec![server.source()]).await);
+    let failure = only_failure(non_member.plane.fetch(root, 5, vec![server.source()]).await);
     assert_eq!(failure, SourceError::Refused);
 }
 
@@ -158,13 +158,13 @@ async fn non_members_at_their_limit_do_not_keep_members_waiting() {
     let member = Peer::new(3);
     let known = member.plane.key();
     hooks.welcome = Arc::new(move |peer| if peer == known { Welcome::Member } else { Welcome::Stranger });
-    let (server, stranger) = (Peer::with(1, hooks), Peer::new(2));
+    let (server, non_member) = (Peer::with(1, hooks), Peer::new(2));
     let root = server.store.insert(b"hello").unwrap();
-    let places = &server.plane.inner.non_members;
+    let permits = &server.plane.inner.non_members;
     let others: Vec<Permit> =
-        (0..=255).flat_map(|last| std::iter::from_fn(move || places.take(somewhere(last)))).collect();
+        (0..=255).flat_map(|last| std::iter::from_fn(move || permits.take(somewhere(last)))).collect();
     let waiting = tokio::spawn({
-        let (plane, source) = (stranger.plane.clone(), server.source());
+        let (plane, source) = (non_member.plane.clone(), server.source());
         async move { plane.fetch(root, 5, vec![source]).await.map(drop) }
     });
     others[0].is_wanted().await;
@@ -187,8 +187,8 @@ async fn a_non_member_that_reads_nothing_loses_its_permit_to_a_waiting_peer() {
     });
     let connection = liar::dial(&writer, 9, &source).await;
     let (mut send, _recv) = connection.open_bi().await.unwrap();
-    let places = Permits::new(1);
-    let mut pace = Pace::of_non_member(places.take(somewhere(1)).unwrap(), 1000);
+    let permits = Permits::new(1);
+    let mut pace = Pace::of_non_member(permits.take(somewhere(1)).unwrap(), 1000);
     pace.waited = STALL;
     let writing = async move {
         // More than may be on the way.
@@ -196,7 +196,7 @@ async fn a_non_member_that_reads_nothing_loses_its_permit_to_a_waiting_peer() {
         drop(pace);
         written
     };
-    let (written, next) = tokio::join!(writing, places.wait(somewhere(2), Duration::MAX));
+    let (written, next) = tokio::join!(writing, permits.wait(somewhere(2), Duration::MAX));
     assert!(matches!(written, Err(SourceError::Stalled(_))), "{written:?}");
     assert!(next.is_some());
     reading.abort();

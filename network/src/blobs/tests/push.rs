@@ -112,7 +112,7 @@ async fn a_fetch_overtakes_a_push_that_hangs() {
 async fn an_unreachable_receiver_is_a_typed_error() {
     let from = Peer::new(2);
     let root = from.store.insert(b"x").unwrap();
-    let nobody = Source { peer: Peer::new(1).plane.key(), addresses: vec![] };
-    let error = from.plane.push(root, &nobody).await.unwrap_err();
+    let unreachable = Source { peer: Peer::new(1).plane.key(), addresses: vec![] };
+    let error = from.plane.push(root, &unreachable).await.unwrap_err();
     assert!(matches!(error, PushError::Peer(SourceError::Unreachable(_))), "{error}");
 }

@@ -141,7 +141,7 @@ impl Task {
                 Wake::Command(None) => return self.stop(None).await,
                 Wake::Swarm(event) => self.on_swarm_event(*event),
                 Wake::Answer(answer) => self.on_answer(answer),
-                Wake::Told | Wake::Due => {}
+                Wake::Notified | Wake::Due => {}
                 // The driver has dropped the channel, so nothing needs to wait.
                 Wake::Unheard => self.waiting.clear(),
             }
@@ -163,7 +163,7 @@ impl Task {
                 if let Some(event) = self.waiting.pop_front() {
                     permit.send(event);
                 }
-                Wake::Told
+                Wake::Notified
             }
             Some(answer) = self.requests.answers.next() => Wake::Answer(answer),
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => Wake::Due,
@@ -181,7 +181,7 @@ impl Task {
     }
 
     /// Reports what must not be lost.
-    fn tell(&mut self, event: ControlEvent) {
+    fn emit(&mut self, event: ControlEvent) {
         if self.waiting.is_empty() {
             match self.events.try_send(event) {
                 Err(mpsc::error::TrySendError::Full(event)) => self.waiting.push_back(event),
@@ -225,7 +225,7 @@ impl Task {
                 self.update_listening();
                 let now = self.now();
                 self.book.hurry(now);
-                self.tell(ControlEvent::ListenAddress { address });
+                self.emit(ControlEvent::ListenAddress { address });
             }
             SwarmEvent::ExpiredListenAddr { address, .. } => self.withdraw(&address),
             SwarmEvent::ExternalAddrConfirmed { address } if !is_relayed(&address) => {
@@ -301,7 +301,7 @@ enum Wake {
     Command(Option<Command>),
     Swarm(Box<SwarmEvent<BehaviourEvent>>),
     Answer(requests::Answer),
-    Told,
+    Notified,
     Unheard,
     Due,
 }

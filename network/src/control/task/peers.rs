@@ -122,7 +122,7 @@ impl Task {
         let opened = Opened { peer: key, address: address.clone(), dialled, at: Instant::now() };
         self.instances.opened(connection, opened);
         if established == 1 || was_relayed && !link.relayed {
-            self.tell(ControlEvent::Connected { peer: key, address, dialled });
+            self.emit(ControlEvent::Connected { peer: key, address, dialled });
         }
     }
 
@@ -140,10 +140,10 @@ impl Task {
         let opened = self.instances.get(connection).cloned();
         let restarted = self.instances.closed(connection);
         if established == 0 {
-            self.tell(ControlEvent::Disconnected { peer: key });
+            self.emit(ControlEvent::Disconnected { peer: key });
             opened.into_iter().filter(|_| by_other).for_each(|opened| self.dial_again(opened));
         } else if let Some(Opened { peer, address, dialled, at }) = restarted {
-            self.tell(ControlEvent::Restarted { peer, address, dialled, at });
+            self.emit(ControlEvent::Restarted { peer, address, dialled, at });
         }
     }
 

@@ -6,7 +6,7 @@ use driftless_protocol::{Hash, PeerKey};
 use libp2p::request_response::{InboundRequestId, ResponseChannel};
 
 use crate::control::config::Limits;
-use crate::places::{Applicant, has_permit};
+use crate::permits::{Applicant, has_permit};
 
 /// The number of requests that may wait per permit.
 const WAITING: usize = 4;
@@ -16,7 +16,7 @@ const WAITING: usize = 4;
 pub(super) struct Incoming {
     pub id: InboundRequestId,
     pub from: PeerKey,
-    pub guest: Applicant,
+    pub applicant: Applicant,
     pub session: Hash,
     pub bytes: Vec<u8>,
     pub channel: ResponseChannel<Vec<u8>>,
@@ -32,11 +32,12 @@ pub(super) struct IncomingQueue {
 impl IncomingQueue {
     /// Queues a request, unless too many are waiting.
     pub fn take(&mut self, question: Incoming, limits: &Limits) {
-        let waiting = self.waiting.iter().map(|other| (other.from, other.guest));
+        let waiting = self.waiting.iter().map(|other| (other.from, other.applicant));
         let of_peer = self.answering.values().copied().chain(waiting.clone());
         let of_peer = of_peer.filter(|(peer, _)| *peer == question.from).count();
-        let waiting = waiting.map(|(_, guest)| guest);
-        if of_peer < limits.serving_per_peer && has_permit(WAITING * limits.serving, waiting, question.guest)
+        let waiting = waiting.map(|(_, applicant)| applicant);
+        if of_peer < limits.serving_per_peer
+            && has_permit(WAITING * limits.serving, waiting, question.applicant)
         {
             self.waiting.push_back(question);
         }
@@ -44,12 +45,12 @@ impl IncomingQueue {
 
     /// The next request to answer. It holds its permit until it is `done`.
     pub fn next(&mut self, limits: &Limits) -> Option<Incoming> {
-        let answering = self.answering.values().map(|(_, guest)| *guest);
+        let answering = self.answering.values().map(|(_, applicant)| *applicant);
         let finds_permit =
-            |question: &Incoming| has_permit(limits.serving, answering.clone(), question.guest);
+            |question: &Incoming| has_permit(limits.serving, answering.clone(), question.applicant);
         let next = self.waiting.iter().position(finds_permit)?;
         let question = self.waiting.remove(next)?;
-        self.answering.insert(question.id, (question.from, question.guest));
+        self.answering.insert(question.id, (question.from, question.applicant));
         Some(question)
     }
 

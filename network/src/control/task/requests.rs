@@ -57,8 +57,8 @@ impl Task {
             } => {
                 let address = self.instances.get(connection_id).map(|opened| &opened.address);
                 if let (Some(from), Some(address)) = (key_of(&peer), address) {
-                    let guest = self.shared.members.guest(&from, address);
-                    self.serve(Incoming { id, from, guest, session, bytes, channel });
+                    let applicant = self.shared.members.applicant(&from, address);
+                    self.serve(Incoming { id, from, applicant, session, bytes, channel });
                 }
             }
             Event::Message { message: Message::Response { request_id, response }, .. } => {

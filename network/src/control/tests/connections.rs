@@ -78,8 +78,8 @@ async fn quic_is_preferred_and_tcp_is_the_way_out() {
     let mut config = super::config(3);
     config.listen.retain(|address| address.to_string().contains("tcp"));
     let mut c = Node::with(config).await;
-    let nobody = "/ip4/127.0.0.1/udp/1/quic-v1".parse().unwrap();
-    a.control.keep(c.key(), vec![nobody, c.tcp()]);
+    let unreachable = "/ip4/127.0.0.1/udp/1/quic-v1".parse().unwrap();
+    a.control.keep(c.key(), vec![unreachable, c.tcp()]);
     assert!(a.connected(c.key()).await.to_string().contains("tcp"));
     c.connected(a.key()).await;
 }

@@ -43,15 +43,15 @@ async fn messages_arrive_in_order_however_fast_they_are_written() {
 #[tokio::test]
 async fn what_cannot_be_sent_is_refused_at_once() {
     let a = Node::start(1).await;
-    let stranger = Node::start(2).await.key();
-    assert_eq!(a.control.send(session(), stranger, vec![]), Err(SendError::NotConnected));
+    let non_member = Node::start(2).await.key();
+    assert_eq!(a.control.send(session(), non_member, vec![]), Err(SendError::NotConnected));
     let limit = a.limit();
     let long = vec![0; limit + 1];
     let too_long = SendError::TooLong { found: limit + 1, limit };
-    assert_eq!(a.control.send(session(), stranger, long.clone()), Err(too_long));
-    let request = a.control.request(session(), stranger, long).await;
+    assert_eq!(a.control.send(session(), non_member, long.clone()), Err(too_long));
+    let request = a.control.request(session(), non_member, long).await;
     assert_eq!(request, Err(RequestError::TooLong { found: limit + 1, limit }));
-    let request = a.control.request(session(), stranger, vec![]).await;
+    let request = a.control.request(session(), non_member, vec![]).await;
     assert_eq!(request, Err(RequestError::NotConnected));
 }
 

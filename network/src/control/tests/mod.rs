@@ -1,9 +1,9 @@
 //! Test helpers that run real swarms on the loopback interface. Tests wait for events, never for time.
 
+mod capacity;
 mod chaos;
 mod connections;
 mod messages;
-mod places;
 mod proxy;
 mod reachability;
 mod traffic;

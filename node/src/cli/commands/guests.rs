@@ -18,8 +18,8 @@ use crate::cli::local_socket::{AskError, Verb, ask};
 use crate::cli::output::Output;
 use crate::cli::report::short;
 use crate::offline::{self, Offline};
-use crate::session::guests::GuestBook;
-use crate::session::node::{Wish, private_addresses_note};
+use crate::session::admissions::InvitationBook;
+use crate::session::node::{InvitationOptions, private_addresses_note};
 use crate::store::Folder;
 
 /// Print an invitation to a running session. Unless the session is open, only an invitation from its creator,
@@ -110,10 +110,11 @@ pub(crate) async fn invite(
         RoleName::Vote => Role::Vote,
         RoleName::Invite => Role::Invite,
     };
-    let restrictions = Wish { key: *key, once: *once, role, until };
-    let guest = Some(restrictions).filter(|restrictions| *restrictions != Wish::default());
+    let restrictions = InvitationOptions { key: *key, once: *once, role, until };
+    let restrictions =
+        Some(restrictions).filter(|restrictions| *restrictions != InvitationOptions::default());
     let folder = Folder::open(dir)?;
-    for object in &ask(&folder, about(Verb::Invite, which).letting_in(guest)).await? {
+    for object in &ask(&folder, about(Verb::Invite, which).letting_in(restrictions)).await? {
         output.result(object, || text_of(object, "invitation"));
         if let Some(note) = object.get("note").and_then(Value::as_str) {
             output.note(&format!("note: {note}"));
@@ -172,7 +173,7 @@ fn report(object: &Map<String, Value>, is_key: bool, output: Output) {
     });
     if is_key && flag("known") == Some(false) {
         output.note(&format!(
-            "note: this peer knows no current member, guest or invitation with the key {key}"
+            "note: this peer knows no current member, follower or invitation with the key {key}"
         ));
     }
     let open = object.get("open_invitations").and_then(Value::as_array).into_iter().flatten();
@@ -191,7 +192,7 @@ fn resolve(folder: &Folder, typed: &str, which: &SessionArgument) -> Result<Peer
         return Ok(key);
     }
     let session = offline::pick(folder, which.session.as_deref())?;
-    let tickets = GuestBook::read(&session)?.issued.into_iter().map(|issued| issued.ticket);
+    let tickets = InvitationBook::read(&session)?.issued.into_iter().map(|issued| issued.ticket);
     let control = Offline::load(session)?.state.control;
     let keys = control.members.iter().map(|member| member.key).chain(tickets);
     let fits: Vec<PeerKey> =

@@ -10,14 +10,14 @@ use super::StateArgument;
 use super::eval::load;
 use crate::cli::error::CommandError;
 use crate::cli::output::Output;
-use crate::session::guests::{GuestBook, Issued, open_invitations};
+use crate::session::admissions::{InvitationBook, Issued, open_invitations};
 use crate::store::Folder;
 
 /// Lists them, oldest first.
 pub(crate) fn run(which: &StateArgument, dir: &Path, output: Output) -> Result<(), CommandError> {
     let offline = load(dir, which.session.as_deref(), output)?;
     let data_folder = Folder::open(offline.folder.path().ancestors().nth(2).unwrap_or(dir))?;
-    let (book, control) = (GuestBook::read(&offline.folder)?, &offline.state.control);
+    let (book, control) = (InvitationBook::read(&offline.folder)?, &offline.state.control);
     let me = data_folder.identity()?.map(|signer| signer.key());
     let issuer = me.filter(|me| may_invite(&offline.charter, control, me));
     let open = issuer.map(|issuer| open_invitations(&book, control, issuer)).unwrap_or_default();

@@ -23,7 +23,7 @@ const ANSWER: Duration = Duration::from_secs(15);
 
 /// Prints the sessions, largest first. This writes nothing to the data folder.
 pub(crate) async fn run(host: &str, proxy: Option<Proxy>, output: Output) -> Result<(), CommandError> {
-    let addresses = addresses::entrance(host)?;
+    let addresses = addresses::seed_address(host)?;
     let mut seed = [0; 32];
     SysRng.try_fill_bytes(&mut seed).map_err(|error| CommandError::Failed(error.to_string()))?;
     let config = ControlConfig { listen: Vec::new(), ..ControlConfig::loopback(seed) };

@@ -59,7 +59,7 @@ pub struct PeerArguments {
 
 /// Runs until the session ends, or standard input does.
 pub(crate) async fn run(options: &PeerArguments, dir: PathBuf, output: Output) -> Result<(), CommandError> {
-    let (mut orders, gone) = listen();
+    let (mut instructions, gone) = listen();
     slow_down(Duration::from_micros(options.least_step));
     let tiles = Some(dir.join("tiles.json"));
     let compute = Compute { device: options.device.clone(), tiles, ..Compute::cpu(options.threads) };
@@ -75,7 +75,7 @@ pub(crate) async fn run(options: &PeerArguments, dir: PathBuf, output: Output) -
     }
     write_addresses(foreground.node())?;
     foreground.say_started();
-    let Some(Order { peers }) = orders.recv().await else { return Ok(()) };
+    let Some(Order { peers }) = instructions.recv().await else { return Ok(()) };
     let me = foreground.node().key();
     let others = peers.into_iter().filter(|peer| peer.key != me);
     let peers = others.flat_map(|peer| {
@@ -100,20 +100,20 @@ pub(crate) async fn run(options: &PeerArguments, dir: PathBuf, output: Output) -
 
 /// Reads commands on a separate thread. The second channel signals the end of standard input.
 fn listen() -> (mpsc::Receiver<Order>, oneshot::Receiver<()>) {
-    let (orders, receiver) = mpsc::channel(4);
+    let (instructions, receiver) = mpsc::channel(4);
     let (gone, ended) = oneshot::channel();
     std::thread::spawn(move || {
         for line in std::io::stdin().lock().lines().map_while(Result::ok) {
             match serde_json::from_str(&line) {
-                Ok(order) => {
+                Ok(instruction) => {
                     // Later commands (addresses of restarted peers) are not needed, because those peers dial
                     // us.
-                    let _ = orders.try_send(order);
+                    let _ = instructions.try_send(instruction);
                 }
                 Err(error) => tracing::warn!(%error, "cannot parse a command from the parent process"),
             }
         }
-        drop(orders);
+        drop(instructions);
         let _ = gone.send(());
         // The parent process is gone, so exit even if the shutdown hangs.
         std::thread::sleep(GRACE);

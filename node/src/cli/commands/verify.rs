@@ -35,11 +35,11 @@ pub struct VerifyArguments {
 
 /// Verifies one session, or all peers of a demo.
 pub(crate) fn run(options: &VerifyArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
-    let place = options.session.as_deref();
-    let peers = peers_of(place.map_or(dir, Path::new))?;
+    let path = options.session.as_deref();
+    let peers = peers_of(path.map_or(dir, Path::new))?;
     let folders = match peers.is_empty() {
         false => peers.iter().map(|peer| offline::find(peer, None)).collect::<Result<Vec<_>, _>>()?,
-        true => vec![offline::find(dir, place)?],
+        true => vec![offline::find(dir, path)?],
     };
     let mut all: Vec<(&SessionFolder, Verified)> = Vec::new();
     let mut problems = 0;

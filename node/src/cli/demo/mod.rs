@@ -131,33 +131,33 @@ pub struct Order {
 }
 
 /// Where a demo keeps its files.
-enum Place {
+enum Workspace {
     Kept(PathBuf),
     Temporary(tempfile::TempDir),
 }
 
-impl Place {
-    fn new(dir: Option<&Path>) -> Result<Place, CommandError> {
+impl Workspace {
+    fn new(dir: Option<&Path>) -> Result<Workspace, CommandError> {
         match dir {
             Some(dir) => {
                 std::fs::create_dir_all(dir)
                     .map_err(|source| CommandError::File { path: dir.to_owned(), source })?;
                 // Make the path absolute, because it appears in suggested commands.
                 let path = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
-                Ok(Place::Kept(path))
+                Ok(Workspace::Kept(path))
             }
             None => {
                 let made = tempfile::Builder::new().prefix("driftless-demo-").tempdir();
                 let path = std::env::temp_dir();
-                made.map(Place::Temporary).map_err(|source| CommandError::File { path, source })
+                made.map(Workspace::Temporary).map_err(|source| CommandError::File { path, source })
             }
         }
     }
 
     pub(crate) fn path(&self) -> &Path {
         match self {
-            Place::Kept(path) => path,
-            Place::Temporary(folder) => folder.path(),
+            Workspace::Kept(path) => path,
+            Workspace::Temporary(folder) => folder.path(),
         }
     }
 }
@@ -175,9 +175,9 @@ pub async fn run(
     plan.arguments.extend((0..verbose).map(|_| "--verbose".into()));
     // Install the handlers first, so that a signal cannot leave the temporary folder behind.
     let signals = Signals::new()?;
-    let place = Place::new(dir)?;
-    let stage = setup::prepare(&plan, place.path())?;
-    introduce(&plan, &place, output);
+    let workspace = Workspace::new(dir)?;
+    let stage = setup::prepare(&plan, workspace.path())?;
+    introduce(&plan, &workspace, output);
     let dirs: Vec<PathBuf> = stage.children.iter().map(|child| child.dir.clone()).collect();
     let table = Table::new(output, stage.facts);
     let totals = Processes::new(stage, table, output, signals).run().await?;
@@ -187,7 +187,7 @@ pub async fn run(
             "warning: peers computed different validation losses for the same state; the first is shown",
         );
     }
-    let written = dirs.first().filter(|_| !summary.rows).map(|dir| first_words(dir));
+    let written = dirs.first().filter(|_| !summary.rows).map(|dir| opening_lines(dir));
     if !output.is_json() {
         output.text(&format!("\n{}", summary.text()));
         match &written {
@@ -195,7 +195,11 @@ pub async fn run(
             Some(Err(error)) => output.note(&format!("cannot generate a text sample: {error}")),
             None => {}
         }
-        output.text(&format!("{}{}", if summary.rows { "\n" } else { "" }, what_next(&place, summary.rows)));
+        output.text(&format!(
+            "{}{}",
+            if summary.rows { "\n" } else { "" },
+            what_next(&workspace, summary.rows)
+        ));
     } else if let Some(Ok(text)) = &written {
         output.object(&json!({ "event": "sample", "text": text }));
     }
@@ -288,13 +292,13 @@ fn fit_fragments(method: &mut Method, slots: u64, output: Output) {
     }
 }
 
-fn introduce(plan: &Plan, place: &Place, output: Output) {
+fn introduce(plan: &Plan, workspace: &Workspace, output: Output) {
     let model = plan.preset.model.parameters();
     output.note(&format!(
         "{} peer processes train a model of {model} parameters on {} tokens, in {}",
         plan.peers,
         plan.stop_at,
-        place.path().display()
+        workspace.path().display()
     ));
     if plan.silos {
         let times: Vec<String> =
@@ -314,7 +318,7 @@ fn introduce(plan: &Plan, place: &Place, output: Output) {
 }
 
 /// Generates a short text with the final model in a peer's folder.
-fn first_words(dir: &Path) -> Result<String, CommandError> {
+fn opening_lines(dir: &Path) -> Result<String, CommandError> {
     let offline = Offline::load(offline::find(dir, None)?)?;
     let sampling = Sampling { temperature: 0.8, top_k: Some(40), seed: 1 };
     let written = commands::write_text(&offline, "\n", 160, &sampling)?;
@@ -330,14 +334,14 @@ fn site_statistics(totals: &Totals, dirs: &[PathBuf]) -> Result<BTreeMap<PeerKey
     Ok(silos_of(&folder, &charter)?)
 }
 
-fn what_next(place: &Place, rows: bool) -> String {
-    match place {
-        Place::Temporary(_) => {
+fn what_next(workspace: &Workspace, rows: bool) -> String {
+    match workspace {
+        Workspace::Temporary(_) => {
             "What to try next:\n  driftless demo --dir D                 keep the peers' folders\n  \
              driftless new NAME --data FILE...      create a session that others can join"
                 .into()
         }
-        Place::Kept(path) if rows => {
+        Workspace::Kept(path) if rows => {
             let path = quoted(path.display());
             format!(
                 "What to try next:\n  driftless members --dir {path}/peer-0\n  \
@@ -346,7 +350,7 @@ fn what_next(place: &Place, rows: bool) -> String {
                  driftless new NAME --data TABLE --private   then, elsewhere:  driftless join INVITATION --data TABLE"
             )
         }
-        Place::Kept(path) => {
+        Workspace::Kept(path) => {
             let path = quoted(path.display());
             format!(
                 "What to try next:\n  driftless sample --dir {path}/peer-0 --prompt \"ROMEO:\"\n  \

@@ -195,12 +195,12 @@ impl Processes {
         self.invitation.addresses = turns.take(Invitation::MAX_ADDRESSES).collect();
         let text = self.invitation.clone().shortened().to_text()?;
         setup::write(&self.invitation_path, text.as_bytes())?;
-        let order = serde_json::json!(Order { peers });
+        let instruction = serde_json::json!(Order { peers });
         for process in self.processes.iter_mut().filter(|process| process.waits) {
             process.waits = false;
             if let Some(stdin) = process.child.as_mut().and_then(|child| child.process.stdin.as_mut()) {
                 // A child that is gone is noticed by its exit.
-                let _ = writeln!(stdin, "{order}");
+                let _ = writeln!(stdin, "{instruction}");
             }
         }
         Ok(())

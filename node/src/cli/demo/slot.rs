@@ -17,7 +17,7 @@ use super::processes::Processes;
 use super::setup::{self, Plan};
 use super::table::Table;
 use super::totals::{Peer, Totals};
-use super::{Place, summary};
+use super::{Workspace, summary};
 use crate::blobs::bench::median;
 use crate::cli::commands::bench::BenchSlotArguments;
 use crate::cli::error::CommandError;
@@ -58,8 +58,8 @@ struct SlotReport {
 /// Measures slots.
 pub async fn run(options: &BenchSlotArguments, output: Output) -> Result<(), CommandError> {
     let plan = plan(options)?;
-    let place = Place::new(None)?;
-    let stage = setup::prepare(&plan, place.path())?;
+    let workspace = Workspace::new(None)?;
+    let stage = setup::prepare(&plan, workspace.path())?;
     let dirs: Vec<_> = stage.children.iter().map(|child| child.dir.clone()).collect();
     output.note(&format!(
         "{} slots of {} parameters in f32 among {} peers",

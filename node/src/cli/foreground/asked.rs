@@ -5,13 +5,13 @@ use driftless_protocol::Hash;
 use driftless_protocol::session::event::Command;
 use serde_json::{Value, json};
 
-use super::shown::state_word;
+use super::shown::state_label;
 use super::{Foreground, Opening, Running};
 use crate::cli::commands::sessions::needs_yes;
 use crate::cli::local_socket::{Request, Verb};
 use crate::cli::report::short;
 use crate::offline;
-use crate::session::node::Wish;
+use crate::session::node::InvitationOptions;
 
 impl Running {
     /// The number of other members, if the session cannot continue without this peer.
@@ -133,10 +133,10 @@ impl Foreground {
         }
     }
 
-    fn invite(&self, session: Hash, guest: Option<Wish>) -> Result<Vec<Value>, String> {
+    fn invite(&self, session: Hash, restrictions: Option<InvitationOptions>) -> Result<Vec<Value>, String> {
         let running = self.sessions.get(&session).ok_or("the session has stopped")?;
         let status = running.status.borrow().clone();
-        let invitation = match guest {
+        let invitation = match restrictions {
             Some(restrictions) => self.node.invitation_for(restrictions, session, &status),
             None => self.node.invitation(session, &status),
         };
@@ -158,7 +158,7 @@ impl Foreground {
         json!({
             "session": short(session),
             "name": status.name,
-            "state": state_word(&status),
+            "state": state_label(&status),
             "wait": status.wait,
             "height": core.height,
             "digest": core.digest,

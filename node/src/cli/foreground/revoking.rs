@@ -26,13 +26,13 @@ impl Foreground {
         if key == self.node.key() {
             return Err("you cannot revoke your own key; use `driftless leave` to leave the session".into());
         }
-        let guests = control.guests().ok_or("the session is not closed")?;
-        let (known, ways_back) = (guests.knows(key), guests.ways_back(key));
-        guests.revoke(key, is_own).map_err(|error| error.to_string())?;
+        let admissions = control.admissions().ok_or("the session is not closed")?;
+        let (known, ways_back) = (admissions.knows(key), admissions.ways_back(key));
+        admissions.revoke(key, is_own).map_err(|error| error.to_string())?;
         Ok(async move {
             let in_a_block = async {
                 control.revoke(key).await;
-                while !guests.is_revoked(key) && status.changed().await.is_ok() {}
+                while !admissions.is_revoked(key) && status.changed().await.is_ok() {}
             };
             let _ = tokio::time::timeout(WAIT, in_a_block).await;
             json!({
@@ -40,7 +40,7 @@ impl Foreground {
                 "command": Verb::Revoke,
                 "key": key,
                 "known": known,
-                "in_effect": guests.is_revoked(key),
+                "in_effect": admissions.is_revoked(key),
                 "open_invitations": ways_back,
             })
         })

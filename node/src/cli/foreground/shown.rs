@@ -29,13 +29,13 @@ impl Waits {
             return None;
         }
         let follows = matter.is_some_and(Matter::only_follows);
-        let patience = matter.and_then(Matter::patience).filter(|_| !(follows && self.follows));
-        match (wait, patience) {
+        let delay = matter.and_then(Matter::patience).filter(|_| !(follows && self.follows));
+        match (wait, delay) {
             (Some(wait), Some(_)) if follows => {
                 (self.reported, self.follows) = (None, true);
                 Some(wait.text())
             }
-            (Some(wait), Some(patience)) => (wait.seconds >= patience.as_secs()).then(|| {
+            (Some(wait), Some(delay)) => (wait.seconds >= delay.as_secs()).then(|| {
                 self.reported = matter;
                 format!("training is waiting: {}", wait.text())
             }),
@@ -49,7 +49,7 @@ impl Waits {
 }
 
 /// What a session is doing, in a word or a few.
-pub(super) fn state_word(status: &SessionStatus) -> String {
+pub(super) fn state_label(status: &SessionStatus) -> String {
     state(status).unwrap_or_else(|wait| match wait.matter {
         matter if matter.only_follows() => "following".into(),
         Matter::Connecting => wait.what.clone(),

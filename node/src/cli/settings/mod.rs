@@ -20,7 +20,7 @@ use driftless_protocol::session::WRITES_PER_DAY;
 use libp2p::Multiaddr;
 use serde::{Deserialize, Serialize};
 
-use super::addresses::{addresses, entrance, listen_addresses};
+use super::addresses::{addresses, listen_addresses, seed_address};
 use crate::bandwidth::{Caps, Rate};
 use crate::control::Proxy;
 use crate::engine::device::{Compute, Device, Share};
@@ -292,7 +292,7 @@ pub fn resolve(dir: PathBuf, written: Settings) -> Result<Config, ConfigError> {
     }
     let mut bootstrap = Vec::new();
     for text in &settings.bootstrap {
-        bootstrap.push(entrance(text)?);
+        bootstrap.push(seed_address(text)?);
     }
     let proxy = settings.proxy.and_then(ProxySetting::proxy);
     let rate = |rate: Option<Rate>| rate.unwrap_or(Rate::UNLIMITED);

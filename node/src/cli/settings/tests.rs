@@ -32,10 +32,10 @@ fn stored_settings_are_read_back_and_arguments_override_them() {
 fn unknown_and_wrong_settings_name_the_file_and_the_line() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("options.toml");
-    for (text, word) in [("threads = 3\nupp = 1", "upp"), ("\nup = \"fast\"", "fast"), ("\n= 1", "key")] {
+    for (text, phrase) in [("threads = 3\nupp = 1", "upp"), ("\nup = \"fast\"", "fast"), ("\n= 1", "key")] {
         std::fs::write(&path, text).unwrap();
         let error = Settings::read(&path).unwrap_err().to_string();
-        assert!(error.contains("options.toml: line 2") && error.contains(word), "{error}");
+        assert!(error.contains("options.toml: line 2") && error.contains(phrase), "{error}");
     }
 }
 

@@ -24,19 +24,20 @@ impl Driver {
     /// Without the stored key this peer waits for another member to send it, so a failure is harmless.
     pub(super) fn restore_gossip_key(&mut self) {
         let stored = std::fs::read(self.parts.folder.path().join(FILE)).unwrap_or_default();
-        if let Ok(Message::Circle(word)) = Message::from_bytes(&stored) {
-            self.stored_gossip_key = word.content.out;
-            self.session.restore_circle(word);
+        if let Ok(Message::Circle(statement)) = Message::from_bytes(&stored) {
+            self.stored_gossip_key = statement.content.out;
+            self.session.restore_circle(statement);
         }
     }
 
     pub(super) fn store_gossip_key(&mut self) {
-        let Some(word) = self.session.circle().filter(|word| word.content.out > self.stored_gossip_key)
+        let Some(statement) =
+            self.session.circle().filter(|statement| statement.content.out > self.stored_gossip_key)
         else {
             return;
         };
-        self.stored_gossip_key = word.content.out;
-        if let Err(error) = self.parts.folder.put(FILE, &Message::Circle(word.clone()).to_bytes()) {
+        self.stored_gossip_key = statement.content.out;
+        if let Err(error) = self.parts.folder.put(FILE, &Message::Circle(statement.clone()).to_bytes()) {
             tracing::warn!(%error, "cannot store the session's gossip key");
         }
     }

@@ -12,7 +12,7 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::{Hash, PeerKey};
 
-use crate::session::guests::Guests;
+use crate::session::admissions::Admissions;
 
 /// Shared between the driver, which knows the state, and the data plane, which asks.
 #[derive(Debug)]
@@ -22,8 +22,8 @@ pub(crate) struct Members {
     streams: usize,
     /// Maximum number of contributors selected per slot.
     contributors: usize,
-    /// Only a closed session has guests; any other is open to everybody.
-    guests: Option<Arc<Guests>>,
+    /// Only a closed session checks invitations; any other is open to every peer.
+    admissions: Option<Arc<Admissions>>,
     inner: Mutex<Inner>,
 }
 
@@ -50,7 +50,7 @@ struct Taken {
 
 impl Members {
     /// Starts with the members and voters of `state`, the state after block `head`.
-    pub fn new(charter: &Charter, state: &State, head: Hash, guests: Option<Arc<Guests>>) -> Members {
+    pub fn new(charter: &Charter, state: &State, head: Hash, admissions: Option<Arc<Admissions>>) -> Members {
         let method = &charter.manifest.method;
         // A method may use one blob length for a member's first contribution and another for later ones.
         let codecs = [method.codec(), method.codec_after(0)].into_iter().flatten();
@@ -60,7 +60,13 @@ impl Members {
         let contributors = usize::from(charter.manifest.max_contributors);
         let selected = selected(state, head, contributors);
         let inner = Inner { known: known(state), voters: voters(state), selected, ..Inner::default() };
-        Members { lengths, streams: charter.lengths.len(), contributors, guests, inner: Mutex::new(inner) }
+        Members {
+            lengths,
+            streams: charter.lengths.len(),
+            contributors,
+            admissions,
+            inner: Mutex::new(inner),
+        }
     }
 
     /// Blobs that one key may push within `streams` blocks. In that time an honest peer contributes to each
@@ -91,21 +97,21 @@ impl Members {
 
     /// Whether this peer may receive the session's messages and blobs.
     pub fn hears(&self, peer: &PeerKey) -> bool {
-        self.guests.as_ref().is_none_or(|guests| self.knows(peer) || guests.includes(peer))
+        self.admissions.as_ref().is_none_or(|admissions| self.knows(peer) || admissions.includes(peer))
     }
 
     /// Whether non-members are refused.
     pub fn is_closed(&self) -> bool {
-        self.guests.is_some()
+        self.admissions.is_some()
     }
 
-    pub fn guests(&self) -> Option<&Arc<Guests>> {
-        self.guests.as_ref()
+    pub fn admissions(&self) -> Option<&Arc<Admissions>> {
+        self.admissions.as_ref()
     }
 
     /// Checks a peer's invitation, and returns whether it is valid.
     pub fn invite(&self, peer: PeerKey, shown: &Admittance) -> bool {
-        self.guests.as_ref().is_none_or(|guests| guests.admit(peer, shown))
+        self.admissions.as_ref().is_none_or(|admissions| admissions.admit(peer, shown))
     }
 
     /// Whether this peer is a member or a voter.
@@ -128,8 +134,8 @@ impl Members {
         }
         (inner.height, inner.known, inner.voters) = (height, known(state), voters(state));
         inner.selected = selected(state, head(), self.contributors);
-        if let Some(guests) = &self.guests {
-            guests.follow(&state.control);
+        if let Some(admissions) = &self.admissions {
+            admissions.follow(&state.control);
         }
         let Inner { known, taken, .. } = &mut *inner;
         taken.retain(|peer, blobs| {
@@ -180,7 +186,7 @@ mod tests {
         let selected = selected.iter().copied().collect();
         let inner = Inner { known: known(state), selected, ..Inner::default() };
         Members {
-            guests: None,
+            admissions: None,
             lengths: [100, 40].into(),
             streams: 2,
             contributors,

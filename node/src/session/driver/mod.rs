@@ -289,7 +289,7 @@ impl Driver {
             };
             self.parts.control.report(id, verdict);
         }
-        let guests = self.parts.members.guests();
+        let admissions = self.parts.members.admissions();
         match message {
             Ok(message) if !may_come_unasked(&message, gossiped) => {
                 tracing::debug!(from = %from.short(), "ignoring unrequested blocks");
@@ -305,10 +305,11 @@ impl Driver {
             Ok(Message::Hello { data, known }) => self.hello(from, &data, known),
             Ok(Message::DialBack) => self.dial_back(from),
             Ok(Message::Redeemed { ticket, guest }) => {
-                guests.inspect(|guests| guests.redemption_received(from, (ticket, guest)));
+                admissions.inspect(|admissions| admissions.redemption_received(from, (ticket, guest)));
             }
             Ok(Message::Revoke(word))
-                if guests.is_some_and(|guests| !guests.allows_revocation(word.by, word.content.key)) =>
+                if admissions
+                    .is_some_and(|admissions| !admissions.allows_revocation(word.by, word.content.key)) =>
             {
                 tracing::debug!(from = %from.short(), "ignored a delegate's revocation of a key that is not its own");
             }

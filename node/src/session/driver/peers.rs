@@ -151,7 +151,7 @@ impl Driver {
         // Only once, however many hellos arrive.
         if first {
             self.reach_out(peer);
-            let redemptions = self.parts.members.guests().map(|guests| guests.redemptions());
+            let redemptions = self.parts.members.admissions().map(|admissions| admissions.redemptions());
             for (ticket, guest) in redemptions.unwrap_or_default() {
                 self.send(&[peer], &Message::Redeemed { ticket, guest });
             }
@@ -161,7 +161,7 @@ impl Driver {
 
     /// Tells the other peers who has just used one of this peer's single-use invitations.
     pub(super) fn announce_redemptions(&mut self) {
-        let redemptions = self.parts.members.guests().map(|guests| guests.take_unannounced());
+        let redemptions = self.parts.members.admissions().map(|admissions| admissions.take_unannounced());
         for (ticket, guest) in redemptions.unwrap_or_default() {
             let peers: Vec<PeerKey> = self.addresses.greeted_by.iter().copied().collect();
             self.send(&peers, &Message::Redeemed { ticket, guest });

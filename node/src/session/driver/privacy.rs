@@ -21,8 +21,9 @@ impl Driver {
                 Some(Obstacle::Twin | Obstacle::Plain(Waiting::Barred))
             );
         let members = control.members.iter().map(|member| member.key).chain(control.seats.iter().copied());
-        let guests = self.parts.members.guests().map(|guests| guests.admitted()).unwrap_or_default();
-        let invited = guests.into_iter().chain(self.parts.charter.token_issuer());
+        let admissions =
+            self.parts.members.admissions().map(|admissions| admissions.admitted()).unwrap_or_default();
+        let invited = admissions.into_iter().chain(self.parts.charter.token_issuer());
         let peers = members.map(|key| (key, true)).chain(invited.map(|key| (key, false)));
         let observed = site.observe(control.height, counted, twin);
         if let Err(error) = observed.and(site.add_recipients(peers.filter(|(key, _)| *key != me))) {

@@ -10,8 +10,8 @@ use rand::rngs::SysRng;
 
 use super::{Node, NodeError};
 use crate::bandwidth::Caps;
+use crate::session::admissions::{InvitationBook, InvitationOptions};
 use crate::session::driver::SessionStatus;
-use crate::session::guests::{GuestBook, Wish};
 use crate::session::wait::Scene;
 
 /// The serial number of the ticket with which a session's creator rejoins. No invitation has it, so it is never revoked.
@@ -25,17 +25,17 @@ impl Node {
         }
         let folder = self.inner.folder.session(session);
         let mut ticket = Ticket::issue(&self.inner.signer, session, status.status.height);
-        if GuestBook::read(&folder)?.revoked.contains(&ticket.key()) {
+        if InvitationBook::read(&folder)?.revoked.contains(&ticket.key()) {
             ticket = Ticket::issue(&self.inner.signer, session, random_serial()?);
         }
-        GuestBook::update(&folder, |book| book.issue(ticket.key(), Wish::default()))?;
+        InvitationBook::update(&folder, |book| book.issue(ticket.key(), InvitationOptions::default()))?;
         Ok(self.invitation_with(Some(ticket), session, status))
     }
 
     /// Creates a restricted invitation.
     pub fn invitation_for(
         &self,
-        restrictions: Wish,
+        restrictions: InvitationOptions,
         session: Hash,
         status: &SessionStatus,
     ) -> Result<Invitation, NodeError> {
@@ -44,7 +44,7 @@ impl Node {
             return Err(NodeError::NotFounder);
         }
         let ticket = Ticket::granting(restrictions.grant(), &self.inner.signer, session, random_serial()?);
-        GuestBook::update(&self.inner.folder.session(session), |book| {
+        InvitationBook::update(&self.inner.folder.session(session), |book| {
             book.issue(ticket.key(), restrictions)
         })?;
         Ok(self.invitation_with(Some(ticket), session, status))

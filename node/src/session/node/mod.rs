@@ -1,9 +1,9 @@
 //! A running node: one identity, one control plane, any number of sessions.
 
 mod clock;
+mod creating;
 mod discovery;
 mod error;
-mod founding;
 mod inviting;
 mod joining;
 #[allow(unreachable_pub)]
@@ -28,28 +28,30 @@ use libp2p::Multiaddr;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
+use super::admissions::Admissions;
 use super::driver::{self, Channels, Driver, DriverError, Members, Parts};
-use super::guests::Guests;
 use super::wait::Scene;
 use crate::blobs::{DataPlane, Hooks, Welcome};
 use crate::control::{Control, ControlConfig, Limits, Proxy};
 use crate::engine::thread::ComputeWorker;
 use crate::store::thread::StoreThread;
 use crate::store::{Folder, FolderLock};
-use discovery::acquaintances::Acquaintances;
 use discovery::data_ports::DataPorts;
+use discovery::peer_exchange::PeerExchange;
 use discovery::sockets::Sockets;
 use discovery::{forwarding, met};
 use prepared::Prepared;
 use router::Router;
 
+pub use super::admissions::InvitationOptions;
+#[doc(hidden)]
+pub use super::admissions::InvitationOptions as Wish;
 pub use super::driver::{SessionEvent, SessionStatus};
-pub use super::guests::Wish;
+pub use creating::{FoundingFiles, genesis_state};
 pub use discovery::listen::{EVERYWHERE, Listen, Reach};
 pub(crate) use discovery::neighbourhood::Neighbourhood;
 pub(crate) use discovery::tried::private_addresses_note;
 pub use error::NodeError;
-pub use founding::{FoundingFiles, genesis_state};
 pub use joining::JoinProgress;
 pub use prepared::SessionOptions;
 
@@ -106,13 +108,13 @@ pub struct SessionHandle {
 #[derive(Clone)]
 pub struct SessionControl {
     commands: mpsc::Sender<Input>,
-    guests: Option<Arc<Guests>>,
+    admissions: Option<Arc<Admissions>>,
 }
 
 impl SessionControl {
-    /// The guests, if the session is closed.
-    pub(crate) fn guests(&self) -> Option<Arc<Guests>> {
-        self.guests.clone()
+    /// The admitted peers, if the session is closed.
+    pub(crate) fn admissions(&self) -> Option<Arc<Admissions>> {
+        self.admissions.clone()
     }
 
     /// Sends a command to the session. Returns false if it has ended.
@@ -256,8 +258,8 @@ impl Node {
         }
         let id = charter.session;
         let reader = store.reader();
-        let guests = charter.is_closed().then(|| {
-            Arc::new(Guests::new(
+        let admissions = charter.is_closed().then(|| {
+            Arc::new(Admissions::new(
                 charter.clone(),
                 self.key(),
                 inner.folder.session(id),
@@ -265,7 +267,7 @@ impl Node {
             ))
         });
         let members =
-            Arc::new(Members::new(&charter, session.state(), session.status().head, guests.clone()));
+            Arc::new(Members::new(&charter, session.state(), session.status().head, admissions.clone()));
         // A joining peer must be able to fetch before it is a member; only members may push.
         let hooks = Hooks { welcome: welcome(members.clone()), accept: acceptance(members.clone()) };
         let socket = inner.data_ports.take()?;
@@ -308,7 +310,7 @@ impl Node {
         inner.control.join_session(id).await;
         let driver = Driver::new(session, parts, answers, event_sender, status_sender, origin);
         let channels = Channels { inputs, net, blobs, commands: command_receiver };
-        let entrances = self.keep(&options.peers);
+        let seed_addresses = self.keep(&options.peers);
         let folder = inner.folder.session(id);
         for (peer, addresses) in met::read(&folder) {
             inner.control.keep(peer, addresses);
@@ -316,22 +318,22 @@ impl Node {
         let router = inner.router.clone();
         let control = inner.control.clone();
         let data_ports = inner.data_ports.clone();
-        let acquaintances = Acquaintances {
+        let peer_exchange = PeerExchange {
             own: self.key(),
             session: id,
             control: control.clone(),
             router: router.clone(),
             members: members.clone(),
-            entrances,
+            seed_addresses,
         };
-        let revocations = submit_revocations(guests.clone(), commands.downgrade());
+        let revocations = submit_revocations(admissions.clone(), commands.downgrade());
         let keeper = met::Keeper { folder, router: router.clone(), control: control.clone(), members };
         let task = tokio::spawn(async move {
             let outcome = tokio::select! {
                 outcome = driver.run(channels) => outcome,
                 () = revocations => unreachable!("this task runs as long as the session"),
                 () = keeper.run() => unreachable!("this task runs as long as the session"),
-                () = acquaintances.run() => unreachable!("this task runs as long as the session"),
+                () = peer_exchange.run() => unreachable!("this task runs as long as the session"),
             };
             keeper.finish().await;
             data_ports.release(data_port);
@@ -339,7 +341,13 @@ impl Node {
             control.leave_session(id).await;
             outcome
         });
-        Ok(SessionHandle { session: id, events, status, control: SessionControl { commands, guests }, task })
+        Ok(SessionHandle {
+            session: id,
+            events,
+            status,
+            control: SessionControl { commands, admissions },
+            task,
+        })
     }
 
     /// Stops the control plane; sessions should have ended before.
@@ -349,9 +357,9 @@ impl Node {
     }
 }
 
-async fn submit_revocations(guests: Option<Arc<Guests>>, commands: mpsc::WeakSender<Input>) {
-    match guests {
-        Some(guests) => guests.submit_revocations(commands).await,
+async fn submit_revocations(admissions: Option<Arc<Admissions>>, commands: mpsc::WeakSender<Input>) {
+    match admissions {
+        Some(admissions) => admissions.submit_revocations(commands).await,
         None => std::future::pending().await,
     }
 }

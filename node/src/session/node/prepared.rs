@@ -16,7 +16,7 @@ use libp2p::Multiaddr;
 use rand::TryRng;
 use rand::rngs::SysRng;
 
-use super::{Inner, NodeError, founding, genesis_state};
+use super::{Inner, NodeError, creating, genesis_state};
 use crate::bandwidth::Caps;
 use crate::engine::device::Compute;
 use crate::engine::{RAMP, TrainerEngine, check_size, data_for};
@@ -134,7 +134,7 @@ impl Prepared {
         let reader = store.reader();
         let read = |root: &Hash| reader.page(root).map_err(|error| error.to_string());
         let genesis = genesis_state(&charter, read)?;
-        let files = founding::data_paths(&charter, &reader)?;
+        let files = creating::data_paths(&charter, &reader)?;
         let tokenizer = charter.manifest.tokenizer.as_ref().map(|file| reader.blobs().path(&file.root));
         let data = data_for(&charter, &files, tokenizer.as_deref(), &cache)?;
         let mut engine = TrainerEngine::new(&charter, data, &options.compute)?;
@@ -170,5 +170,5 @@ impl Prepared {
 /// longest deadline belongs to no open slot.
 fn sweep_of(charter: &Charter) -> Sweep {
     let longest = Duration::from_micros(charter.manifest.deadline.maximum.0);
-    Sweep { pinned: founding::named_blobs(charter), grace: 2 * longest + Duration::from_secs(300) }
+    Sweep { pinned: creating::named_blobs(charter), grace: 2 * longest + Duration::from_secs(300) }
 }

@@ -146,7 +146,7 @@ struct Ward {
     running: SessionHandle,
 }
 
-async fn found_ward(folder: &Path) -> Ward {
+async fn create_ward(folder: &Path) -> Ward {
     let text = folder.join("text");
     std::fs::write(&text, TEXT).unwrap();
     let dir = folder.join("founder");
@@ -183,7 +183,7 @@ async fn non_member_of(ward: &Ward, folder: &Path) -> Peer {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_members_understand_the_gossip_of_a_closed_session() {
     let folder = tempfile::tempdir().unwrap();
-    let mut ward = found_ward(folder.path()).await;
+    let mut ward = create_ward(folder.path()).await;
     let non_member = non_member_of(&ward, folder.path()).await;
     let mut events = non_member.node.inner.router.attach(ward.session).await;
     non_member.node.inner.control.join_session(ward.session).await;
@@ -216,7 +216,7 @@ async fn only_members_understand_the_gossip_of_a_closed_session() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_closed_session_answers_only_invited_peers() {
     let folder = tempfile::tempdir().unwrap();
-    let ward = found_ward(folder.path()).await;
+    let ward = create_ward(folder.path()).await;
     let non_member = non_member_of(&ward, folder.path()).await;
     let Ward { creator, signer, manifest, session, mut running } = ward;
     let key = signer.key();

@@ -55,8 +55,8 @@ impl Manifest {
         )?;
         let lives = !self.method.trains_on() || self.max_lag >= self.method.leased_slots();
         need(lives, "max_lag", self.max_lag, "more than the method's overrun")?;
-        let drawn = (1..=limits::COUNTED).contains(&usize::from(self.max_contributors));
-        need(drawn, "max_contributors", self.max_contributors, "1 to 256")?;
+        let selected = (1..=limits::COUNTED).contains(&usize::from(self.max_contributors));
+        need(selected, "max_contributors", self.max_contributors, "1 to 256")?;
         if let Some(method) = self.method.one_byte() {
             let most = method.most_contributors();
             let listed = self.max_contributors <= most;
@@ -338,8 +338,8 @@ fn check_training(training: &Training) -> Result<(), ManifestError> {
         need(rate, "training.optimizer.muon.learning_rate", learning_rate, "above 0 and at most 10")?;
     }
     if let Optimizer::FedProx { mu } = optimizer {
-        let drawn = within(0.0, 1000.0, *mu) && *mu > 0.0;
-        need(drawn, "training.optimizer.fedprox.mu", mu, "above 0 and at most 1000")?;
+        let selected = within(0.0, 1000.0, *mu) && *mu > 0.0;
+        need(selected, "training.optimizer.fedprox.mu", mu, "above 0 and at most 1000")?;
     }
     need(within(0.0, 1.0, *warmup), "training.warmup", warmup, "0 to 1")?;
     need(within(0.0, 1.0, *final_share), "training.final_share", final_share, "0 to 1")?;
@@ -375,9 +375,9 @@ fn check_data(data: &Data) -> Result<(), ManifestError> {
             schema.check()?;
             match rows {
                 Rows::Shared { files, samples_per_epoch } => check_files(files, *samples_per_epoch),
-                Rows::Houses(houses) => {
-                    let some = (1..=limits::COUNTED).contains(&usize::from(houses.start_with));
-                    need(some, "data.table.rows.houses.start_with", houses.start_with, "1 to 256")
+                Rows::Houses(sites) => {
+                    let some = (1..=limits::COUNTED).contains(&usize::from(sites.start_with));
+                    need(some, "data.table.rows.houses.start_with", sites.start_with, "1 to 256")
                 }
             }
         }

@@ -262,7 +262,7 @@ mod tests {
         Manifest { name: "patients".into(), ..manifest }
     }
 
-    fn houses() -> Manifest {
+    fn sites() -> Manifest {
         patients(Rows::Houses(Houses { weight: Weight::Rows { at_most: 300 }, start_with: 3 }))
     }
 
@@ -271,7 +271,7 @@ mod tests {
         let files =
             vec![DataFile { name: "a.csv".into(), length: 7, root: crate::basics::identity::Hash::of(b"a") }];
         let shared = patients(Rows::Shared { files, samples_per_epoch: 24 });
-        for manifest in [houses(), shared] {
+        for manifest in [sites(), shared] {
             assert_eq!(manifest.rules, TABLE_RULES);
             let text = manifest.to_toml().unwrap();
             assert_eq!(Manifest::from_toml(&text).unwrap(), manifest, "{text}");
@@ -288,13 +288,13 @@ mod tests {
             [&b"\x03age\x00"[..], &scale, b"\x08admitted\x01", &scale, b"\x03sex\x02\x02\x01F\x01M\x00"]
                 .concat(),
         );
-        assert_eq!(schema(houses()), golden);
+        assert_eq!(schema(sites()), golden);
     }
 
     #[test]
     fn what_does_not_fit_is_refused_by_name() {
         let refused = |change: fn(&mut Manifest, &mut Schema)| {
-            let mut manifest = houses();
+            let mut manifest = sites();
             let Data::Table { mut schema, rows } = manifest.data.clone() else { unreachable!() };
             change(&mut manifest, &mut schema);
             manifest.data = Data::Table { schema, rows };

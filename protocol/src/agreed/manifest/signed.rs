@@ -21,10 +21,10 @@ pub struct SignedManifest {
 
 impl SignedManifest {
     /// Validates a manifest and signs it as the session's creator.
-    pub fn seal(manifest: Manifest, founder: &Signer) -> Result<SignedManifest, ManifestError> {
+    pub fn seal(manifest: Manifest, creator: &Signer) -> Result<SignedManifest, ManifestError> {
         manifest.check()?;
         let id = manifest.id();
-        let sealed = SignedManifest { signed: founder.seal(Domain::Manifest, scope(id), manifest), id };
+        let sealed = SignedManifest { signed: creator.seal(Domain::Manifest, scope(id), manifest), id };
         // Every field is within its bounds, but many long ones may be too much together.
         let found = sealed.to_bytes().len();
         if found > Manifest::MAX_BYTES {

@@ -5,14 +5,14 @@
 //! all the others forever. A member that leaves permanently loses its selection for the open slots:
 //! voters forget what it announced, so they could not remind it if it came back without its folder.
 
-mod draws;
 mod leases;
+mod selection;
 #[cfg(test)]
 mod tests;
 
-pub use draws::{Draw, NEWCOMER_SLOTS};
 pub use leases::{Lease, LeaseRules, Pool};
 pub(crate) use leases::{MAX_LEASE_PIECES, consume, positions};
+pub use selection::{Draw, NEWCOMER_SLOTS};
 
 use bincode::{Decode, Encode};
 
@@ -299,15 +299,15 @@ impl ControlPage {
         self.counted_tokens = self.counted_tokens.saturating_add(tokens);
     }
 
-    /// Records which of the members `drawn` for a slot of `stream` were `counted`. Both lists are
+    /// Records which of the members `selected` for a slot of `stream` were `counted`. Both lists are
     /// ascending.
-    pub(crate) fn note_counted(&mut self, stream: usize, drawn: &[PeerKey], counted: &[PeerKey]) {
+    pub(crate) fn note_counted(&mut self, stream: usize, selected: &[PeerKey], counted: &[PeerKey]) {
         for member in &mut self.members {
             let Some(missed) = member.missed.get_mut(stream) else { continue };
             let is_counted = counted.binary_search(&member.key).is_ok();
             if is_counted {
                 *missed = 0;
-            } else if drawn.binary_search(&member.key).is_ok() {
+            } else if selected.binary_search(&member.key).is_ok() {
                 *missed = missed.saturating_add(1);
             } else {
                 continue;

@@ -1,7 +1,7 @@
 //! Tests of leases and member selection over many slots.
 
-use super::draws::NEWCOMER_SLOTS;
 use super::leases::{Lease, LeaseRules, Pool};
+use super::selection::NEWCOMER_SLOTS;
 use super::{ControlPage, MISSED_LIMIT};
 use crate::basics::identity::{Hash, PeerKey};
 
@@ -19,7 +19,7 @@ fn page(members: u16) -> ControlPage {
 
 fn close(control: &mut ControlPage, counted: &[(PeerKey, u32)]) {
     let ordinal = control.closed[0];
-    let drawn: Vec<PeerKey> = control.members.iter().map(|member| member.key).collect();
+    let selected: Vec<PeerKey> = control.members.iter().map(|member| member.key).collect();
     for (key, samples) in counted {
         let index = control.index_of(key).unwrap();
         let used = control.members[index].positions().first(u64::from(*samples));
@@ -27,7 +27,7 @@ fn close(control: &mut ControlPage, counted: &[(PeerKey, u32)]) {
     }
     control.closed[0] += 1;
     let keys: Vec<PeerKey> = counted.iter().map(|(key, _)| *key).collect();
-    control.note_counted(0, &drawn, &keys);
+    control.note_counted(0, &selected, &keys);
     control.turn_slot(ordinal, RULES);
 }
 
@@ -115,25 +115,25 @@ fn returned_ranges_smaller_than_a_batch_are_not_leased() {
 fn selections_are_bounded_deterministic_and_give_newcomers_a_quarter() {
     let mut control = page(200);
     control.members.iter_mut().take(100).for_each(|member| member.counted = NEWCOMER_SLOTS);
-    let drawn = control.drawn(0, Hash::of(b"a"), 64);
-    assert_eq!(drawn.len(), 64);
-    assert!(drawn.windows(2).all(|pair| pair[0] < pair[1]));
-    let newcomers = drawn.iter().filter(|key| control.member(key).unwrap().counted == 0).count();
+    let selected = control.drawn(0, Hash::of(b"a"), 64);
+    assert_eq!(selected.len(), 64);
+    assert!(selected.windows(2).all(|pair| pair[0] < pair[1]));
+    let newcomers = selected.iter().filter(|key| control.member(key).unwrap().counted == 0).count();
     assert_eq!(newcomers, 16);
-    assert_eq!(drawn, control.drawn(0, Hash::of(b"a"), 64));
-    assert_ne!(drawn, control.drawn(0, Hash::of(b"b"), 64));
-    control.settle_draws(Hash::of(b"a"), 64);
-    assert_eq!(drawn, control.drawn(0, Hash::of(b"anything later"), 64));
+    assert_eq!(selected, control.drawn(0, Hash::of(b"a"), 64));
+    assert_ne!(selected, control.drawn(0, Hash::of(b"b"), 64));
+    control.settle_selections(Hash::of(b"a"), 64);
+    assert_eq!(selected, control.drawn(0, Hash::of(b"anything later"), 64));
 }
 
 #[test]
 fn a_member_that_rejoined_is_not_selected_for_the_slots_open_when_it_left() {
     let mut control = page(3);
-    control.settle_draws(Hash::of(b"a"), 64);
+    control.settle_selections(Hash::of(b"a"), 64);
     control.dismiss(&key(1));
     assert_eq!(control.drawn(0, Hash::of(b"b"), 64), [key(0), key(2)]);
     control.admit(key(1), RULES);
-    control.settle_draws(Hash::of(b"b"), 64);
+    control.settle_selections(Hash::of(b"b"), 64);
     assert_eq!(control.drawn(0, Hash::of(b"b"), 64), [key(0), key(2)]);
     close(&mut control, &[]);
     assert_eq!(control.drawn(1, Hash::of(b"c"), 64), [key(0), key(1), key(2)]);
@@ -144,11 +144,12 @@ fn a_member_that_rejoined_is_not_selected_for_the_slots_open_when_it_left() {
 fn where_few_are_selected_newcomers_get_a_quarter_on_average() {
     let mut control = page(9);
     control.members.iter_mut().take(4).for_each(|member| member.counted = NEWCOMER_SLOTS);
-    for places in [1, 2, 3] {
-        let drawn = (0..4_000_u32).flat_map(|slot| control.drawn(0, Hash::of(&slot.to_le_bytes()), places));
-        let newcomers = drawn.filter(|key| control.member(key).unwrap().counted == 0).count();
+    for capacity in [1, 2, 3] {
+        let selected =
+            (0..4_000_u32).flat_map(|slot| control.drawn(0, Hash::of(&slot.to_le_bytes()), capacity));
+        let newcomers = selected.filter(|key| control.member(key).unwrap().counted == 0).count();
         // The deviation of 4000 draws with a chance of 1/4 is 27, of 12,000 at most 47.
-        let expected = 1_000 * places;
+        let expected = 1_000 * capacity;
         assert!(newcomers.abs_diff(expected) < 150, "{newcomers} of {expected}");
     }
 }

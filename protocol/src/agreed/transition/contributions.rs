@@ -40,17 +40,17 @@ impl Ground<'_> {
     /// Checks that all the contributions may be counted. Returns the selected members.
     pub fn check(&self, closing: &Closing) -> Result<Vec<PeerKey>, Invalid> {
         let slot = closing.slot;
-        let (drawn, base) = (self.drawn(slot)?, (self.base)(slot));
+        let (selected, base) = (self.drawn(slot)?, (self.base)(slot));
         let mut previous = None;
         for counted in &closing.counted {
             let member = self.control.members.get(usize::from(counted.member)).map(|member| member.key);
             let ascending = previous.is_none_or(|last| last < counted.member);
             previous = Some(counted.member);
-            check_counted(self.charter, self.control, self.scope, slot, base, &drawn, counted)
+            check_counted(self.charter, self.control, self.scope, slot, base, &selected, counted)
                 .and(ascending.then_some(()).ok_or("the members are not in ascending order"))
                 .map_err(|reason| Invalid::Contribution { slot, member, reason })?;
         }
-        Ok(drawn)
+        Ok(selected)
     }
 }
 
@@ -62,19 +62,19 @@ pub(super) fn close(
     masks: Option<Vec<Mask>>,
 ) -> Result<Option<Aggregation>, Invalid> {
     let (charter, slot) = (ground.charter, closing.slot);
-    let drawn = match charter.is_masked() {
+    let selected = match charter.is_masked() {
         true => masked::check_close(ground, closing, masks.is_some())?,
         false => ground.check(closing)?,
     };
     let parts = weigh(charter, ground.control, slot, &closing.counted);
-    book(charter, control, slot, &drawn, &parts, &closing.counted);
+    book(charter, control, slot, &selected, &parts, &closing.counted);
     if slot.stream == 0 && charter.manifest.method.trains_on() {
         let counted: Vec<PeerKey> = parts.iter().map(|part| part.member).collect();
         control.extend_turns(&counted, ground.parent, charter.manifest.max_contributors.into());
     }
     let moves = !parts.is_empty() || charter.manifest.method.moves_when_empty();
     let masks = masks.unwrap_or_default();
-    Ok(moves.then_some(Aggregation { slot, drawn: drawn.len(), parts, masks }))
+    Ok(moves.then_some(Aggregation { slot, drawn: selected.len(), parts, masks }))
 }
 
 /// Everything about one contribution that does not need its blob; its signature only where `base`, the
@@ -85,11 +85,11 @@ pub(crate) fn check_counted(
     scope: Scope,
     slot: Slot,
     base: Option<Hash>,
-    drawn: &[PeerKey],
+    selected: &[PeerKey],
     counted: &Counted,
 ) -> Result<(), &'static str> {
     let member = control.members.get(usize::from(counted.member)).ok_or("the contributor is not a member")?;
-    if drawn.binary_search(&member.key).is_err() {
+    if selected.binary_search(&member.key).is_err() {
         return Err("the member was not selected for this slot");
     }
     check_work(charter, slot, &counted.work, member)?;
@@ -97,7 +97,7 @@ pub(crate) fn check_counted(
         counted.payload.blob().ok_or("the payload is inline, but this method requires a blob")?;
     match &counted.payload {
         Payload::Masked { sealed, .. } if charter.is_masked() => {
-            masked::check_sealed(charter, control, &member.key, drawn, sealed)?;
+            masked::check_sealed(charter, control, &member.key, selected, sealed)?;
         }
         _ if charter.is_masked() => return Err("secure aggregation requires a masked update"),
         Payload::Masked { .. } => return Err("the update is masked, but secure aggregation is off"),
@@ -143,7 +143,7 @@ pub(super) fn check_work(
     if work.tokens > u64::from(work.steps) * per_step {
         return Err("the contribution claims more tokens than its steps can contain");
     }
-    if let Some(Weight::Rows { .. }) = charter.manifest.data.houses().map(|houses| houses.weight) {
+    if let Some(Weight::Rows { .. }) = charter.manifest.data.houses().map(|sites| sites.weight) {
         let declared = work.samples.pieces();
         return match declared {
             [Piece { start: 0, samples: 1.. }] => Ok(()),
@@ -202,7 +202,7 @@ fn weigh(charter: &Charter, control: &ControlPage, slot: Slot, counted: &[Counte
         true => u64::MAX,
         false => twice_the_median(counted.iter().map(admitted).collect()),
     };
-    let by_rows = charter.manifest.data.houses().map(|houses| houses.weight);
+    let by_rows = charter.manifest.data.houses().map(|sites| sites.weight);
     let part = |counted: &Counted| {
         let member = &control.members[usize::from(counted.member)];
         let tokens = admitted(counted).min(cap);
@@ -235,7 +235,7 @@ fn book(
     charter: &Charter,
     control: &mut ControlPage,
     slot: Slot,
-    drawn: &[PeerKey],
+    selected: &[PeerKey],
     parts: &[Part],
     counted: &[Counted],
 ) {
@@ -245,14 +245,14 @@ fn book(
         (more.gathered, *more.roster) = (None, None);
     }
     let keys: Vec<PeerKey> = parts.iter().map(|part| part.member).collect();
-    control.note_counted(usize::from(slot.stream), drawn, &keys);
+    control.note_counted(usize::from(slot.stream), selected, &keys);
     if slot.stream != 0 {
         return;
     }
-    let houses = if charter.counts_rounds() { parts.len() as u64 } else { 1 };
+    let sites = if charter.counts_rounds() { parts.len() as u64 } else { 1 };
     for (part, counted) in parts.iter().zip(counted) {
         let index = control.index_of(&part.member).expect("checked against the parent's members");
-        control.book(index, &counted.work.samples, part.tokens / houses, counted.work.speed);
+        control.book(index, &counted.work.samples, part.tokens / sites, counted.work.speed);
     }
     control.turn_slot(slot.ordinal, charter.lease_rules());
 }

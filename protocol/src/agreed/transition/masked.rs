@@ -23,7 +23,7 @@ const HEAVIEST: u64 = 1 << 24;
 /// The factor by which a site multiplies its contribution before masking it. A weight cannot be applied
 /// afterwards.
 pub fn weight(charter: &Charter, work: &Work) -> u64 {
-    match charter.manifest.data.houses().map(|houses| houses.weight) {
+    match charter.manifest.data.houses().map(|sites| sites.weight) {
         Some(Weight::Rows { at_most }) => work.samples.len().min(u64::from(at_most)).clamp(1, HEAVIEST),
         _ => 1,
     }
@@ -32,9 +32,9 @@ pub fn weight(charter: &Charter, work: &Work) -> u64 {
 /// The masked contributions of a closing.
 pub fn summed<'a>(control: &'a ControlPage, closing: &'a Closing) -> Vec<Masked<'a>> {
     let masked = closing.counted.iter().filter_map(|counted| {
-        let house = control.members.get(usize::from(counted.member))?.key;
+        let site = control.members.get(usize::from(counted.member))?.key;
         let Payload::Masked { root, sealed, .. } = &counted.payload else { return None };
-        Some(Masked { house, root: *root, sealed })
+        Some(Masked { house: site, root: *root, sealed })
     });
     masked.collect()
 }
@@ -91,12 +91,12 @@ pub(super) fn enroll(ground: Ground<'_>, control: &mut ControlPage, roster: &Ros
         return Err(Invalid::Masked("this round already has a roster"));
     }
     let slot = ground.control.next_slot();
-    let drawn = ground.drawn(slot)?;
+    let selected = ground.drawn(slot)?;
     check_roster(ground.charter, slot, roster).map_err(Invalid::Masked)?;
-    if !roster.keys.iter().all(|key| drawn.contains(&key.by)) {
+    if !roster.keys.iter().all(|key| selected.contains(&key.by)) {
         return Err(Invalid::Masked("the roster lists a site that was not sampled"));
     }
-    if usize::from(roster.threshold) != masking::threshold(drawn.len()) {
+    if usize::from(roster.threshold) != masking::threshold(selected.len()) {
         return Err(Invalid::Masked("the roster's threshold does not match the number of sampled sites"));
     }
     *control.more().roster = Some(roster.clone());
@@ -108,11 +108,11 @@ pub(super) fn check_sealed(
     charter: &Charter,
     control: &ControlPage,
     site: &PeerKey,
-    drawn: &[PeerKey],
+    selected: &[PeerKey],
     sealed: &Sealed,
 ) -> Result<(), &'static str> {
     if !charter.has_round_keys() {
-        return sealed.check(site, drawn);
+        return sealed.check(site, selected);
     }
     // A voter may receive an announcement before the block with the roster. It checks again after that block.
     if control.roster().is_some_and(|roster| roster.sites() != sealed.houses) {
@@ -182,12 +182,12 @@ pub(super) fn check_close(
     closing: &Closing,
     is_unmasked: bool,
 ) -> Result<Vec<PeerKey>, Invalid> {
-    let (control, mut drawn) = (ground.control, ground.drawn(closing.slot)?);
+    let (control, mut selected) = (ground.control, ground.drawn(closing.slot)?);
     if closing.counted.is_empty() && !is_unmasked {
         // Only the sites that a roster shows to be absent have missed the slot. That lets the others
         // continue without them in the end.
-        drawn.retain(|site| control.roster().is_some_and(|roster| roster.key_of(site).is_none()));
-        return Ok(drawn);
+        selected.retain(|site| control.roster().is_some_and(|roster| roster.key_of(site).is_none()));
+        return Ok(selected);
     }
     if control.gathered() != Some(closing) || !is_unmasked {
         return Err(Invalid::Masked("the slot does not close with the gathered sum"));
@@ -195,5 +195,5 @@ pub(super) fn check_close(
     if summed(control, closing).len() != closing.counted.len() {
         return Err(Invalid::Masked("a member was removed after the sum was gathered"));
     }
-    Ok(drawn)
+    Ok(selected)
 }

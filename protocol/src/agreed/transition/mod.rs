@@ -9,7 +9,7 @@ mod candidate;
 #[allow(unreachable_pub)]
 mod contributions;
 mod federated;
-mod guests;
+mod invitations;
 #[allow(unreachable_pub)]
 pub(crate) mod masked;
 mod statements;
@@ -19,8 +19,8 @@ pub use contributions::blob_root;
 pub(crate) use contributions::check_counted;
 pub use federated::Federated;
 pub(crate) use federated::check_update;
-pub(crate) use guests::may_stand;
-pub use guests::{check_guest, check_invited, check_revocation, check_ticket, is_revoked, may_invite};
+pub(crate) use invitations::may_stand;
+pub use invitations::{check_guest, check_invited, check_revocation, check_ticket, is_revoked, may_invite};
 pub use statements::{JOIN_AGE, LEAVE_AGE};
 pub(crate) use statements::{check_evidence, check_join, check_leave, check_stand, guilty};
 
@@ -234,7 +234,7 @@ fn plan(
     let scope = Scope { session: charter.session, generation: control.generation };
     if charter.has_begun(before) {
         // Until then, every member that joins takes part in the first slot.
-        control.settle_draws(parent, usize::from(charter.manifest.max_contributors));
+        control.settle_selections(parent, usize::from(charter.manifest.max_contributors));
     }
     control.height += 1;
     let (mut aggregations, mut federated) = (Vec::new(), Federated::default());
@@ -245,7 +245,7 @@ fn plan(
     for (index, item) in items.iter().enumerate() {
         let statement = |reason| Invalid::Statement { item: index, reason };
         match item {
-            Item::Reset(word) => reset(charter, parent, &mut control, word).map_err(statement)?,
+            Item::Reset(signed) => reset(charter, parent, &mut control, signed).map_err(statement)?,
             Item::Close(closing) => {
                 let next = close(ground, &mut control, closing, masks.take())?;
                 aggregations.extend(next);
@@ -255,11 +255,11 @@ fn plan(
                 ground.check(closing)?;
                 masked::gather(charter, &mut control, closing)?;
             }
-            Item::Unmask(told) => masks = Some(masked::unmask(charter, scope, before, told)?),
+            Item::Unmask(revealed) => masks = Some(masked::unmask(charter, scope, before, revealed)?),
             Item::Join(join) => admit(charter, scope, &mut control, join).map_err(statement)?,
             Item::Leave(leave) => dismiss(scope, &mut control, leave).map_err(statement)?,
             Item::Convict(evidence) => convict(charter, scope, &mut control, evidence).map_err(statement)?,
-            Item::Stand(word) => stand(charter, scope, &mut control, word).map_err(statement)?,
+            Item::Stand(signed) => stand(charter, scope, &mut control, signed).map_err(statement)?,
             Item::Roll(roll) => {
                 book_roll(charter, scope, before, parent, &mut control, roll).map_err(statement)?;
             }

@@ -1,7 +1,7 @@
 //! Validates and applies the signed statements in a block: joins, leaves, bans, candidacies, roll calls
 //! and resets.
 
-use super::guests::{check_guest, forget_role, may_stand, note_grant, revoked};
+use super::invitations::{check_guest, forget_role, may_stand, note_grant, revoked};
 use crate::agreed::block::{Evidence, Grant, Height, Join, Leave, Presence, Reset, Role, Roll, Stand};
 use crate::agreed::charter::Charter;
 use crate::agreed::committee::Committee;
@@ -114,7 +114,7 @@ pub(crate) fn check_evidence(
 ) -> Result<PeerKey, &'static str> {
     let (key, known) = match evidence {
         // The key may be an invitation's, or belong to a peer that has not joined yet.
-        Evidence::Revoked(word) => (revoked(charter, control, word)?, true),
+        Evidence::Revoked(statement) => (revoked(charter, control, statement)?, true),
         _ => {
             let key = guilty(scope, evidence).ok_or("the evidence does not show conflicting signatures")?;
             (key, control.has_part(&key))
@@ -148,29 +148,29 @@ pub(super) fn convict(
     Ok(())
 }
 
-/// Whether `word` may enter the block of height `at` on `control`.
+/// Whether `statement` may enter the block of height `at` on `control`.
 pub(crate) fn check_stand(
     charter: &Charter,
     scope: Scope,
     control: &ControlPage,
     at: Height,
-    word: &Signed<Stand>,
+    statement: &Signed<Stand>,
 ) -> Result<(), &'static str> {
     if !matches!(charter.manifest.committee, Committee::Elected { .. }) {
         return Err("this session has no elections");
     }
-    let member = control.member(&word.by).ok_or("the key is not a member")?;
-    if member.stands == word.content.stands {
+    let member = control.member(&statement.by).ok_or("the key is not a member")?;
+    if member.stands == statement.content.stands {
         return Err("the statement changes nothing");
     }
-    if word.content.stands && !may_stand(charter, control, &word.by) {
+    if statement.content.stands && !may_stand(charter, control, &statement.by) {
         return Err("the member's invitation does not allow it to vote");
     }
-    let height = word.content.height;
+    let height = statement.content.height;
     if !is_recent(at, height, JOIN_AGE) || height < member.stood {
         return Err("the statement is too old");
     }
-    if !word.holds(Domain::Stand, scope) {
+    if !statement.holds(Domain::Stand, scope) {
         return Err("the signature is invalid");
     }
     Ok(())
@@ -180,13 +180,13 @@ pub(super) fn stand(
     charter: &Charter,
     scope: Scope,
     control: &mut ControlPage,
-    word: &Signed<Stand>,
+    statement: &Signed<Stand>,
 ) -> Result<(), &'static str> {
-    check_stand(charter, scope, control, control.height, word)?;
-    let index = control.index_of(&word.by).ok_or("the key is not a member")?;
-    control.members[index].stands = word.content.stands;
+    check_stand(charter, scope, control, control.height, statement)?;
+    let index = control.index_of(&statement.by).ok_or("the key is not a member")?;
+    control.members[index].stands = statement.content.stands;
     // Prevents a replay of this statement.
-    control.members[index].stood = word.content.height + 1;
+    control.members[index].stood = statement.content.height + 1;
     Ok(())
 }
 
@@ -231,10 +231,10 @@ pub(super) fn reset(
     charter: &Charter,
     parent: Hash,
     control: &mut ControlPage,
-    word: &Signed<Reset>,
+    statement: &Signed<Reset>,
 ) -> Result<(), &'static str> {
-    election::check_reset(charter, control.generation, word)?;
-    let Reset { generation, height, parent: of, seats } = &word.content;
+    election::check_reset(charter, control.generation, statement)?;
+    let Reset { generation, height, parent: of, seats } = &statement.content;
     // `control.height` is already that of the block.
     if (*height, *of) != (control.height - 1, parent) {
         return Err("the reset follows another block");

@@ -190,11 +190,11 @@ fn sites_are_weighted_by_their_rows_and_begin_together() {
 /// A single-use ticket admits one key, also repeatedly. A revoked ticket admits none.
 #[test]
 fn an_issuer_admits_the_intended_keys_and_revokes_them() {
-    let [founder, ward, lab] = [1, 2, 3].map(|n| Signer::from_seed([n; 32]));
+    let [creator, ward, lab] = [1, 2, 3].map(|n| Signer::from_seed([n; 32]));
     let preset = Manifest::preset("mlp:4-4-2").unwrap();
-    let committee = Committee::Steward { key: founder.key() };
+    let committee = Committee::Steward { key: creator.key() };
     let manifest = preset.manifest(committee, Data::Private { max_tokens_per_slot: 1 << 20 });
-    let admission = Admission::Invitation { issuer: founder.key() };
+    let admission = Admission::Invitation { issuer: creator.key() };
     let manifest = Manifest { name: "wards".into(), rules: TABLE_RULES, admission, ..manifest };
     let charter = Charter::new(manifest).unwrap();
     let (session, scope) = (charter.session, Scope { session: charter.session, generation: 0 });
@@ -219,7 +219,7 @@ fn an_issuer_admits_the_intended_keys_and_revokes_them() {
             Err(other) => panic!("{other}"),
         }
     };
-    let issue = |guest, serial| Ticket::issue_to(guest, &founder, session, serial);
+    let issue = |guest, serial| Ticket::issue_to(guest, &creator, session, serial);
     let [one, anybody, lab_only] =
         [issue(Guest::One, 1), issue(Guest::Anybody, 2), issue(Guest::Key(lab.key()), 3)];
 
@@ -243,28 +243,28 @@ fn an_issuer_admits_the_intended_keys_and_revokes_them() {
     assert_eq!(follow(&genesis, join(&ward, &lab_only, &genesis)), Err(foreign));
     assert!(follow(&genesis, join(&lab, &lab_only, &genesis)).is_ok());
 
-    let removed = follow(&again, revoke(&founder, ward.key())).unwrap();
+    let removed = follow(&again, revoke(&creator, ward.key())).unwrap();
     assert_eq!(removed.index_of(&ward.key()), None);
     assert_eq!(
         follow(&removed, join(&ward, &anybody, &removed)),
         Err("the key is banned: it was revoked or signed conflicting messages")
     );
-    let withdrawn = follow(&again, revoke(&founder, anybody.key())).unwrap();
+    let withdrawn = follow(&again, revoke(&creator, anybody.key())).unwrap();
     assert!(withdrawn.index_of(&ward.key()).is_some(), "who is in stays in");
     assert_eq!(follow(&withdrawn, join(&lab, &anybody, &withdrawn)), Err("the invitation was revoked"));
     let only = "only a member who may invite to a closed session can revoke";
-    assert_eq!(follow(&again, revoke(&ward, founder.key())), Err(only));
-    assert!(follow(&again, revoke(&founder, founder.key())).is_err());
+    assert_eq!(follow(&again, revoke(&ward, creator.key())), Err(only));
+    assert!(follow(&again, revoke(&creator, creator.key())).is_err());
 
     let as_role = |role, serial| {
-        Ticket::granting(Grant { guest: Guest::Key(lab.key()), role }, &founder, session, serial)
+        Ticket::granting(Grant { guest: Guest::Key(lab.key()), role }, &creator, session, serial)
     };
     let [follows, votes] = [as_role(Role::Follow, 4), as_role(Role::Vote, 5)];
     let only = "the invitation only allows following, not training";
     assert_eq!(follow(&genesis, join(&lab, &follows, &genesis)), Err(only));
     let both = follow(&genesis, join(&lab, &votes, &genesis)).unwrap();
     let both = follow(&both, join(&ward, &anybody, &both)).unwrap();
-    let may = [&founder, &lab, &ward].map(|who| may_stand(&charter, &both, &who.key()));
+    let may = [&creator, &lab, &ward].map(|who| may_stand(&charter, &both, &who.key()));
     assert_eq!(may, [true, true, false]);
 
     // A member that the creator allows to invite can admit others and revoke its own invitations.
@@ -281,6 +281,6 @@ fn an_issuer_admits_the_intended_keys_and_revokes_them() {
     assert_eq!(follow(&with_both, revoke(&lab, ward.key())), Err(only));
     let withdrawn = follow(&with_lab, revoke(&lab, theirs.key())).unwrap();
     assert_eq!(follow(&withdrawn, join(&ward, &theirs, &withdrawn)), Err("the invitation was revoked"));
-    let without_lab = follow(&with_lab, revoke(&founder, lab.key())).unwrap();
+    let without_lab = follow(&with_lab, revoke(&creator, lab.key())).unwrap();
     assert_eq!(follow(&without_lab, join(&ward, &theirs, &without_lab)), Err(foreign));
 }

@@ -56,8 +56,8 @@ pub fn encode_before<T: Encode>(value: T, mut bytes: Vec<u8>) -> Vec<u8> {
     let mut front = encode(&value);
     drop(value);
     let length = bytes.len();
-    let told = encode(&(length as u64));
-    front.extend(told);
+    let prefix = encode(&(length as u64));
+    front.extend(prefix);
     if bytes.len() < front.len() {
         front.extend(bytes);
         return front;

@@ -42,11 +42,11 @@ pub(super) struct Largest {
 }
 
 impl Largest {
-    /// Fills `places` and `kept` with the indices and values, little-endian, of the largest magnitudes
+    /// Fills `positions` and `kept` with the indices and values, little-endian, of the largest magnitudes
     /// in `chunk`. Returns whether all of `chunk` is finite; if not, the output is meaningless.
-    pub(super) fn choose(&mut self, chunk: &[f32], places: &mut [[u8; 4]], kept: &mut [[u8; 4]]) -> bool {
+    pub(super) fn choose(&mut self, chunk: &[f32], positions: &mut [[u8; 4]], kept: &mut [[u8; 4]]) -> bool {
         let largest = magnitude(super::largest_magnitude(chunk));
-        let count = places.len();
+        let count = positions.len();
         if largest >= INFINITE || count == 0 {
             return largest < INFINITE;
         }
@@ -58,7 +58,7 @@ impl Largest {
             self.between(chunk, count).unwrap_or_else(|| bisect(chunk, count, largest, self.last))
         };
         self.last = bound.least;
-        let mut taken = Taken { places, kept, count: 0 };
+        let mut taken = Taken { places: positions, kept, count: 0 };
         taken.take(chunk, bound);
         debug_assert_eq!(taken.count, count);
         true
@@ -154,9 +154,9 @@ struct Taken<'a> {
 
 impl Taken<'_> {
     /// Branch-free: always writes, and the next write overwrites the value unless it is kept.
-    fn offer(&mut self, place: usize, value: f32, keep: bool) {
+    fn offer(&mut self, position: usize, value: f32, keep: bool) {
         if let (Some(at), Some(kept)) = (self.places.get_mut(self.count), self.kept.get_mut(self.count)) {
-            (*at, *kept) = ((place as u32).to_le_bytes(), value.to_le_bytes());
+            (*at, *kept) = ((position as u32).to_le_bytes(), value.to_le_bytes());
             self.count += usize::from(keep);
         }
     }
@@ -164,10 +164,10 @@ impl Taken<'_> {
     fn take(&mut self, chunk: &[f32], bound: Bound) {
         let Bound { least, equal } = bound;
         if let Some(mut equal) = equal {
-            for (place, value) in chunk.iter().enumerate() {
+            for (position, value) in chunk.iter().enumerate() {
                 let same = magnitude(*value) == least && equal > 0;
                 equal -= usize::from(same);
-                self.offer(place, *value, magnitude(*value) > least || same);
+                self.offer(position, *value, magnitude(*value) > least || same);
             }
         } else if self.places.len() * ROW < chunk.len() {
             for (row, values) in chunk.chunks(ROW).enumerate() {
@@ -181,8 +181,8 @@ impl Taken<'_> {
     }
 
     fn take_from(&mut self, values: &[f32], start: usize, least: u32) {
-        for (place, value) in values.iter().enumerate() {
-            self.offer(start + place, *value, magnitude(*value) >= least);
+        for (position, value) in values.iter().enumerate() {
+            self.offer(start + position, *value, magnitude(*value) >= least);
         }
     }
 }
@@ -194,21 +194,21 @@ mod tests {
 
     /// The specification: sort by magnitude, with ties going to the lower index.
     fn sorted(chunk: &[f32], count: usize) -> Vec<u32> {
-        let mut places: Vec<u32> = (0..chunk.len() as u32).collect();
-        places.sort_by_key(|place| std::cmp::Reverse(magnitude(chunk[*place as usize])));
-        places.truncate(count);
-        places.sort_unstable();
-        places
+        let mut positions: Vec<u32> = (0..chunk.len() as u32).collect();
+        positions.sort_by_key(|position| std::cmp::Reverse(magnitude(chunk[*position as usize])));
+        positions.truncate(count);
+        positions.sort_unstable();
+        positions
     }
 
     /// The selected indices, after checking that the values match them.
     fn chosen(largest: &mut Largest, chunk: &[f32], count: usize) -> Option<Vec<u32>> {
-        let (mut places, mut kept) = (vec![[0; 4]; count], vec![[0; 4]; count]);
-        let finite = largest.choose(chunk, &mut places, &mut kept);
-        let places: Vec<u32> = places.into_iter().map(u32::from_le_bytes).collect();
-        let values = places.iter().map(|place| chunk[*place as usize].to_le_bytes());
+        let (mut positions, mut kept) = (vec![[0; 4]; count], vec![[0; 4]; count]);
+        let finite = largest.choose(chunk, &mut positions, &mut kept);
+        let positions: Vec<u32> = positions.into_iter().map(u32::from_le_bytes).collect();
+        let values = positions.iter().map(|position| chunk[*position as usize].to_le_bytes());
         assert!(!finite || values.eq(kept));
-        finite.then_some(places)
+        finite.then_some(positions)
     }
 
     proptest! {
@@ -225,10 +225,10 @@ mod tests {
                 let mut largest = Largest { last: near, ..Largest::default() };
                 prop_assert_eq!(chosen(&mut largest, chunk, count).unwrap(), sorted(chunk, count));
                 let bound = largest.between(chunk, count).unwrap();
-                let (mut places, mut kept) = (vec![[0; 4]; count], vec![[0; 4]; count]);
-                let mut taken = Taken { places: &mut places, kept: &mut kept, count: 0 };
+                let (mut positions, mut kept) = (vec![[0; 4]; count], vec![[0; 4]; count]);
+                let mut taken = Taken { places: &mut positions, kept: &mut kept, count: 0 };
                 taken.take(chunk, bound);
-                prop_assert_eq!(places.into_iter().map(u32::from_le_bytes).collect::<Vec<_>>(), sorted(chunk, count));
+                prop_assert_eq!(positions.into_iter().map(u32::from_le_bytes).collect::<Vec<_>>(), sorted(chunk, count));
             }
         }
     }

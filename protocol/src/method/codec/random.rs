@@ -68,11 +68,11 @@ impl RandK {
         for (chunk, start) in (0..values).step_by(of).enumerate() {
             let size = of.min(values - start);
             let (noise, mut left) = (Noise::of_block(key, chunk), self.kept(size) as u64);
-            for place in 0..size {
-                let draw = (u64::from(noise.word(place as u32)) * (size - place) as u64) >> 32;
+            for position in 0..size {
+                let draw = (u64::from(noise.word(position as u32)) * (size - position) as u64) >> 32;
                 if draw < left {
                     left -= 1;
-                    visit(start + place);
+                    visit(start + position);
                 }
             }
         }

@@ -30,7 +30,7 @@ pub(super) fn encode(values: &[f32], out: &mut Vec<u8>) -> Result<(), CodecError
         let scale = mean_magnitude(block);
         out.extend_from_slice(&scale.to_le_bytes());
         for eight in block.chunks(8) {
-            let bit = |byte, (place, value): (usize, &f32)| byte | u8::from(*value < 0.0) << place;
+            let bit = |byte, (position, value): (usize, &f32)| byte | u8::from(*value < 0.0) << position;
             // A block of zeros has one encoding.
             let byte = if scale == 0.0 { 0 } else { eight.iter().enumerate().fold(0, bit) };
             out.push(byte);
@@ -68,8 +68,8 @@ pub(super) fn decode_block(bytes: &[u8], out: &mut [f32]) {
     let scale = scale_of(bytes);
     let signs = bytes.get(4..).unwrap_or(&[]);
     for (signs, values) in signs.iter().zip(out.chunks_mut(8)) {
-        for (place, value) in values.iter_mut().enumerate() {
-            let negative = u32::from(signs >> place & 1);
+        for (position, value) in values.iter_mut().enumerate() {
+            let negative = u32::from(signs >> position & 1);
             *value = f32::from_bits(scale.to_bits() | negative << 31);
         }
     }

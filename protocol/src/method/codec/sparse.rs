@@ -69,7 +69,7 @@ impl TopK {
     pub(super) fn encode(&self, values: &[f32], out: &mut Vec<u8>) -> Result<(), CodecError> {
         let start = out.len();
         out.reserve(self.encoded_len(values.len()) as usize);
-        let (mut largest, mut places, mut kept) = (Largest::default(), Vec::new(), Vec::new());
+        let (mut largest, mut positions, mut kept) = (Largest::default(), Vec::new(), Vec::new());
         let size = self.chunk(values.len());
         for (index, chunk) in values.chunks(size).enumerate() {
             let count = self.kept(chunk.len());
@@ -77,13 +77,13 @@ impl TopK {
                 // Select directly into the output, to avoid copying a large buffer.
                 let at = out.len();
                 out.resize(at + 8 * count, 0);
-                let (places, kept) = out[at..].split_at_mut(4 * count);
-                largest.choose(chunk, places.as_chunks_mut().0, kept.as_chunks_mut().0)
+                let (positions, kept) = out[at..].split_at_mut(4 * count);
+                largest.choose(chunk, positions.as_chunks_mut().0, kept.as_chunks_mut().0)
             } else {
-                places.resize(count, [0; 4]);
+                positions.resize(count, [0; 4]);
                 kept.resize(count, [0; 4]);
-                let finite = largest.choose(chunk, &mut places, &mut kept);
-                bits::pack(&places, self.index_bits(), out);
+                let finite = largest.choose(chunk, &mut positions, &mut kept);
+                bits::pack(&positions, self.index_bits(), out);
                 match self.statistical {
                     true => encode_statistical(&kept, out),
                     false => out.extend_from_slice(kept.as_flattened()),
@@ -113,11 +113,11 @@ impl TopK {
     fn check_chunk(&self, part: &Part<'_>) -> Result<(), CodecError> {
         let kept = self.kept(part.size);
         let mut last = None;
-        for place in bits::unpack(part.places, self.index_bits(), kept) {
-            if last.is_some_and(|last| place <= last) || place as usize >= part.size {
+        for position in bits::unpack(part.places, self.index_bits(), kept) {
+            if last.is_some_and(|last| position <= last) || position as usize >= part.size {
                 return Err(CodecError::Places { chunk: part.index });
             }
-            last = Some(place);
+            last = Some(position);
         }
         if !bits::padding_is_zero(part.places, self.index_bits(), kept) {
             return Err(CodecError::Padding);
@@ -132,7 +132,7 @@ impl TopK {
     pub(super) fn for_each_kept(&self, bytes: &[u8], values: usize, mut visit: impl FnMut(usize, f32)) {
         let mut buffer = [0.0; statistical::CHUNK];
         self.for_each_chunk(bytes, values, |part| {
-            let mut places = bits::unpack(part.places, self.index_bits(), self.kept(part.size));
+            let mut positions = bits::unpack(part.places, self.index_bits(), self.kept(part.size));
             let mut left = self.kept(part.size);
             let step = if self.statistical { statistical::CHUNK_BYTES } else { 4 * statistical::CHUNK };
             for bytes in part.values.chunks(step) {
@@ -142,8 +142,8 @@ impl TopK {
                     false => super::f32::decode_block(bytes, decoded),
                 }
                 left -= decoded.len();
-                for (value, place) in decoded.iter().zip(&mut places) {
-                    visit(part.start + place as usize, *value);
+                for (value, position) in decoded.iter().zip(&mut positions) {
+                    visit(part.start + position as usize, *value);
                 }
             }
         });
@@ -153,10 +153,10 @@ impl TopK {
         let chunk = self.chunk(values);
         for (index, start) in (0..values).step_by(chunk).enumerate() {
             let size = chunk.min(values - start);
-            let places = bits::packed_len(self.kept(size), self.index_bits());
+            let positions = bits::packed_len(self.kept(size), self.index_bits());
             let Some((part, rest)) = bytes.split_at_checked(self.chunk_len(size)) else { return };
-            let (places, values) = part.split_at(places);
-            visit(Part { index, start, size, places, values });
+            let (positions, values) = part.split_at(positions);
+            visit(Part { index, start, size, places: positions, values });
             bytes = rest;
         }
     }

@@ -114,8 +114,8 @@ pub(super) fn decode_chunk(bytes: &[u8], out: &mut [f32]) {
     let means = means(bytes);
     let codes = bytes.get(MEANS..).unwrap_or(&[]);
     for (codes, values) in codes.iter().zip(out.chunks_mut(4)) {
-        for (place, value) in values.iter_mut().enumerate() {
-            *value = means[usize::from(codes >> (2 * place) & 3)];
+        for (position, value) in values.iter_mut().enumerate() {
+            *value = means[usize::from(codes >> (2 * position) & 3)];
         }
     }
 }

@@ -61,12 +61,12 @@ impl Ternary {
         out.resize(start + self.encoded_len(values.len()) as usize, 0);
         for (chunk, out) in values.chunks(CHUNK).zip(out[start..].chunks_mut(self.bytes.into())) {
             let (head, code) = out.split_at_mut(MAGNITUDE);
-            let (magnitude, places) = choose(chunk, rice, 8 * code.len());
+            let (magnitude, positions) = choose(chunk, rice, 8 * code.len());
             head.copy_from_slice(&magnitude.to_le_bytes()[2..]);
             let mut at = 0;
-            for (gap, place) in gaps(places.iter().copied()).zip(&places) {
+            for (gap, position) in gaps(positions.iter().copied()).zip(&positions) {
                 at += gap >> rice;
-                let word = 1 | (gap % (1 << rice)) << 1 | usize::from(chunk[*place] < 0.0) << (rice + 1);
+                let word = 1 | (gap % (1 << rice)) << 1 | usize::from(chunk[*position] < 0.0) << (rice + 1);
                 let bytes = (word << (at % 8)).to_le_bytes();
                 code[at / 8..].iter_mut().zip(&bytes[..3]).for_each(|(byte, bits)| *byte |= bits);
                 at += rice + 2;
@@ -90,21 +90,21 @@ impl Ternary {
             if !magnitude.is_finite() || magnitude.is_sign_negative() {
                 return Err(CodecError::Scale { block: chunk });
             }
-            let (mut place, end, mut at) = (chunk * CHUNK, values.min((chunk + 1) * CHUNK), 0);
+            let (mut position, end, mut at) = (chunk * CHUNK, values.min((chunk + 1) * CHUNK), 0);
             while at < 8 * code.len() {
                 let word = bits_from(code, at);
                 let zeros = (word as u8).trailing_zeros() as usize;
-                (at, place) = (at + zeros, place + (zeros << rice));
+                (at, position) = (at + zeros, position + (zeros << rice));
                 if zeros == 8 {
                     continue;
                 }
                 let word = word >> (zeros + 1);
-                (at, place) = (at + rice + 2, place + word % (1 << rice));
-                if place >= end || at > 8 * code.len() {
+                (at, position) = (at + rice + 2, position + word % (1 << rice));
+                if position >= end || at > 8 * code.len() {
                     return Err(CodecError::Places { chunk });
                 }
-                visit(place, if word >> rice & 1 == 1 { -magnitude } else { magnitude });
-                place += 1;
+                visit(position, if word >> rice & 1 == 1 { -magnitude } else { magnitude });
+                position += 1;
             }
         }
         Ok(())
@@ -118,22 +118,23 @@ fn bits_from(code: &[u8], at: usize) -> usize {
 }
 
 /// The number of dropped values before each of the ascending indices.
-fn gaps(places: impl Iterator<Item = usize>) -> impl Iterator<Item = usize> {
-    places.scan(0, |next, place| Some(place - std::mem::replace(next, place + 1)))
+fn gaps(positions: impl Iterator<Item = usize>) -> impl Iterator<Item = usize> {
+    positions.scan(0, |next, position| Some(position - std::mem::replace(next, position + 1)))
 }
 
 /// The magnitude and ascending indices that minimize the error within `bits` bits. Ties go to the lower
 /// index.
 fn choose(chunk: &[f32], rice: usize, bits: usize) -> (f32, Vec<usize>) {
-    let rank =
-        |place: usize| Reverse(u64::from(chunk[place].abs().to_bits()) << 16 | u64::from(!(place as u16)));
+    let rank = |position: usize| {
+        Reverse(u64::from(chunk[position].abs().to_bits()) << 16 | u64::from(!(position as u16)))
+    };
     let mut ranks: Vec<_> = (0..chunk.len()).map(rank).collect();
     let most = (bits / (rice + 2)).clamp(1, chunk.len());
     let least = *ranks.select_nth_unstable(most - 1).1;
     ranks.truncate(most);
     ranks.sort_unstable();
-    let candidates: Vec<usize> = (0..chunk.len()).filter(|place| rank(*place) <= least).collect();
-    let down_to = |last| candidates.iter().copied().filter(move |place| rank(*place) <= last);
+    let candidates: Vec<usize> = (0..chunk.len()).filter(|position| rank(*position) <= least).collect();
+    let down_to = |last| candidates.iter().copied().filter(move |position| rank(*position) <= last);
     // One value more never makes the code shorter.
     let length = |last| gaps(down_to(last)).map(|gap| (gap >> rice) + rice + 2).sum::<usize>();
     let fitting = ranks.partition_point(|last| length(*last) <= bits);

@@ -66,7 +66,7 @@ fn encode_block(bits: u8, block: &[f32], scale: f32, noise: Noise, out: &mut Vec
     let mut packed = [0u8; BLOCK + 8];
     let (mask, bits) = ((1u64 << bits) - 1, usize::from(bits));
     for (index, eight) in codes.as_chunks::<8>().0.iter().enumerate() {
-        let pack = |word, (place, code): (usize, &i32)| word | (*code as u64 & mask) << (place * bits);
+        let pack = |word, (position, code): (usize, &i32)| word | (*code as u64 & mask) << (position * bits);
         let word = eight.iter().enumerate().fold(0u64, pack);
         packed[index * bits..index * bits + 8].copy_from_slice(&word.to_le_bytes());
     }
@@ -106,8 +106,8 @@ pub(super) fn decode_block(bits: u8, bytes: &[u8], out: &mut [f32]) {
         let mut word = [0u8; 8];
         word[..bytes.len()].copy_from_slice(bytes);
         let word = u64::from_le_bytes(word);
-        for (place, value) in values.iter_mut().enumerate() {
-            let code = (word >> (place * bits) & mask) as u8;
+        for (position, value) in values.iter_mut().enumerate() {
+            let code = (word >> (position * bits) & mask) as u8;
             // The sign bit is the highest of the n.
             *value = f32::from((code << unused) as i8 >> unused) * step;
         }

@@ -81,26 +81,26 @@ pub struct Mask {
 }
 
 impl Sealed {
-    /// Checks that a contribution of `house` can be summed with those of the sampled sites.
-    pub fn check(&self, house: &PeerKey, drawn: &[PeerKey]) -> Result<(), &'static str> {
+    /// Checks that a contribution of `site` can be summed with those of the sampled sites.
+    pub fn check(&self, site: &PeerKey, selected: &[PeerKey]) -> Result<(), &'static str> {
         let sites = self.houses.len();
         let has = |key| self.houses.binary_search(key).is_ok();
         let ascending = self.houses.windows(2).all(|pair| pair[0] < pair[1]);
         let whole = self.secrets.len() == sites
             && self.parts.len() == sites
             && self.parts.iter().all(|shares| shares.len() == sites);
-        if !whole || !ascending || sites > MOST || !has(house) {
+        if !whole || !ascending || sites > MOST || !has(site) {
             return Err("its mask shares are incomplete");
         }
-        if drawn.iter().all(has) { Ok(()) } else { Err("it shares no mask with one of the sampled sites") }
+        if selected.iter().all(has) { Ok(()) } else { Err("it shares no mask with one of the sampled sites") }
     }
 }
 
 impl Round {
     /// Multiplies an encoded contribution by its weight and masks it as rules 5 do. Returns `None` if the signer is not
     /// one of the sites.
-    pub fn mask(self, signer: &Signer, houses: &[PeerKey], weight: u64, bytes: &mut [u8]) -> Option<Sealed> {
-        self.with_identity_keys(signer).mask(houses, weight, bytes)
+    pub fn mask(self, signer: &Signer, sites: &[PeerKey], weight: u64, bytes: &mut [u8]) -> Option<Sealed> {
+        self.with_identity_keys(signer).mask(sites, weight, bytes)
     }
 
     /// The signer's shares of the masks that remain in a sum, as rules 5 reveal them. Returns `None` if it holds none.
@@ -121,7 +121,7 @@ impl Keyring<'_> {
         // Another update gets another self mask: two updates under the same masks would reveal their difference.
         let private = self.private(Hash::of(bytes));
         let agreed = sites.iter().map(|site| self.agree(site)).collect::<Option<Vec<Secret>>>()?;
-        let seed = |(place, agreed): (usize, &Secret)| match place == own {
+        let seed = |(position, agreed): (usize, &Secret)| match position == own {
             true => derive(&private, "own", &()),
             false => derive(agreed, "shared", &self.round.name()),
         };
@@ -134,8 +134,9 @@ impl Keyring<'_> {
         }
         let root = Hash::of(bytes);
         let needed = self.threshold().unwrap_or(majority(sites));
-        let split = |(place, seed): (usize, &Secret)| {
-            let coefficient = |index: usize| derive(&private, "coefficient", &(place as u64, index as u64));
+        let split = |(position, seed): (usize, &Secret)| {
+            let coefficient =
+                |index: usize| derive(&private, "coefficient", &(position as u64, index as u64));
             let coefficients: Vec<Secret> = (1..needed).map(coefficient).collect();
             sharing::split(seed, &coefficients, sites.len())
         };
@@ -157,7 +158,7 @@ impl Keyring<'_> {
             let reader = masked.sealed.houses.binary_search(&self.site).ok()?;
             let mut shares = masked.sealed.parts.get(reader)?.clone();
             self.encrypt(&self.agree(&masked.house)?, masked.root, &mut shares);
-            revealed.extend(left_over(masked, sum).filter_map(|place| shares.get(place)));
+            revealed.extend(left_over(masked, sum).filter_map(|position| shares.get(position)));
         }
         Some(revealed)
     }
@@ -188,8 +189,8 @@ fn majority(sites: &[PeerKey]) -> usize {
 }
 
 /// Recovers the masks that remain in a sum of rules 5. Returns `None` if there are too few correct shares.
-pub fn recover(sum: &[Masked<'_>], told: &[(PeerKey, Vec<Secret>)]) -> Option<Vec<Mask>> {
-    recover_with(None, sum, told)
+pub fn recover(sum: &[Masked<'_>], revealed: &[(PeerKey, Vec<Secret>)]) -> Option<Vec<Mask>> {
+    recover_with(None, sum, revealed)
 }
 
 /// Like [`recover`], with the round's threshold if it has one.
@@ -198,9 +199,10 @@ pub(crate) fn recover_with(
     sum: &[Masked<'_>],
     revealed: &[(PeerKey, Vec<Secret>)],
 ) -> Option<Vec<Mask>> {
-    let places = sum.iter().flat_map(|masked| left_over(masked, sum).map(move |place| (masked, place)));
-    let mask = |(index, (masked, place)): (usize, (&Masked<'_>, usize))| {
-        let Masked { house, sealed, .. } = masked;
+    let positions =
+        sum.iter().flat_map(|masked| left_over(masked, sum).map(move |position| (masked, position)));
+    let mask = |(index, (masked, position)): (usize, (&Masked<'_>, usize))| {
+        let Masked { house: site, sealed, .. } = masked;
         let share = |(by, shares): &(PeerKey, Vec<Secret>)| {
             Some((u8::try_from(sealed.houses.binary_search(by).ok()? + 1).ok()?, *shares.get(index)?))
         };
@@ -212,11 +214,11 @@ pub(crate) fn recover_with(
             let some = shares.iter().cycle().skip(start).take(needed);
             sharing::join(&some.copied().collect::<Vec<_>>())
         });
-        let hash = sealed.secrets.get(place)?;
+        let hash = sealed.secrets.get(position)?;
         let seed = seeds.find(|seed| Hash::of(seed) == *hash)?;
-        Some(Mask { seed, is_added: is_added(house, &sealed.houses[place]) })
+        Some(Mask { seed, is_added: is_added(site, &sealed.houses[position]) })
     };
-    places.enumerate().map(mask).collect()
+    positions.enumerate().map(mask).collect()
 }
 
 /// The weighted mean of masked contributions whose weights add up to `weight`.
@@ -235,15 +237,15 @@ pub fn mean<'a>(blobs: impl Iterator<Item = &'a [u8]>, masks: &[Mask], weight: u
 
 /// The positions of the seeds whose masks remain in the sum: the self mask, and those shared with sites outside the sum.
 fn left_over(masked: &Masked<'_>, sum: &[Masked<'_>]) -> impl Iterator<Item = usize> {
-    let is_in = |house: &PeerKey| sum.iter().any(|other| other.house == *house);
-    let stays = |house: &PeerKey| *house == masked.house || !is_in(house);
-    let places = masked.sealed.houses.iter().enumerate().filter(|(_, house)| stays(house));
-    places.map(|(place, _)| place).collect::<Vec<_>>().into_iter()
+    let is_in = |site: &PeerKey| sum.iter().any(|other| other.house == *site);
+    let stays = |site: &PeerKey| *site == masked.house || !is_in(site);
+    let positions = masked.sealed.houses.iter().enumerate().filter(|(_, site)| stays(site));
+    positions.map(|(position, _)| position).collect::<Vec<_>>().into_iter()
 }
 
-/// Whether `house` adds its mask with `other` or subtracts it. A self mask is added.
-fn is_added(house: &PeerKey, other: &PeerKey) -> bool {
-    house <= other
+/// Whether `site` adds its mask with `other` or subtracts it. A self mask is added.
+fn is_added(site: &PeerKey, other: &PeerKey) -> bool {
+    site <= other
 }
 
 /// Derives an independent secret for one purpose.

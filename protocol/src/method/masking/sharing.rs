@@ -5,25 +5,25 @@
 
 use super::Secret;
 
-/// The shares of a secret at the points 1 to `places`. The threshold is one more than the number of
+/// The shares of a secret at the points 1 to `positions`. The threshold is one more than the number of
 /// `coefficients`.
-pub fn split(secret: &Secret, coefficients: &[Secret], places: usize) -> Vec<Secret> {
-    let part = |place: u8| {
+pub fn split(secret: &Secret, coefficients: &[Secret], positions: usize) -> Vec<Secret> {
+    let part = |position: u8| {
         // Horner's rule, the highest coefficient first.
         let polynomial = coefficients.iter().rev().chain([secret]);
         polynomial.fold([0; 32], |sum: Secret, next| {
-            std::array::from_fn(|byte| times(sum[byte], place) ^ next[byte])
+            std::array::from_fn(|byte| times(sum[byte], position) ^ next[byte])
         })
     };
-    (1..=places as u8).map(part).collect()
+    (1..=positions as u8).map(part).collect()
 }
 
 /// Recovers the secret from shares and their points: the polynomial's value at 0.
 pub fn join(parts: &[(u8, Secret)]) -> Secret {
     let mut secret = [0; 32];
-    for (place, part) in parts {
-        let others = parts.iter().map(|(other, _)| *other).filter(|other| other != place);
-        let factor = others.fold(1, |factor, other| times(factor, times(other, inverse(other ^ place))));
+    for (position, part) in parts {
+        let others = parts.iter().map(|(other, _)| *other).filter(|other| other != position);
+        let factor = others.fold(1, |factor, other| times(factor, times(other, inverse(other ^ position))));
         secret.iter_mut().zip(part).for_each(|(sum, byte)| *sum ^= times(*byte, factor));
     }
     secret

@@ -14,14 +14,14 @@ const ROUND: Round = Round { session: Hash([7; 32]), slot: Slot { stream: 0, ord
 const VALUES: usize = 4000;
 
 /// Sites in the order of their keys.
-fn houses(count: u8) -> Vec<Signer> {
-    let mut houses: Vec<Signer> = (1..=count).map(|seed| Signer::from_seed([seed; 32])).collect();
-    houses.sort_by_key(Signer::key);
-    houses
+fn sites(count: u8) -> Vec<Signer> {
+    let mut sites: Vec<Signer> = (1..=count).map(|seed| Signer::from_seed([seed; 32])).collect();
+    sites.sort_by_key(Signer::key);
+    sites
 }
 
-fn keys(houses: &[Signer]) -> Vec<PeerKey> {
-    houses.iter().map(Signer::key).collect()
+fn keys(sites: &[Signer]) -> Vec<PeerKey> {
+    sites.iter().map(Signer::key).collect()
 }
 
 /// An update as small as most are.
@@ -30,32 +30,32 @@ fn update(seed: usize) -> Vec<f32> {
     (0..VALUES).map(|_| rng.next_u32() as i32 as f32 * (1.0 / (1u64 << 41) as f32)).collect()
 }
 
-fn masked(house: &Signer, all: &[PeerKey], update: &[f32], weight: u64) -> (Vec<u8>, Sealed) {
+fn masked(site: &Signer, all: &[PeerKey], update: &[f32], weight: u64) -> (Vec<u8>, Sealed) {
     let mut bytes = Vec::new();
     Codec::Masked.encode(update, 0, &mut bytes).unwrap();
-    let sealed = ROUND.mask(house, all, weight, &mut bytes).unwrap();
-    sealed.check(&house.key(), all).unwrap();
+    let sealed = ROUND.mask(site, all, weight, &mut bytes).unwrap();
+    sealed.check(&site.key(), all).unwrap();
     (bytes, sealed)
 }
 
-/// Of five sites, `counted` are in the sum and `telling` reveal their shares. Returns the largest error
+/// Of five sites, `counted` are in the sum and `revealing` reveal their shares. Returns the largest error
 /// of the mean.
-fn error_of(counted: &[usize], telling: &[usize], lies: Option<usize>) -> Option<f64> {
-    let (houses, weights) = (houses(5), [1u64, 20, 300, 4000, 50_000]);
-    let keys = keys(&houses);
+fn error_of(counted: &[usize], revealing: &[usize], lies: Option<usize>) -> Option<f64> {
+    let (sites, weights) = (sites(5), [1u64, 20, 300, 4000, 50_000]);
+    let keys = keys(&sites);
     let sent: Vec<_> =
-        counted.iter().map(|at| masked(&houses[*at], &keys, &update(*at), weights[*at])).collect();
+        counted.iter().map(|at| masked(&sites[*at], &keys, &update(*at), weights[*at])).collect();
     let one =
         |(at, (bytes, sealed)): (&usize, &'_ (Vec<u8>, Sealed))| (keys[*at], Hash::of(bytes), sealed.clone());
     let sum: Vec<_> = counted.iter().zip(&sent).map(one).collect();
     let sum: Vec<Masked<'_>> =
-        sum.iter().map(|(house, root, sealed)| Masked { house: *house, root: *root, sealed }).collect();
-    let told = telling.iter().map(|at| {
-        let mut parts = ROUND.tell(&houses[*at], &sum).unwrap();
+        sum.iter().map(|(site, root, sealed)| Masked { house: *site, root: *root, sealed }).collect();
+    let revealed = revealing.iter().map(|at| {
+        let mut parts = ROUND.tell(&sites[*at], &sum).unwrap();
         parts.iter_mut().filter(|_| lies == Some(*at)).for_each(|part| part[0] ^= 1);
         (keys[*at], parts)
     });
-    let masks = recover(&sum, &told.collect::<Vec<_>>())?;
+    let masks = recover(&sum, &revealed.collect::<Vec<_>>())?;
     let weight: u64 = counted.iter().map(|at| weights[*at]).sum();
     let mut mean = vec![0.0; VALUES];
     super::mean(sent.iter().map(|(bytes, _)| &bytes[..]), &masks, weight, &mut mean);
@@ -94,43 +94,43 @@ fn chi_square(bytes: &[u8]) -> f64 {
 
 #[test]
 fn a_masked_contribution_looks_random_to_all_other_sites() {
-    let houses = houses(3);
-    let keys = keys(&houses);
+    let sites = sites(3);
+    let keys = keys(&sites);
     let mut plain = Vec::new();
     Codec::Masked.encode(&update(0), 0, &mut plain).unwrap();
-    let (bytes, sealed) = masked(&houses[0], &keys, &update(0), 1);
+    let (bytes, sealed) = masked(&sites[0], &keys, &update(0), 1);
     assert!(chi_square(&plain) > 10_000.0, "{}", chi_square(&plain));
     assert!(chi_square(&bytes) < 400.0, "{}", chi_square(&bytes));
     // Also after removing the mask that another site shares.
-    let shared = derive(&houses[1].agree(&keys[0]).unwrap(), "shared", &ROUND.name());
+    let shared = derive(&sites[1].agree(&keys[0]).unwrap(), "shared", &ROUND.name());
     assert_eq!(Hash::of(&shared), sealed.secrets[1]);
     let mut less = bytes.clone();
     add_noise(&mut less, &shared, !is_added(&keys[0], &keys[1]));
     assert!(chi_square(&less) < 400.0, "{}", chi_square(&less));
     // Another update, or the same in another round, has other masks.
-    let (other, _) = masked(&houses[0], &keys, &update(1), 1);
+    let (other, _) = masked(&sites[0], &keys, &update(1), 1);
     let difference: Vec<u8> = bytes.iter().zip(&other).map(|(one, other)| one.wrapping_sub(*other)).collect();
     assert!(chi_square(&difference) < 400.0, "{}", chi_square(&difference));
 }
 
 #[test]
 fn what_does_not_fit_the_others_is_refused() {
-    let houses = houses(4);
-    let keys = keys(&houses);
-    let (_, sealed) = masked(&houses[0], &keys[..3], &update(0), 1);
+    let sites = sites(4);
+    let keys = keys(&sites);
+    let (_, sealed) = masked(&sites[0], &keys[..3], &update(0), 1);
     assert!(sealed.check(&keys[0], &keys[..2]).is_ok(), "somebody left");
     assert!(sealed.check(&keys[0], &keys).unwrap_err().contains("shares no mask"));
     assert!(sealed.check(&keys[3], &keys[..3]).is_err());
     let cut = Sealed { parts: sealed.parts[1..].to_vec(), ..sealed.clone() };
     assert!(cut.check(&keys[0], &keys[..3]).is_err());
-    assert_eq!(ROUND.mask(&houses[3], &keys[..3], 1, &mut [0; 8]), None);
+    assert_eq!(ROUND.mask(&sites[3], &keys[..3], 1, &mut [0; 8]), None);
 }
 
 #[test]
 fn a_block_holds_as_many_as_a_sum_has() {
-    let houses = houses(MOST as u8);
-    let keys = keys(&houses);
-    let (_, sealed) = masked(&houses[0], &keys, &update(0), 1);
+    let sites = sites(MOST as u8);
+    let keys = keys(&sites);
+    let (_, sealed) = masked(&sites[0], &keys, &update(0), 1);
     let payload = Payload::Masked { root: Hash([1; 32]), length: 1 << 30, sealed: Box::new(sealed) };
     let work =
         Work { steps: 1 << 20, tokens: 1 << 40, samples: Positions::range(0, 1 << 24), speed: 1 << 30 };
@@ -147,8 +147,8 @@ fn a_block_holds_as_many_as_a_sum_has() {
         Block { height: 1 << 40, generation: 0, parent: Hash::default(), items, digest: Hash::default() };
     let bytes = crate::basics::wire::encode(&block).len();
     assert!(bytes + 2048 < limits::BLOCK, "{bytes}");
-    let Some(Item::Unmask(told)) = block.items.first() else { unreachable!() };
-    let message = Message::Unmask(told[0].clone());
+    let Some(Item::Unmask(revealed)) = block.items.first() else { unreachable!() };
+    let message = Message::Unmask(revealed[0].clone());
     assert_eq!(Message::from_bytes(&message.to_bytes()), Ok(message));
 }
 
@@ -177,7 +177,7 @@ fn different_sums_for_different_sites_yield_too_few_shares() {
 
 #[test]
 fn round_keys_give_the_plain_sum_and_bind_the_masks_to_the_roster() {
-    let identities = keys(&houses(5));
+    let identities = keys(&sites(5));
     let secrets: Vec<Signer> = (11..16).map(|seed| Signer::from_seed([seed; 32])).collect();
     let roster: Vec<(PeerKey, PeerKey)> = identities.iter().copied().zip(keys(&secrets)).collect();
     let keyring = |at: usize| ROUND.with_round_keys(identities[at], &secrets[at], roster.clone(), 4);

@@ -24,18 +24,22 @@ impl Audit {
     /// Whether the recomputed values contradict what the member signed or, if it signed nothing for the
     /// step, what it sent. A member that was not listed claimed nothing.
     pub fn contradicts(&self, log: &Log) -> bool {
-        let told = log.at(self.step).or(self.listed.as_deref());
-        told.is_some_and(|told| !self.found.agrees(told))
+        let reported = log.at(self.step).or(self.listed.as_deref());
+        reported.is_some_and(|reported| !self.found.agrees(reported))
     }
 }
 
 impl Measurement {
     /// Whether another peer's bytes are consistent with the same losses.
-    pub fn agrees(&self, told: &[u8]) -> bool {
-        let both =
-            || self.bytes.iter().zip(told).map(|(own, told)| (byte::decode(*own), byte::decode(*told)));
-        let apart: f32 = both().map(|(own, told)| (own - told).abs()).sum();
-        let size: f32 = both().map(|(own, told)| own.abs().max(told.abs())).sum();
+    pub fn agrees(&self, reported: &[u8]) -> bool {
+        let both = || {
+            self.bytes
+                .iter()
+                .zip(reported)
+                .map(|(own, reported)| (byte::decode(*own), byte::decode(*reported)))
+        };
+        let apart: f32 = both().map(|(own, reported)| (own - reported).abs()).sum();
+        let size: f32 = both().map(|(own, reported)| own.abs().max(reported.abs())).sum();
         apart <= ALLOWED * size + self.noise * self.bytes.len() as f32
     }
 }

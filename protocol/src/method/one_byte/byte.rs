@@ -135,9 +135,9 @@ const SIZES: [u32; 127] = [
     0x4524_6afb,
 ];
 
-/// The byte whose value is nearest to `slope` by ratio.
-pub fn encode(slope: f64) -> u8 {
-    let square = slope * slope;
+/// The byte whose value is nearest to `derivative` by ratio.
+pub fn encode(derivative: f64) -> u8 {
+    let square = derivative * derivative;
     // The boundary between two magnitudes is their geometric mean. The interval below the first is
     // equally wide.
     let beyond = |middle: f64| square > middle;
@@ -146,7 +146,7 @@ pub fn encode(slope: f64) -> u8 {
     } else {
         0
     };
-    q as u8 | if slope.is_sign_negative() { 0x80 } else { 0 }
+    q as u8 | if derivative.is_sign_negative() { 0x80 } else { 0 }
 }
 
 /// The value of a byte.

@@ -42,39 +42,41 @@ impl Estimator {
         mut loss: impl FnMut(u16, f32) -> Result<f32, E>,
     ) -> Result<Measurement, E> {
         let mut here = 0.0;
-        let mut slopes = Vec::with_capacity(usize::from(samples));
+        let mut derivatives = Vec::with_capacity(usize::from(samples));
         // The loss difference that corresponds to a derivative of 1.
         let unit = match self {
             Estimator::Spsa => {
                 for sample in 0..samples {
                     let (up, down) = (f64::from(loss(sample, epsilon)?), f64::from(loss(sample, -epsilon)?));
                     here += 0.5 * (up + down) / f64::from(samples);
-                    slopes.push((up - down) / (2.0 * f64::from(epsilon)));
+                    derivatives.push((up - down) / (2.0 * f64::from(epsilon)));
                 }
                 2.0 * f64::from(epsilon)
             }
             Estimator::Fzoo => {
                 here = f64::from(loss(0, 0.0)?);
                 for sample in 0..samples {
-                    slopes.push(f64::from(loss(sample, epsilon)?) - here);
+                    derivatives.push(f64::from(loss(sample, epsilon)?) - here);
                 }
-                scale(&mut slopes)
+                scale(&mut derivatives)
             }
         };
-        let sound = slopes.iter().all(|slope| slope.is_finite());
-        let bytes = slopes.iter().filter(|_| sound).map(|slope| byte::encode(*slope)).collect();
+        let sound = derivatives.iter().all(|derivative| derivative.is_finite());
+        let bytes =
+            derivatives.iter().filter(|_| sound).map(|derivative| byte::encode(*derivative)).collect();
         Ok(Measurement { bytes, loss: here as f32, noise: (ROUNDING * (1.0 + here.abs()) / unit) as f32 })
     }
 }
 
 /// Divides the values by their standard deviation, and returns it. If they are all equal, they become 0.
-fn scale(slopes: &mut [f64]) -> f64 {
-    let count = slopes.len() as f64;
-    let mean = slopes.iter().sum::<f64>() / count;
-    let variance = slopes.iter().map(|slope| (slope - mean) * (slope - mean)).sum::<f64>() / count;
+fn scale(derivatives: &mut [f64]) -> f64 {
+    let count = derivatives.len() as f64;
+    let mean = derivatives.iter().sum::<f64>() / count;
+    let variance =
+        derivatives.iter().map(|derivative| (derivative - mean) * (derivative - mean)).sum::<f64>() / count;
     let deviation = variance.sqrt();
-    slopes
-        .iter_mut()
-        .for_each(|slope| *slope = if deviation > 0.0 { *slope / deviation } else { 0.0 * *slope });
+    derivatives.iter_mut().for_each(|derivative| {
+        *derivative = if deviation > 0.0 { *derivative / deviation } else { 0.0 * *derivative }
+    });
     deviation
 }

@@ -38,22 +38,22 @@ impl OneByte {
         if listed.is_empty() || 2 * listed.len() < opening.drawn {
             return;
         }
-        let slopes: Vec<f32> = clipped(listed.iter().flat_map(|(_, bytes)| bytes.iter()));
+        let derivatives: Vec<f32> = clipped(listed.iter().flat_map(|(_, bytes)| bytes.iter()));
         let samples =
             listed.iter().flat_map(|(key, bytes)| (0..bytes.len()).map(move |at| (*key, at as u16)));
         let directions = samples.map(|(key, sample)| self.direction(opening, step, key, sample));
-        let mut terms: Vec<(f32, Direction)> = slopes.into_iter().zip(directions).collect();
+        let mut terms: Vec<(f32, Direction)> = derivatives.into_iter().zip(directions).collect();
         let count = terms.len() as f32;
         let share = match self.estimator {
             Estimator::Spsa => self.rate_at(opening, done) / count.sqrt(),
             Estimator::Fzoo => self.rate_at(opening, done) / count,
         };
-        terms.retain(|(slope, _)| *slope != 0.0);
+        terms.retain(|(derivative, _)| *derivative != 0.0);
         let mut sum = [0.0; BLOCK];
         for block in theta.chunks_mut(BLOCK) {
             let sum = &mut sum[..block.len()];
             sum.fill(0.0);
-            terms.iter_mut().for_each(|(slope, direction)| direction.add(*slope, sum));
+            terms.iter_mut().for_each(|(derivative, direction)| direction.add(*derivative, sum));
             block.iter_mut().zip(sum).for_each(|(theta, sum)| *theta -= share * *sum);
         }
     }
@@ -68,11 +68,11 @@ impl OneByte {
 
 /// Decodes the bytes and clips them to [`CLIP`] times the median of the non-zero magnitudes.
 fn clipped<'a>(bytes: impl Iterator<Item = &'a u8>) -> Vec<f32> {
-    let mut slopes: Vec<f32> = bytes.map(|byte| byte::decode(*byte)).collect();
-    let sizes = slopes.iter().map(|slope| slope.abs()).filter(|size| *size > 0.0);
+    let mut derivatives: Vec<f32> = bytes.map(|byte| byte::decode(*byte)).collect();
+    let sizes = derivatives.iter().map(|derivative| derivative.abs()).filter(|size| *size > 0.0);
     if let Some(median) = median(sizes.collect()) {
         let most = CLIP * median;
-        slopes.iter_mut().for_each(|slope| *slope = slope.clamp(-most, most));
+        derivatives.iter_mut().for_each(|derivative| *derivative = derivative.clamp(-most, most));
     }
-    slopes
+    derivatives
 }

@@ -37,9 +37,9 @@ fn every_byte_round_trips_and_larger_bytes_encode_larger_values() {
 proptest! {
     #[test]
     fn the_error_is_6_45_percent_at_most(size in (3.8e-4f64).ln()..(2.63e3f64).ln(), negative: bool) {
-        let slope = if negative { -size.exp() } else { size.exp() };
-        let said = f64::from(byte::decode(byte::encode(slope)));
-        prop_assert!((said / slope - 1.0).abs() <= 0.0645, "{slope} {said}");
+        let derivative = if negative { -size.exp() } else { size.exp() };
+        let said = f64::from(byte::decode(byte::encode(derivative)));
+        prop_assert!((said / derivative - 1.0).abs() <= 0.0645, "{derivative} {said}");
     }
 
     #[test]
@@ -104,9 +104,9 @@ fn a_step_is_the_papers() {
         method.step(&mut theta, &opening(), 4, 500, &listed);
         // 1, -1, e and e^7, of which the lower median is 1: clipped to 3.
         let e = 1.0f64.exp();
-        let slopes = [1.0, -1.0, e, 3.0];
+        let derivatives = [1.0, -1.0, e, 3.0];
         let mut expected = vec![0.0f64; len];
-        for (index, slope) in slopes.iter().enumerate() {
+        for (index, derivative) in derivatives.iter().enumerate() {
             let mut key = blake3::Hasher::new();
             key.update(b"driftless direction\0").update(&[7; 32]).update(&[3, 0, 0, 0, 4, 0, 0, 0]);
             key.update(&keys[index / 2].0).update(&[(index % 2) as u8, 0]);
@@ -114,7 +114,7 @@ fn a_step_is_the_papers() {
             ChaCha8Rng::from_seed(*key.finalize().as_bytes()).fill_bytes(&mut stream);
             for (at, value) in expected.iter_mut().enumerate() {
                 let negative = stream[at / 8] >> (at % 8) & 1 == 1;
-                *value += if negative { -slope } else { *slope };
+                *value += if negative { -derivative } else { *derivative };
             }
         }
         // Half of the budget is used, so the learning rate is halved.
@@ -153,9 +153,9 @@ fn normal_directions_are_normal_and_one_rounding_each() {
 #[test]
 fn a_step_of_fewer_than_half_moves_nothing_and_half_do_not_say_how_large_the_others_may_be() {
     let (method, keys) = (numbers(Estimator::Fzoo), [PeerKey([1; 32]), PeerKey([2; 32])]);
-    let moved = |drawn, listed: &[(PeerKey, &[u8])]| {
+    let moved = |selected, listed: &[(PeerKey, &[u8])]| {
         let mut theta = vec![0.25f32; 64];
-        method.step(&mut theta, &Opening { drawn, ..opening() }, 0, 0, listed);
+        method.step(&mut theta, &Opening { drawn: selected, ..opening() }, 0, 0, listed);
         theta.iter().map(|value| (value - 0.25).abs()).fold(0.0, f32::max)
     };
     let huge: (PeerKey, &[u8]) = (keys[0], &[127, 127]);
@@ -179,7 +179,7 @@ fn derivatives_are_estimated_as_in_the_papers() {
     let found = Estimator::Spsa.measure(4, 0.5, loss).unwrap();
     assert_eq!(
         (found.bytes, found.loss),
-        ((0..4).map(|slope| byte::encode(f64::from(slope))).collect(), 2.25)
+        ((0..4).map(|derivative| byte::encode(f64::from(derivative))).collect(), 2.25)
     );
     let found = Estimator::Fzoo.measure(4, 0.5, loss).unwrap();
     // The differences .25, .75, 1.25 and 1.75 have a standard deviation of .559.
@@ -205,8 +205,8 @@ fn by_another_machine(estimator: Estimator, seed: u64, rounding: f32) -> Measure
         (0..17).map(|_| rounding * (random.next_u32() as f32 / u32::MAX as f32 - 0.5)).collect();
     let mut noise = noise.into_iter();
     let loss = |sample: u16, by: f32| {
-        let slope = [1.5, -0.3, 0.8, -2.0, 0.1, 0.9, -1.1, 0.4][usize::from(sample)];
-        Ok::<f32, ()>((2.5 + slope * by) * (1.0 + noise.next().unwrap()))
+        let derivative = [1.5, -0.3, 0.8, -2.0, 0.1, 0.9, -1.1, 0.4][usize::from(sample)];
+        Ok::<f32, ()>((2.5 + derivative * by) * (1.0 + noise.next().unwrap()))
     };
     estimator.measure(8, 1e-3, loss).unwrap()
 }

@@ -10,7 +10,7 @@ use crate::agreed::block::{Announcement, Arrival, Item, Payload};
 use crate::agreed::coordination::{Coordination, after, seconds};
 use crate::agreed::membership::MAX_MEMBERS;
 use crate::agreed::transition::{blob_root, check_update};
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::time::{Span, Time};
 use crate::session::context::Context;
@@ -56,8 +56,8 @@ impl Coordinating {
     }
 
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "incoming updates", self.updates.len(), MAX_MEMBERS);
-        tell(to, "rejected updates", self.refused.len(), MAX_MEMBERS);
+        report_size(to, "incoming updates", self.updates.len(), MAX_MEMBERS);
+        report_size(to, "rejected updates", self.refused.len(), MAX_MEMBERS);
     }
 
     /// Handles a new head: advances the clock and stops waiting for the updates that it lists.

@@ -8,7 +8,7 @@ use super::Collect;
 use crate::agreed::block::{Block, Closing, Item, Roster, RoundKey, Slot, Unmasking};
 use crate::agreed::membership::MAX_MEMBERS;
 use crate::agreed::transition::masked::{fewest, is_round_key, is_unmasking, recover};
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Domain, PeerKey, Signed};
 use crate::basics::time::{Span, Time};
 use crate::method::masking::{FEWEST, MOST, threshold};
@@ -31,9 +31,9 @@ pub(in crate::session) struct MaskedRound {
 
 impl MaskedRound {
     pub(crate) fn holdings(&self, to: Tell<'_>) {
-        tell(to, "round keys", self.keys.len(), MAX_MEMBERS);
-        tell(to, "sites that dropped out of a round", self.dropouts.len(), MOST);
-        tell(to, "revealed mask shares", self.shares.len(), MAX_SHARES);
+        report_size(to, "round keys", self.keys.len(), MAX_MEMBERS);
+        report_size(to, "sites that dropped out of a round", self.dropouts.len(), MOST);
+        report_size(to, "revealed mask shares", self.shares.len(), MAX_SHARES);
     }
 
     /// Keeps a member's key for the open slot or the one after it.

@@ -17,7 +17,7 @@ use super::context::Context;
 use super::event::Record;
 use super::machines::batch::Batch;
 use crate::agreed::block::{Announcement, Evidence, Slot};
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::time::Time;
 use blobs::{Blobs, FETCH_AGAIN};
@@ -134,8 +134,8 @@ impl Collect {
     }
 
     pub fn holdings(&self, cx: &Context, to: Tell<'_>) {
-        tell(to, "blobs held", self.blobs.held.len(), cx.held_at_most());
-        tell(to, "requested blobs", self.blobs.fetching.len(), cx.fetched_at_most());
+        report_size(to, "blobs held", self.blobs.held.len(), cx.held_at_most());
+        report_size(to, "requested blobs", self.blobs.fetching.len(), cx.fetched_at_most());
         self.slots.holdings(&cx.charter, to);
         self.coordinating.holdings(to);
         self.masked.holdings(to);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::agreed::block::{Height, HeldOut};
 use crate::agreed::membership::MAX_MEMBERS;
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Domain, PeerKey, Signed};
 use crate::session::context::Context;
 use crate::session::event::Event;
@@ -21,7 +21,7 @@ pub(in crate::session) struct Metrics {
 
 impl Metrics {
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "sites that reported validation metrics", self.heard.len(), MAX_MEMBERS);
+        report_size(to, "sites that reported validation metrics", self.heard.len(), MAX_MEMBERS);
     }
 
     /// Enables sharing, if sites have their own rows.

@@ -13,7 +13,7 @@ use crate::agreed::charter::Charter;
 use crate::agreed::coordination::base;
 use crate::agreed::limits;
 use crate::agreed::transition::blob_root;
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Domain, Hash, PeerKey, Scope, Signed, Signer};
 use crate::basics::mutant::Mutant;
 use crate::basics::positions::Positions;
@@ -229,8 +229,8 @@ impl Outgoing {
     /// Reports the sizes and bounds of its collections, given the number of open slots.
     pub fn holdings(&self, slots: usize, to: Tell<'_>) {
         let signed = self.signed().count();
-        tell(to, "own contributions", signed, slots);
-        tell(to, "contributions being pushed", self.own.len() - signed, slots);
+        report_size(to, "own contributions", signed, slots);
+        report_size(to, "contributions being pushed", self.own.len() - signed, slots);
     }
 
     /// Pushes the contributions that no longer wait for an earlier slot.

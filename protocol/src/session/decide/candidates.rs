@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::agreed::block::{Attempt, Block, CertifiedBlock, Height, Item};
 use crate::agreed::state::State;
 use crate::agreed::transition::{CandidateJob, Plan};
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::Hash;
 use crate::basics::time::Time;
 use crate::method::one_byte::Audit;
@@ -92,8 +92,8 @@ impl Candidates {
     }
 
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "candidate states", self.ready.len(), MAX_READY);
-        tell(to, "proposals being validated", self.checking.len(), MAX_CHECKING);
+        report_size(to, "candidate states", self.ready.len(), MAX_READY);
+        report_size(to, "proposals being validated", self.checking.len(), MAX_CHECKING);
     }
 
     pub fn is_running(&self) -> bool {

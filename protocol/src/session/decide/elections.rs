@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use crate::agreed::block::{Item, Presence, Roll};
 use crate::agreed::committee::MAX_SEATS;
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Domain, Hash, PeerKey, Signature, Signed};
 use crate::session::context::Context;
 use crate::session::message::Message;
@@ -27,8 +27,8 @@ pub(in crate::session) struct Elections {
 
 impl Elections {
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "presences", self.heard.len(), MAX_SEATS);
-        tell(to, "early presences", self.early.len(), MAX_SEATS);
+        report_size(to, "presences", self.heard.len(), MAX_SEATS);
+        report_size(to, "early presences", self.early.len(), MAX_SEATS);
     }
 
     /// Announces this voter's presence at the start of a height.

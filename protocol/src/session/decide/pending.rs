@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::agreed::block::{Block, Evidence, Item, Join, Leave, Revocation, Stand};
 use crate::agreed::{limits, transition};
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
 use crate::session::collect::slots::Slots;
 use crate::session::context::{Context, MAX_PENDING};
@@ -21,10 +21,10 @@ pub(in crate::session) struct Pending {
 
 impl Pending {
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "joins", self.joins.len(), MAX_PENDING);
-        tell(to, "farewells", self.leaves.len(), MAX_PENDING);
-        tell(to, "candidacies", self.stands.len(), MAX_PENDING);
-        tell(to, "evidence", self.evidence.len(), MAX_PENDING);
+        report_size(to, "joins", self.joins.len(), MAX_PENDING);
+        report_size(to, "farewells", self.leaves.len(), MAX_PENDING);
+        report_size(to, "candidacies", self.stands.len(), MAX_PENDING);
+        report_size(to, "evidence", self.evidence.len(), MAX_PENDING);
     }
 
     /// Removes a key's pending candidacy to make room for a newer one.
@@ -52,33 +52,33 @@ impl Pending {
         }
     }
 
-    pub fn stand_received(&mut self, cx: &Context, word: Signed<Stand>) {
+    pub fn stand_received(&mut self, cx: &Context, statement: Signed<Stand>) {
         let stands = &self.stands;
-        if !cx.is_voter() || stands.len() >= MAX_PENDING || stands.contains_key(&word.by) {
+        if !cx.is_voter() || stands.len() >= MAX_PENDING || stands.contains_key(&statement.by) {
             return;
         }
         let (control, next) = (&cx.state.control, cx.height() + 1);
-        if transition::check_stand(&cx.charter, cx.scope(), control, next, &word).is_ok() {
-            self.stands.insert(word.by, word);
+        if transition::check_stand(&cx.charter, cx.scope(), control, next, &statement).is_ok() {
+            self.stands.insert(statement.by, statement);
         }
     }
 
     /// Revokes a member or an invitation at the user's command.
     pub fn revoke(&mut self, cx: &mut Context, key: PeerKey) {
         let scope = Scope { session: cx.charter.session, generation: 0 };
-        let word = cx.signer.seal(Domain::Revocation, scope, Revocation { key });
-        self.revocation_received(cx, word);
+        let statement = cx.signer.seal(Domain::Revocation, scope, Revocation { key });
+        self.revocation_received(cx, statement);
         self.repeat_revocations(cx);
     }
 
-    pub fn revocation_received(&mut self, cx: &mut Context, word: Signed<Revocation>) {
-        self.keep_evidence(cx, Evidence::Revoked(word));
+    pub fn revocation_received(&mut self, cx: &mut Context, statement: Signed<Revocation>) {
+        self.keep_evidence(cx, Evidence::Revoked(statement));
     }
 
     /// Resends the revocations that are not in a block yet.
     fn repeat_revocations(&self, cx: &mut Context) {
         let own = self.evidence.iter().filter_map(|evidence| match evidence {
-            Evidence::Revoked(word) if word.by == cx.me => Some(Message::Revoke(word.clone())),
+            Evidence::Revoked(statement) if statement.by == cx.me => Some(Message::Revoke(statement.clone())),
             _ => None,
         });
         for message in own.collect::<Vec<_>>() {
@@ -128,7 +128,8 @@ impl Pending {
         let next = control.height + 1;
         self.joins.retain(|_, join| transition::check_join(charter, scope, control, next, join).is_ok());
         self.leaves.retain(|_, leave| transition::check_leave(scope, control, next, leave).is_ok());
-        self.stands.retain(|_, word| transition::check_stand(charter, scope, control, next, word).is_ok());
+        self.stands
+            .retain(|_, statement| transition::check_stand(charter, scope, control, next, statement).is_ok());
         self.evidence
             .retain(|evidence| transition::check_evidence(charter, scope, control, evidence).is_ok());
         self.repeat_revocations(cx);

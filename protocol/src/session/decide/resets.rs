@@ -10,7 +10,7 @@ use super::reseating::{is_of_session, seats_of_chosen, seats_of_those_in_reach};
 use crate::agreed::block::{Reset, Vote};
 use crate::agreed::committee::Committee;
 use crate::agreed::election;
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
 use crate::basics::time::{Span, Time};
 use crate::session::context::Context;
@@ -37,7 +37,7 @@ pub(in crate::session) struct Resets {
 
 impl Resets {
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "precommits before resets", self.said.len(), MAX_PRECOMMITS);
+        report_size(to, "precommits before resets", self.said.len(), MAX_PRECOMMITS);
     }
 }
 

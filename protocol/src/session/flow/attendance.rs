@@ -11,7 +11,7 @@ impl Session {
 
     /// While this member does not train, it tells the voters not to wait for it. It does so once for each height, because
     /// the message may be lost, and an announcement that was already under way cancels it.
-    pub(super) fn tell_if_paused(&mut self) {
+    pub(super) fn announce_pause(&mut self) {
         let Session { cx, contribute, collect, participation, .. } = self;
         let paused_at = contribute.training.is_paused().then(|| cx.height());
         let is_news = std::mem::replace(&mut participation.paused_at, paused_at) != paused_at;
@@ -24,7 +24,7 @@ impl Session {
     }
 
     /// The head has left this member out of a slot. Voters wait for it again only once they know that it follows the chain.
-    pub(super) fn tell_of_return(&mut self) {
+    pub(super) fn announce_return(&mut self) {
         let height = self.cx.height();
         self.cx.send(self.cx.other_voters(), Message::Head { height });
     }
@@ -33,7 +33,7 @@ impl Session {
     pub(super) fn note_heads_of_stragglers(&mut self) {
         let Session { cx, collect, follow, .. } = self;
         for peer in collect.slots.stragglers() {
-            let height = if peer == cx.me { cx.height() } else { follow.catch_up.told_by(&peer) };
+            let height = if peer == cx.me { cx.height() } else { follow.catch_up.claimed_head(&peer) };
             collect.slots.reached(&peer, height);
         }
     }

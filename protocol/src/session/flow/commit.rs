@@ -72,13 +72,13 @@ impl Session {
         if self.cx.state.control.generation != generation {
             self.renew_signatures(now);
         }
-        let was_drawn = self.contribute.training.is_drawn();
+        let was_selected = self.contribute.training.is_drawn();
         self.begin_height(now);
-        if was_drawn && !durable {
+        if was_selected && !durable {
             self.contribute.save_before_rest(now, &self.cx);
         }
-        if was_drawn && !durable && counted.contains(&false) {
-            self.tell_of_return();
+        if was_selected && !durable && counted.contains(&false) {
+            self.announce_return();
         }
         self.end_restoring(now);
         self.contribute.orders.judge_now_and_then(&self.cx, &block);

@@ -11,8 +11,8 @@ use crate::session::message::Message;
 impl Session {
     /// Takes back what [`Session::circle`] returned before a restart.
     #[doc(hidden)]
-    pub fn restore_circle(&mut self, word: Signed<Circle>) {
-        self.follow.ciphers.circle_received(&mut self.cx, word);
+    pub fn restore_circle(&mut self, statement: Signed<Circle>) {
+        self.follow.ciphers.circle_received(&mut self.cx, statement);
     }
 
     pub(in crate::session) fn peer_connected(&mut self, peer: PeerKey) {
@@ -63,7 +63,7 @@ impl Session {
 
     /// Asks for what is missing and for membership.
     pub(in crate::session) fn ask_others_for_more(&mut self, now: Time) {
-        self.tell_if_paused();
+        self.announce_pause();
         let Session { cx, collect, decide, follow, restart, participation, .. } = self;
         if restart.may_ask(&follow.catch_up) {
             follow.ask_for_blocks(now, cx);

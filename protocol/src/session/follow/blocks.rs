@@ -116,9 +116,9 @@ impl Follow {
         let voters = if cx.is_voter() { cx.other_voters() } else { Vec::new() };
         let others: Vec<PeerKey> = cx.connected.iter().filter(|key| !voters.contains(key)).copied().collect();
         let turn = self.beacon_turn.min(others.len());
-        let told: Vec<PeerKey> = others.iter().skip(turn).take(BEACON_FANOUT).copied().collect();
-        self.beacon_turn = if turn + told.len() < others.len() { turn + told.len() } else { 0 };
-        Some(voters.into_iter().chain(told).collect())
+        let recipients: Vec<PeerKey> = others.iter().skip(turn).take(BEACON_FANOUT).copied().collect();
+        self.beacon_turn = if turn + recipients.len() < others.len() { turn + recipients.len() } else { 0 };
+        Some(voters.into_iter().chain(recipients).collect())
     }
 }
 

@@ -14,13 +14,13 @@ use crate::session::message::Message;
 pub(in crate::session) struct Ciphers {
     /// Keyed by the number of banned keys; empty in an open session.
     known: BTreeMap<u32, Cipher>,
-    word: Option<Signed<Circle>>,
+    statement: Option<Signed<Circle>>,
 }
 
 impl Ciphers {
     pub fn new(charter: &Charter) -> Ciphers {
         let first = charter.is_closed().then(|| (0, Cipher::new(charter, None)));
-        Ciphers { known: first.into_iter().collect(), word: None }
+        Ciphers { known: first.into_iter().collect(), statement: None }
     }
 
     /// Encrypts a message for gossip. The block that removes a member is the last one that it can read.
@@ -41,8 +41,8 @@ impl Ciphers {
     }
 
     /// The creator's latest secret.
-    pub fn word(&self) -> Option<&Signed<Circle>> {
-        self.word.as_ref()
+    pub fn statement(&self) -> Option<&Signed<Circle>> {
+        self.statement.as_ref()
     }
 
     /// Decrypts gossip, if this peer has the key. Other peers may not have the newest key yet.
@@ -62,13 +62,13 @@ impl Ciphers {
         }
     }
 
-    pub fn circle_received(&mut self, cx: &mut Context, word: Signed<Circle>) {
-        let is_new = cx.charter.is_closed() && word.content.out > self.announced_out();
-        let is_from_creator = cx.charter.token_issuer() == Some(word.by);
-        if is_new && is_from_creator && word.holds(Domain::Circle, circle_scope(cx)) {
-            let cipher = Cipher::new(&cx.charter, Some(&word.signature));
-            self.known.insert(word.content.out, cipher);
-            self.word = Some(word);
+    pub fn circle_received(&mut self, cx: &mut Context, statement: Signed<Circle>) {
+        let is_new = cx.charter.is_closed() && statement.content.out > self.announced_out();
+        let is_from_creator = cx.charter.token_issuer() == Some(statement.by);
+        if is_new && is_from_creator && statement.holds(Domain::Circle, circle_scope(cx)) {
+            let cipher = Cipher::new(&cx.charter, Some(&statement.signature));
+            self.known.insert(statement.content.out, cipher);
+            self.statement = Some(statement);
             self.send_circle(cx, cx.connected.iter().copied().collect());
         }
     }
@@ -76,16 +76,16 @@ impl Ciphers {
     /// Sends the creator's secret to the remaining members. A peer that does not yet know who was
     /// removed sends nothing.
     pub fn send_circle(&self, cx: &mut Context, mut to: Vec<PeerKey>) {
-        if let Some(word) = &self.word
-            && word.content.out <= out(cx)
+        if let Some(statement) = &self.statement
+            && statement.content.out <= out(cx)
         {
             to.retain(|peer| cx.state.control.convicted.binary_search(peer).is_err());
-            cx.send(to, Message::Circle(word.clone()));
+            cx.send(to, Message::Circle(statement.clone()));
         }
     }
 
     fn announced_out(&self) -> u32 {
-        self.word.as_ref().map_or(0, |word| word.content.out)
+        self.statement.as_ref().map_or(0, |statement| statement.content.out)
     }
 }
 
@@ -147,8 +147,8 @@ mod tests {
         cx.state.control.convicted.push(PeerKey([8; 32]));
         assert!(!ciphers.may_gossip(&cx, &removal), "the member that was removed first could read it");
 
-        let word = creator.seal(Domain::Circle, circle_scope(&cx), Circle { out: 2 });
-        ciphers.circle_received(&mut cx, word);
+        let statement = creator.seal(Domain::Circle, circle_scope(&cx), Circle { out: 2 });
+        ciphers.circle_received(&mut cx, statement);
         assert!(ciphers.may_gossip(&cx, &plain));
         assert_eq!(removed.decipher(&ciphers.encipher(&cx, &plain)), None);
     }

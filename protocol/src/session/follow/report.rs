@@ -21,8 +21,8 @@ pub(in crate::session) fn report(cx: &mut Context, block: &Block, was_member: bo
         last: cx.is_complete(),
     });
     for item in &block.items {
-        if let Item::Convict(Evidence::Revoked(word)) = item {
-            cx.event(Event::Revoked { key: word.content.key, height: block.height });
+        if let Item::Convict(Evidence::Revoked(statement)) = item {
+            cx.event(Event::Revoked { key: statement.content.key, height: block.height });
         }
     }
     match (was_member, cx.is_member()) {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::report::counted_bytes;
 use crate::agreed::block::{CertifiedBlock, Height};
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::Hash;
 use crate::basics::time::{Span, Time};
 use crate::session::context::{Context, page_bytes};
@@ -36,7 +36,7 @@ impl Snapshots {
     }
 
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "snapshots", self.kept.len(), AT_MOST);
+        report_size(to, "snapshots", self.kept.len(), AT_MOST);
     }
 
     /// Drops the snapshots that no peer can still be downloading. Returns the oldest remaining height,

@@ -24,7 +24,7 @@ pub struct Writes {
     pub snapshots: Cadence,
     /// Checkpoints: two thirds of it.
     pub checkpoints: Cadence,
-    told: bool,
+    warned: bool,
 }
 
 impl Writes {
@@ -36,7 +36,7 @@ impl Writes {
             since: now,
             snapshots: Cadence::new(0),
             checkpoints: Cadence::new(0),
-            told: false,
+            warned: false,
         };
         writes.share_the_rest(now);
         writes
@@ -58,7 +58,7 @@ impl Writes {
     pub fn excess(&mut self, now: Time) -> Option<u64> {
         let rate = self.rate(now);
         let exceeds = now.since(self.since) >= AT_LEAST && rate > self.budget - self.least();
-        let news = exceeds && !std::mem::replace(&mut self.told, exceeds);
+        let news = exceeds && !std::mem::replace(&mut self.warned, exceeds);
         news.then_some(rate)
     }
 
@@ -99,12 +99,12 @@ mod tests {
         let fragments = u64::from(preset.method.fragments());
         let slot = Span(step.0 * u64::from(preset.method.period()) / fragments);
         let mut writes = Writes::new(Time::default(), WRITES_PER_DAY);
-        let (mut bytes, mut told) = (0, false);
+        let (mut bytes, mut warned) = (0, false);
         for height in 1..=DAY.times(DAYS).0 / slot.0 {
             let now = Time(slot.times(height).0);
             writes.contributed(now, peers * model / fragments);
             bytes += peers * model / fragments;
-            told |= writes.excess(now).is_some();
+            warned |= writes.excess(now).is_some();
             if height % 16 == 0 && writes.snapshots.is_due_at(now, height / 16) {
                 writes.snapshots.spent(now, outer);
                 bytes += outer;
@@ -114,24 +114,24 @@ mod tests {
                 bytes += engine;
             }
         }
-        (bytes, told)
+        (bytes, warned)
     }
 
     #[test]
     fn gpt2_at_h_100_writes_less_than_20_gb_a_day() {
         // One core takes 34 s for a step of 8,192 tokens.
         for (peers, seconds) in [(2, 34), (4, 34), (4, 17), (8, 34), (16, 60)] {
-            let (bytes, told) = days_of_gpt2(peers, Span::seconds(seconds));
+            let (bytes, warned) = days_of_gpt2(peers, Span::seconds(seconds));
             // What snapshots and checkpoints may use ahead is a quarter of a day's.
             let most = WRITES_PER_DAY * DAYS + WRITES_PER_DAY / 4;
-            assert!(bytes <= most && !told, "{peers} peers, {seconds} s a step: {bytes}");
+            assert!(bytes <= most && !warned, "{peers} peers, {seconds} s a step: {bytes}");
         }
     }
 
     #[test]
     fn a_budget_that_cannot_be_met_is_reported() {
-        let (bytes, told) = days_of_gpt2(4, Span::seconds(8));
-        assert!(bytes > WRITES_PER_DAY * DAYS && told, "{bytes}");
+        let (bytes, warned) = days_of_gpt2(4, Span::seconds(8));
+        assert!(bytes > WRITES_PER_DAY * DAYS && warned, "{bytes}");
     }
 
     #[test]

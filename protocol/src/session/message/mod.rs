@@ -235,7 +235,7 @@ impl Message {
             Message::Samples { bytes, .. } | Message::List { bytes, .. } if bytes.len() > limits::SAMPLES => {
                 out("samples")
             }
-            Message::Unmask(word) if !is_possible(word) => out("parts of masks"),
+            Message::Unmask(statement) if !is_possible(statement) => out("parts of masks"),
             Message::Reset(reset) if reset.content.seats.len() > MAX_SEATS => out("seats"),
             Message::Statements(statements) => check_statements(what, statements),
             Message::Peers(peers) if peers.len() > limits::PEERS => out("peers"),

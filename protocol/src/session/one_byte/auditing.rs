@@ -7,7 +7,7 @@ use super::Stepping;
 use super::batch::{Audits, Batch};
 use crate::agreed::block::Slot;
 use crate::agreed::membership::MAX_MEMBERS;
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Domain, Hash, PeerKey};
 use crate::method::OneByte;
 use crate::method::one_byte::Measurement;
@@ -50,8 +50,8 @@ impl Doubts {
     }
 
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "suspected members", self.suspected.len(), MAX_MEMBERS);
-        tell(to, "distrusted members", self.distrusted.len(), MAX_MEMBERS);
+        report_size(to, "suspected members", self.suspected.len(), MAX_MEMBERS);
+        report_size(to, "distrusted members", self.distrusted.len(), MAX_MEMBERS);
     }
 }
 

@@ -67,11 +67,11 @@ impl Stepping {
                 last = Some(step);
             }
         }
-        let place = batch.drawn().binary_search(&cx.me).ok();
+        let position = batch.drawn().binary_search(&cx.me).ok();
         for (step, bytes) in own {
-            place
+            position
                 .into_iter()
-                .for_each(|place| self.take_samples(now, open_batch, step, place, bytes.clone()));
+                .for_each(|position| self.take_samples(now, open_batch, step, position, bytes.clone()));
         }
         if let (Some(step), Some(sequencer)) = (last, sequencer) {
             self.sent = Some((step, now));

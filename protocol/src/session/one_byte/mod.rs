@@ -23,7 +23,7 @@ use super::contribute::outgoing::{Ready, sign};
 use super::contribute::training::Training;
 use super::readiness::Readiness;
 use crate::agreed::block::{Announcement, Payload, Slot};
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::time::{Span, Time};
 use crate::method::OneByte;
@@ -101,12 +101,12 @@ impl Stepping {
         *self = Stepping { opened: now, step_time, unsound, doubts, ..Stepping::default() };
     }
 
-    pub fn holdings(&self, method: Option<&OneByte>, drawn: usize, to: Tell<'_>) {
+    pub fn holdings(&self, method: Option<&OneByte>, selected: usize, to: Tell<'_>) {
         self.doubts.holdings(to);
-        tell(to, "members notified of lists", self.answered.len(), drawn);
-        let ahead = |method: &OneByte| drawn * (method.staleness + 1) as usize;
+        report_size(to, "members notified of lists", self.answered.len(), selected);
+        let ahead = |method: &OneByte| selected * (method.staleness + 1) as usize;
         let most = method.map_or(0, ahead);
-        tell(to, "samples that are not listed", self.waiting.len(), most);
+        report_size(to, "samples that are not listed", self.waiting.len(), most);
     }
 
     /// A list of the step before the `next` came, or was made.
@@ -136,7 +136,7 @@ impl Stepping {
         self.last.map(|last| last + SHORTEST_STEP)
     }
 
-    fn patience(&self, step: u32) -> Span {
+    fn timeout(&self, step: u32) -> Span {
         let some = self.step_time.map_or(LONGEST, |time| time.times(WAIT_FACTOR).clamp(SHORTEST, LONGEST));
         if step == 0 { some + OPENING } else { some }
     }
@@ -153,9 +153,9 @@ impl Stepping {
     pub fn begin_batch(&mut self, now: Time, cx: &Context, training: &mut Training, slots: &mut Slots) {
         let Some(method) = cx.charter.manifest.method.one_byte().cloned() else { return };
         let slot = Slot { stream: 0, ordinal: cx.state.control.closed[0] };
-        let drawn = cx.ground().drawn(slot.ordinal);
+        let selected = cx.ground().drawn(slot.ordinal);
         if let Some(batch) = training.batch_mut().filter(|batch| batch.slot == slot) {
-            if batch.drawn() != drawn {
+            if batch.drawn() != selected {
                 // A member left, so a peer that comes back now would read the lists' indices
                 // differently.
                 batch.end();
@@ -163,9 +163,9 @@ impl Stepping {
             return;
         }
         self.note_unfinished(now, cx, training.batch(), slots);
-        let opening = cx.charter.opening(&cx.state, slot, drawn.len());
+        let opening = cx.charter.opening(&cx.state, slot, selected.len());
         let audits = begin_audits(cx, slot, &method);
-        let batch = Batch::new(slot, opening, method, drawn, cx.me, audits);
+        let batch = Batch::new(slot, opening, method, selected, cx.me, audits);
         training.begin_batch(batch);
         self.begin(now);
         self.dispute_distrusted(slots, slot);
@@ -285,11 +285,11 @@ impl Stepping {
     /// When something about the batch is due.
     pub fn timeouts(&self, cx: &Context, open_batch: Option<&Batch>) -> impl Iterator<Item = Time> + use<> {
         let batch = open_batch.filter(|batch| !batch.is_full());
-        let patience = batch.and_then(|batch| self.waits_until(batch));
+        let timeout = batch.and_then(|batch| self.waits_until(batch));
         let unlisted = batch.is_some_and(|batch| batch.unlisted().next().is_some());
         let again = self.sent.filter(|_| unlisted).map(|(_, at)| at + self.send_again());
         let next = self.next_list().filter(|_| batch.is_some());
-        patience
+        timeout
             .into_iter()
             .chain(next)
             .chain(again)

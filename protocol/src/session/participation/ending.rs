@@ -186,9 +186,9 @@ impl Participation {
 
 /// Until when this peer serves others, and until when only those in reach that lack the last block.
 fn serves_until(cx: &Context, complete: &Complete) -> [Time; 2] {
-    let patience = cx.longest_download(cx.state.pages()).max(SERVE);
+    let timeout = cx.longest_download(cx.state.pages()).max(SERVE);
     let all = complete.since + SERVE;
-    [all, (complete.nearer + patience).min(complete.since + SERVE_MOST).max(all)]
+    [all, (complete.nearer + timeout).min(complete.since + SERVE_MOST).max(all)]
 }
 
 /// Whether all peers that can be expected to get the last block have it.

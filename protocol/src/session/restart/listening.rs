@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::Restart;
 use crate::agreed::block::Height;
 use crate::agreed::limits;
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::PeerKey;
 use crate::basics::time::{Span, Time};
 use crate::session::collect::slots::Slots;
@@ -55,7 +55,7 @@ impl Listening {
     }
 
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "answers while listening", self.heard.len(), MAX_IN_REACH);
+        report_size(to, "answers while listening", self.heard.len(), MAX_IN_REACH);
     }
 
     /// Notes where the chain of a peer that answered ends.

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use super::Restart;
 use super::listening::{BEYOND, Listening};
 use crate::agreed::block::{Attempt, Height, Slot};
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::PeerKey;
 use crate::basics::mutant::Mutant;
 use crate::basics::time::{Span, Time};
@@ -84,8 +84,8 @@ impl Recall {
     }
 
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "peers asked for statements", self.asked.len(), MAX_IN_REACH);
-        tell(to, "own statements met", self.met.len(), MAX_MET);
+        report_size(to, "peers asked for statements", self.asked.len(), MAX_IN_REACH);
+        report_size(to, "own statements met", self.met.len(), MAX_MET);
         if let Some(listening) = &self.listening {
             listening.holdings(to);
         }
@@ -97,7 +97,7 @@ impl Recall {
             return;
         }
         self.met.push(statement);
-        self.met.sort_by_key(place);
+        self.met.sort_by_key(position);
         self.met.drain(..self.met.len().saturating_sub(MAX_MET));
     }
 }
@@ -285,7 +285,7 @@ fn last_open(cx: &Context) -> Option<u32> {
 }
 
 /// Where a statement belongs.
-fn place(statement: &Message) -> (Height, Attempt) {
+fn position(statement: &Message) -> (Height, Attempt) {
     match statement {
         Message::Vote(vote) => (vote.content.height, vote.content.attempt),
         Message::Propose { proposal, .. } => (proposal.content.height, proposal.content.attempt),

@@ -76,9 +76,9 @@ impl Restart {
         for (closing, _) in block.closings().zip(counts_me).filter(|(_, counted)| **counted) {
             let slot = closing.slot;
             // Skipped slots are evidence too, if they opened since then.
-            let tells =
+            let reports =
                 self.readiness().may_contribute_to(slot.ordinal) || self.recall.knows_all_of(slot.ordinal);
-            if !contribute.outgoing.signed().any(|signed| signed == slot) && tells {
+            if !contribute.outgoing.signed().any(|signed| signed == slot) && reports {
                 self.met_contribution(cx, contribute, decide, slot);
             }
         }

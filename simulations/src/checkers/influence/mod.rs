@@ -137,14 +137,17 @@ impl Influence {
     ) -> Result<(), String> {
         let most = usize::from(self.charter.manifest.max_contributors);
         for draw in before.draws.iter().filter(|draw| settled(draw)) {
-            let drawn = before.drawn(draw.ordinal, block.parent, most);
+            let selected = before.drawn(draw.ordinal, block.parent, most);
             let ordinal = draw.ordinal;
-            let distinct = drawn.windows(2).all(|pair| pair[0] < pair[1]);
-            let members: Vec<&Member> = drawn.iter().filter_map(|key| before.member(key)).collect();
-            if !distinct || members.len() != drawn.len() || drawn.len() != before.members.len().min(most) {
+            let distinct = selected.windows(2).all(|pair| pair[0] < pair[1]);
+            let members: Vec<&Member> = selected.iter().filter_map(|key| before.member(key)).collect();
+            if !distinct
+                || members.len() != selected.len()
+                || selected.len() != before.members.len().min(most)
+            {
                 return Err(format!(
                     "{} were selected for ordinal {ordinal}, but the limit is {most} members",
-                    drawn.len()
+                    selected.len()
                 ));
             }
             let is_new = |member: &&Member| member.counted < NEWCOMER;
@@ -169,8 +172,9 @@ impl Influence {
         closing: &Closing,
     ) -> Result<Vec<(PeerKey, u64, u64)>, String> {
         let slot = closing.slot;
-        let drawn = before.drawn(slot.ordinal, block.parent, self.charter.manifest.max_contributors.into());
-        let drawn: BTreeSet<PeerKey> = drawn.into_iter().collect();
+        let selected =
+            before.drawn(slot.ordinal, block.parent, self.charter.manifest.max_contributors.into());
+        let selected: BTreeSet<PeerKey> = selected.into_iter().collect();
         let mut seen = BTreeSet::new();
         let mut claims = Vec::new();
         for counted in &closing.counted {
@@ -181,7 +185,7 @@ impl Influence {
             if !seen.insert(member.key) {
                 return wrong("counted twice");
             }
-            if !drawn.contains(&member.key) {
+            if !selected.contains(&member.key) {
                 return wrong("counted without being selected");
             }
             if before.convicted.contains(&member.key) {

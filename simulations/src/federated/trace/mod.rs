@@ -170,29 +170,29 @@ impl Trace {
 
 impl Difference {
     /// Compares what the trace says with what was found; what it does not say is not compared.
-    fn compare(&mut self, place: &str, expected: &Value, found: &Value) {
+    fn compare(&mut self, location: &str, expected: &Value, found: &Value) {
         match (expected, found) {
             (Value::Object(expected), Value::Object(found)) => {
                 for (name, expected) in
                     expected.iter().filter(|(name, _)| !UNCOMPARED.contains(&name.as_str()))
                 {
                     self.compare(
-                        &format!("{place}.{name}"),
+                        &format!("{location}.{name}"),
                         expected,
                         found.get(name).unwrap_or(&Value::Null),
                     );
                 }
                 let more = found.keys().filter(|name| !expected.contains_key(*name));
-                more.for_each(|name| self.differs(&format!("{place}.{name} is not in the trace")));
+                more.for_each(|name| self.differs(&format!("{location}.{name} is not in the trace")));
             }
             (Value::Array(expected), Value::Array(found)) if expected.len() == found.len() => {
                 for (index, (expected, found)) in expected.iter().zip(found).enumerate() {
-                    self.compare(&format!("{place}.{index}"), expected, found);
+                    self.compare(&format!("{location}.{index}"), expected, found);
                 }
             }
             // A closed group has a whole number for its times.
             (Value::Number(expected), Value::Number(found)) if found.is_f64() => {
-                let names = place.split('.');
+                let names = location.split('.');
                 let is_time = names.clone().any(|name| TIMES.contains(&name));
                 let apart =
                     (expected.as_f64().unwrap_or(f64::NAN) - found.as_f64().unwrap_or(f64::NAN)).abs();
@@ -201,7 +201,7 @@ impl Difference {
                 *largest = if apart.is_nan() { f64::INFINITY } else { largest.max(apart) };
             }
             _ if expected == found => {}
-            _ => self.differs(&format!("{place} is {expected}, not {found}")),
+            _ => self.differs(&format!("{location} is {expected}, not {found}")),
         }
     }
 
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn other_files_and_settings_are_refused_in_words() {
+    fn other_files_and_settings_are_refused_with_a_reason() {
         let refused = |from: &str, to: &str| {
             let text = std::str::from_utf8(EXAMPLE).unwrap().replacen(from, to, 1);
             Trace::from_json(text.as_bytes()).unwrap_err().to_string()

@@ -236,7 +236,7 @@ impl Totals {
             Report::Paused { wait: Some(wait), .. } if wait.matter == Matter::Connecting => {
                 peer.state = "connecting".into();
             }
-            Report::Paused { reason, .. } => peer.state = waiting_word(reason).into(),
+            Report::Paused { reason, .. } => peer.state = waiting_label(reason).into(),
             Report::Resumed => peer.state = "training".into(),
             Report::CatchingUp { height, target } => peer.state = format!("catching up {height}/{target}"),
             Report::Evaluated { height, loss, accuracy } => {
@@ -323,9 +323,9 @@ impl Totals {
 }
 
 /// Shortens a reason for waiting to fit the table's column.
-fn waiting_word(reason: &str) -> &'static str {
+fn waiting_label(reason: &str) -> &'static str {
     use driftless_protocol::session::event::Waiting;
-    let words = [
+    let labels = [
         (Waiting::Paused, "paused"),
         (Waiting::Stopped, "not finite"),
         (Waiting::Spent, "budget spent"),
@@ -335,6 +335,6 @@ fn waiting_word(reason: &str) -> &'static str {
         (Waiting::Barred, "outdated copy"),
         (Waiting::Turn, "no lease yet"),
     ];
-    let word = words.into_iter().find(|(waiting, _)| waiting_for(*waiting) == reason);
-    word.map_or("waiting", |(_, word)| word)
+    let label = labels.into_iter().find(|(waiting, _)| waiting_for(*waiting) == reason);
+    label.map_or("waiting", |(_, label)| label)
 }

@@ -10,9 +10,9 @@ use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 
 use super::bootstraps::Bootstrap;
-use super::entrances::Entrances;
 use super::forwarding::Forwarding;
 use super::listen;
+use super::seed_addresses::SeedAddresses;
 use crate::blobs::DataPlane;
 use crate::control::{RELAYS, ip_of, is_relayed, key_of, to_relay};
 use crate::session::node::{Inner, Node};
@@ -23,16 +23,16 @@ const ENTER: Duration = Duration::from_secs(5);
 impl Node {
     /// Connects to these bootstrap nodes and stays connected, so that they can relay for this peer. Returns
     /// once the relays are ready, or after a few seconds.
-    pub async fn enter(&self, places: Vec<Vec<Multiaddr>>) {
-        if places.is_empty() {
+    pub async fn enter(&self, targets: Vec<Vec<Multiaddr>>) {
+        if targets.is_empty() {
             return;
         }
         let Inner { control, router, .. } = &*self.inner;
         let mut relays = router.relays();
-        let wanted = places.len().min(RELAYS);
-        for addresses in places {
-            let entrances = Entrances { control: control.clone(), addresses };
-            tokio::spawn(Bootstrap { entrances, router: router.clone() }.keep());
+        let wanted = targets.len().min(RELAYS);
+        for addresses in targets {
+            let seed_addresses = SeedAddresses { control: control.clone(), addresses };
+            tokio::spawn(Bootstrap { seed_addresses, router: router.clone() }.keep());
         }
         let _ = tokio::time::timeout(ENTER, relays.wait_for(|relays| relays.len() >= wanted)).await;
     }
@@ -61,7 +61,7 @@ impl Node {
 
     /// Maintains connections to the peers whose keys are known, and to their relays, which may hold blobs
     /// that peers behind NAT cannot send. Returns the addresses that have no key.
-    pub(crate) fn keep(&self, peers: &[(Option<PeerKey>, Multiaddr)]) -> Entrances {
+    pub(crate) fn keep(&self, peers: &[(Option<PeerKey>, Multiaddr)]) -> SeedAddresses {
         let mut known: BTreeMap<PeerKey, Vec<Multiaddr>> = BTreeMap::new();
         let mut unknown = Vec::new();
         let leading = peers.iter().filter(|(_, address)| is_relayed(address));
@@ -82,7 +82,7 @@ impl Node {
         for (peer, addresses) in known {
             self.inner.control.keep(peer, addresses);
         }
-        Entrances { control: self.inner.control.clone(), addresses: unknown }
+        SeedAddresses { control: self.inner.control.clone(), addresses: unknown }
     }
 
     /// Returns a function that lists this peer's data plane addresses: its advertised, listening and observed

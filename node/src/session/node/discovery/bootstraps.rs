@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use driftless_protocol::PeerKey;
 
-use super::entrances::Entrances;
+use super::seed_addresses::SeedAddresses;
 use crate::session::node::router::Router;
 
 /// Retry intervals for a bootstrap node that does not answer: at first, and after `TRIES` attempts.
@@ -14,7 +14,7 @@ const TRIES: u32 = 64;
 
 /// One bootstrap node, whose key is not known yet.
 pub(crate) struct Bootstrap {
-    pub entrances: Entrances,
+    pub seed_addresses: SeedAddresses,
     pub router: Router,
 }
 
@@ -23,18 +23,18 @@ impl Bootstrap {
     pub async fn keep(self) {
         let mut connected = self.router.connected();
         for tries in 0.. {
-            self.entrances.knock(|| self.peer().is_some()).await;
+            self.seed_addresses.knock(|| self.peer().is_some()).await;
             let pause = if tries < TRIES { SOON } else { LATER };
             let answered = connected.wait_for(|_| self.peer().is_some());
             let _ = tokio::time::timeout(pause, answered).await;
             if let Some(peer) = self.peer() {
-                return self.entrances.control.keep(peer, self.entrances.addresses.clone());
+                return self.seed_addresses.control.keep(peer, self.seed_addresses.addresses.clone());
             }
         }
     }
 
     /// The peer connected at these addresses.
     fn peer(&self) -> Option<PeerKey> {
-        self.entrances.addresses.iter().find_map(|address| self.router.found_at(address))
+        self.seed_addresses.addresses.iter().find_map(|address| self.router.found_at(address))
     }
 }

@@ -102,18 +102,18 @@ pub(crate) fn for_others(mut addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
         addresses.retain(|address| Reach::of(address) < Reach::Machine);
     }
     let mut hosts: BTreeMap<(Reach, bool), Vec<Protocol<'static>>> = BTreeMap::new();
-    let mut place = |address: &Multiaddr| {
+    let mut position = |address: &Multiaddr| {
         let host = address.iter().next().map(Protocol::acquire);
         let kind = (Reach::of(address), matches!(host, Some(Protocol::Ip6(_))));
         let known = hosts.entry(kind).or_default();
-        let place = known.iter().position(|known| Some(known) == host.as_ref());
-        place.unwrap_or_else(|| {
+        let position = known.iter().position(|known| Some(known) == host.as_ref());
+        position.unwrap_or_else(|| {
             known.extend(host);
             known.len() - 1
         })
     };
-    let mut placed: Vec<(usize, Multiaddr)> = addresses.into_iter().map(|a| (place(&a), a)).collect();
-    placed.sort_by_key(|(place, _)| *place);
+    let mut placed: Vec<(usize, Multiaddr)> = addresses.into_iter().map(|a| (position(&a), a)).collect();
+    placed.sort_by_key(|(position, _)| *position);
     one_way_through_each_relay_first(placed.into_iter().map(|(_, address)| address).collect())
 }
 

@@ -5,8 +5,8 @@
 //! |---|---|
 //! | Where does this peer listen? | `listen`, `sockets`, `data_ports` |
 //! | Where do others reach it? | `addresses`, `forwarding` (port mapping), `bootstraps` (bootstrap nodes) |
-//! | Where is the first member? | `entrances` (an invitation's addresses), `tried` (the result of each dial) |
-//! | Where are the others? | `acquaintances` asks members, `met` stores them for the next start |
+//! | Where is the first member? | `seed_addresses` (an invitation's addresses), `tried` (the result of each dial) |
+//! | Where are the others? | `peer_exchange` asks members, `met` stores them for the next start |
 //! | Is a private address safe to dial? | `neighbourhood` |
 //!
 //! A peer that cannot be dialled is reached through up to three relays until DCUtR has made a direct
@@ -14,21 +14,21 @@
 //! crosses a relay. If both peers are behind symmetric NAT, they exchange blobs through a third member that
 //! both can reach. Where UDP does not get through, blobs are tunnelled over a direct control connection.
 
-#[allow(unreachable_pub)]
-pub(super) mod acquaintances;
 pub(super) mod addresses;
 #[allow(unreachable_pub)]
 pub(super) mod bootstraps;
 #[allow(unreachable_pub)]
 pub(super) mod data_ports;
 #[allow(unreachable_pub)]
-pub(super) mod entrances;
-#[allow(unreachable_pub)]
 pub(super) mod forwarding;
 pub(super) mod listen;
 #[allow(unreachable_pub)]
 pub(super) mod met;
 pub(super) mod neighbourhood;
+#[allow(unreachable_pub)]
+pub(super) mod peer_exchange;
+#[allow(unreachable_pub)]
+pub(super) mod seed_addresses;
 pub(super) mod sockets;
 #[allow(unreachable_pub)]
 pub(super) mod tried;

@@ -49,7 +49,7 @@ impl Outcome {
         known.map_or_else(|| Outcome::Other(reason.to_owned()), |(_, outcome)| outcome)
     }
 
-    fn words(&self) -> &str {
+    fn description(&self) -> &str {
         match self {
             Outcome::Elsewhere => "a Driftless node answers, but it does not run this session",
             Outcome::Refused => "connection refused (the machine is up, but no node listens there)",
@@ -74,7 +74,7 @@ impl Tried {
                 Outcome::Other(_) if is_relayed(address) => Outcome::Silent,
                 outcome => outcome,
             };
-            self.note(place(address), outcome);
+            self.note(target_of(address), outcome);
         }
     }
 
@@ -83,12 +83,12 @@ impl Tried {
         self.note(ip.map_or_else(|| "another peer".into(), |ip| ip.to_string()), Outcome::Elsewhere);
     }
 
-    fn note(&mut self, place: String, outcome: Outcome) {
+    fn note(&mut self, target: String, outcome: Outcome) {
         let room = self.0.len() < MAX;
-        match self.0.get_mut(&place) {
+        match self.0.get_mut(&target) {
             Some(known) => *known = outcome.min(known.clone()),
             None if room => {
-                self.0.insert(place, outcome);
+                self.0.insert(target, outcome);
             }
             None => {}
         }
@@ -97,7 +97,7 @@ impl Tried {
     /// A line for each address, followed by advice. `note` explains why the addresses cannot work, if that is known.
     pub fn text(&self, note: Option<&str>) -> String {
         let mut lines: Vec<String> =
-            self.0.iter().map(|(place, outcome)| format!("  {place}: {}", outcome.words())).collect();
+            self.0.iter().map(|(target, outcome)| format!("  {target}: {}", outcome.description())).collect();
         let found = |wanted: &[Outcome]| self.0.values().any(|outcome| wanted.contains(outcome));
         lines.extend(note.map(str::to_owned));
         if self.0.values().any(|outcome| matches!(outcome, Outcome::Proxy(_)))
@@ -144,7 +144,7 @@ pub(crate) fn private_addresses_note(invitation: &Invitation) -> Option<&'static
 }
 
 /// Formats an address for people; QUIC and TCP share a port.
-fn place(address: &Multiaddr) -> String {
+fn target_of(address: &Multiaddr) -> String {
     let port = address.iter().find_map(|part| match part {
         Protocol::Tcp(port) | Protocol::Udp(port) => Some(port),
         _ => None,

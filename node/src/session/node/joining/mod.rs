@@ -17,7 +17,7 @@ use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 use tokio::time::Instant;
 
-use super::founding::{self, OWN_TEXTS};
+use super::creating::{self, OWN_TEXTS};
 use super::{Node, NodeError};
 use crate::bandwidth::Caps;
 use crate::blobs::BlobStore;
@@ -43,7 +43,7 @@ enum Wrong {
         "the session admits only invited peers, and this invitation is for another key, was already used, \
          or was revoked; ask the session's creator for a new one"
     )]
-    TurnedAway,
+    Refused,
     /// Its reply is invalid.
     #[error("{0}")]
     Answer(String),
@@ -118,11 +118,11 @@ impl Node {
         let charter = Charter::new(manifest.manifest().clone())?;
         let mut seats = invitation.seats.clone();
         seats.sort_unstable();
-        let mut founding = charter.founding_seats();
-        founding.sort_unstable();
+        let mut first_voters = charter.founding_seats();
+        first_voters.sort_unstable();
         // Voters elected since then are checked against the chain.
         let grows = matches!(charter.manifest.committee, Committee::Elected { .. }) && invitation.height > 0;
-        if seats != founding && !grows {
+        if seats != first_voters && !grows {
             return Err(NodeError::Committee);
         }
         check_size(&charter.manifest)?;
@@ -166,7 +166,7 @@ impl Node {
             return Ok(());
         }
         let data = self.own_texts(manifest.manifest(), data).await?;
-        founding::keep_private_list(&BlobStore::open(folder.blobs())?, &data)?;
+        creating::keep_private_list(&BlobStore::open(folder.blobs())?, &data)?;
         // Delete the converted copies of the previous files.
         let old = std::fs::read_dir(folder.path().join(OWN_TEXTS)).into_iter().flatten().flatten();
         old.map(|entry| entry.path()).filter(|path| !data.contains(path)).for_each(|path| {
@@ -205,10 +205,10 @@ impl Node {
         }
         let addresses = invitation.addresses.iter().filter_map(|address| address.parse().ok());
         let peers: Vec<(Option<PeerKey>, Multiaddr)> = addresses.map(|address| (None, address)).collect();
-        let entrances = self.keep(&peers);
+        let seed_addresses = self.keep(&peers);
         tokio::select! {
             answer = self.ask_around(invitation) => answer,
-            () = entrances.keep_knocking() => unreachable!("dialling continues until the manifest arrives"),
+            () = seed_addresses.keep_knocking() => unreachable!("dialling continues until the manifest arrives"),
         }
     }
 
@@ -228,7 +228,7 @@ impl Node {
                         elsewhere.insert(peer, seen.address);
                     }
                     Err(reason) => {
-                        if matches!(reason, Wrong::TurnedAway) {
+                        if matches!(reason, Wrong::Refused) {
                             deadline = deadline.min(Instant::now() + OTHERS);
                         }
                         wrong = Some(reason);
@@ -277,7 +277,7 @@ impl Node {
                     Message::Show(ticket.admit(session, self.key()))
                 }
                 (Message::Hello { .. }, Message::Show(_), _) => Message::GetManifest,
-                (Message::Refused, ..) => return Err(Wrong::TurnedAway),
+                (Message::Refused, ..) => return Err(Wrong::Refused),
                 _ => return Err(Wrong::Answer("the peer sent an unexpected reply".into())),
             };
         }

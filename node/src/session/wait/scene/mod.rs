@@ -49,15 +49,16 @@ impl Scene {
             Committee::Named { .. } => (charter.token_issuer(), false),
         };
         // An initial voter delays no other peer, or was already warned by the plan.
-        let founded = charter.founding_seats().contains(&me);
-        let slow = SlowLine::of(manifest, caps).filter(|_| !founded);
+        let is_first_voter = charter.founding_seats().contains(&me);
+        let slow = SlowLine::of(manifest, caps).filter(|_| !is_first_voter);
         Scene { name: manifest.name.clone(), me, creator, resets, closed: charter.is_closed(), slow }
     }
 
     /// Before joining: why this peer will only follow although it wants to train, and the remedy.
     pub fn only_follows(&self, charter: &Charter, has_ticket: bool) -> Option<(String, String)> {
-        let founded = charter.founding_seats().contains(&self.me);
-        let issuer = charter.token_issuer().filter(|issuer| !has_ticket && !founded && *issuer != self.me);
+        let is_first_voter = charter.founding_seats().contains(&self.me);
+        let issuer =
+            charter.token_issuer().filter(|issuer| !has_ticket && !is_first_voter && *issuer != self.me);
         let slow = self.slow.as_ref().map(|slow| (slow.to_string(), slow.remedy()));
         slow.or_else(|| issuer.map(|issuer| uninvited(&self.who(&issuer))))
     }

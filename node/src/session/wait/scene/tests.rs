@@ -48,11 +48,11 @@ fn a_member_gets_advice_when_the_creator_is_offline() {
     let wait = scene(2).explain(&absence(&[(1, Some(70))], 1, 1), at(95), at(130), 0, true);
     assert_eq!((wait.seconds, wait.mends_itself, wait.missing.as_slice()), (35, true, [CREATOR].as_slice()));
     assert!(wait.what.contains("for 1 min 00 s"), "{}", wait.what);
-    let words = ["resumes automatically", "online", "new invitation", "new plays-2 --from plays"];
-    for (line, word) in wait.advice.iter().zip(words) {
-        assert!(line.contains(word), "{line}");
+    let phrases = ["resumes automatically", "online", "new invitation", "new plays-2 --from plays"];
+    for (line, phrase) in wait.advice.iter().zip(phrases) {
+        assert!(line.contains(phrase), "{line}");
     }
-    assert_eq!(wait.advice.len(), words.len());
+    assert_eq!(wait.advice.len(), phrases.len());
 }
 
 #[test]

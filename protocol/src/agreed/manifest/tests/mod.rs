@@ -12,7 +12,7 @@ fn tokenizer() -> DataFile {
     DataFile { name: "tokenizer.json".into(), length: 9, root: Hash::of(b"tokenizer") }
 }
 
-fn founder() -> Signer {
+fn creator() -> Signer {
     Signer::from_seed([1; 32])
 }
 
@@ -71,8 +71,8 @@ fn other() -> Manifest {
             max_overrun: Overrun::Steps(7),
         }),
         pacing: Pacing::Proportional { slot_time: Span::millis(1500), minimum: 5, maximum: 50 },
-        committee: Committee::Steward { key: founder().key() },
-        admission: Admission::Invitation { issuer: founder().key() },
+        committee: Committee::Steward { key: creator().key() },
+        admission: Admission::Invitation { issuer: creator().key() },
         data: Data::Private { max_tokens_per_slot: 1 << 40 },
         stop_at: None,
         heartbeat: Span(90_000_001),
@@ -93,13 +93,13 @@ fn parent() -> Parent {
 }
 
 /// A session that resumes from it.
-fn founded() -> Manifest {
+fn created() -> Manifest {
     Manifest { name: "plays again".into(), origin: Origin::Session(parent()), ..sample() }
 }
 
 #[test]
 fn toml_round_trips_and_reads_well() {
-    for manifest in [sample(), other(), founded()] {
+    for manifest in [sample(), other(), created()] {
         let text = manifest.to_toml().unwrap();
         assert_eq!(Manifest::from_toml(&text).unwrap(), manifest, "{text}");
     }
@@ -134,7 +134,7 @@ fn a_person_may_leave_out_what_has_a_default() {
         budget_tokens = 1_536_000
         "#,
         seed = Hash([7; 32]),
-        key = founder().key(),
+        key = creator().key(),
     );
     let manifest = Manifest::from_toml(&text).unwrap();
     let preset = Manifest::preset("gpt:tiny").unwrap();
@@ -194,17 +194,17 @@ fn the_session_id_is_pinned() {
     // Changing the canonical form would change every session's id.
     assert_eq!(sample().id().short(), "9e5d4f41");
     assert_eq!(sample().canonical_bytes().len(), 362);
-    assert_eq!(founded().id().short(), "dc90ed52");
+    assert_eq!(created().id().short(), "dc90ed52");
 }
 
 #[test]
 fn a_signed_manifest_round_trips_and_belongs_to_its_session() {
-    for manifest in [sample(), other(), founded()] {
-        let sealed = SignedManifest::seal(manifest.clone(), &founder()).unwrap();
+    for manifest in [sample(), other(), created()] {
+        let sealed = SignedManifest::seal(manifest.clone(), &creator()).unwrap();
         let opened = SignedManifest::from_bytes(&sealed.to_bytes()).unwrap();
         assert_eq!(
             (opened.manifest(), opened.id(), opened.founder()),
-            (&manifest, manifest.id(), founder().key())
+            (&manifest, manifest.id(), creator().key())
         );
         assert_eq!(SignedManifest::open(&sealed.to_bytes(), manifest.id()), Ok(opened));
         let wanted = Hash::of(b"another session");
@@ -215,8 +215,8 @@ fn a_signed_manifest_round_trips_and_belongs_to_its_session() {
 
 #[test]
 fn no_flipped_byte_is_ever_accepted() {
-    for manifest in [sample(), founded()] {
-        let bytes = SignedManifest::seal(manifest, &founder()).unwrap().to_bytes();
+    for manifest in [sample(), created()] {
+        let bytes = SignedManifest::seal(manifest, &creator()).unwrap().to_bytes();
         for index in 0..bytes.len() {
             for mask in [0x01, 0x80, 0xff] {
                 let mut damaged = bytes.clone();
@@ -230,7 +230,7 @@ fn no_flipped_byte_is_ever_accepted() {
 
 #[test]
 fn truncated_long_foreign_and_future_files_are_typed_errors() {
-    let bytes = SignedManifest::seal(sample(), &founder()).unwrap().to_bytes();
+    let bytes = SignedManifest::seal(sample(), &creator()).unwrap().to_bytes();
     for length in 0..bytes.len() {
         let error = SignedManifest::from_bytes(&bytes[..length]).unwrap_err();
         match length {
@@ -258,11 +258,11 @@ fn truncated_long_foreign_and_future_files_are_typed_errors() {
 #[test]
 fn a_valid_signature_over_an_invalid_manifest_is_refused() {
     let bad = Manifest { max_lag: 0, ..sample() };
-    assert!(SignedManifest::seal(bad.clone(), &founder()).is_err());
+    assert!(SignedManifest::seal(bad.clone(), &creator()).is_err());
     assert!(bad.to_toml().is_err());
     // Signed without validation.
     let scope = crate::basics::identity::Scope { session: bad.id(), generation: 0 };
-    let signed = founder().seal(crate::basics::identity::Domain::Manifest, scope, bad);
+    let signed = creator().seal(crate::basics::identity::Domain::Manifest, scope, bad);
     let bytes = [b"DLMF\x02", &wire::encode(&signed)[..]].concat();
     let error = SignedManifest::from_bytes(&bytes).unwrap_err();
     assert_eq!(error.to_string(), "manifest: max_lag is 0, but it must be 1 to 64");
@@ -273,7 +273,7 @@ fn too_many_long_fields_together_are_refused_when_sealed() {
     let file = |n| DataFile { name: format!("{n:0>255}"), length: 1, root: Hash::default() };
     let data = Data::Public { files: (0..512).map(file).collect(), samples_per_epoch: 1 };
     let origin = Origin::Imported(vec![Hash::of(b"page"); 8000]);
-    let error = SignedManifest::seal(Manifest { data, origin, ..sample() }, &founder()).unwrap_err();
+    let error = SignedManifest::seal(Manifest { data, origin, ..sample() }, &creator()).unwrap_err();
     assert!(matches!(error, ManifestError::Wire(WireError::TooLong { .. })), "{error}");
 }
 
@@ -368,7 +368,7 @@ fn every_method_has_a_preset_that_is_written_and_read_as_it_is() {
         let mut manifest = Manifest { model, method, training, combine: Combine::Mean, ..sample() };
         manifest.rules = manifest.needed_rules();
         if name.is_federated() {
-            manifest.committee = Committee::Steward { key: founder().key() };
+            manifest.committee = Committee::Steward { key: creator().key() };
             manifest.data = Data::Private { max_tokens_per_slot: 1 << 30 };
         }
         let text = manifest.to_toml().unwrap();
@@ -380,7 +380,7 @@ fn every_method_has_a_preset_that_is_written_and_read_as_it_is() {
         m.method = Method::SparseLoCo(SparseLoCo { beta: f32::NAN, ..numbers.clone() });
     });
     refused("combine", |m| m.combine = Combine::TrimmedMean { trim: 0.5 });
-    refused("combine", |m| m.committee = Committee::Steward { key: founder().key() });
+    refused("combine", |m| m.committee = Committee::Steward { key: creator().key() });
     refused("combine", |m| m.method = sparse.clone());
     let ef21 = Manifest::preset("gpt:tiny").unwrap().with_method(MethodName::Ef21).method;
     refused("combine", |m| m.method = ef21.clone());

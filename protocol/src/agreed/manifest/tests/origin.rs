@@ -15,10 +15,10 @@ fn an_origin_without_a_parent_is_encoded_as_an_optional_list_of_pages() {
 #[test]
 fn what_came_with_a_model_comes_with_its_session_and_its_successor() {
     let companions = DataFile { name: "settings.json".into(), length: 70, root: Hash::of(b"settings") };
-    for origin in [Origin::Imported(vec![Hash::of(b"page")]), founded().origin] {
+    for origin in [Origin::Imported(vec![Hash::of(b"page")]), created().origin] {
         let with = origin.clone().with_files(Some(companions.clone()), None);
         assert_eq!((with.pages(), with.parent()), (origin.pages(), origin.parent()));
-        let manifest = Manifest { origin: with, rules: TABLE_RULES, ..founded() };
+        let manifest = Manifest { origin: with, rules: TABLE_RULES, ..created() };
         assert!(Manifest { rules: RULES, ..manifest.clone() }.check().is_err());
         assert_eq!(Manifest::from_toml(&manifest.to_toml().unwrap()).unwrap(), manifest);
         let charter = Charter::new(manifest).unwrap();
@@ -46,7 +46,7 @@ fn adapters_need_their_model_and_nothing_else_has_one() {
 
 #[test]
 fn position_and_tokens_are_inherited_from_a_parent_and_the_rest_starts_afresh() {
-    let charter = Charter::new(founded()).unwrap();
+    let charter = Charter::new(created()).unwrap();
     let control = charter.genesis_control();
     let begun = Charter::new(sample()).unwrap().genesis_control();
     assert_eq!(control.counted_tokens, 67_890);
@@ -61,7 +61,7 @@ fn position_and_tokens_are_inherited_from_a_parent_and_the_rest_starts_afresh() 
 #[test]
 fn the_pages_of_a_parent_become_the_genesis_arrays_bit_for_bit() {
     let state = Charter::new(sample()).unwrap().genesis_state();
-    let charter = Charter::new(founded()).unwrap();
+    let charter = Charter::new(created()).unwrap();
     let mut pages = state.pages();
     let read = |root: Hash, values: usize| Page::from_bytes(root, pages.next().unwrap().bytes(), values);
     let genesis = charter.genesis_of_pages(charter.manifest.origin.pages(), read).unwrap();
@@ -119,6 +119,6 @@ fn a_parent_that_does_not_add_up_is_refused() {
     refuse("origin.session.position", &|parent| parent.position = u64::MAX);
     refuse("origin.session.tokens", &|parent| parent.tokens = u64::MAX);
     refuse("stop_at", &|parent| parent.tokens = sample().stop_at.unwrap());
-    let twice = Manifest { origin: Origin::Session(Parent { nonce: [4; 32], ..parent() }), ..founded() };
-    assert_ne!(twice.id(), founded().id(), "two foundings on one state are two sessions");
+    let twice = Manifest { origin: Origin::Session(Parent { nonce: [4; 32], ..parent() }), ..created() };
+    assert_ne!(twice.id(), created().id(), "two foundings on one state are two sessions");
 }

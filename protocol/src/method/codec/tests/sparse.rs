@@ -46,9 +46,9 @@ fn of_equal_magnitudes_the_first_are_kept() {
 #[test]
 fn indices_that_no_encoder_writes_are_refused() {
     let top = codec("top-2/8");
-    let refused = |places: u8| {
+    let refused = |positions: u8| {
         let mut out = [3.0; 8];
-        let error = top.decode_into(&[places, 0, 0, 0, 0, 0, 0, 0, 0], &mut out).unwrap_err();
+        let error = top.decode_into(&[positions, 0, 0, 0, 0, 0, 0, 0, 0], &mut out).unwrap_err();
         assert_eq!(out, [3.0; 8]);
         error
     };
@@ -73,16 +73,16 @@ fn rand_k_keeps_every_index_equally_often() {
         let mut bytes = Vec::new();
         random.encode(&values, key, &mut bytes).unwrap();
         let decoded = decode(random, &bytes, 40);
-        for (place, (value, decoded)) in values.iter().zip(&decoded).enumerate() {
+        for (position, (value, decoded)) in values.iter().zip(&decoded).enumerate() {
             assert!(*decoded == 0.0 || decoded == value);
-            kept[place] += u32::from(*decoded != 0.0);
+            kept[position] += u32::from(*decoded != 0.0);
         }
     }
-    for (place, kept) in kept.iter().enumerate() {
+    for (position, kept) in kept.iter().enumerate() {
         // Of the last eight, ceil(1.5).
-        let share = if place < 32 { 3.0 / 16.0 } else { 2.0 / 8.0 };
+        let share = if position < 32 { 3.0 / 16.0 } else { 2.0 / 8.0 };
         let (mean, deviation) = (share * rounds as f64, (share * (1.0 - share) * rounds as f64).sqrt());
-        assert!((f64::from(*kept) - mean).abs() < 5.0 * deviation, "place {place}: {kept}");
+        assert!((f64::from(*kept) - mean).abs() < 5.0 * deviation, "place {position}: {kept}");
     }
 }
 

@@ -21,7 +21,7 @@ use crate::agreed::charter::Charter;
 use crate::agreed::manifest::Pacing;
 use crate::agreed::membership::MAX_MEMBERS;
 use crate::agreed::transition::blob_root;
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::time::{Span, Time};
 use closing::{LinkAllowance, certified_slot_time};
@@ -157,23 +157,23 @@ impl Slots {
             (usize::from(method.streams()), usize::from(charter.manifest.max_contributors));
         let fullest = |held: fn(&OpenSlot) -> usize| self.open.values().map(held).max().unwrap_or(0);
         // Those of the head stay while a state is rebuilt from an older one.
-        tell(to, "open slots", self.open.len(), 2 * streams * method.window() as usize);
-        tell(to, "contributions to a slot", fullest(|open| open.entries.len()), contributors);
+        report_size(to, "open slots", self.open.len(), 2 * streams * method.window() as usize);
+        report_size(to, "contributions to a slot", fullest(|open| open.entries.len()), contributors);
         // The peers that are absent when it opens or when this peer comes back, plus the selected
         // members.
         let excused = 2 * MAX_GONE + contributors;
-        tell(to, "members that are not waited for", fullest(|open| open.excused.len()), excused);
-        tell(to, "contributors that are refused", fullest(|open| open.refused.len()), contributors);
-        tell(to, "contributors that are always late", fullest(|open| open.late.len()), contributors);
-        tell(to, "contributors that are disputed", fullest(|open| open.disputed.len()), contributors);
-        tell(to, "early announcements", self.early.len(), streams * MAX_MEMBERS);
-        tell(to, "absent peers", self.gone.len(), MAX_GONE);
-        tell(to, "restarted peers", self.behind.len(), MAX_GONE);
-        tell(to, "stragglers", self.stragglers.held(), MAX_GONE);
+        report_size(to, "members that are not waited for", fullest(|open| open.excused.len()), excused);
+        report_size(to, "contributors that are refused", fullest(|open| open.refused.len()), contributors);
+        report_size(to, "contributors that are always late", fullest(|open| open.late.len()), contributors);
+        report_size(to, "contributors that are disputed", fullest(|open| open.disputed.len()), contributors);
+        report_size(to, "early announcements", self.early.len(), streams * MAX_MEMBERS);
+        report_size(to, "absent peers", self.gone.len(), MAX_GONE);
+        report_size(to, "restarted peers", self.behind.len(), MAX_GONE);
+        report_size(to, "stragglers", self.stragglers.held(), MAX_GONE);
         let times = self.deadlines.iter().map(DeadlineEstimator::observed).max().unwrap_or(0);
         let missed = self.missed.values().map(|missed| missed.missing.len()).max().unwrap_or(0);
-        tell(to, "contributors that came too late", missed, contributors);
-        tell(to, "slot times", times, DeadlineEstimator::KEPT);
+        report_size(to, "contributors that came too late", missed, contributors);
+        report_size(to, "slot times", times, DeadlineEstimator::KEPT);
     }
 
     /// How long this peer itself works on a slot.

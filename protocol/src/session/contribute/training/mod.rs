@@ -25,7 +25,7 @@ use crate::agreed::block::{Slot, Work as ClaimedWork};
 use crate::agreed::charter::Charter;
 use crate::agreed::membership::{Lease, MAX_LEASE_PIECES};
 use crate::agreed::state::{Array, State};
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::PeerKey;
 use crate::basics::positions::Positions;
 use crate::basics::time::Span;
@@ -183,10 +183,10 @@ impl Training {
     /// Reports the sizes and bounds of its collections.
     pub fn holdings(&self, to: Tell<'_>) {
         let changes = self.streams.iter().map(|stream| stream.changes.len()).max().unwrap_or(0);
-        tell(to, "changes of theta", changes, MAX_CHANGES);
-        tell(to, "own leases", self.leases.len(), MAX_LEASE_PIECES);
+        report_size(to, "changes of theta", changes, MAX_CHANGES);
+        report_size(to, "own leases", self.leases.len(), MAX_LEASE_PIECES);
         let open = self.streams.len() * self.charter.manifest.method.window() as usize;
-        tell(to, "slots this peer is selected for", self.drawn.len(), open);
+        report_size(to, "slots this peer is selected for", self.drawn.len(), open);
     }
 
     /// Whether theta always equals the outer parameters, so that work is useless once they have changed.

@@ -3,7 +3,7 @@
 //! Right after this peer's own samples of a step, theta is where all members measured theirs, so an
 //! audit costs only forward passes. No other peer can predict whom it audits.
 
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Hash, PeerKey};
 use crate::method::one_byte::{Audit, OneByte};
 
@@ -34,7 +34,7 @@ impl Audits {
     pub fn reached<'a>(&mut self, step: u32, others: impl Iterator<Item = &'a PeerKey>) {
         let Some(secret) = self.secret.filter(|_| !self.ended) else { return };
         self.step = step;
-        self.due = others.filter(|key| self.share > u64::from(drawn(secret, step, key))).copied().collect();
+        self.due = others.filter(|key| self.share > u64::from(sampled(secret, step, key))).copied().collect();
     }
 
     /// Whom to check now, and in which step; once each.
@@ -67,15 +67,15 @@ impl Audits {
         &self.done
     }
 
-    /// Reports the sizes and bounds of its collections, for a batch of `steps` steps and `drawn`
+    /// Reports the sizes and bounds of its collections, for a batch of `steps` steps and `selected`
     /// members.
-    pub fn holdings(&self, steps: usize, drawn: usize, to: Tell<'_>) {
-        tell(to, "audited samples", self.done.len(), steps * drawn);
-        tell(to, "members to be checked", self.due.len(), drawn);
+    pub fn holdings(&self, steps: usize, selected: usize, to: Tell<'_>) {
+        report_size(to, "audited samples", self.done.len(), steps * selected);
+        report_size(to, "members to be checked", self.due.len(), selected);
     }
 }
 
-fn drawn(secret: Hash, step: u32, key: &PeerKey) -> u32 {
+fn sampled(secret: Hash, step: u32, key: &PeerKey) -> u32 {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&secret.0).update(&step.to_le_bytes()).update(&key.0);
     let [a, b, c, d, ..] = *hasher.finalize().as_bytes();

@@ -10,7 +10,7 @@ mod audits;
 use std::collections::BTreeMap;
 
 use crate::agreed::block::Slot;
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::PeerKey;
 use crate::method::one_byte::{Audit, Log, Measurement, OneByte, Opening};
 
@@ -56,21 +56,21 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// A batch whose samples are those of `drawn`, ascending; at most 64 of them.
+    /// A batch whose samples are those of `selected`, ascending; at most 64 of them.
     pub fn new(
         slot: Slot,
         opening: Opening,
         method: OneByte,
-        drawn: Vec<PeerKey>,
+        selected: Vec<PeerKey>,
         me: PeerKey,
         audits: Audits,
     ) -> Batch {
-        let me = drawn.binary_search(&me).ok();
+        let me = selected.binary_search(&me).ok();
         Batch {
             slot,
             opening,
             method,
-            drawn,
+            drawn: selected,
             me,
             lists: Vec::new(),
             early: BTreeMap::new(),
@@ -127,7 +127,7 @@ impl Batch {
         }
         self.next = step + 1;
         let me = self.me;
-        let others = self.drawn.iter().enumerate().filter(|(place, _)| Some(*place) != me);
+        let others = self.drawn.iter().enumerate().filter(|(position, _)| Some(*position) != me);
         self.audits.reached(step, others.map(|(_, key)| key));
         if bytes.len() == usize::from(self.method.samples) {
             self.own.insert(step, bytes);
@@ -149,9 +149,9 @@ impl Batch {
     /// The audit results, together with the bytes that the lists attribute to each member.
     pub fn found(&self) -> impl Iterator<Item = Audit> {
         self.audits.done().iter().map(|audit| {
-            let place = self.drawn.binary_search(&audit.member).ok();
+            let position = self.drawn.binary_search(&audit.member).ok();
             let list = self.lists.get(audit.step as usize);
-            let listed = place.zip(list).and_then(|(place, list)| self.bytes_of(list, place));
+            let listed = position.zip(list).and_then(|(position, list)| self.bytes_of(list, position));
             Audit { listed: listed.map(<[u8]>::to_vec), ..audit.clone() }
         })
     }
@@ -174,9 +174,9 @@ impl Batch {
     /// Reports the sizes and bounds of its collections.
     pub fn holdings(&self, to: Tell<'_>) {
         let steps = self.method.batch_steps as usize;
-        tell(to, "steps that are listed", self.lists.len(), steps);
-        tell(to, "lists that wait for others", self.early.len(), EARLY);
-        tell(to, "own samples of a batch", self.own.len(), steps);
+        report_size(to, "steps that are listed", self.lists.len(), steps);
+        report_size(to, "lists that wait for others", self.early.len(), EARLY);
+        report_size(to, "own samples of a batch", self.own.len(), steps);
         self.audits.holdings(steps, self.drawn.len(), to);
     }
 
@@ -248,9 +248,9 @@ impl Batch {
 
     /// What `steps` steps of a member's contribution are, if the lists are right.
     pub fn log_of(&self, member: &PeerKey, steps: u32) -> Option<Log> {
-        let place = self.drawn.binary_search(member).ok()?;
+        let position = self.drawn.binary_search(member).ok()?;
         let mut left = steps;
-        let log = self.log_where(place, |_, _| {
+        let log = self.log_where(position, |_, _| {
             let takes = left > 0;
             left -= u32::from(takes);
             takes
@@ -258,10 +258,10 @@ impl Batch {
         (left == 0).then_some(log)
     }
 
-    fn log_where(&self, place: usize, mut takes: impl FnMut(u32, &[u8]) -> bool) -> Log {
+    fn log_where(&self, position: usize, mut takes: impl FnMut(u32, &[u8]) -> bool) -> Log {
         let mut log = Log::new(self.method.samples);
         for (step, list) in (0..).zip(&self.lists) {
-            if let Some(bytes) = self.bytes_of(list, place).filter(|bytes| takes(step, bytes)) {
+            if let Some(bytes) = self.bytes_of(list, position).filter(|bytes| takes(step, bytes)) {
                 log.push(step, bytes);
             }
         }
@@ -271,19 +271,23 @@ impl Batch {
     fn step(&self, step: u32) -> Option<Step> {
         let list = self.lists.get(step as usize)?;
         let members = self.drawn.iter().enumerate();
-        Some(members.filter_map(|(place, key)| Some((*key, self.bytes_of(list, place)?.to_vec()))).collect())
+        Some(
+            members
+                .filter_map(|(position, key)| Some((*key, self.bytes_of(list, position)?.to_vec())))
+                .collect(),
+        )
     }
 
-    fn bytes_of<'a>(&self, list: &'a List, place: usize) -> Option<&'a [u8]> {
+    fn bytes_of<'a>(&self, list: &'a List, position: usize) -> Option<&'a [u8]> {
         let samples = usize::from(self.method.samples);
-        let at = rank(list.listed, place) * samples;
-        (list.listed >> place & 1 == 1).then(|| list.bytes.get(at..at + samples)).flatten()
+        let at = rank(list.listed, position) * samples;
+        (list.listed >> position & 1 == 1).then(|| list.bytes.get(at..at + samples)).flatten()
     }
 }
 
 /// The number of listed members before an index.
-fn rank(listed: u64, place: usize) -> usize {
-    (listed & ((1 << place) - 1)).count_ones() as usize
+fn rank(listed: u64, position: usize) -> usize {
+    (listed & ((1 << position) - 1)).count_ones() as usize
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::agreed::block::{CertifiedBlock, Height};
 use crate::agreed::election::Sitting;
 use crate::agreed::membership::MAX_MEMBERS;
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::time::{Span, Time};
 use crate::session::message::SnapshotOffer;
@@ -106,7 +106,7 @@ impl CatchUp {
     }
 
     /// The highest head that a connected peer has claimed as its own, or 0.
-    pub(crate) fn told_by(&self, peer: &PeerKey) -> Height {
+    pub(crate) fn claimed_head(&self, peer: &PeerKey) -> Height {
         self.heads.get(peer).map_or(0, |known| known.announced)
     }
 
@@ -123,10 +123,10 @@ impl CatchUp {
 
     /// Reports the sizes and bounds of its collections, for a state with `pages` pages.
     pub fn holdings(&self, pages: usize, to: Tell<'_>) {
-        tell(to, "heads", self.heads.len(), MAX_HEADS);
-        tell(to, "blocks ahead", self.queued.len(), MAX_QUEUED);
+        report_size(to, "heads", self.heads.len(), MAX_HEADS);
+        report_size(to, "blocks ahead", self.queued.len(), MAX_QUEUED);
         let missing = self.snapshot.as_ref().map_or(0, |pending| pending.missing.len());
-        tell(to, "pages missing", missing, pages);
+        report_size(to, "pages missing", missing, pages);
     }
 
     /// A peer passed on what others made at this height; it may not have applied it.

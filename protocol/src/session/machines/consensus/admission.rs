@@ -52,8 +52,8 @@ impl Instance {
             return;
         }
         let missed = self.tally.all_precommits(current - 1).filter(|precommit| precommit.by != to);
-        let tell = |vote: &Signed<Vote>| ConsensusOutput::Tell { to, message: Message::Vote(vote.clone()) };
-        self.turn.rest.extend(missed.map(tell));
+        let reply = |vote: &Signed<Vote>| ConsensusOutput::Tell { to, message: Message::Vote(vote.clone()) };
+        self.turn.rest.extend(missed.map(reply));
     }
 
     /// Gives a verified vote to the driver.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use crate::agreed::block::{Block, Height, Proposal, Step, Vote};
 use crate::agreed::committee::MAX_SEATS;
 use crate::agreed::limits;
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{PeerKey, Signed};
 
 /// The early messages of one key.
@@ -60,7 +60,7 @@ impl Early {
     }
 
     pub fn holdings(&self, to: Tell<'_>) {
-        tell(to, "voters heard early", self.kept.len(), MAX_SEATS);
+        report_size(to, "voters heard early", self.kept.len(), MAX_SEATS);
     }
 
     /// Proposals and votes kept, for tests of the bounds.

@@ -108,8 +108,8 @@ impl Instance {
     /// Whether a vote might contradict what this key signed elsewhere: only its last votes are known,
     /// and with them the lock that its last precommit was made under.
     fn may_contradict(&self, vote: &Vote) -> bool {
-        let place = |vote: &Vote| (vote.attempt, vote.step);
-        let last = self.own.votes.values().map(|own| place(&own.content)).max();
+        let position = |vote: &Vote| (vote.attempt, vote.step);
+        let last = self.own.votes.values().map(|own| position(&own.content)).max();
         let lock =
             self.own.votes.get(&Step::Precommit).map(|own| &own.content).filter(|own| own.block.is_some());
         let unlocks = |attempt| {
@@ -122,7 +122,7 @@ impl Instance {
                 && vote.block != lock.block
                 && !unlocks(lock.attempt)
         });
-        last.is_some_and(|last| place(vote) <= last) || against_lock
+        last.is_some_and(|last| position(vote) <= last) || against_lock
     }
 
     /// Sends our latest statements again: the network does not repeat anything by itself.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::tally::AHEAD_PER_SEAT;
 use crate::agreed::block::{Attempt, Block, Proposal};
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Hash, PeerKey, Signed};
 
 /// Attempts behind the current one whose proposals are kept.
@@ -124,9 +124,9 @@ impl Proposals {
 
     pub fn holdings(&self, to: Tell<'_>) {
         let entries = PAST_PROPOSALS as usize + 1 + AHEAD_PER_SEAT;
-        tell(to, "proposals", self.entries.len(), entries);
+        report_size(to, "proposals", self.entries.len(), entries);
         // The valid block, the locked block, and one that this peer built but did not propose.
-        tell(to, "proposed blocks", self.bodies.len(), entries + 3);
+        report_size(to, "proposed blocks", self.bodies.len(), entries + 3);
     }
 
     /// Proposals and bodies kept, for tests of the bounds.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use super::Seats;
 use crate::agreed::block::{Attempt, Step, Vote};
-use crate::basics::holdings::{Tell, tell};
+use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Hash, PeerKey, Signature, Signed};
 use crate::basics::mutant::Mutant;
 use crate::basics::time::{Span, Time};
@@ -237,7 +237,7 @@ impl Tally {
         // Two steps of each attempt, prevotes that prove an earlier block (of the proposal that stands and
         // of the valid one), and one vote of each step from beyond.
         let near = 2 * (PAST_ATTEMPTS as usize + 1) + 2 * AHEAD_PER_SEAT;
-        tell(to, "votes of a seat", fullest.unwrap_or(0), near + 2 + 2);
+        report_size(to, "votes of a seat", fullest.unwrap_or(0), near + 2 + 2);
     }
 
     /// Votes kept, for tests of the bounds.

@@ -184,10 +184,10 @@ impl<'a> Generator<'a> {
         let is_open = control.closed.get(usize::from(slot.stream)) == Some(&slot.ordinal);
         let base =
             if is_open { self.state.base(&self.charter.manifest.method, slot).digest() } else { self.head };
-        let drawn = self.sites(slot);
+        let selected = self.sites(slot);
         let mut counted = Vec::new();
         for (member, signer) in (0..).zip(self.members()) {
-            if drawn.contains(&signer.key()) != self.one_in(12) {
+            if selected.contains(&signer.key()) != self.one_in(12) {
                 let Signed { content, signature, .. } = self.announce(signer, slot, base, 1);
                 counted.push(Counted { member, payload: content.payload, work: content.work, signature });
             }
@@ -256,12 +256,12 @@ impl<'a> Generator<'a> {
 
     fn roster(&mut self) -> Item {
         let (slot, scope) = (self.slot(), RoundKey::scope(self.charter.session));
-        let drawn = self.sites(slot);
-        let sites = self.signers.iter().filter(|signer| drawn.contains(&signer.key()) != self.one_in(12));
+        let selected = self.sites(slot);
+        let sites = self.signers.iter().filter(|signer| selected.contains(&signer.key()) != self.one_in(12));
         let keys = sites
             .map(|site| site.seal(Domain::RoundKey, scope, RoundKey { slot, key: site.key() }))
             .collect();
-        Item::Roster(Roster { keys, threshold: self.about(threshold(drawn.len()) as u64) as u8 })
+        Item::Roster(Roster { keys, threshold: self.about(threshold(selected.len()) as u64) as u8 })
     }
 
     fn unmask(&mut self) -> Item {

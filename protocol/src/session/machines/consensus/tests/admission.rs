@@ -66,8 +66,8 @@ fn statements_of_another_session_generation_height_or_non_voter_are_dropped() {
         let proposal = solo.signers[0].seal(Domain::Proposal, scope, proposal);
         solo.consensus.proposal_received(solo.now, proposal, block);
     }
-    let stranger = Signer::from_seed([99; 32]).seal(Domain::Vote, solo.scope(), vote.clone());
-    solo.consensus.vote_received(solo.now, stranger);
+    let non_member = Signer::from_seed([99; 32]).seal(Domain::Vote, solo.scope(), vote.clone());
+    solo.consensus.vote_received(solo.now, non_member);
     let mut forged = solo.signed_vote(0, 0, Step::Prevote, None);
     forged.by = solo.signers[1].key();
     solo.consensus.vote_received(solo.now, forged);

@@ -222,22 +222,22 @@ fn who_went_on_takes_along_who_missed_what_ended_the_attempt() {
         behind.vote(seat, 0, Step::Prevote, None);
     }
     behind.vote(1, 0, Step::Precommit, None);
-    tell(&mut behind, &mut ahead);
+    deliver(&mut behind, &mut ahead);
     ahead.vote(0, 0, Step::Precommit, None);
     ahead.vote(1, 0, Step::Precommit, None);
     ahead.wait(Span::seconds(1));
     assert_eq!((ahead.consensus.attempt(), behind.consensus.attempt()), (1, 0));
-    tell(&mut ahead, &mut behind);
+    deliver(&mut ahead, &mut behind);
     behind.wait(Span::seconds(1));
     assert_eq!(behind.consensus.attempt(), 0, "what went on said nothing of it");
-    tell(&mut behind, &mut ahead);
-    tell(&mut ahead, &mut behind);
+    deliver(&mut behind, &mut ahead);
+    deliver(&mut ahead, &mut behind);
     behind.wait(Span::seconds(1));
     assert_eq!(behind.consensus.attempt(), 1, "but does once it hears who stayed");
 }
 
 /// Gives the votes that one sent to the other.
-fn tell(from: &mut Solo, to: &mut Solo) {
+fn deliver(from: &mut Solo, to: &mut Solo) {
     for output in from.outputs() {
         match output {
             ConsensusOutput::Broadcast(Message::Vote(vote))

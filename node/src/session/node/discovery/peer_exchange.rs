@@ -13,8 +13,8 @@ use driftless_protocol::session::message::{Introduction, Message};
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 
-use super::entrances::Entrances;
 use super::neighbourhood::Neighbourhood;
+use super::seed_addresses::SeedAddresses;
 use crate::control::Control;
 use crate::session::driver::Members;
 use crate::session::node::router::Router;
@@ -31,16 +31,16 @@ const RARELY: usize = 6;
 const TRIES: usize = 64;
 
 /// Looks for other members of a running session.
-pub(crate) struct Acquaintances {
+pub(crate) struct PeerExchange {
     pub own: PeerKey,
     pub session: Hash,
     pub control: Control,
     pub router: Router,
     pub members: Arc<Members>,
-    pub entrances: Entrances,
+    pub seed_addresses: SeedAddresses,
 }
 
-impl Acquaintances {
+impl PeerExchange {
     /// Runs until it is dropped.
     pub async fn run(&self) {
         let mut tick = tokio::time::interval(EVERY);
@@ -56,7 +56,7 @@ impl Acquaintances {
                 if connected.is_empty() && tries < TRIES || turn % RARELY == 0 {
                     tries += 1;
                     let met = || self.connected().iter().any(|peer| !connected.contains(peer));
-                    self.entrances.knock(met).await;
+                    self.seed_addresses.knock(met).await;
                 }
                 continue;
             }

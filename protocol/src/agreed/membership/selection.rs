@@ -29,7 +29,7 @@ pub struct Draw {
 impl Draw {
     pub(super) fn leave_out(&mut self, key: &PeerKey) {
         if let Some(members) = &mut self.members {
-            members.retain(|drawn| drawn != key);
+            members.retain(|selected| selected != key);
         }
     }
 }
@@ -51,7 +51,7 @@ impl ControlPage {
     }
 
     /// Records the selections for the slots that the parent block opened.
-    pub(crate) fn settle_draws(&mut self, parent: Hash, maximum: usize) {
+    pub(crate) fn settle_selections(&mut self, parent: Hash, maximum: usize) {
         for draw in &mut self.draws {
             if draw.members.is_none() {
                 draw.members = Some(select_members(&self.members, parent, maximum));
@@ -93,17 +93,17 @@ fn select_after(counted: &[PeerKey], members: &[Member], seed: Hash, maximum: us
         shuffled.into_iter().partition(|member| member.counted < NEWCOMER_SLOTS);
     if Mutant::DrawsNewcomers.lives() {
         let all = newcomers.into_iter().chain(established).take(maximum);
-        let mut drawn: Vec<PeerKey> = all.map(|member| member.key).collect();
-        drawn.sort_unstable();
-        return drawn;
+        let mut selected: Vec<PeerKey> = all.map(|member| member.key).collect();
+        selected.sort_unstable();
+        return selected;
     }
     let quarter = (maximum + below(&mut rng, 4) as usize) / 4;
     let share = quarter.max(maximum.saturating_sub(established.len())).min(newcomers.len());
     let established = established.into_iter().take(maximum - share);
-    let mut drawn: Vec<PeerKey> =
+    let mut selected: Vec<PeerKey> =
         newcomers.into_iter().take(share).chain(established).map(|member| member.key).collect();
-    drawn.sort_unstable();
-    drawn
+    selected.sort_unstable();
+    selected
 }
 
 /// A uniform number below `bound` by rejection.

@@ -24,17 +24,17 @@ use tokio::sync::mpsc;
 
 use crate::store::{SessionFolder, StoreError};
 
-pub use book::Wish;
-pub(crate) use book::{GuestBook, Issued};
+pub use book::InvitationOptions;
+pub(crate) use book::{InvitationBook, Issued};
 
 /// The most admitted peers to remember, and the most used single-use invitations of each issuer.
-const MAX_GUESTS: usize = 4096;
+const MAX_ADMITTED: usize = 4096;
 /// The interval at which revocations that no block has are submitted again.
 const RESUBMIT: Duration = Duration::from_secs(5);
 
-/// The guests of one running closed session.
+/// Who is admitted to one running closed session.
 #[derive(Debug)]
-pub(crate) struct Guests {
+pub(crate) struct Admissions {
     charter: Arc<Charter>,
     me: PeerKey,
     folder: SessionFolder,
@@ -73,10 +73,15 @@ pub(crate) enum RevokeError {
     Store(#[from] StoreError),
 }
 
-impl Guests {
-    pub(crate) fn new(charter: Arc<Charter>, me: PeerKey, folder: SessionFolder, control: Control) -> Guests {
+impl Admissions {
+    pub(crate) fn new(
+        charter: Arc<Charter>,
+        me: PeerKey,
+        folder: SessionFolder,
+        control: Control,
+    ) -> Admissions {
         let inner = Inner { control, admitted: BTreeMap::new(), unannounced: Vec::new() };
-        Guests { charter, me, folder, inner: Mutex::new(inner) }
+        Admissions { charter, me, folder, inner: Mutex::new(inner) }
     }
 
     /// Whether this peer is the creator, or has presented an invitation that is still valid.
@@ -101,7 +106,7 @@ impl Guests {
         }
         // Followers are in no block, so their use of a ticket has to be on disk before they get an answer.
         let redeems = grant.guest == Guest::One && control.ticket_used_by(&shown.ticket).is_none();
-        let is_valid = GuestBook::update(&self.folder, |book| {
+        let is_valid = InvitationBook::update(&self.folder, |book| {
             let is_withdrawn = issuer == self.me && book.withdrawn().contains(&shown.ticket);
             let is_taken = book.redeemed_by(&issuer, &shown.ticket).is_some_and(|first| first != peer);
             !is_withdrawn && (!redeems || (!is_taken && redeem(book, issuer, (shown.ticket, peer))))
@@ -116,7 +121,7 @@ impl Guests {
         if redeems && issuer == self.me {
             inner.unannounced.push((shown.ticket, peer));
         }
-        if inner.admitted.len() < MAX_GUESTS {
+        if inner.admitted.len() < MAX_ADMITTED {
             inner.admitted.insert(peer, presented);
         }
         true
@@ -146,7 +151,8 @@ impl Guests {
             (presented.issuer, presented.ticket) == (issuer, ticket) && *peer != guest
         };
         self.lock().admitted.retain(|peer, presented| !is_other(peer, presented));
-        if let Err(error) = GuestBook::update(&self.folder, |book| redeem(book, issuer, (ticket, guest))) {
+        if let Err(error) = InvitationBook::update(&self.folder, |book| redeem(book, issuer, (ticket, guest)))
+        {
             tracing::warn!(%error, "cannot record the use of an invitation");
         }
     }
@@ -169,7 +175,7 @@ impl Guests {
             return Ok(());
         }
         check_revocation(&self.charter, &self.control(), self.me, key).map_err(RevokeError::Rules)?;
-        GuestBook::update(&self.folder, |book| {
+        InvitationBook::update(&self.folder, |book| {
             if !(self.is_creator(&self.me) || is_own || book.has_issued(&key)) {
                 return Err(RevokeError::NotOwn);
             }
@@ -185,9 +191,9 @@ impl Guests {
 
     /// Whether `key` is that of a member, a connected guest or an invitation, as far as this peer knows.
     pub(crate) fn knows(&self, key: PeerKey) -> bool {
-        let is_guest =
+        let is_admitted =
             self.lock().admitted.iter().any(|(peer, presented)| [*peer, presented.ticket].contains(&key));
-        is_guest || self.control().has_part(&key) || self.book().is_some_and(|book| book.has_issued(&key))
+        is_admitted || self.control().has_part(&key) || self.book().is_some_and(|book| book.has_issued(&key))
     }
 
     /// Whether `by` may revoke `key`, as far as this peer can tell. Under rules 5 a block may hold a delegate's revocation of any
@@ -196,7 +202,7 @@ impl Guests {
         if self.is_creator(&by) {
             return true;
         }
-        let is_ours = |book: GuestBook| {
+        let is_ours = |book: InvitationBook| {
             book.issued.iter().any(|one| one.ticket == key || one.restrictions.key == Some(key))
         };
         let is_others = |(peer, presented): (&PeerKey, &Presented)| {
@@ -244,8 +250,8 @@ impl Guests {
         self.charter.token_issuer() == Some(*peer)
     }
 
-    fn book(&self) -> Option<GuestBook> {
-        let book = GuestBook::read(&self.folder);
+    fn book(&self) -> Option<InvitationBook> {
+        let book = InvitationBook::read(&self.folder);
         book.inspect_err(|error| tracing::warn!(%error, "cannot read the list of invitations")).ok()
     }
 
@@ -259,7 +265,7 @@ impl Guests {
 }
 
 /// The invitations of `issuer`, whose guest book this is, that the session would accept from a new peer.
-pub(crate) fn open_invitations(book: &GuestBook, control: &ControlPage, issuer: PeerKey) -> Vec<Issued> {
+pub(crate) fn open_invitations(book: &InvitationBook, control: &ControlPage, issuer: PeerKey) -> Vec<Issued> {
     let is_open = |Issued { ticket, restrictions, .. }: &&Issued| {
         let is_used = control.ticket_used_by(ticket).or(book.redeemed_by(&issuer, ticket)).is_some();
         !is_used && [*ticket].iter().chain(&restrictions.key).all(|key| !is_revoked(control, issuer, *key))
@@ -268,9 +274,9 @@ pub(crate) fn open_invitations(book: &GuestBook, control: &ControlPage, issuer: 
 }
 
 /// Records the use of a ticket, and returns whether there was room for it.
-fn redeem(book: &mut GuestBook, issuer: PeerKey, (ticket, guest): Redemption) -> bool {
+fn redeem(book: &mut InvitationBook, issuer: PeerKey, (ticket, guest): Redemption) -> bool {
     let used = book.redeemed.entry(issuer).or_default();
-    let has_room = used.len() < MAX_GUESTS || used.contains_key(&ticket);
+    let has_room = used.len() < MAX_ADMITTED || used.contains_key(&ticket);
     if has_room {
         used.insert(ticket, guest);
     }

@@ -32,8 +32,8 @@ pub fn check_invited(
     admittance: &Admittance,
     joiner: PeerKey,
 ) -> Result<(Grant, PeerKey), &'static str> {
-    let founder = charter.token_issuer().ok_or("this session does not use invitations")?;
-    let issuers = std::iter::once(founder).chain(control.delegates().iter().copied());
+    let creator = charter.token_issuer().ok_or("this session does not use invitations")?;
+    let issuers = std::iter::once(creator).chain(control.delegates().iter().copied());
     let granted = admittance.grant_by(charter.session, issuers, joiner);
     // Other sessions may have members whose release does not know these tickets.
     let granted = granted.filter(|(grant, _)| *grant == Grant::default() || charter.is_closed());
@@ -47,7 +47,7 @@ pub fn check_invited(
     }
     let is_delegate = control.delegates().binary_search(&joiner).is_ok();
     match control.ticket_used_by(&admittance.ticket) {
-        _ if grant.role == Role::Invite && issuer != founder => {
+        _ if grant.role == Role::Invite && issuer != creator => {
             Err("only the session's creator can allow others to invite")
         }
         _ if grant.role == Role::Invite && !is_delegate && control.delegates().len() >= MAX_DELEGATES => {
@@ -124,11 +124,11 @@ pub(crate) fn may_stand(charter: &Charter, control: &ControlPage, member: &PeerK
 pub(super) fn revoked(
     charter: &Charter,
     control: &ControlPage,
-    word: &Signed<Revocation>,
+    statement: &Signed<Revocation>,
 ) -> Result<PeerKey, &'static str> {
-    let banned = check_revocation(charter, control, word.by, word.content.key)?;
+    let banned = check_revocation(charter, control, statement.by, statement.content.key)?;
     let scope = Scope { session: charter.session, generation: 0 };
-    if word.holds(Domain::Revocation, scope) { Ok(banned) } else { Err("the signature is invalid") }
+    if statement.holds(Domain::Revocation, scope) { Ok(banned) } else { Err("the signature is invalid") }
 }
 
 /// Checks that `by` may revoke `key`, and returns the entry that this adds to the list of banned keys.
@@ -193,8 +193,8 @@ mod tests {
                 let scope = Scope { session: charter.session, generation: 0 };
                 let mut control = charter.genesis_control();
                 note_role(&mut control, Role::Invite, delegate.key());
-                let word = by.seal(Domain::Revocation, scope, Revocation { key });
-                convict(&charter, scope, &mut control, &Evidence::Revoked(word)).unwrap();
+                let statement = by.seal(Domain::Revocation, scope, Revocation { key });
+                convict(&charter, scope, &mut control, &Evidence::Revoked(statement)).unwrap();
                 assert!(is_revoked(&control, by.key(), key));
                 check_guest(&charter, &control, &ticket.admit(charter.session, guest.key()), guest.key())
                     .is_ok()

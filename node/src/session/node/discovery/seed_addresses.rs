@@ -12,12 +12,12 @@ const STAGGER: Duration = Duration::from_millis(250);
 const AGAIN: Duration = Duration::from_secs(5);
 
 /// Addresses to dial.
-pub(crate) struct Entrances {
+pub(crate) struct SeedAddresses {
     pub control: Control,
     pub addresses: Vec<Multiaddr>,
 }
 
-impl Entrances {
+impl SeedAddresses {
     /// Dials each address once, without waiting for earlier dials, until `met` returns true.
     pub async fn knock(&self, met: impl Fn() -> bool) {
         for address in &self.addresses {

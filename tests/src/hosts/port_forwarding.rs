@@ -38,12 +38,12 @@ pub enum Asked {
 }
 
 /// It forwards until this is dropped.
-pub struct Obliging(Child, #[expect(dead_code, reason = "its files go with it")] TempDir);
+pub struct PortForwarding(Child, #[expect(dead_code, reason = "its files go with it")] TempDir);
 
 impl Home {
     /// Lets the router forward ports when it is asked to in this way. Fails where the program is not installed.
-    pub fn oblige(&self, by: Asked) -> Result<Obliging, Failure> {
-        let router = &self.line.end;
+    pub fn forward_on_request(&self, by: Asked) -> Result<PortForwarding, Failure> {
+        let router = &self.link.end;
         router.run("nft", &["-f", "-"], CHAINS)?;
         let folder = tempfile::tempdir().map_err(Failure::system("a folder"))?;
         let settings = folder.path().join("settings");
@@ -57,11 +57,11 @@ impl Home {
         program.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         router.hold(&mut program);
         let child = program.spawn().map_err(Failure::system("miniupnpd"))?;
-        Ok(Obliging(child, folder))
+        Ok(PortForwarding(child, folder))
     }
 }
 
-impl Drop for Obliging {
+impl Drop for PortForwarding {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();

@@ -42,26 +42,26 @@ pub(crate) fn has_permit(
 ) -> bool {
     let taken = taken.into_iter();
     match newcomer {
-        Applicant::Member => taken.filter(|guest| *guest == Applicant::Member).count() < members,
+        Applicant::Member => taken.filter(|applicant| *applicant == Applicant::Member).count() < members,
         Applicant::NonMember(origin) => {
-            let strangers = taken.filter_map(|guest| match guest {
+            let non_members = taken.filter_map(|applicant| match applicant {
                 Applicant::NonMember(origin) => Some(origin),
                 Applicant::Member => None,
             });
-            is_free(members.div_ceil(MEMBERS_PER_NON_MEMBER), strangers, origin)
+            is_free(members.div_ceil(MEMBERS_PER_NON_MEMBER), non_members, origin)
         }
     }
 }
 
-/// Whether a new peer can get one of `places` permits, some of which are `taken`. No source may hold
+/// Whether a new peer can get one of `capacity` permits, some of which are `taken`. No source may hold
 /// more than remain free, so a source without a permit gets one as long as any is left.
-pub(crate) fn is_free(places: usize, taken: impl IntoIterator<Item = Origin>, newcomer: Origin) -> bool {
+pub(crate) fn is_free(capacity: usize, taken: impl IntoIterator<Item = Origin>, newcomer: Origin) -> bool {
     let (mut all, mut own) = (0, 0);
     for origin in taken {
         all += 1;
         own += usize::from(origin == newcomer);
     }
-    own + all < places
+    own + all < capacity
 }
 
 /// A pool of permits.
@@ -103,20 +103,20 @@ impl Permits {
 
     /// Waits for a permit for at most `longest`.
     pub(crate) async fn wait(self: &Arc<Permits>, origin: Origin, longest: Duration) -> Option<Permit> {
-        if let Some(place) = self.take(origin) {
-            return Some(place);
+        if let Some(permit) = self.take(origin) {
+            return Some(permit);
         }
         let _waiting = Waiting::new(self);
-        let place = async {
+        let permit = async {
             loop {
                 let changed = self.changed.notified();
-                if let Some(place) = self.take(origin) {
-                    return place;
+                if let Some(permit) = self.take(origin) {
+                    return permit;
                 }
                 changed.await;
             }
         };
-        timeout(longest, place).await.ok()
+        timeout(longest, permit).await.ok()
     }
 
     /// How many are taken.
@@ -153,10 +153,10 @@ impl Drop for Permit {
 struct Waiting<'a>(&'a Permits);
 
 impl Waiting<'_> {
-    fn new(places: &Permits) -> Waiting<'_> {
-        places.lock().waiting += 1;
-        places.changed.notify_waiters();
-        Waiting(places)
+    fn new(permits: &Permits) -> Waiting<'_> {
+        permits.lock().waiting += 1;
+        permits.changed.notify_waiters();
+        Waiting(permits)
     }
 }
 
@@ -176,50 +176,50 @@ mod tests {
 
     #[test]
     fn one_address_leaves_half_of_the_permits_to_others() {
-        let places = Permits::new(16);
+        let permits = Permits::new(16);
         let mut held = Vec::new();
         let mut take = |text| {
-            let taken: Vec<Permit> = std::iter::from_fn(|| places.take(origin(text))).collect();
+            let taken: Vec<Permit> = std::iter::from_fn(|| permits.take(origin(text))).collect();
             let count = taken.len();
             held.extend(taken);
             count
         };
         assert_eq!(["5.1.1.1", "5.1.1.2", "5.1.1.3", "", "5.1.1.4"].map(&mut take), [8, 4, 2, 1, 1]);
-        assert_eq!((take("5.1.1.5"), places.taken()), (0, 16));
+        assert_eq!((take("5.1.1.5"), permits.taken()), (0, 16));
         held.truncate(8);
-        assert_eq!(places.taken(), 8);
-        assert!(places.take(origin("5.1.1.5")).is_some());
-        assert!(places.take(origin("5.1.1.1")).is_none());
+        assert_eq!(permits.taken(), 8);
+        assert!(permits.take(origin("5.1.1.5")).is_some());
+        assert!(permits.take(origin("5.1.1.1")).is_none());
     }
 
     #[tokio::test]
     async fn a_waiting_peer_is_noticed_and_gets_the_next_permit() {
-        let places = Permits::new(1);
+        let permits = Permits::new(1);
         let (here, elsewhere) = (origin("5.1.1.1"), origin("5.1.1.2"));
-        let place = places.take(here).unwrap();
-        assert!(places.wait(elsewhere, Duration::ZERO).await.is_none());
+        let permit = permits.take(here).unwrap();
+        assert!(permits.wait(elsewhere, Duration::ZERO).await.is_none());
         let waiting = tokio::spawn({
-            let places = places.clone();
-            async move { places.wait(elsewhere, Duration::MAX).await.is_some() }
+            let permits = permits.clone();
+            async move { permits.wait(elsewhere, Duration::MAX).await.is_some() }
         });
-        place.is_wanted().await;
-        drop(place);
+        permit.is_wanted().await;
+        drop(permit);
         assert!(waiting.await.unwrap());
-        assert_eq!(places.taken(), 0);
+        assert_eq!(permits.taken(), 0);
     }
 
     #[test]
     fn members_and_non_members_have_separate_permits() {
         let from = |text| Applicant::NonMember(origin(text));
         let full = [Applicant::Member; 4].into_iter().chain([from("5.1.1.1")]);
-        for guest in [Applicant::Member, from("5.1.1.2")] {
-            assert!(!has_permit(4, full.clone(), guest), "{guest:?}");
+        for applicant in [Applicant::Member, from("5.1.1.2")] {
+            assert!(!has_permit(4, full.clone(), applicant), "{applicant:?}");
             assert!(has_permit(
                 4,
                 full.clone().filter(|taken| *taken != Applicant::Member),
                 Applicant::Member
             ));
-            assert!(has_permit(4, full.clone().take(4), guest) == (guest != Applicant::Member));
+            assert!(has_permit(4, full.clone().take(4), applicant) == (applicant != Applicant::Member));
         }
     }
 

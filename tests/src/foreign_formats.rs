@@ -12,8 +12,8 @@ fn data(name: &str) -> PathBuf {
 
 /// Fine-tunes until the first exchange.
 fn tune(model: &Path, texts: &Path, dir: &Path) {
-    let words = "new tune --period 2 --batch 1 --stop-at 1 --threads 1 --listen 127.0.0.1:0".split(' ');
-    run(words.chain(["--from", text(model), "--data", text(texts), "--dir", text(dir)])).done();
+    let argv = "new tune --period 2 --batch 1 --stop-at 1 --threads 1 --listen 127.0.0.1:0".split(' ');
+    run(argv.chain(["--from", text(model), "--data", text(texts), "--dir", text(dir)])).done();
 }
 
 /// The losses are those of `transformers` 5.27 on the first 64 tokens of documents.txt.

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-const ONCE: Wish = Wish { key: None, once: true, role: Role::Follow, until: None };
+const ONCE: InvitationOptions = InvitationOptions { key: None, once: true, role: Role::Follow, until: None };
 
 /// A closed session with a creator and a delegate.
 struct Ward {
@@ -46,18 +46,18 @@ impl Ward {
     }
 
     /// A new process of this peer.
-    fn start(&self, peer: &Signer) -> Guests {
-        Guests::new(self.charter.clone(), peer.key(), self.folder(peer), self.control.clone().into())
+    fn start(&self, peer: &Signer) -> Admissions {
+        Admissions::new(self.charter.clone(), peer.key(), self.folder(peer), self.control.clone().into())
     }
 
-    fn invite(&self, issuer: &Signer, restrictions: Wish, serial: u64) -> Ticket {
+    fn invite(&self, issuer: &Signer, restrictions: InvitationOptions, serial: u64) -> Ticket {
         let ticket = Ticket::granting(restrictions.grant(), issuer, self.charter.session, serial);
-        GuestBook::update(&self.folder(issuer), |book| book.issue(ticket.key(), restrictions)).unwrap();
+        InvitationBook::update(&self.folder(issuer), |book| book.issue(ticket.key(), restrictions)).unwrap();
         ticket
     }
 
-    fn presents(&self, guests: &Guests, ticket: &Ticket, peer: PeerKey) -> bool {
-        guests.admit(peer, &ticket.admit(self.charter.session, peer))
+    fn presents(&self, admissions: &Admissions, ticket: &Ticket, peer: PeerKey) -> bool {
+        admissions.admit(peer, &ticket.admit(self.charter.session, peer))
     }
 }
 
@@ -87,7 +87,7 @@ fn a_single_use_invitation_admits_one_follower_across_restarts_and_members() {
 fn a_delegate_revokes_only_its_own_invitations() {
     let ward = Ward::new();
     let [creators, own] =
-        [&ward.creator, &ward.delegate].map(|issuer| ward.invite(issuer, Wish::default(), 1));
+        [&ward.creator, &ward.delegate].map(|issuer| ward.invite(issuer, InvitationOptions::default(), 1));
     let delegate = ward.start(&ward.delegate);
     assert!(matches!(delegate.revoke(creators.key(), false), Err(RevokeError::NotOwn)));
     assert!(matches!(delegate.revoke(key(3), false), Err(RevokeError::NotOwn)));
@@ -106,7 +106,7 @@ fn a_delegate_revokes_only_its_own_invitations() {
 #[tokio::test]
 async fn a_revocation_that_no_block_has_survives_a_restart() {
     let ward = Ward::new();
-    let ticket = ward.invite(&ward.creator, Wish::default(), 1);
+    let ticket = ward.invite(&ward.creator, InvitationOptions::default(), 1);
     ward.start(&ward.creator).revoke(ticket.key(), false).unwrap();
     let restarted = ward.start(&ward.creator);
     assert!(!restarted.is_revoked(ticket.key()) && !ward.presents(&restarted, &ticket, key(3)));
@@ -121,7 +121,7 @@ async fn a_revocation_that_no_block_has_survives_a_restart() {
 fn removing_a_peer_names_the_invitations_that_would_let_it_back_in() {
     let ward = Ward::new();
     let [ours, delegates] =
-        [&ward.creator, &ward.delegate].map(|issuer| ward.invite(issuer, Wish::default(), 1));
+        [&ward.creator, &ward.delegate].map(|issuer| ward.invite(issuer, InvitationOptions::default(), 1));
     ward.invite(&ward.creator, ONCE, 2);
     let creator = ward.start(&ward.creator);
     assert!(ward.presents(&creator, &delegates, key(3)));
@@ -136,7 +136,7 @@ fn expiry_times_in_format_1_still_apply() {
     let stored =
         format!(r#"[{{"ticket":"{past}","until":1700000000}},{{"ticket":"{future}","until":99999999999}}]"#);
     folder.put("invitations", stored.as_bytes()).unwrap();
-    ward.invite(&ward.creator, Wish::default(), 1);
-    let book = GuestBook::read(&folder).unwrap();
+    ward.invite(&ward.creator, InvitationOptions::default(), 1);
+    let book = InvitationBook::read(&folder).unwrap();
     assert_eq!((book.issued.len(), book.withdrawn()), (3, [PeerKey([7; 32])].into()));
 }

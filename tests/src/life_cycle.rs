@@ -5,7 +5,7 @@ use std::path::Path;
 use driftless_tests::peers::program::{Running, folder_with_text, pid_of, run, text};
 
 /// Creates a session whose creator is its only member and voter.
-fn found(dir: &Path, data: &Path) -> Running {
+fn create(dir: &Path, data: &Path) -> Running {
     Running::start([
         "new",
         "alone",
@@ -26,15 +26,15 @@ fn found(dir: &Path, data: &Path) -> Running {
 fn a_running_node_answers_pauses_resumes_stops_and_restarts() {
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("data");
-    let mut node = found(&dir, &data);
-    let founded = node.event("founded");
-    assert!(founded["invitation"].as_str().unwrap().starts_with("driftless1-"));
+    let mut node = create(&dir, &data);
+    let created = node.event("founded");
+    assert!(created["invitation"].as_str().unwrap().starts_with("driftless1-"));
     node.event("block");
 
-    let ask = |words: &[&str]| run(words.iter().copied().chain(["--json", "--dir", text(&dir)]));
+    let ask = |argv: &[&str]| run(argv.iter().copied().chain(["--json", "--dir", text(&dir)]));
     let status = ask(&["status"]).object();
     assert_eq!((&status["name"], &status["voter"]), (&"alone".into(), &true.into()));
-    assert_eq!(status["session"], founded["session"]);
+    assert_eq!(status["session"], created["session"]);
     assert!(run(["status", "--dir", text(&dir)]).done().contains("alone"));
     let invited = ask(&["invite"]).object();
     assert!(invited["invitation"].as_str().unwrap().starts_with("driftless1-"));
@@ -43,7 +43,7 @@ fn a_running_node_answers_pauses_resumes_stops_and_restarts() {
     node.until("a pause", |line| {
         line["event"] == "paused" && line["reason"].as_str().unwrap().contains("user")
     });
-    ask(&["resume", founded["session"].as_str().unwrap()]).done();
+    ask(&["resume", created["session"].as_str().unwrap()]).done();
     node.event("resumed");
 
     // Other processes cannot lock the folder, but can read it.
@@ -82,7 +82,7 @@ fn a_running_node_answers_pauses_resumes_stops_and_restarts() {
 fn leaving_works_without_a_node_and_says_what_that_means() {
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("data");
-    let mut node = found(&dir, &data);
+    let mut node = create(&dir, &data);
     node.event("block");
     node.signal(libc::SIGINT);
     assert_eq!(node.wait(), Some(0));
@@ -103,7 +103,7 @@ fn an_identity_is_replaced_only_on_demand_and_not_under_a_session() {
     run(["identity", "--new", "--yes", "--dir", text(&dir)]).done();
     assert_ne!(key(), first);
 
-    let mut node = found(&dir, &data);
+    let mut node = create(&dir, &data);
     node.event("founded");
     node.signal(libc::SIGTERM);
     assert_eq!(node.wait(), Some(0));

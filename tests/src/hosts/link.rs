@@ -17,7 +17,7 @@ pub enum Families {
 }
 
 /// A link, and the machine at its end.
-pub struct Line {
+pub struct Link {
     /// The machine: a public host, or a router.
     pub end: Namespace,
     core: Namespace,
@@ -27,15 +27,15 @@ pub struct Line {
     families: Families,
 }
 
-impl Line {
-    pub(super) fn new(core: &Namespace, number: u8, families: Families) -> Result<Line, Failure> {
-        let line = Line { end: super::machine()?, core: core.clone(), number, moves: 0, families };
-        let (port, at) = (line.port(), line.end.path());
+impl Link {
+    pub(super) fn new(core: &Namespace, number: u8, families: Families) -> Result<Link, Failure> {
+        let link = Link { end: super::machine()?, core: core.clone(), number, moves: 0, families };
+        let (port, at) = (link.port(), link.end.path());
         core.ip(&format!("link add {port} type veth peer name eth0 netns {at}"))?;
-        line.end.ip("link set eth0 up")?;
-        line.plug()?;
-        line.number()?;
-        Ok(line)
+        link.end.ip("link set eth0 up")?;
+        link.plug()?;
+        link.number()?;
+        Ok(link)
     }
 
     /// Its public addresses.

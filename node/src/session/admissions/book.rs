@@ -22,7 +22,7 @@ static UPDATING: Mutex<()> = Mutex::new(());
 
 /// The restrictions of an invitation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wish {
+pub struct InvitationOptions {
     /// Admit only this key.
     #[serde(default, rename = "for", skip_serializing_if = "Option::is_none")]
     pub key: Option<PeerKey>,
@@ -37,7 +37,7 @@ pub struct Wish {
     pub until: Option<u64>,
 }
 
-impl Wish {
+impl InvitationOptions {
     /// The grant to put into the ticket.
     pub fn grant(&self) -> Grant {
         let guest = match self.key {
@@ -57,11 +57,11 @@ pub(crate) struct Issued {
     #[serde(default)]
     pub created: Option<u64>,
     #[serde(flatten)]
-    pub restrictions: Wish,
+    pub restrictions: InvitationOptions,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct GuestBook {
+pub(crate) struct InvitationBook {
     format: u32,
     /// Oldest first.
     pub issued: Vec<Issued>,
@@ -71,9 +71,9 @@ pub(crate) struct GuestBook {
     pub redeemed: BTreeMap<PeerKey, BTreeMap<PeerKey, PeerKey>>,
 }
 
-impl GuestBook {
-    pub(crate) fn read(folder: &SessionFolder) -> Result<GuestBook, StoreError> {
-        match read_json::<GuestBook>(folder, FILE)? {
+impl InvitationBook {
+    pub(crate) fn read(folder: &SessionFolder) -> Result<InvitationBook, StoreError> {
+        match read_json::<InvitationBook>(folder, FILE)? {
             Some(book) if book.format == FORMAT => Ok(book),
             Some(book) => {
                 let reason = format!("it has format {}, but this release reads format {FORMAT}", book.format);
@@ -81,7 +81,12 @@ impl GuestBook {
             }
             None => {
                 let issued = read_json(folder, FORMAT_1_FILE)?.unwrap_or_default();
-                Ok(GuestBook { format: FORMAT, issued, revoked: BTreeSet::new(), redeemed: BTreeMap::new() })
+                Ok(InvitationBook {
+                    format: FORMAT,
+                    issued,
+                    revoked: BTreeSet::new(),
+                    redeemed: BTreeMap::new(),
+                })
             }
         }
     }
@@ -89,10 +94,10 @@ impl GuestBook {
     /// Applies `change`, which is durable when this returns.
     pub(crate) fn update<T>(
         folder: &SessionFolder,
-        change: impl FnOnce(&mut GuestBook) -> T,
+        change: impl FnOnce(&mut InvitationBook) -> T,
     ) -> Result<T, StoreError> {
         let _updating = UPDATING.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = GuestBook::read(folder)?;
+        let before = InvitationBook::read(folder)?;
         let mut book = before.clone();
         let result = change(&mut book);
         if book != before {
@@ -104,7 +109,7 @@ impl GuestBook {
     }
 
     /// Records an invitation. Call this before it is handed out.
-    pub(crate) fn issue(&mut self, ticket: PeerKey, restrictions: Wish) {
+    pub(crate) fn issue(&mut self, ticket: PeerKey, restrictions: InvitationOptions) {
         if !self.has_issued(&ticket) {
             self.issued.push(Issued { ticket, created: Some(now()), restrictions });
         }

@@ -19,7 +19,7 @@ use libp2p::{Multiaddr, PeerId};
 use super::config::Limits;
 use super::key::key_of;
 use super::reach::ip_of;
-use crate::places::{Applicant, Origin, has_permit, is_free};
+use crate::permits::{Applicant, Origin, has_permit, is_free};
 
 /// Decides whether a peer is in a session.
 pub type Belongs = Arc<dyn Fn(&PeerKey) -> bool + Send + Sync>;
@@ -44,7 +44,7 @@ impl Members {
     }
 
     /// Classifies `peer` as a member, or as a non-member from this address.
-    pub(crate) fn guest(&self, peer: &PeerKey, address: &Multiaddr) -> Applicant {
+    pub(crate) fn applicant(&self, peer: &PeerKey, address: &Multiaddr) -> Applicant {
         let sessions = self.0.read().unwrap_or_else(PoisonError::into_inner);
         if sessions.values().any(|belongs| belongs(peer)) {
             return Applicant::Member;
@@ -114,10 +114,10 @@ impl NetworkBehaviour for Behaviour {
         from: &Multiaddr,
     ) -> Result<THandler<Self>, ConnectionDenied> {
         self.pending.remove(&connection);
-        let newcomer =
-            key_of(&peer).map_or(Applicant::NonMember(origin_of(from)), |key| self.members.guest(&key, from));
+        let newcomer = key_of(&peer)
+            .map_or(Applicant::NonMember(origin_of(from)), |key| self.members.applicant(&key, from));
         // A non-member may have become a member since it connected.
-        let taken = self.established.values().map(|(peer, address)| self.members.guest(peer, address));
+        let taken = self.established.values().map(|(peer, address)| self.members.applicant(peer, address));
         match has_permit(self.connections, taken, newcomer) {
             true => Ok(dummy::ConnectionHandler),
             false => Err(ConnectionDenied::new(Full::Connections)),
