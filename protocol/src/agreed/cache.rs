@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bincode::Encode;
 
-use super::transition::Plan;
+use super::plan::Plan;
 use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Domain, Hash, PeerKey, Scope, Signature, Signed};
 use crate::basics::wire;

@@ -18,5 +18,6 @@ pub mod invitation;
 pub mod limits;
 pub mod manifest;
 pub mod membership;
+mod plan;
 pub mod state;
 pub mod transition;

@@ -6,21 +6,11 @@ use crate::agreed::charter::Charter;
 use crate::agreed::coordination::{Coordination, base, seconds};
 use crate::agreed::manifest::Weight;
 use crate::agreed::membership::ControlPage;
+use crate::agreed::plan::Federated;
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
 use crate::basics::time::Span;
 use crate::method::FedCompass;
 use crate::method::fedcompass::{Outcome, Rules, Schedule, Weighted};
-
-/// What a block does to a federated session.
-#[derive(Debug, Clone, Default)]
-pub struct Federated {
-    /// The updates that arrived. They are validated before anything is built on them.
-    pub arrived: Vec<(PeerKey, Slot, Payload)>,
-    /// Updates that move the parameters, in this order.
-    pub merged: Vec<Merged>,
-    /// The clients that got new assignments. They train from the parameters after the block.
-    dispatched: Vec<PeerKey>,
-}
 
 impl Federated {
     fn note(&mut self, outcome: Outcome) {

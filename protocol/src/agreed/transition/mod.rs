@@ -14,28 +14,24 @@ mod invitations;
 pub(crate) mod masked;
 mod statements;
 
+pub use super::plan::{Aggregation, Federated, Part, Plan};
 pub use candidate::{CandidateError, CandidateJob};
 pub use contributions::blob_root;
 pub(crate) use contributions::check_counted;
-pub use federated::Federated;
 pub(crate) use federated::check_update;
 pub(crate) use invitations::may_stand;
 pub use invitations::{check_guest, check_invited, check_revocation, check_ticket, is_revoked, may_invite};
 pub use statements::{JOIN_AGE, LEAVE_AGE};
 pub(crate) use statements::{check_evidence, check_join, check_leave, check_stand, guilty};
 
-use std::sync::Arc;
-
-use super::block::{Block, Item, Payload, Seating, Slot};
+use super::block::{Block, Item, Seating, Slot};
 use super::charter::Charter;
 use super::committee::Committee;
-use super::control::Control;
 use super::election;
 use super::membership::ControlPage;
 use super::state::State;
 use crate::basics::identity::{Hash, PeerKey, Scope};
 use crate::basics::wire;
-use crate::method::masking::Mask;
 use contributions::{Ground, close};
 use federated::{arrive, pass};
 use statements::{admit, book_roll, convict, dismiss, reset, stand};
@@ -91,45 +87,6 @@ pub enum Invalid {
         /// The digest computed here.
         found: Hash,
     },
-}
-
-/// What is left to do once the items are checked.
-#[derive(Debug, Clone)]
-pub struct Plan {
-    /// The control page after the block.
-    pub control: Control,
-    /// The outer steps, in order of the closings.
-    pub aggregations: Arc<[Aggregation]>,
-    /// What FedCompass sessions do instead.
-    pub federated: Arc<Federated>,
-}
-
-/// One fragment's outer step.
-#[derive(Debug, Clone)]
-pub struct Aggregation {
-    /// The slot it closes.
-    pub slot: Slot,
-    /// The number of members selected for it.
-    pub drawn: usize,
-    /// The contributions, in member-key order.
-    pub parts: Vec<Part>,
-    /// The masks that remain in their sum.
-    pub masks: Vec<Mask>,
-}
-
-/// One contribution to an outer step.
-#[derive(Debug, Clone)]
-pub struct Part {
-    /// The contributor.
-    pub member: PeerKey,
-    /// The payload.
-    pub payload: Payload,
-    /// Tokens that are counted.
-    pub tokens: u64,
-    /// Its weight among the others: the tokens, unless the pacing says otherwise.
-    pub weight: u64,
-    /// The selected slots of this stream that the member missed since it was last counted.
-    pub missed: u16,
 }
 
 /// The state that a block extends.

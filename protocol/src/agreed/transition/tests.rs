@@ -2,9 +2,11 @@
 
 mod random_blocks;
 
+use std::sync::Arc;
+
 use super::*;
 use crate::agreed::block::{
-    Announcement, Closing, Counted, Evidence, Grant, Guest, Join, Leave, Revocation, Role, Work,
+    Announcement, Closing, Counted, Evidence, Grant, Guest, Join, Leave, Payload, Revocation, Role, Work,
 };
 use crate::agreed::committee::QuorumRule;
 use crate::agreed::invitation::Ticket;
