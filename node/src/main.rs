@@ -4,21 +4,21 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use driftless::cli::Invocation;
 use driftless::cli::streams::Log;
-use driftless::cli::{self, Arguments};
 use driftless::engine::memory;
 use tracing_subscriber::EnvFilter;
 
 fn main() -> ExitCode {
     memory::give_back();
     // Exits here with code 2 for invalid usage, and with 0 for `--help`.
-    let arguments = Arguments::parse();
-    start_log(arguments.verbose);
+    let invocation = Invocation::parse();
+    start_log(invocation.arguments.verbose);
     match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         // The main task stays on this thread: children that `demo` starts die with the thread that
         // started them.
         Ok(runtime) => {
-            let code = runtime.block_on(cli::run(arguments));
+            let code = runtime.block_on(invocation.run());
             // Do not wait long for tasks that are still blocking.
             runtime.shutdown_timeout(Duration::from_secs(2));
             code

@@ -262,3 +262,65 @@ use driftless_sim::table::utilization::{
 };
 use driftless_sim::world::{Decided as _, Violation as _, World as _};
 use driftless_sim::{Lie as _, PeerSetup as _, Setup as _, Violation as _, World as _};
+
+/// Released structs can be built with literals, so they cannot gain fields. A pattern without `..` names them all.
+#[expect(dead_code, reason = "compiling it is the test")]
+fn released_fields(
+    command: driftless::args::Command,
+    settings: driftless::settings::Settings,
+    config: driftless::settings::Config,
+) {
+    use driftless::args::{Command, JoinArguments, NetworkArguments, RunArguments};
+    use driftless::settings::{Config, Settings};
+    let (Command::Run(RunArguments { network })
+    | Command::Join(JoinArguments { invitation: _, list: _, data: _, follow: _, privacy: _, network })) =
+        command
+    else {
+        return;
+    };
+    let NetworkArguments {
+        listen: _,
+        advertise: _,
+        bootstrap: _,
+        no_upnp: _,
+        up: _,
+        down: _,
+        device: _,
+        gpu_share: _,
+        gpu_f16: _,
+        threads: _,
+        keep_history: _,
+        stand: _,
+        writes_per_day: _,
+        least_step: _,
+        monthly: _,
+        hours: _,
+    } = network;
+    let Settings {
+        listen: _,
+        advertise: _,
+        bootstrap: _,
+        upnp: _,
+        up: _,
+        down: _,
+        device: _,
+        gpu_share: _,
+        gpu_f16: _,
+        threads: _,
+        keep_history: _,
+        writes_per_day: _,
+        contribute: _,
+        stand: _,
+    } = settings;
+    let Config {
+        node: _,
+        bootstrap: _,
+        upnp: _,
+        caps: _,
+        compute: _,
+        keep_history: _,
+        writes_per_day: _,
+        contribute: _,
+        stand: _,
+    } = config;
+}

@@ -9,7 +9,7 @@ use driftless_protocol::agreed::manifest::Manifest;
 
 use super::error::CommandError;
 use super::output::Output;
-use super::settings::{ConfigError, Settings};
+use super::settings::{ConfigError, SettingsWithProxy};
 use crate::privacy::log::Logbook;
 use crate::privacy::{self, PrivacyError, Terms};
 use crate::store::{Folder, SessionFolder, StoreError};
@@ -49,7 +49,7 @@ impl PrivacyArguments {
 /// Stores the options and invitation of a session.
 pub(super) fn keep(
     folder: &SessionFolder,
-    typed: &Settings,
+    typed: &SettingsWithProxy,
     invitation: Option<&str>,
 ) -> Result<(), CommandError> {
     if let Some(text) = invitation {
@@ -95,23 +95,24 @@ pub(super) fn no_privacy(error: PrivacyError) -> CommandError {
 /// keeps the old ticket if the new invitation has none.
 pub(super) fn joined_before(
     dir: &Path,
-    typed: Settings,
+    typed: SettingsWithProxy,
     invitation: Invitation,
-) -> Result<(Settings, Invitation), CommandError> {
+) -> Result<(SettingsWithProxy, Invitation), CommandError> {
     let Ok(folder) = Folder::open(dir.to_owned()) else { return Ok((typed, invitation)) };
     let folder = folder.session(invitation.session);
     if !folder.exists() {
         return Ok((typed, invitation));
     }
-    let before = Settings { contribute: None, ..settings(&folder)? };
+    let mut before = settings(&folder)?;
+    before.settings.contribute = None;
     let ticket = || self::invitation(&folder).and_then(|before| before.ticket);
     let ticket = invitation.ticket.clone().or_else(ticket);
     Ok((typed.or(before), Invitation { ticket, ..invitation }.shortened()))
 }
 
 /// The options given when the session was created or joined.
-pub(super) fn settings(folder: &SessionFolder) -> Result<Settings, ConfigError> {
-    Settings::read(&folder.path().join(OPTIONS))
+pub(super) fn settings(folder: &SessionFolder) -> Result<SettingsWithProxy, ConfigError> {
+    SettingsWithProxy::read(&folder.path().join(OPTIONS))
 }
 
 /// The invitation that a session was joined with.
@@ -152,13 +153,15 @@ pub(super) fn has_left(folder: &SessionFolder) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::settings::Settings;
 
     #[test]
     fn a_session_comes_back_as_it_was_joined() {
         let dir = tempfile::tempdir().unwrap();
         let folder = SessionFolder::at(dir.path());
-        assert_eq!(settings(&folder).unwrap(), Settings::default());
+        assert_eq!(settings(&folder).unwrap(), SettingsWithProxy::default());
         let typed = Settings { contribute: Some(false), up: "5Mbit".parse().ok(), ..Settings::default() };
+        let typed = SettingsWithProxy { settings: typed, proxy: None };
         keep(&folder, &typed, Some("driftless1-x\n")).unwrap();
         assert_eq!(settings(&folder).unwrap(), typed);
         std::fs::write(dir.path().join(OPTIONS), "follow = true").unwrap();

@@ -12,6 +12,7 @@ mod files;
 #[allow(unreachable_pub)]
 mod foreground;
 pub(crate) mod hints;
+mod invocation;
 #[doc(hidden)]
 pub mod kept;
 #[doc(hidden)]
@@ -57,9 +58,13 @@ use commands::sessions::{self, EndArguments, ResetArguments, ResumeArguments, Se
 use commands::verify::{self, VerifyArguments};
 use demo::DemoArguments;
 use error::CommandError;
+use invocation::ExtraOptions;
 use output::Output;
 use report::{Line, Report};
 use streams::Stdout;
+
+#[doc(hidden)]
+pub use invocation::Invocation;
 
 /// Driftless trains one model across many machines over ordinary internet links.
 ///
@@ -143,6 +148,10 @@ pub enum Command {
 
 /// Runs the command and returns the process's exit code.
 pub async fn run(arguments: Arguments) -> ExitCode {
+    run_with(arguments, ExtraOptions::default()).await
+}
+
+async fn run_with(arguments: Arguments, extra: ExtraOptions) -> ExitCode {
     let output = Output::new(arguments.json);
     streams::set_json(arguments.json);
     // A demo's folder holds those of its peers.
@@ -154,7 +163,7 @@ pub async fn run(arguments: Arguments) -> ExitCode {
             "cannot write to standard output, so the output is incomplete: {why}"
         )))
     };
-    let outcome = dispatch(arguments, output).await;
+    let outcome = dispatch(arguments, &extra, output).await;
     if outcome.is_ok() {
         streams::drain(signals::stop_is_overdue()).await;
     }
@@ -170,7 +179,7 @@ pub async fn run(arguments: Arguments) -> ExitCode {
     }
 }
 
-async fn dispatch(arguments: Arguments, output: Output) -> Result<(), CommandError> {
+async fn dispatch(arguments: Arguments, extra: &ExtraOptions, output: Output) -> Result<(), CommandError> {
     use local_socket::Verb;
     use sessions::about;
     let dir = || settings::data_folder(arguments.dir.as_deref());
@@ -187,10 +196,10 @@ async fn dispatch(arguments: Arguments, output: Output) -> Result<(), CommandErr
         Command::Demo(options) => {
             demo::run(options, arguments.dir.as_deref(), arguments.verbose, output).await
         }
-        Command::New(options) => new::run(options, dir()?, output).await,
-        Command::Join(options) => join::run(options, dir()?, output).await,
-        Command::Run(options) => commands::run::run(options, dir()?, output).await,
-        Command::Serve(options) => commands::run::serve(options, dir()?, output).await,
+        Command::New(options) => new::run(options, extra, dir()?, output).await,
+        Command::Join(options) => join::run(options, extra, dir()?, output).await,
+        Command::Run(options) => commands::run::run(options, extra, dir()?, output).await,
+        Command::Serve(options) => commands::run::serve(options, extra, dir()?, output).await,
         Command::Status(which) => sessions::status(&dir()?, which, output).await,
         Command::Reset(options) => sessions::reset(&dir()?, options, output).await,
         Command::Pause(which) => sessions::send_request(&dir()?, about(Verb::Pause, which), output).await,
@@ -230,7 +239,7 @@ mod tests {
 
     #[test]
     fn the_definition_holds_and_every_command_shows_an_example() {
-        let mut command = Arguments::command();
+        let mut command = Invocation::command();
         command.clone().debug_assert();
         for subcommand in command.get_subcommands_mut().filter(|command| !command.is_hide_set()) {
             let help = subcommand.render_long_help().to_string();

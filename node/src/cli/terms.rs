@@ -17,11 +17,10 @@ use crate::store::SessionFolder;
 /// An update from fewer rows than this gets a warning.
 const FEW_ROWS: u64 = 32;
 
-/// What a joiner requires of a session. The requirements are stored, and also hold for `run`.
+// What a joiner requires of a session. The requirements are stored, and also hold for `run`.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Session terms")]
-#[non_exhaustive]
-pub struct TermsArguments {
+pub(crate) struct TermsArguments {
     /// Print the session's terms, check them against the flags below, and exit without joining.
     #[arg(long, conflicts_with = "list")]
     pub show_terms: bool,

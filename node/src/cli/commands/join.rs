@@ -11,11 +11,12 @@ use tokio::sync::watch;
 use super::open_sessions;
 use crate::cli::error::CommandError;
 use crate::cli::foreground::{Foreground, Opening};
+use crate::cli::invocation::ExtraOptions;
 use crate::cli::kept::{self, PrivacyArguments};
 use crate::cli::output::{Output, bytes};
 use crate::cli::report::short;
-use crate::cli::settings::{self, NetworkArguments, Settings, session_options};
-use crate::cli::terms::{self, TermsArguments};
+use crate::cli::settings::{NetworkArguments, session_options};
+use crate::cli::terms;
 use crate::session::node::{JoinProgress, SessionOptions, private_addresses_note};
 
 /// Characters of an invalid argument that an error shows. It may be an invitation, which is secret.
@@ -47,29 +48,31 @@ pub struct JoinArguments {
     /// Differential privacy options.
     #[command(flatten)]
     pub privacy: PrivacyArguments,
-    /// What this site requires of the session.
-    #[command(flatten)]
-    pub terms: TermsArguments,
     /// Network and compute options.
     #[command(flatten)]
     pub network: NetworkArguments,
 }
 
 /// Joins and runs until the session ends or is stopped.
-pub(crate) async fn run(options: &JoinArguments, dir: PathBuf, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(
+    options: &JoinArguments,
+    extra: &ExtraOptions,
+    dir: PathBuf,
+    output: Output,
+) -> Result<(), CommandError> {
+    let mut typed = extra.settings(&options.network)?;
     if let Some(host) = &options.list {
-        let proxy = settings::resolve(dir, settings::typed(&options.network)?)?.proxy;
+        let (_, proxy) = typed.resolve(dir)?;
         return open_sessions::run(host, proxy, output).await;
     }
     let invitation = Invitation::from_text(&read_invitation(&options.invitation)?)?;
-    let follow = Settings { contribute: options.follow.then_some(false), ..Settings::default() };
-    let typed = follow.or(settings::typed(&options.network)?);
+    typed.settings.contribute = options.follow.then_some(false);
     let (typed, invitation) = kept::joined_before(&dir, typed, invitation)?;
-    let config = settings::resolve(dir, typed.clone())?;
+    let (config, proxy) = typed.resolve(dir)?;
     if let Some(path) = options.data.iter().find(|path| !path.exists()) {
         return Err(CommandError::Failed(format!("{}: no such file", path.display())));
     }
-    let mut foreground = Foreground::start(&config, output).await?;
+    let mut foreground = Foreground::start(&config, proxy, output).await?;
     foreground.say_started();
     output.note("contacting the peers listed in the invitation");
     if let Some(note) = private_addresses_note(&invitation) {
@@ -84,10 +87,10 @@ pub(crate) async fn run(options: &JoinArguments, dir: PathBuf, output: Output) -
         true => own.manifest()?,
         false => foreground.before(receiver.clone(), node.fetch_manifest(&invitation)).await??.0,
     };
-    if options.terms.show_terms {
-        return terms::show(&own, &manifest, &options.terms, options.privacy.terms(), output);
+    if extra.terms.show_terms {
+        return terms::show(&own, &manifest, &extra.terms, options.privacy.terms(), output);
     }
-    terms::accept(&own, &manifest, &options.terms, options.privacy.terms(), output)?;
+    terms::accept(&own, &manifest, &extra.terms, options.privacy.terms(), output)?;
     let mut follows = false;
     let mut progress = |progress| match progress {
         JoinProgress::Manifest { name, parent } => {

@@ -9,7 +9,7 @@ use clap_complete::Shell;
 use driftless_output::{Inputs, OutputFolder};
 use serde_json::json;
 
-use crate::cli::Arguments;
+use crate::cli::Invocation;
 use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::cli::output::Output;
@@ -43,7 +43,7 @@ pub(crate) fn completions(options: &CompletionsArguments, output: Output) -> Res
 
 pub(crate) fn man(ManArguments { out }: &ManArguments, output: Output) -> Result<(), CommandError> {
     if out.extension() == Some("md".as_ref()) && !out.is_dir() {
-        files::write(out, markdown::reference(Arguments::command()), &Inputs::default())?;
+        files::write(out, markdown::reference(Invocation::command()), &Inputs::default())?;
         let file = out.display().to_string();
         output.result(&json!({ "event": "man", "file": file }), || {
             format!("wrote the command reference to {file}")
@@ -51,7 +51,7 @@ pub(crate) fn man(ManArguments { out }: &ManArguments, output: Output) -> Result
         return Ok(());
     }
     let written = OutputFolder::new(out).and_then(|folder| {
-        clap_mangen::generate_to(Arguments::command(), folder.staging())?;
+        clap_mangen::generate_to(Invocation::command(), folder.staging())?;
         folder.commit(&Inputs::default(), |_| false)
     });
     written.map_err(files::failed(out))?;
@@ -63,7 +63,7 @@ pub(crate) fn man(ManArguments { out }: &ManArguments, output: Output) -> Result
 
 /// The command tree without hidden subcommands, which the generators would otherwise include.
 fn for_people() -> clap::Command {
-    let all = Arguments::command();
+    let all = Invocation::command();
     let shown = all.get_subcommands().filter(|command| !command.is_hide_set());
     clap::Command::new("driftless")
         .version(env!("CARGO_PKG_VERSION"))

@@ -67,7 +67,7 @@ pub(crate) async fn run(options: &PeerArguments, dir: PathBuf, output: Output) -
     let invitation =
         Invitation::from_text(&super::join::read_invitation(&options.invitation.to_string_lossy())?)?;
     let manifest = read_manifest(&options.manifest)?;
-    let mut foreground = Foreground::start(&config, output).await?;
+    let mut foreground = Foreground::start(&config, None, output).await?;
     let session = manifest.id();
     let folder = foreground.node().folder().session(session);
     if !folder.exists() {

@@ -9,12 +9,15 @@ use clap::Args;
 use super::join::with_invitation;
 use crate::cli::error::CommandError;
 use crate::cli::foreground::Foreground;
+use crate::cli::invocation::ExtraOptions;
 use crate::cli::kept;
 use crate::cli::output::Output;
 use crate::cli::report::{Line, Report};
-use crate::cli::settings::{self, Config, NetworkArguments, ProxySetting, Settings, session_options};
+use crate::cli::settings::{
+    Config, NetworkArguments, ProxySetting, Settings, SettingsWithProxy, session_options,
+};
 use crate::cli::signals::Signals;
-use crate::control::ControlError;
+use crate::control::{ControlError, Proxy};
 use crate::privacy::Ledger;
 use crate::session::node::NodeError;
 use crate::store::{Folder, SessionFolder};
@@ -26,32 +29,47 @@ const LOOK_AGAIN: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless run --dir ~/driftless")]
 pub struct RunArguments {
-    /// Confirm that this data folder was moved here and is its only and newest copy. Until then, a copy spends no
-    /// privacy budget.
-    #[arg(long)]
-    pub folder_moved: bool,
     /// Network and compute options.
     #[command(flatten)]
     pub network: NetworkArguments,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct ResumeFlags {
+    /// Confirm that this data folder was moved here and is its only and newest copy. Until then, a copy spends no
+    /// privacy budget.
+    #[arg(long)]
+    pub folder_moved: bool,
+}
+
 /// Runs all sessions with their stored options until they end or are stopped.
-pub(crate) async fn run(options: &RunArguments, dir: PathBuf, output: Output) -> Result<(), CommandError> {
-    resume(options, dir, false, output).await
+pub(crate) async fn run(
+    options: &RunArguments,
+    extra: &ExtraOptions,
+    dir: PathBuf,
+    output: Output,
+) -> Result<(), CommandError> {
+    resume(options, extra, dir, false, output).await
 }
 
 /// The same, but complete sessions run on until they are stopped.
-pub(crate) async fn serve(options: &RunArguments, dir: PathBuf, output: Output) -> Result<(), CommandError> {
-    resume(options, dir, true, output).await
+pub(crate) async fn serve(
+    options: &RunArguments,
+    extra: &ExtraOptions,
+    dir: PathBuf,
+    output: Output,
+) -> Result<(), CommandError> {
+    resume(options, extra, dir, true, output).await
 }
 
 async fn resume(
     options: &RunArguments,
+    extra: &ExtraOptions,
     dir: PathBuf,
     keep_serving: bool,
     output: Output,
 ) -> Result<(), CommandError> {
-    let typed = settings::typed(&options.network)?;
+    let typed = extra.settings(&options.network)?;
     let folder = Folder::open(dir)?;
     let mut sessions = folder.sessions()?;
     sessions.retain(|session| !kept::has_left(session));
@@ -63,15 +81,15 @@ async fn resume(
         )));
     }
     let proxy = if typed.proxy.is_some() { None } else { kept_proxy(&sessions)? };
-    let addresses = typed.clone().or(Settings { proxy, ..kept_addresses(&sessions) });
-    let config = settings::resolve(folder.path().to_owned(), addresses)?;
-    let mut foreground = start(&config, output).await?;
+    let addresses = typed.clone().or(SettingsWithProxy { settings: kept_addresses(&sessions), proxy });
+    let (config, proxy) = addresses.resolve(folder.path().to_owned())?;
+    let mut foreground = start(&config, proxy, output).await?;
     foreground.say_started();
     if keep_serving {
         foreground.node().keep_serving();
         output.note("complete sessions stay online until this process is stopped");
     }
-    if options.folder_moved {
+    if extra.folder_moved {
         // A ledger that cannot be read is reported when its session is opened.
         let mut ledgers = sessions.iter().filter_map(|session| Ledger::open(session).ok().flatten());
         ledgers.try_for_each(|mut ledger| ledger.confirm_moved())?;
@@ -100,11 +118,11 @@ async fn resume(
 }
 
 /// Starts the node once the machine has its listen address. After a boot, the network may come up late.
-async fn start(config: &Config, output: Output) -> Result<Foreground, CommandError> {
+async fn start(config: &Config, proxy: Option<Proxy>, output: Output) -> Result<Foreground, CommandError> {
     let mut signals = Signals::new()?;
     let mut reported = false;
     loop {
-        let address = match Foreground::start(config, output).await {
+        let address = match Foreground::start(config, proxy.clone(), output).await {
             Err(CommandError::Node(NodeError::Control(ControlError::Listen { address, source })))
                 if source.kind() == ErrorKind::AddrNotAvailable =>
             {
@@ -128,11 +146,11 @@ async fn start(config: &Config, output: Output) -> Result<Foreground, CommandErr
 async fn open(
     foreground: &mut Foreground,
     session: &SessionFolder,
-    typed: &Settings,
+    typed: &SettingsWithProxy,
 ) -> Result<(), CommandError> {
     let id = session.manifest()?.id();
     let dir = foreground.node().folder().path().to_owned();
-    let config: Config = settings::resolve(dir, typed.clone().or(kept::settings(session)?))?;
+    let (config, _) = typed.clone().or(kept::settings(session)?).resolve(dir)?;
     let plain = session_options(&config);
     let options = match kept::invitation(session) {
         Some(invitation) => {
@@ -162,7 +180,7 @@ fn kept_proxy(sessions: &[SessionFolder]) -> Result<Option<ProxySetting>, Comman
 fn kept_addresses(sessions: &[SessionFolder]) -> Settings {
     let mut all = Settings::default();
     // Damaged settings are reported when the session is opened.
-    for kept in sessions.iter().filter_map(|session| kept::settings(session).ok()) {
+    for kept in sessions.iter().filter_map(|session| Some(kept::settings(session).ok()?.settings)) {
         // If one session disables UPnP, it is disabled for all.
         all.upnp = all.upnp.filter(|asks| !asks).or(kept.upnp).or(all.upnp);
         let lists = [
@@ -191,7 +209,12 @@ mod tests {
         let sessions = dirs.each_ref().map(|dir| SessionFolder::at(dir.path()));
         let store = |session: &SessionFolder, url: &str| {
             let proxy = Some(ProxySetting::try_from(url.to_owned()).unwrap());
-            kept::keep(session, &Settings { proxy: proxy.clone(), ..Settings::default() }, None).unwrap();
+            kept::keep(
+                session,
+                &SettingsWithProxy { settings: Settings::default(), proxy: proxy.clone() },
+                None,
+            )
+            .unwrap();
             proxy
         };
         let stored = store(&sessions[1], "http://first:3128");
@@ -205,7 +228,8 @@ mod tests {
         let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let sessions = dirs.each_ref().map(|dir| SessionFolder::at(dir.path()));
         assert_eq!(kept_addresses(&sessions).upnp, None);
-        kept::keep(&sessions[0], &Settings { upnp: Some(false), ..Settings::default() }, None).unwrap();
+        let settings = Settings { upnp: Some(false), ..Settings::default() };
+        kept::keep(&sessions[0], &SettingsWithProxy { settings, proxy: None }, None).unwrap();
         assert_eq!(kept_addresses(&sessions).upnp, Some(false));
     }
 }

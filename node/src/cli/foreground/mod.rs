@@ -25,6 +25,7 @@ use super::output::{Output, Progress};
 use super::report::{Line, Report, ending_word, short};
 use super::settings::Config;
 use super::signals::Signals;
+use crate::control::Proxy;
 use crate::session::node::{
     Node, NodeError, Reach, SessionControl, SessionHandle, SessionOptions, SessionStatus,
 };
@@ -62,6 +63,7 @@ struct Running {
 /// A node with its sessions and its terminal output.
 pub(super) struct Foreground {
     node: Node,
+    has_proxy: bool,
     output: Output,
     progress: Progress,
     sessions: BTreeMap<Hash, Running>,
@@ -94,9 +96,14 @@ impl Drop for RemovesMappings {
 
 impl Foreground {
     /// Starts the node: identity, sockets, local socket.
-    pub async fn start(config: &Config, output: Output) -> Result<Foreground, CommandError> {
+    pub async fn start(
+        config: &Config,
+        proxy: Option<Proxy>,
+        output: Output,
+    ) -> Result<Foreground, CommandError> {
         let signals = Signals::new()?;
-        let node = Node::start_behind(config.node.clone(), config.proxy.clone()).await?;
+        let has_proxy = proxy.is_some();
+        let node = Node::start_behind(config.node.clone(), proxy).await?;
         let _mappings = RemovesMappings(node.clone());
         if config.upnp {
             node.ask_router();
@@ -110,6 +117,7 @@ impl Foreground {
         Ok(Foreground {
             signals,
             node,
+            has_proxy,
             output,
             progress,
             sessions,
@@ -151,7 +159,7 @@ impl Foreground {
                  accept peers from the internet, pass --bootstrap HOST, or forward a port (TCP and UDP) and the next \
                  one (UDP) on your router and pass --listen PORT --advertise PUBLIC-IP:PORT",
             ),
-            None if config.proxy.is_some() => self.output.note(
+            None if self.has_proxy => self.output.note(
                 "warning: with --proxy this node accepts no connections, so the invitation has no address; pass \
                  --listen PORT or --bootstrap HOST",
             ),

@@ -22,11 +22,12 @@ use serde::{Deserialize, Serialize};
 
 use super::addresses::{addresses, listen_addresses, seed_address};
 use crate::bandwidth::{Caps, Rate};
-use crate::control::Proxy;
 use crate::engine::device::{Compute, Device, Share};
 use crate::session::node::{Listen, NodeOptions, SessionOptions};
 
-pub use proxy::ProxySetting;
+pub(crate) use proxy::{ProxyArguments, ProxySetting, SettingsWithProxy};
+
+const CONFIG_FILE: &str = "config.toml";
 
 /// Network and compute options of a node.
 #[derive(Debug, Clone, Default, Args)]
@@ -46,10 +47,6 @@ pub struct NetworkArguments {
     /// Do not ask a home router to forward this peer's ports (UPnP, PCP or NAT-PMP).
     #[arg(long)]
     pub no_upnp: bool,
-    /// Make all connections through a proxy: `http://[USER:PASSWORD@]HOST:PORT`, or the same with `socks5`.
-    /// The node then sends no UDP and accepts connections only if --listen is given. `none` overrides a stored proxy.
-    #[arg(long, value_name = "URL", value_parser = proxy::WithoutEcho)]
-    pub proxy: Option<ProxySetting>,
     /// Upload bandwidth limit per session for updates and files, such as 5Mbit. Control messages, which are
     /// the only traffic of spsa and fzoo, are not limited. If this or --down is below the session's minimum
     /// (`slowest_link` in the manifest, 1Mbit by default), this peer follows without training.
@@ -108,9 +105,6 @@ pub struct Settings {
     /// Ask a home router to forward this peer's ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upnp: Option<bool>,
-    /// The proxy for all connections.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub proxy: Option<ProxySetting>,
     /// Upload bandwidth limit.
     pub up: Option<Rate>,
     /// Download bandwidth limit.
@@ -141,7 +135,6 @@ impl From<&NetworkArguments> for Settings {
             advertise: arguments.advertise.clone(),
             bootstrap: arguments.bootstrap.clone(),
             upnp: arguments.no_upnp.then_some(false),
-            proxy: arguments.proxy.clone(),
             up: arguments.up,
             down: arguments.down,
             device: arguments.device.clone(),
@@ -165,7 +158,6 @@ impl Settings {
             advertise: list(self.advertise, other.advertise),
             bootstrap: list(self.bootstrap, other.bootstrap),
             upnp: self.upnp.or(other.upnp),
-            proxy: self.proxy.or(other.proxy),
             up: self.up.or(other.up),
             down: self.down.or(other.down),
             device: self.device.or(other.device),
@@ -181,13 +173,19 @@ impl Settings {
 
     /// Reads a TOML file; a missing file gives the defaults.
     pub fn read(path: &Path) -> Result<Settings, ConfigError> {
-        let text = match std::fs::read_to_string(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Settings::default()),
-            result => result.map_err(|source| ConfigError::Read { path: path.to_owned(), source })?,
-        };
-        toml::from_str(&text)
-            .map_err(|error| ConfigError::File { path: path.to_owned(), reason: explain(&text, &error) })
+        read_toml(path, |text| toml::from_str(text))
     }
+}
+
+fn read_toml<T: Default>(
+    path: &Path,
+    parse: impl FnOnce(&str) -> Result<T, toml::de::Error>,
+) -> Result<T, ConfigError> {
+    let text = match std::fs::read_to_string(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(T::default()),
+        result => result.map_err(|source| ConfigError::Read { path: path.to_owned(), source })?,
+    };
+    parse(&text).map_err(|error| ConfigError::File { path: path.to_owned(), reason: explain(&text, &error) })
 }
 
 pub(crate) fn threads(text: &str) -> Result<usize, String> {
@@ -206,8 +204,6 @@ pub struct Config {
     pub bootstrap: Vec<Vec<Multiaddr>>,
     /// Ask a home router to forward this peer's ports.
     pub upnp: bool,
-    /// The proxy for all connections.
-    pub proxy: Option<Proxy>,
     /// Bandwidth limits of a session's data plane.
     pub caps: Caps,
     /// The compute resources for training.
@@ -281,7 +277,11 @@ pub fn data_folder(dir: Option<&Path>) -> Result<PathBuf, ConfigError> {
 
 /// Resolves the given settings against `DIR/config.toml` and the defaults.
 pub fn resolve(dir: PathBuf, written: Settings) -> Result<Config, ConfigError> {
-    let settings = written.or(Settings::read(&dir.join("config.toml"))?);
+    let settings = written.or(Settings::read(&dir.join(CONFIG_FILE))?);
+    with_defaults(dir, settings)
+}
+
+fn with_defaults(dir: PathBuf, settings: Settings) -> Result<Config, ConfigError> {
     if let Some(Device::Gpu(adapter)) = &settings.device {
         adapter.find()?;
     }
@@ -294,7 +294,6 @@ pub fn resolve(dir: PathBuf, written: Settings) -> Result<Config, ConfigError> {
     for text in &settings.bootstrap {
         bootstrap.push(seed_address(text)?);
     }
-    let proxy = settings.proxy.and_then(ProxySetting::proxy);
     let rate = |rate: Option<Rate>| rate.unwrap_or(Rate::UNLIMITED);
     Ok(Config {
         compute: Compute {
@@ -311,8 +310,7 @@ pub fn resolve(dir: PathBuf, written: Settings) -> Result<Config, ConfigError> {
         caps: Caps { up: rate(settings.up), down: rate(settings.down) },
         node: NodeOptions { dir, listen, advertise },
         bootstrap,
-        upnp: proxy.is_none() && settings.upnp.unwrap_or(true),
-        proxy,
+        upnp: settings.upnp.unwrap_or(true),
     })
 }
 
@@ -338,7 +336,6 @@ pub fn loopback(dir: PathBuf, compute: Compute) -> Config {
         node,
         bootstrap: Vec::new(),
         upnp: false,
-        proxy: None,
         caps: Caps::default(),
         compute,
         keep_history: false,

@@ -18,10 +18,11 @@ use driftless_protocol::method::{Combine, MethodName};
 use super::{identity, plan};
 use crate::cli::error::CommandError;
 use crate::cli::foreground::Foreground;
+use crate::cli::invocation::ExtraOptions;
 use crate::cli::kept::{self, PrivacyArguments};
 use crate::cli::output::Output;
 use crate::cli::report::{Line, Report, short};
-use crate::cli::settings::{self, NetworkArguments, Settings, session_options};
+use crate::cli::settings::{NetworkArguments, session_options};
 use crate::engine::shape_of;
 use crate::founding::terms::{self, Founding};
 use crate::store::{Folder, SessionFolder};
@@ -169,12 +170,17 @@ pub struct NewArguments {
 }
 
 /// Creates a session and runs it until it ends or is stopped.
-pub(crate) async fn run(options: &NewArguments, dir: PathBuf, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(
+    options: &NewArguments,
+    extra: &ExtraOptions,
+    dir: PathBuf,
+    output: Output,
+) -> Result<(), CommandError> {
     let options = &NewArguments { data: driftless_compute::with_labels(&options.data), ..masked(options)? };
+    let mut typed = extra.settings(&options.network)?;
     // The creator stays a candidate, so that it can be elected again.
-    let defaults = Settings { stand: Some(true), ..Settings::default() };
-    let typed = settings::typed(&options.network)?.or(defaults);
-    let config = settings::resolve(dir, typed.clone())?;
+    typed.settings.stand = Some(true);
+    let (config, proxy) = typed.resolve(dir)?;
     if options.print_manifest {
         let folder = Folder::create(&config.node.dir)?;
         let signer = identity::own(&folder)?;
@@ -185,7 +191,7 @@ pub(crate) async fn run(options: &NewArguments, dir: PathBuf, output: Output) ->
         output.result(&serde_json::json!({ "manifest": text }), || text.clone());
         return Ok(());
     }
-    let mut foreground = Foreground::start(&config, output).await?;
+    let mut foreground = Foreground::start(&config, proxy, output).await?;
     let signer = foreground.node().signer().clone();
     let scratch = scratch_in(foreground.node().folder())?;
     let founding = founding(options, foreground.node().folder(), &signer, scratch.path(), output)?;

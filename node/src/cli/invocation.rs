@@ -1,0 +1,117 @@
+//! The whole command line of the `driftless` program.
+//!
+//! Other programs build [`Arguments`] and the structs in it with literals, so those cannot gain fields. Further flags are declared
+//! in separate structs, added to their commands here, and handed over in [`ExtraOptions`]. These structs have no doc comment,
+//! because clap would make it the command's description.
+
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser};
+
+use super::Arguments;
+use super::commands::run::ResumeFlags;
+use super::settings::{self, ConfigError, NetworkArguments, ProxyArguments, ProxySetting, SettingsWithProxy};
+use super::terms::TermsArguments;
+
+/// A parsed command line.
+#[derive(Debug)]
+pub struct Invocation {
+    /// The command, and the options that are public.
+    pub arguments: Arguments,
+    extra: ExtraOptions,
+}
+
+/// The options that [`Arguments`] has no fields for.
+#[derive(Debug, Default)]
+pub(crate) struct ExtraOptions {
+    pub proxy: Option<ProxySetting>,
+    pub terms: TermsArguments,
+    pub folder_moved: bool,
+}
+
+impl Invocation {
+    /// Runs the command and returns the process's exit code.
+    pub async fn run(self) -> ExitCode {
+        super::run_with(self.arguments, self.extra).await
+    }
+}
+
+impl ExtraOptions {
+    fn add_to(command: Command) -> Command {
+        match command.get_name() {
+            "new" => ProxyArguments::augment_args(command),
+            "join" => TermsArguments::augment_args(ProxyArguments::augment_args(command)),
+            "run" | "serve" => ResumeFlags::augment_args(ProxyArguments::augment_args(command)),
+            _ => command,
+        }
+    }
+
+    fn of(command: &str, matches: &ArgMatches) -> Result<ExtraOptions, clap::Error> {
+        let mut extra = ExtraOptions::default();
+        match command {
+            "new" => {}
+            "join" => extra.terms = TermsArguments::from_arg_matches(matches)?,
+            "run" | "serve" => extra.folder_moved = ResumeFlags::from_arg_matches(matches)?.folder_moved,
+            _ => return Ok(extra),
+        }
+        extra.proxy = ProxyArguments::from_arg_matches(matches)?.proxy;
+        Ok(extra)
+    }
+
+    /// The settings from the command line.
+    pub(crate) fn settings(&self, network: &NetworkArguments) -> Result<SettingsWithProxy, ConfigError> {
+        Ok(SettingsWithProxy { settings: settings::typed(network)?, proxy: self.proxy.clone() })
+    }
+}
+
+impl CommandFactory for Invocation {
+    fn command() -> Command {
+        Arguments::command().mut_subcommands(ExtraOptions::add_to)
+    }
+
+    fn command_for_update() -> Command {
+        Invocation::command()
+    }
+}
+
+impl FromArgMatches for Invocation {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Invocation, clap::Error> {
+        let extra =
+            matches.subcommand().map(|(name, matches)| ExtraOptions::of(name, matches)).transpose()?;
+        Ok(Invocation { arguments: Arguments::from_arg_matches(matches)?, extra: extra.unwrap_or_default() })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Invocation::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Parser for Invocation {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extra_flags_reach_their_commands_and_are_never_ignored() {
+        let extra = |line: &str| {
+            let line = format!("driftless {line} --proxy socks5://proxy");
+            assert!(Arguments::try_parse_from(line.split(' ')).is_err(), "{line}");
+            let extra = Invocation::try_parse_from(line.split(' ')).unwrap().extra;
+            assert!(extra.proxy.is_some(), "{line}");
+            extra
+        };
+        assert!(!extra("new ward").folder_moved);
+        assert!(extra("join invitation.txt --require-closed").terms.require_closed);
+        assert!(extra("run --folder-moved").folder_moved && extra("serve --folder-moved").folder_moved);
+    }
+
+    #[test]
+    fn extra_flags_leave_the_descriptions_alone() {
+        let descriptions = |program: Command| -> Vec<_> {
+            program.get_subcommands().map(|command| command.get_about().cloned()).collect()
+        };
+        assert_eq!(descriptions(Invocation::command()), descriptions(Arguments::command()));
+    }
+}
