@@ -158,7 +158,7 @@ impl Foreground {
         json!({
             "session": short(session),
             "name": status.name,
-            "state": state_label(&status),
+            "state": state_label(&status, running.stop_at),
             "wait": status.wait,
             "height": core.height,
             "digest": core.digest,

@@ -309,7 +309,7 @@ impl Foreground {
         let total = self.total();
         match shown.as_slice() {
             [] => {}
-            [one] => self.progress.set(one.status.tokens, total, summary_of(one)),
+            [one] => self.progress.set(one.status.tokens, total, summary_of(one, total)),
             several => {
                 let running = several.iter().filter(|status| status.ended.is_none()).count();
                 let steps: f32 = several.iter().map(|status| status.steps_per_second).sum();

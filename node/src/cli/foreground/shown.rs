@@ -48,9 +48,9 @@ impl Waits {
     }
 }
 
-/// What a session is doing, in a word or a few.
-pub(super) fn state_label(status: &SessionStatus) -> String {
-    state(status).unwrap_or_else(|wait| match wait.matter {
+/// What a session is doing, in a word or a few. Programs match these strings, so they must not change.
+pub(super) fn state_label(status: &SessionStatus, stop_at: Option<u64>) -> String {
+    state(status, stop_at).unwrap_or_else(|wait| match wait.matter {
         matter if matter.only_follows() => "following".into(),
         Matter::Connecting => wait.what.clone(),
         _ => format!("waiting: {}", reason(status.status.waiting, wait)),
@@ -58,7 +58,7 @@ pub(super) fn state_label(status: &SessionStatus) -> String {
 }
 
 /// What a session is doing, or what it waits for.
-fn state(status: &SessionStatus) -> Result<String, &Wait> {
+fn state(status: &SessionStatus, stop_at: Option<u64>) -> Result<String, &Wait> {
     let core = &status.status;
     Ok(match (&core.halted, status.ended, &status.wait) {
         (_, Some(ending), _) => ending_word(ending).into(),
@@ -66,13 +66,16 @@ fn state(status: &SessionStatus) -> Result<String, &Wait> {
         _ if status.disk.is_some() => "not voting: the disk cannot be written".into(),
         (.., Some(wait)) => return Err(wait),
         _ if core.waiting == Waiting::No => "training".into(),
-        // A finished session does not wait for anything.
-        _ => "complete, and served to peers that missed its end".into(),
+        _ if stop_at.is_some_and(|stop_at| core.tokens >= stop_at) => {
+            "complete, and served for a moment to those who miss its end".into()
+        }
+        // The driver has not yet worked out what the session waits for.
+        _ => "starting".into(),
     })
 }
 
 /// The progress line.
-pub(super) fn summary_of(status: &SessionStatus) -> String {
+pub(super) fn summary_of(status: &SessionStatus, stop_at: Option<u64>) -> String {
     let loss = status.loss.map_or(String::new(), |loss| format!("loss {loss:.3}, "));
     format!(
         "{loss}{:.1} steps/s, {:.0} tokens/s, height {}, {} peers, {} sent, {} received, {}",
@@ -82,7 +85,7 @@ pub(super) fn summary_of(status: &SessionStatus) -> String {
         status.connected,
         bytes(status.bytes_sent),
         bytes(status.bytes_received),
-        state(status).unwrap_or_else(|wait| wait.what.clone()),
+        state(status, stop_at).unwrap_or_else(|wait| wait.what.clone()),
     )
 }
 
@@ -93,6 +96,48 @@ mod tests {
     fn wait(matter: Matter, seconds: u64) -> Wait {
         let what = format!("{matter:?}");
         Wait { matter, what, seconds, mends_itself: true, advice: Vec::new(), missing: Vec::new() }
+    }
+
+    #[test]
+    fn a_session_is_complete_only_once_it_has_all_its_tokens() {
+        let hash = driftless_protocol::Hash::of(b"session");
+        let core = driftless_protocol::session::Status {
+            height: 0,
+            head: hash,
+            digest: hash,
+            tokens: 100,
+            members: 1,
+            member: false,
+            voter: false,
+            invites: false,
+            seats: Vec::new(),
+            all_needed: true,
+            step: 0,
+            waiting: Waiting::Turn,
+            halted: None,
+            barred: None,
+        };
+        let status = SessionStatus {
+            session: hash,
+            name: "ward".into(),
+            status: core,
+            loss: None,
+            steps_per_second: 0.0,
+            tokens_per_second: 0.0,
+            bytes_sent: 0,
+            bytes_received: 0,
+            disk_use: Default::default(),
+            connected: 0,
+            wait: None,
+            warning: None,
+            disk: None,
+            ended: None,
+        };
+        assert_eq!([None, Some(101)].map(|stop_at| state_label(&status, stop_at)), ["starting"; 2]);
+        assert_eq!(
+            state_label(&status, Some(100)),
+            "complete, and served for a moment to those who miss its end"
+        );
     }
 
     #[test]
