@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use driftless_protocol::agreed::invitation::Invitation;
 use driftless_tests::hosts::{Families, Internet, Person, Ports};
@@ -57,7 +57,13 @@ fn sites_with_outgoing_tcp_only_are_counted_and_get_each_others_updates() {
     let mut first = is_counted(&first_site, &invitation, "");
     let _second = second.starts(&format!("join {invitation} --data patients.csv --threads 1"));
     first.until("a block that counts all three", counts(3));
-    // The two sites have no direct connection, so each gets the other's updates through the creator.
+    // They meet through the creator's relay, once the creator has introduced them.
+    let began = Instant::now();
+    while first_site.asks("status").object()["connected"] != 2 {
+        assert!(began.elapsed() < 4 * JOINS_WITHIN, "the two sites did not meet");
+        first.event("block");
+    }
+    // A relay carries no blobs, so each gets the other's updates through the creator.
     let from = first_site.height();
     let is_later = |line: &Value| counts(3)(line) && line["height"].as_u64().unwrap() > from;
     first.until("a later block that counts all three", is_later);

@@ -13,6 +13,7 @@ use libp2p::Multiaddr;
 use tokio::time::Instant;
 
 use super::{Driver, Members};
+use crate::control::is_relayed;
 use crate::session::node::Neighbourhood;
 
 /// Interval between dial-back requests to one member.
@@ -87,10 +88,39 @@ pub(super) fn introduce(
         .filter(|(peer, addresses)| peer != asker && members.knows(peer) && !addresses.is_empty());
     let introduction = |(peer, addresses): (PeerKey, Vec<Multiaddr>)| Introduction {
         peer,
-        addresses: addresses.iter().take(SHARED_ADDRESSES).map(Multiaddr::to_string).collect(),
+        addresses: to_share(addresses).iter().map(Multiaddr::to_string).collect(),
     };
     let mut introductions: Vec<Introduction> = others.map(introduction).collect();
     introductions.sort_by_key(|one| (!voters.contains(&one.peer), one.peer));
     introductions.truncate(limits::PEERS);
     introductions
+}
+
+/// The first addresses of a peer, with room kept for those through relays: they are the only way to a peer that accepts no
+/// connections.
+fn to_share(addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
+    let (relayed, mut shared): (Vec<_>, Vec<_>) = addresses.into_iter().partition(is_relayed);
+    shared.truncate(SHARED_ADDRESSES - relayed.len().min(SHARED_ADDRESSES / 2));
+    shared.extend(relayed);
+    shared.truncate(SHARED_ADDRESSES);
+    shared
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_introduction_has_room_for_relayed_addresses() {
+        let address = |text: String| text.parse::<Multiaddr>().unwrap();
+        let kinds = |direct: u16, relayed: u16| -> Vec<bool> {
+            let direct = (0..direct).map(|port| address(format!("/ip4/192.0.2.1/tcp/{port}")));
+            let relayed = (0..relayed).map(|port| address(format!("/ip4/192.0.2.2/tcp/{port}/p2p-circuit")));
+            to_share(direct.chain(relayed).collect()).iter().map(is_relayed).collect()
+        };
+        assert_eq!(kinds(8, 0), [false; 4]);
+        assert_eq!(kinds(8, 1), [false, false, false, true]);
+        assert_eq!(kinds(8, 3), [false, false, true, true]);
+        assert_eq!(kinds(0, 5), [true; 4]);
+    }
 }

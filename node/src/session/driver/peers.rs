@@ -90,24 +90,34 @@ pub(crate) fn source(
     Source { peer, addresses }
 }
 
+/// The peers to push to: the `candidates` that have a data connection, or all if none has. A peer that is connected only through
+/// a relay would otherwise delay every push. Also returns those of the first `copies` that were left out.
+fn choose_targets(
+    candidates: &[PeerKey],
+    connected: &BTreeSet<PeerKey>,
+    copies: usize,
+) -> (Vec<PeerKey>, Vec<PeerKey>) {
+    let targets: Vec<PeerKey> = candidates.iter().copied().filter(|peer| connected.contains(peer)).collect();
+    if targets.is_empty() {
+        return (candidates.to_vec(), Vec::new());
+    }
+    (targets, candidates.iter().copied().take(copies).filter(|peer| !connected.contains(peer)).collect())
+}
+
 impl Driver {
     /// Where to dial a peer for blobs.
     pub(super) fn source(&self, peer: PeerKey) -> Source {
         self.addresses.source(peer, &self.parts.control)
     }
 
-    /// The peers to push to: those of `candidates` that have a data connection, or all if none has. A peer that is
-    /// connected only through a relay would otherwise delay every push. The first `copies` are dialled for next time.
+    /// Where to push a blob. Preferred peers without a data connection are dialled for next time.
     pub(super) fn push_targets(&self, candidates: &[PeerKey], copies: usize) -> Vec<Source> {
         let connected: BTreeSet<PeerKey> =
             self.parts.plane.connected().into_iter().map(|(peer, ..)| peer).collect();
-        let mut targets = candidates.to_vec();
-        if candidates.iter().any(|peer| connected.contains(peer)) {
-            targets.retain(|peer| connected.contains(peer));
-            for peer in candidates.iter().take(copies).filter(|peer| !connected.contains(*peer)) {
-                let (plane, source) = (self.parts.plane.clone(), self.source(*peer));
-                tokio::spawn(async move { tokio::time::timeout(REDIAL, plane.connect(&source)).await });
-            }
+        let (targets, to_dial) = choose_targets(candidates, &connected, copies);
+        for peer in to_dial {
+            let (plane, source) = (self.parts.plane.clone(), self.source(peer));
+            tokio::spawn(async move { tokio::time::timeout(REDIAL, plane.connect(&source)).await });
         }
         targets.into_iter().map(|peer| self.source(peer)).collect()
     }
@@ -222,5 +232,14 @@ mod tests {
         assert_eq!(texts("10.0.0.2", &advertised), ["10.0.0.2:5", "10.0.0.1:5", "9.9.9.9:7"]);
         assert_eq!(texts("", &advertised), ["9.9.9.9:7"]);
         assert!(texts("8.8.8.8", &[]).is_empty(), "without a port there is nothing to dial");
+    }
+
+    #[test]
+    fn a_push_goes_only_to_peers_with_a_data_connection_if_there_are_any() {
+        let [a, b, c, d, other] = [1, 2, 3, 4, 5].map(|byte| PeerKey([byte; 32]));
+        let choose =
+            |connected: &[PeerKey]| choose_targets(&[d, c, b, a], &connected.iter().copied().collect(), 2);
+        assert_eq!(choose(&[a, c, other]), (vec![c, a], vec![d]));
+        assert_eq!(choose(&[other]), (vec![d, c, b, a], vec![]));
     }
 }
