@@ -1,6 +1,6 @@
 //! Sites that have only TCP, only a proxy or the wrong IP version, and creators with many addresses or only private ones.
 
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
@@ -88,23 +88,48 @@ fn a_site_that_listens_on_ipv4_joins_a_creator_on_ipv6() {
     is_counted(&site, &invitation, &format!("--listen {}:4001", links[1].ipv4().unwrap()));
 }
 
-/// Starts an HTTP proxy on port 3128 that knows one user, `ann:secret`, and one destination, `creator.test:4001`.
+/// Answers a request for an HTTP tunnel, and returns whether it is granted.
+fn grants_http(mut client: &TcpStream) -> io::Result<bool> {
+    // The client sends nothing more before it has the answer.
+    let header: Vec<String> =
+        BufReader::new(client).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let expected = ["CONNECT creator.test:4001 HTTP/1.1", "Proxy-Authorization: Basic YW5uOnNlY3JldA=="];
+    let granted = expected.iter().all(|line| header.iter().any(|found| found == line));
+    write!(client, "HTTP/1.1 {}\r\n\r\n", if granted { "200 OK" } else { "403 Forbidden" })?;
+    Ok(granted)
+}
+
+/// The same for SOCKS5 (RFC 1928 and 1929): the greeting, the login and the request.
+fn grants_socks5(mut client: &TcpStream) -> io::Result<bool> {
+    let dialogue: [(&[u8], &[u8]); 3] = [
+        (b"\x05\x02\x00\x02", b"\x05\x02"),
+        (b"\x01\x03ann\x06secret", b"\x01\x00"),
+        (b"\x05\x01\x00\x03\x0ccreator.test\x0f\xa1", b"\x05\x00\x00\x01\x00\x00\x00\x00\x00\x00"),
+    ];
+    for (expected, answer) in dialogue {
+        // The client waits for each answer, so a read returns one message.
+        let mut received = [0; 300];
+        let length = client.read(&mut received)?;
+        if received[..length] != *expected {
+            return Ok(false);
+        }
+        client.write_all(answer)?;
+    }
+    Ok(true)
+}
+
+/// Starts an HTTP and SOCKS5 proxy on port 3128 that knows one user, `ann:secret`, and one destination, `creator.test:4001`.
 fn start_proxy(machine: &Namespace, creator: SocketAddr) {
     let listener = machine.visit(|| TcpListener::bind("0.0.0.0:3128")).unwrap();
     let machine = machine.clone();
-    let serve = move |mut client: TcpStream| -> io::Result<()> {
-        // The client sends nothing more before it has the answer.
-        let header: Vec<String> = BufReader::new(&client)
-            .lines()
-            .map_while(Result::ok)
-            .take_while(|line| !line.is_empty())
-            .collect();
-        let expected = ["CONNECT creator.test:4001 HTTP/1.1", "Proxy-Authorization: Basic YW5uOnNlY3JldA=="];
-        if !expected.iter().all(|line| header.iter().any(|found| found == line)) {
-            return client.write_all(b"HTTP/1.1 403 Forbidden\r\n\r\n");
+    let serve = move |client: TcpStream| -> io::Result<()> {
+        let mut first = [0];
+        client.peek(&mut first)?;
+        let grants = if first == [5] { grants_socks5 } else { grants_http };
+        if !grants(&client)? {
+            return Ok(());
         }
         let server = machine.visit(|| TcpStream::connect(creator))?;
-        client.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
         for (mut from, mut to) in [(client.try_clone()?, server.try_clone()?), (server, client)] {
             to.set_nodelay(true)?;
             std::thread::spawn(move || {
@@ -136,10 +161,14 @@ fn a_site_behind_a_proxy_is_counted_sends_nothing_past_it_and_remembers_it() {
     let errors = join.interrupt();
     let printed = format!("{errors} {:?}", join.said);
     assert!(!printed.contains("secret") && !printed.contains("YW5uOnNlY3JldA"), "the password was printed");
-    let height = creator.height();
-    site.starts("run").until("a later block that counts both", |line| {
-        counts(2)(line) && line["height"].as_u64().unwrap() > height
-    });
+    for command in ["run".to_owned(), format!("run --proxy socks5://ann:secret@{proxy_ip}:3128")] {
+        let height = creator.height();
+        let mut run = site.starts(&command);
+        run.until("a later block that counts both", |line| {
+            counts(2)(line) && line["height"].as_u64().unwrap() > height
+        });
+        run.interrupt();
+    }
     let rules = String::from_utf8(links[1].end.run("nft", &["list", "ruleset"], "").unwrap()).unwrap();
     assert!(rules.contains("counter packets 0 "), "something bypassed the proxy: {rules}");
 }
