@@ -28,11 +28,10 @@ fn commands(text: &str) -> Vec<Vec<String>> {
     lines.filter(|line| line.starts_with("driftless")).map(|line| shlex::split(line).unwrap()).collect()
 }
 
-/// A session's creator and a guest, each with a data folder, and the files that the documents mention.
+/// A session's creator and a joiner, each with a data folder, and the files that the documents mention.
 struct Reader {
     creator: Option<Running>,
     joiner: Option<Running>,
-    invitation: String,
     folder: TempDir,
 }
 
@@ -62,7 +61,7 @@ impl Reader {
             std::fs::create_dir(at(model)).unwrap();
             write_model(&at(model));
         }
-        Reader { creator: None, joiner: None, invitation: String::new(), folder }
+        Reader { creator: None, joiner: None, folder }
     }
 
     fn program(&self, who: &str) -> Command {
@@ -71,11 +70,10 @@ impl Reader {
         command
     }
 
-    /// Replaces the documents' placeholders for an invitation and for the guest's key.
+    /// Replaces the documents' placeholders for the joiner's key.
     fn filled(&self, word: &str) -> String {
         match word {
-            "driftless1-..." => self.invitation.clone(),
-            "5b0e..." | "5b0e21aa" => Outcome::of(self.program("guest").args(["--json", "identity"]))
+            "5b0e..." | "5b0e21aa" => Outcome::of(self.program("joiner").args(["--json", "identity"]))
                 .object()["key"]
                 .as_str()
                 .unwrap()
@@ -88,7 +86,7 @@ impl Reader {
     /// command must succeed. If `is_last` is false, a new session first gets a block for later commands to read.
     fn types(&mut self, words: &[String], is_last: bool) {
         println!("driftless {}", words.join(" "));
-        let mut command = self.program(if words[0] == "join" { "guest" } else { "creator" });
+        let mut command = self.program(if words[0] == "join" { "joiner" } else { "creator" });
         if let [arguments @ .., redirect, file] = words
             && redirect == ">"
         {
@@ -107,8 +105,12 @@ impl Reader {
                 [self.joiner.take(), self.creator.take()].into_iter().for_each(stop);
                 let creator = self.creator.insert(Running::of(&mut command));
                 if words[0] == "new" {
-                    self.invitation = creator.event("founded")["invitation"].as_str().unwrap().into();
-                    std::fs::write(self.folder.path().join("invitation.txt"), &self.invitation).unwrap();
+                    let created = creator.event("founded");
+                    std::fs::write(
+                        self.folder.path().join("invitation.txt"),
+                        created["invitation"].as_str().unwrap(),
+                    )
+                    .unwrap();
                 }
                 if !is_last {
                     creator.event("block");

@@ -24,8 +24,8 @@ const SHOWN: usize = 24;
 
 /// Join a session with an invitation and start training.
 #[derive(Debug, Clone, Args)]
-#[command(after_help = "Examples:\n  driftless join driftless1-abc... --up 5Mbit --down 20Mbit\n  \
-                        driftless join invitation.txt\n  cat invitation.txt | driftless join -\n  \
+#[command(after_help = "Examples:\n  driftless join invitation.txt --up 5Mbit --down 20Mbit\n  \
+                        cat invitation.txt | driftless join -\n  driftless join driftless1-abc...\n  \
                         driftless join --list boot.example.org")]
 pub struct JoinArguments {
     /// The invitation, a file that contains it, or - to read it from standard input.

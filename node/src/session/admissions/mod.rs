@@ -169,7 +169,7 @@ impl Admissions {
     }
 
     /// Checks and stores this peer's revocation of a peer or ticket. `is_own` says that this peer is known to have signed the
-    /// ticket, even if the guest book does not list it.
+    /// ticket, even if the invitation book does not list it.
     pub(crate) fn revoke(&self, key: PeerKey, is_own: bool) -> Result<(), RevokeError> {
         if self.is_revoked(key) {
             return Ok(());
@@ -189,7 +189,7 @@ impl Admissions {
         is_revoked(&self.control(), self.me, key)
     }
 
-    /// Whether `key` is that of a member, a connected guest or an invitation, as far as this peer knows.
+    /// Whether `key` is that of a member, an admitted peer or an invitation, as far as this peer knows.
     pub(crate) fn knows(&self, key: PeerKey) -> bool {
         let is_admitted =
             self.lock().admitted.iter().any(|(peer, presented)| [*peer, presented.ticket].contains(&key));
@@ -264,7 +264,7 @@ impl Admissions {
     }
 }
 
-/// The invitations of `issuer`, whose guest book this is, that the session would accept from a new peer.
+/// The invitations of `issuer`, whose book this is, that the session would accept from a new peer.
 pub(crate) fn open_invitations(book: &InvitationBook, control: &ControlPage, issuer: PeerKey) -> Vec<Issued> {
     let is_open = |Issued { ticket, restrictions, .. }: &&Issued| {
         let is_used = control.ticket_used_by(ticket).or(book.redeemed_by(&issuer, ticket)).is_some();

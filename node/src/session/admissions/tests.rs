@@ -130,6 +130,23 @@ fn removing_a_peer_names_the_invitations_that_would_let_it_back_in() {
 }
 
 #[test]
+fn a_removed_peer_cannot_return_with_a_single_use_or_named_invitation() {
+    let mut ward = Ward::new();
+    let (removed, new_key) = (key(3), key(4));
+    let once = ward.invite(&ward.creator, ONCE, 1);
+    let named = InvitationOptions { key: Some(removed), ..InvitationOptions::default() };
+    let named = ward.invite(&ward.creator, named, 2);
+    assert!(ward.presents(&ward.start(&ward.creator), &once, removed));
+    assert!(ward.presents(&ward.start(&ward.creator), &named, removed));
+    ward.control.convicted.push(removed);
+    let creator = ward.start(&ward.creator);
+    for ticket in [&once, &named] {
+        assert!(!ward.presents(&creator, ticket, removed) && !ward.presents(&creator, ticket, new_key));
+    }
+    assert!(open_invitations(&creator.book().unwrap(), &ward.control, ward.creator.key()).is_empty());
+}
+
+#[test]
 fn expiry_times_in_format_1_still_apply() {
     let ward = Ward::new();
     let (folder, past, future) = (ward.folder(&ward.creator), "07".repeat(32), "08".repeat(32));
