@@ -10,7 +10,7 @@ use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::read::MultiGzDecoder;
 
 use crate::error::TableError;
-use crate::limits::{Budget, Limited, MAX_ROW_BYTES};
+use crate::limits::{Budget, Expanded, MAX_ROW_BYTES};
 use crate::lines::Lines;
 
 /// Bytes that are read at a time.
@@ -114,11 +114,11 @@ fn is_page(start: &[u8]) -> bool {
 
 fn bytes(path: &Path, compression: Compression) -> std::io::Result<Box<dyn Read>> {
     let file = BufReader::with_capacity(CHUNK, File::open(path)?);
-    let budget = Budget::expanded(file.get_ref().metadata()?.len());
+    let position = file.get_ref().try_clone()?;
     Ok(match compression {
         Compression::None => Box::new(file),
-        Compression::Gzip => Box::new(Limited(MultiGzDecoder::new(file), budget)),
-        Compression::Zstandard => Box::new(Limited(zstd::Decoder::with_buffer(file)?, budget)),
+        Compression::Gzip => Box::new(Expanded::new(MultiGzDecoder::new(file), position)),
+        Compression::Zstandard => Box::new(Expanded::new(zstd::Decoder::with_buffer(file)?, position)),
     })
 }
 
@@ -164,6 +164,9 @@ impl Text {
             quotes |= new.contains(&b'"');
             let found = [b'\n', b'\r'].map(|end| count(new, end));
             ends = [ends[0] + found[0], ends[1] + found[1]];
+            if is_table && ends[0].max(ends[1]) > MAX_VALUES {
+                return Err(TableError::too_large(path));
+            }
             match is_table && found == [0, 0] {
                 true => line.spend(read).map_err(failed)?,
                 false => line.renew(),

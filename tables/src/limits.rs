@@ -1,7 +1,8 @@
 //! Limits that keep a small file from taking gigabytes of memory. A peer that joins a session reads the creator's files.
 
 use std::cell::Cell;
-use std::io::{self, BufRead, BufReader, Read};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Seek};
 
 /// The most bytes in one row of a table.
 pub(crate) const MAX_ROW_BYTES: u64 = 32 << 20;
@@ -13,27 +14,46 @@ pub(crate) fn max_expanded(file_length: u64) -> u64 {
     file_length.saturating_mul(200).max(256 << 20)
 }
 
-/// A number of bytes that may be read, either in total or for each record.
+/// A decompressor that fails once it has produced more than [`max_expanded`] allows for the part of its file read so far.
+/// Padding a file therefore does not delay the error.
+pub(crate) struct Expanded<R> {
+    decompressor: R,
+    /// Shares its position with the decompressor's input.
+    file: File,
+    produced: u64,
+    limit: u64,
+}
+
+impl<R> Expanded<R> {
+    pub(crate) fn new(decompressor: R, file: File) -> Expanded<R> {
+        Expanded { decompressor, file, produced: 0, limit: 0 }
+    }
+}
+
+impl<R: Read> Read for Expanded<R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let read = self.decompressor.read(into)?;
+        self.produced += read as u64;
+        if self.produced > self.limit {
+            self.limit = max_expanded(self.file.stream_position()?);
+        }
+        if self.produced > self.limit {
+            let text = "it expands to more than 200 times its size; decompress it first if that is intended";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        Ok(read)
+    }
+}
+
+/// The number of bytes that may be read for one line, row or JSON object.
 pub(crate) struct Budget {
     limit: u64,
     used: Cell<u64>,
-    /// The error's text, given the limit in MiB.
-    exceeded: fn(u64) -> String,
 }
 
 impl Budget {
-    /// For the decompressed content of a file of this length.
-    pub(crate) fn expanded(file_length: u64) -> Budget {
-        let exceeded =
-            |limit| format!("it expands to more than {limit} MiB; decompress it first if that is intended");
-        Budget { limit: max_expanded(file_length), used: Cell::new(0), exceeded }
-    }
-
-    /// For one line, row or JSON object at a time.
     pub(crate) fn record(limit: u64) -> Budget {
-        let exceeded =
-            |limit| format!("a line or record is longer than {limit} MiB; check its line breaks and quotes");
-        Budget { limit, used: Cell::new(0), exceeded }
+        Budget { limit, used: Cell::new(0) }
     }
 
     /// Starts the next record.
@@ -43,10 +63,12 @@ impl Budget {
 
     pub(crate) fn spend(&self, bytes: usize) -> io::Result<()> {
         self.used.set(self.used.get().saturating_add(bytes as u64));
-        match self.used.get() > self.limit {
-            true => Err(io::Error::new(io::ErrorKind::InvalidData, (self.exceeded)(self.limit >> 20))),
-            false => Ok(()),
+        if self.used.get() <= self.limit {
+            return Ok(());
         }
+        let limit = self.limit >> 20;
+        let text = format!("a line or record is longer than {limit} MiB; check its line breaks and quotes");
+        Err(io::Error::new(io::ErrorKind::InvalidData, text))
     }
 }
 
@@ -72,6 +94,19 @@ pub(crate) fn lines(text: impl Read, limit: u64) -> impl Iterator<Item = io::Res
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn expansion_is_measured_against_what_was_read_of_the_file() {
+        let expands = |position: u64, bytes: u64| {
+            let mut file = tempfile::tempfile().unwrap();
+            file.set_len(100 << 20).unwrap();
+            file.seek(io::SeekFrom::Start(position)).unwrap();
+            let (mut reader, mut buffer) = (Expanded::new(io::repeat(b'1'), file), vec![0; 1 << 20]);
+            (0..bytes >> 20).all(|_| reader.read_exact(&mut buffer).is_ok())
+        };
+        assert!(expands(1000, 256 << 20) && !expands(1000, 257 << 20));
+        assert!(expands(2 << 20, 400 << 20) && !expands(2 << 20, 401 << 20));
+    }
 
     #[test]
     fn the_limit_applies_to_each_line_and_stops_an_endless_one() {

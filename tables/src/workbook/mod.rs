@@ -1,6 +1,7 @@
 //! Workbooks: xlsx, xls, xlsb and ods. The first sheet with several rows is the table.
 
 mod archive;
+mod xls;
 
 use std::fs::File;
 use std::io::{Cursor, Read};
@@ -92,6 +93,9 @@ impl Workbook {
 }
 
 fn open_book(bytes: &[u8], limit: u64) -> Result<Book<'_>, &'static str> {
+    if !xls::fits(bytes, limit) {
+        return Err(TOO_LARGE);
+    }
     let mut options = XlsOptions::default();
     options.max_cells = limit as usize / size_of::<Data>();
     match Xls::new_with_options(Cursor::new(bytes), options) {
