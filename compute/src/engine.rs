@@ -2,6 +2,7 @@
 
 mod batch;
 mod error;
+pub(crate) mod flags;
 mod options;
 
 pub use batch::Batch;
