@@ -1,4 +1,4 @@
-//! The text format of chat datasets. Each chat is rendered by the model's template, with markers around the text that
+//! The text format of chat datasets in sessions of rules 5. Each chat is rendered by the model's template, with markers around the text that
 //! the loss covers. A special first line identifies the format.
 
 use std::ops::Range;

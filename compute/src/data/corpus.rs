@@ -2,11 +2,15 @@
 //!
 //! Training windows have stride T, so their targets do not overlap. Each epoch shifts them by a new random offset and
 //! visits them in a new random order. Validation windows start at the first token of the validation part.
+//!
+//! Token files are not cut into windows. Their sequences are packed into rows, which each epoch visits in a new order.
 
 use super::DataError;
 use super::order::Epoch;
+use super::packing::Packed;
 use super::text::Text;
 use super::token_cache;
+use super::token_file::is_token_file;
 use super::tokenizer::Tokenizer;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -137,7 +141,7 @@ impl Source {
 
 /// Whether texts are read for training or only for evaluation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+pub(super) enum Purpose {
     Training,
     Evaluation,
 }
@@ -156,6 +160,10 @@ fn join_short(sources: Vec<Source>, between: &[u32], is_enough: impl Fn(&Source)
     long
 }
 
+fn check_context(context: usize) -> Result<(), DataError> {
+    if (1..=MAX_CONTEXT).contains(&context) { Ok(()) } else { Err(DataError::Context(context)) }
+}
+
 /// A text dataset as numbered samples. It is cheap to keep, because the files are memory-mapped.
 #[derive(Debug)]
 pub struct Corpus {
@@ -164,6 +172,8 @@ pub struct Corpus {
     training_ends: Vec<u64>,
     /// Validation windows up to and including each source.
     validation_ends: Vec<u64>,
+    /// The rows of token files, in which case there are no sources.
+    packed: Option<Packed>,
     context: usize,
     vocabulary: usize,
     seed: [u8; 32],
@@ -225,6 +235,19 @@ impl Corpus {
         seed: [u8; 32],
         purpose: Purpose,
     ) -> Result<Corpus, DataError> {
+        if paths.iter().any(|path| is_token_file(path)) {
+            check_context(context)?;
+            let tokenizer = tokenizer.map(|(tokenizer, _)| tokenizer);
+            return Ok(Corpus {
+                sources: Vec::new(),
+                training_ends: Vec::new(),
+                validation_ends: Vec::new(),
+                packed: Some(Packed::open(paths, tokenizer, context, purpose)?),
+                context,
+                vocabulary: tokenizer.map_or(256, Tokenizer::vocabulary),
+                seed,
+            });
+        }
         let sources = paths.iter().map(|path| Source::open(path, tokenizer)).collect::<Result<_, _>>()?;
         Corpus::new(sources, tokenizer.map(|(tokenizer, _)| tokenizer), context, seed, purpose)
     }
@@ -236,9 +259,7 @@ impl Corpus {
         seed: [u8; 32],
         purpose: Purpose,
     ) -> Result<Corpus, DataError> {
-        if !(1..=MAX_CONTEXT).contains(&context) {
-            return Err(DataError::Context(context));
-        }
+        check_context(context)?;
         if sources.is_empty() {
             return Err(DataError::NoTexts);
         }
@@ -261,13 +282,16 @@ impl Corpus {
             training_ends.push(training);
             validation_ends.push(validation);
         }
-        Ok(Corpus { sources, training_ends, validation_ends, context, vocabulary, seed })
+        Ok(Corpus { sources, training_ends, validation_ends, packed: None, context, vocabulary, seed })
     }
 
     /// Training samples of an epoch; the same for every epoch, at least 1 unless the texts are [`Corpus::unseen`].
     #[must_use]
     pub fn samples(&self) -> u64 {
-        self.training_ends.last().copied().unwrap_or(0)
+        match &self.packed {
+            Some(packed) => packed.training.len(),
+            None => self.training_ends.last().copied().unwrap_or(0),
+        }
     }
 
     /// Predicted tokens of a sample (T).
@@ -284,7 +308,8 @@ impl Corpus {
 
     /// The files, in order.
     pub fn paths(&self) -> impl Iterator<Item = &Path> {
-        self.sources.iter().map(|source| source.path.as_path())
+        let packed = self.packed.iter().flat_map(Packed::paths);
+        self.sources.iter().map(|source| source.path.as_path()).chain(packed)
     }
 
     /// Fills `into` with the T + 1 tokens of sample `global_index`, counted across all epochs.
@@ -295,6 +320,9 @@ impl Corpus {
         assert_eq!(into.len(), self.context + 1, "a sample has T + 1 tokens");
         let (epoch, place) = (global_index / self.samples(), global_index % self.samples());
         let order = Epoch::new(self.seed, epoch, self.samples(), self.context as u64);
+        if let Some(packed) = &self.packed {
+            return packed.fill(packed.training.row(order.sample(place)), into);
+        }
         let (source, window) = self.locate(&self.training_ends, order.sample(place));
         let start = source.training.start + order.offset + window * self.context as u64;
         source.tokens.copy(start, into);
@@ -303,7 +331,10 @@ impl Corpus {
     /// Validation samples.
     #[must_use]
     pub fn validation_windows(&self) -> u64 {
-        self.validation_ends.last().copied().unwrap_or(0)
+        match &self.packed {
+            Some(packed) => packed.validation.len(),
+            None => self.validation_ends.last().copied().unwrap_or(0),
+        }
     }
 
     /// Fills `into` (T + 1 tokens) with validation sample `index`.
@@ -313,6 +344,9 @@ impl Corpus {
     pub fn fill_validation(&self, index: u64, into: &mut [u32]) {
         assert_eq!(into.len(), self.context + 1, "a sample has T + 1 tokens");
         assert!(index < self.validation_windows(), "validation sample beyond the last");
+        if let Some(packed) = &self.packed {
+            return packed.fill(packed.validation.row(index), into);
+        }
         let (source, window) = self.locate(&self.validation_ends, index);
         source.tokens.copy(source.validation.start + window * self.context as u64, into);
     }

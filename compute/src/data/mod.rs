@@ -1,17 +1,21 @@
 //! Datasets: texts and tables as training and validation samples.
 //!
 //! The last tenth of each text, by bytes, is the validation set. Texts are memory-mapped and never read whole. See
-//! [`table`] for how tables are read and split.
+//! [`sequences`] for conversations and other samples that are tokenized in advance, and [`table`] for how tables are read and split.
 
 pub(crate) mod chats;
 mod corpus;
 mod error;
 mod growth;
 mod order;
+mod packing;
 mod samples;
+#[doc(hidden)]
+pub mod sequences;
 mod table;
 mod text;
 mod token_cache;
+mod token_file;
 mod tokenizer;
 mod validation;
 

@@ -152,7 +152,7 @@ fn boundary(text: &[u8], mut at: usize) -> usize {
 
 /// The end of the piece that starts at `start`: after a newline that has no white space on either side. No tokenizer
 /// merges across such a cut, and no piece ends in a blank line, for which GPT-2 has a separate token.
-fn piece_end(text: &[u8], start: usize) -> usize {
+pub(super) fn piece_end(text: &[u8], start: usize) -> usize {
     let limit = text.len().min(start + LONGEST_PIECE);
     let mut at = start + PIECE;
     while at < limit {

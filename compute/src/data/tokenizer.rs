@@ -5,6 +5,7 @@ use super::text::io_error;
 use super::{DataError, growth};
 use std::fs::File;
 use std::io::Read;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
@@ -132,6 +133,29 @@ impl Tokenizer {
         marks.into_iter().find(is_token)
     }
 
+    /// The tokens that it puts before a text: a BOS token, or none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn begin_of_text(&self) -> Vec<u32> {
+        let Ok(encoding) = guarded(|| self.inner.encode("a", true)) else { return Vec::new() };
+        let tokens = encoding.get_ids().iter().zip(encoding.get_special_tokens_mask());
+        let added = tokens.take_while(|(_, is_added)| **is_added == 1).map(|(id, _)| *id);
+        added.filter(|id| (*id as usize) < self.vocabulary).collect()
+    }
+
+    /// The ID of the token with exactly this text.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn id_of(&self, token: &str) -> Option<u32> {
+        self.inner.token_to_id(token)
+    }
+
+    /// The special tokens of a text, each with its byte range.
+    pub(crate) fn special_tokens(&self, text: &str) -> Vec<(u32, Range<usize>)> {
+        let tokens = self.encode_placed(text).unwrap_or_default().into_iter();
+        tokens.filter(|token| token.is_special).map(|token| (token.id, token.place)).collect()
+    }
+
     /// The file it was read from.
     #[must_use]
     pub fn path(&self) -> &Path {
@@ -168,7 +192,7 @@ impl Tokenizer {
     pub(super) fn encode_placed(&self, text: &str) -> Result<Vec<Placed>, DataError> {
         let refused = |reason| DataError::Tokenizer { path: self.path.clone(), reason };
         let encoding = guarded(|| self.inner.encode(text, false)).map_err(refused)?;
-        let added = self.inner.get_added_tokens_decoder();
+        let added = self.inner.get_added_vocabulary().get_added_tokens_decoder();
         let placed = encoding.get_ids().iter().zip(encoding.get_offsets()).map(|(id, (start, end))| Placed {
             id: *id,
             place: *start..*end,

@@ -125,6 +125,25 @@ impl Companions {
         })
     }
 
+    /// The template for conversations with tools, if the model has a separate one.
+    pub(super) fn tool_template(&self) -> Option<&str> {
+        let all = self.files.get(TOKENIZER_CONFIG)?.get("chat_template")?.as_array()?;
+        let named = all.iter().find(|one| one["name"] == "tool_use");
+        named.filter(|_| !self.files.contains_key(TEMPLATE))?["template"].as_str()
+    }
+
+    /// The model's EOS token, which ends a document.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn end_of_text(&self, tokenizer: &Tokenizer) -> Option<u32> {
+        let named = self.token("eos_token").and_then(|token| tokenizer.id_of(token.as_str()?));
+        named.or_else(|| {
+            let ids = self.tokens.get("eos_token_id")?;
+            let id = u32::try_from(ids.get(0).unwrap_or(ids).as_u64()?).ok();
+            id.filter(|id| (*id as usize) < tokenizer.vocabulary())
+        })
+    }
+
     /// The text of a token that the tokenizer names.
     pub(super) fn token(&self, name: &str) -> Option<Value> {
         let token = self.files.get(TOKENIZER_CONFIG)?.get(name)?;

@@ -12,6 +12,8 @@ mod vocabulary;
 mod weights;
 
 pub use chat::ChatTemplate;
+#[doc(hidden)]
+pub use chat::{Omission, Rendered};
 pub use companions::Companions;
 pub use config::family_name;
 pub use error::HuggingFaceError;

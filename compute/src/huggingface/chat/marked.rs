@@ -1,58 +1,15 @@
-//! Renders conversations with a model's own chat template, and marks the assistant's messages for the loss.
+//! The text format in which sessions of rules 5 store conversations. Its output must not change, because the
+//! manifests of those sessions hold its hash.
 
-use super::companions::Companions;
+use super::ChatTemplate;
+use super::conversation::role_named;
 use crate::data::chats::{END, LEARNED, without_marks};
-use minijinja::syntax::SyntaxConfig;
 use minijinja::value::Serde;
-use minijinja::{Environment, Error, ErrorKind};
-use minijinja_contrib::pycompat::unknown_method_callback;
 use serde_json::{Map, Value, json};
 
-/// The most instructions that a template may execute, because it is untrusted input.
-const STEPS: u64 = 10_000_000;
-const NAME: &str = "chat";
-/// The special tokens that templates may refer to.
-const TOKENS: [&str; 4] = ["bos_token", "eos_token", "pad_token", "unk_token"];
-
-/// The accepted message roles.
-const ROLES: [&str; 7] = ["system", "developer", "user", "assistant", "tool", "function", "ipython"];
-
-/// A model's Jinja chat template.
-#[derive(Debug)]
-pub struct ChatTemplate {
-    environment: Environment<'static>,
-    tokens: Map<String, Value>,
-}
-
 impl ChatTemplate {
-    /// The chat template of a model, if it has one.
-    ///
-    /// # Errors
-    /// Fails with a message if the template does not parse.
-    pub fn of(companions: &Companions) -> Result<Option<ChatTemplate>, String> {
-        let Some(source) = companions.chat_template() else { return Ok(None) };
-        // Remove the blocks that mark the assistant's text for other trainers. Here the messages themselves are
-        // marked.
-        let blocks = [
-            ("endgeneration", "endif"),
-            (" generation %}", " if true %}"),
-            (" generation -%}", " if true -%}"),
-        ];
-        let source = blocks.iter().fold(source.to_owned(), |source, (from, to)| source.replace(from, to));
-        let mut environment = Environment::new();
-        let syntax = SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).build();
-        environment.set_syntax(syntax.map_err(|error| error.to_string())?);
-        environment.set_fuel(Some(STEPS));
-        environment.set_unknown_method_callback(unknown_method_callback);
-        let refuse = |reason: String| Err::<String, _>(Error::new(ErrorKind::InvalidOperation, reason));
-        environment.add_function("raise_exception", refuse);
-        let added = environment.add_template_owned(NAME, source);
-        added.map_err(|error| format!("the model's chat template cannot be read: {error}"))?;
-        let tokens = TOKENS.iter().filter_map(|name| Some(((*name).into(), companions.token(name)?)));
-        Ok(Some(ChatTemplate { environment, tokens: tokens.collect() }))
-    }
-
-    /// Renders a conversation in the chat dataset format, with the assistant's messages marked.
+    /// Renders a conversation in the chat dataset format of rules 5, with the content of the assistant's messages
+    /// marked.
     ///
     /// # Errors
     /// Fails if `chat` is not a conversation, or the template rejects it.
@@ -62,7 +19,7 @@ impl ChatTemplate {
         if !messages.iter().any(is_answer) {
             return Err("the conversation has no \"assistant\" message".into());
         }
-        let plain = self.render(&messages, chat)?;
+        let plain = self.render_sorted(&messages, chat)?;
         // A template may trim the white space around a message.
         for trim in [str::to_owned, |said: &str| said.trim().to_owned()] {
             let mut marked = messages.clone();
@@ -70,8 +27,10 @@ impl ChatTemplate {
                 let said = trim(message["content"].as_str().unwrap_or_default());
                 message.insert("content".into(), format!("{}{said}{}", LEARNED[0], LEARNED[1]).into());
             }
-            let mut text = self.render(&marked, chat)?;
-            if text.replace(LEARNED, "") == plain {
+            let mut text = self.render_sorted(&marked, chat)?;
+            let answers = messages.iter().filter(|message| is_answer(message)).count();
+            let marks = text.chars().filter(|one| LEARNED.contains(one));
+            if text.replace(LEARNED, "") == plain && marks.eq(LEARNED.repeat(answers)) {
                 text.push(END);
                 return Ok(text);
             }
@@ -79,21 +38,19 @@ impl ChatTemplate {
         Err("the model's chat template alters the assistant's messages: remove reasoning and tool calls from them".into())
     }
 
-    fn render(&self, messages: &[Map<String, Value>], chat: &Map<String, Value>) -> Result<String, String> {
+    /// Renders with sorted keys and MiniJinja's own filters.
+    fn render_sorted(
+        &self,
+        messages: &[Map<String, Value>],
+        chat: &Map<String, Value>,
+    ) -> Result<String, String> {
         let mut known = self.tokens.clone();
         known.extend([
             ("messages".to_owned(), json!(messages)),
             ("add_generation_prompt".to_owned(), json!(false)),
             ("tools".to_owned(), chat.get("tools").cloned().unwrap_or_default()),
         ]);
-        let template = self.environment.get_template(NAME);
-        let template = template.and_then(|template| template.render(Serde(known)));
-        template.map_err(|error| {
-            format!(
-                "the model's chat template rejected the conversation: {}",
-                error.detail().unwrap_or("no reason was given")
-            )
-        })
+        super::jinja::render(&self.builtin, super::DEFAULT, Serde(known).into())
     }
 }
 
@@ -117,18 +74,7 @@ fn messages_of(chat: &Map<String, Value>) -> Result<Vec<Map<String, Value>>, Str
         let (role, text) = role
             .zip(text_of(message))
             .ok_or_else(|| format!("message {number} is not {{\"role\": \"...\", \"content\": \"...\"}}"))?;
-        let role = role.trim().to_lowercase();
-        let role = match role.as_str() {
-            "human" => "user",
-            "gpt" | "bot" | "model" => "assistant",
-            role if ROLES.contains(&role) => role,
-            role => {
-                return Err(format!(
-                    "message {number} has the unknown role {role:?}; use one of {}",
-                    ROLES.join(", ")
-                ));
-            }
-        };
+        let role = role_named(role, number)?;
         let mut known = message.as_object().cloned().unwrap_or_default();
         ["from", "value"].iter().for_each(|name| drop(known.remove(*name)));
         known.extend([("role".to_owned(), json!(role)), ("content".to_owned(), json!(text))]);
@@ -140,6 +86,7 @@ fn messages_of(chat: &Map<String, Value>) -> Result<Vec<Map<String, Value>>, Str
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::huggingface::Companions;
 
     /// Templates like those of SmolLM2-Instruct and Llama 3.
     const CHATML: &str = "{% for message in messages %}{% if loop.first and messages[0]['role'] != 'system' %}{{ '<|im_start|>system\nBe kind<|im_end|>\n' }}{% endif %}{{'<|im_start|>' + message['role'] + '\n' + message['content'] + '<|im_end|>' + '\n'}}{% endfor %}{% if add_generation_prompt %}{{ '<|im_start|>assistant\n' }}{% endif %}";
