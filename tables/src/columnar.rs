@@ -1,11 +1,11 @@
-//! Reads tables and text columns from Parquet files.
+//! Reads the rows of Parquet files.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use parquet::errors::ParquetError;
 use parquet::file::reader::{FileReader, SerializedFileReader};
-use parquet::record::Field;
+use parquet::record::{Field, Row};
 
 use crate::cell::Cell;
 use crate::error::TableError;
@@ -50,30 +50,14 @@ impl Columnar {
         u64::try_from(self.reader.metadata().file_metadata().num_rows()).unwrap_or(0)
     }
 
-    /// Passes each string of a column to the callback.
-    pub(crate) fn texts(
-        &self,
-        column: usize,
-        with: &mut dyn FnMut(&str) -> Result<(), TableError>,
-    ) -> Result<(), TableError> {
+    pub(crate) fn rows(&self) -> Result<impl Iterator<Item = Result<Row, TableError>>, TableError> {
         let rows = self.reader.get_row_iter(None).map_err(|error| wrong(&self.path, &error))?;
-        for row in rows {
-            let row = row.map_err(|error| wrong(&self.path, &error))?;
-            match row.get_column_iter().nth(column) {
-                Some((_, Field::Str(text))) => with(text)?,
-                Some((_, Field::Null)) | None => {}
-                Some((name, _)) => {
-                    return Err(TableError::file(&self.path, format!("{name} is not a string")));
-                }
-            }
-        }
-        Ok(())
+        Ok(rows.map(|row| row.map_err(|error| wrong(&self.path, &error))))
     }
 
     pub(crate) fn each(&self, with: &mut Each<'_>) -> Result<(), Stop> {
-        let rows = self.reader.get_row_iter(None).map_err(|error| wrong(&self.path, &error))?;
-        for (row, number) in rows.zip(1..) {
-            let row = row.map_err(|error| wrong(&self.path, &error))?;
+        for (row, number) in self.rows()?.zip(1..) {
+            let row = row?;
             let cells: Vec<Cell<'_>> = row.get_column_iter().map(|(_, field)| cell(field)).collect();
             with(number, &cells)?;
         }

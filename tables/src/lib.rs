@@ -31,12 +31,15 @@
 //! | `limits` | bounds on line lengths and decompressed sizes |
 //! | `delimited`, `sparse`, `workbook`, `columnar` | CSV, LIBSVM, spreadsheets and Parquet |
 //! | `cell`, `number`, `date`, `spelling`, `marks` | parsing of cells, and each column's number and date conventions |
+//! | `datasets` | the files, records and formats of a language model's dataset |
 //! | `survey`, `describe` | column statistics and schema inference |
 //! | `matching`, `encode` | matching a file to a schema, and encoding its rows |
 
 mod cell;
 mod columnar;
 mod content;
+#[doc(hidden)]
+pub mod datasets;
 mod date;
 mod delimited;
 mod describe;
@@ -51,7 +54,6 @@ mod lines;
 mod marks;
 mod matching;
 mod number;
-mod objects;
 mod onnx;
 mod sheet;
 mod sparse;

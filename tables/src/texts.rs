@@ -1,4 +1,4 @@
-//! Converts text datasets to plain UTF-8. They may be compressed, in other encodings, a column of JSON or Parquet,
+//! Converts text datasets to plain UTF-8. They may be compressed, in other encodings, a column of a table,
 //! chats, or a folder of files.
 
 use std::fs::File;
@@ -7,15 +7,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
 
-use crate::columnar::Columnar;
-use crate::content::{Text, starts_of};
+use crate::datasets::{Contents, Example, Files, Rejection, Source, Split};
 use crate::error::TableError;
-use crate::objects::{Objects, Wrong};
-
-/// The names of a text column, likeliest first.
-const NAMES: [&str; 4] = ["text", "content", "document", "body"];
-/// The names of a conversation's list of messages.
-const CHATS: [&str; 2] = ["messages", "conversations"];
 
 /// How documents and chats are written to the plain text.
 pub struct Forms<'a> {
@@ -31,196 +24,92 @@ pub struct Forms<'a> {
 pub type ChatWriter<'a> = dyn Fn(&Map<String, Value>) -> Result<String, String> + 'a;
 
 /// Returns the path of the dataset as plain UTF-8 with line feeds: `path` itself if it already is, or else a new file
-/// in `folder`. All files of a folder become one.
+/// in `folder`. The training files of a folder become one.
 ///
 /// # Errors
 /// Fails if a file holds no text. The error names its type and a remedy.
 pub fn plain(path: &Path, forms: &Forms<'_>, folder: &Path) -> Result<PathBuf, TableError> {
-    let files = if path.is_dir() { files_of(path)? } else { vec![path.to_owned()] };
-    let mut sources = files.iter().map(|file| Source::of(file)).collect::<Result<Vec<_>, _>>()?;
-    if let ([Source::Plain], false) = (&sources[..], path.is_dir()) {
+    plain_of(path, &[], forms, folder, &mut Contents::default())
+}
+
+/// The same for the given columns. What was found is added to `contents`.
+///
+/// # Errors
+/// As [`plain`].
+#[doc(hidden)]
+pub fn plain_of(
+    path: &Path,
+    columns: &[String],
+    forms: &Forms<'_>,
+    folder: &Path,
+    contents: &mut Contents,
+) -> Result<PathBuf, TableError> {
+    if !path.is_dir() && columns.is_empty() && Source::open(path)?.is_plain() {
         return Ok(path.to_owned());
     }
-    let name = path.file_stem().unwrap_or_default().to_string_lossy();
-    let name = name.split('.').next().filter(|name| !name.is_empty()).unwrap_or("texts").to_owned();
-    let mut names =
-        (1..).map(|number| if number == 1 { format!("{name}.txt") } else { format!("{name}-{number}.txt") });
-    let into = names.by_ref().map(|name| folder.join(name)).find(|path| !path.exists()).unwrap_or_default();
+    let files = Files::of(path)?.read;
+    let into = unused_path(path, "txt", folder);
     let failed = |error| TableError::io(&into, error);
     std::fs::create_dir_all(folder).map_err(failed)?;
-    let mut out = Texts { out: BufWriter::new(File::create(&into).map_err(failed)?), forms, any: false };
-    let is_chat = |source: &Source| matches!(source, Source::Chats(_));
-    if sources.iter().any(is_chat) {
-        if !sources.iter().all(is_chat) {
-            return Err(TableError::file(
-                path,
-                "it mixes chats with other text: put them in two separate folders",
-            ));
-        }
-        out.out.write_all(forms.chats.as_bytes()).map_err(failed)?;
+    let mut out = Texts { out: BufWriter::new(File::create(&into).map_err(failed)?), forms, has_chats: None };
+    for (file, _) in files.iter().filter(|(_, split)| *split == Split::Training) {
+        Source::open(file)?.read(columns, contents, &mut |example| out.add(example))?;
     }
-    for (file, source) in files.iter().zip(&mut sources) {
-        source.write(file, &mut out)?;
+    if out.has_chats.is_none() {
+        return Err(TableError::file(path, "it contains no text"));
     }
-    match out.any {
-        true => {
-            // The file may be renamed into a session, and must not turn out empty after a power cut.
-            out.out.flush().and_then(|()| out.out.get_ref().sync_all()).map_err(failed)?;
-            Ok(into.clone())
-        }
-        false => Err(TableError::file(path, "it contains no text")),
-    }
+    // The file may be renamed into a session, and must not turn out empty after a power cut.
+    out.out.flush().and_then(|()| out.out.get_ref().sync_all()).map_err(failed)?;
+    Ok(into.clone())
 }
 
-/// The files that are not hidden, sorted by name.
-fn files_of(folder: &Path) -> Result<Vec<PathBuf>, TableError> {
-    let failed = |error| TableError::io(folder, error);
-    let (mut files, mut left) = (Vec::new(), vec![folder.to_owned()]);
-    while let Some(folder) = left.pop() {
-        for entry in std::fs::read_dir(&folder).map_err(failed)? {
-            let path = entry.map_err(failed)?.path();
-            match path.file_name().is_some_and(|name| name.to_string_lossy().starts_with('.')) {
-                true => {}
-                false if path.is_dir() => left.push(path),
-                false => files.push(path),
-            }
-        }
-    }
-    files.sort();
-    if files.is_empty() { Err(TableError::file(folder, "the folder contains no files")) } else { Ok(files) }
+/// A path in `folder` that does not exist yet, for the converted form of `path`.
+#[doc(hidden)]
+#[must_use]
+pub fn unused_path(path: &Path, extension: &str, folder: &Path) -> PathBuf {
+    let name = path.file_stem().unwrap_or_default().to_string_lossy();
+    let name = name.split('.').next().filter(|name| !name.is_empty()).unwrap_or("texts");
+    let numbered = (2_u64..).map(|number| format!("{name}-{number}.{extension}"));
+    let names = std::iter::once(format!("{name}.{extension}")).chain(numbered);
+    names.map(|name| folder.join(name)).find(|path| !path.exists()).unwrap_or_default()
 }
 
-/// Writes the output, document by document.
+/// Writes the output, example by example.
 struct Texts<'b, W> {
     out: W,
     forms: &'b Forms<'b>,
-    any: bool,
+    /// Whether the examples are chats, once there is one.
+    has_chats: Option<bool>,
 }
 
 impl<W: Write> Texts<'_, W> {
-    fn begin(&mut self) -> std::io::Result<()> {
-        if std::mem::replace(&mut self.any, true) {
-            self.out.write_all(self.forms.between.as_bytes())
-        } else {
-            Ok(())
-        }
-    }
-
-    fn add(&mut self, text: &str) -> std::io::Result<()> {
-        if text.trim().is_empty() {
-            return Ok(());
-        }
-        self.begin()?;
-        self.out.write_all(text.as_bytes())
-    }
-}
-
-/// How a file holds texts.
-enum Source {
-    /// Plain text that needs no conversion.
-    Plain,
-    Text(Text),
-    Objects(Objects),
-    /// JSON objects that are conversations.
-    Chats(Objects),
-    Columnar(Columnar),
-}
-
-impl Source {
-    fn of(path: &Path) -> Result<Source, TableError> {
-        let start = starts_of(path)?;
-        let no = |reason: &str| Err(TableError::file(path, reason));
-        match &start[..] {
-            [] => return no("the file is empty"),
-            [b'P', b'A', b'R', b'1', ..] => return Columnar::open(path).map(Source::Columnar),
-            [b'P', b'K', 3, 4, ..] => {
+    fn add(&mut self, example: Example<'_>) -> Result<(), Rejection> {
+        let is_chat = matches!(example, Example::Conversation(_));
+        let no = |reason: &str| Err(Rejection::Content(reason.into()));
+        let is_first = match self.has_chats.replace(is_chat) {
+            Some(had_chats) if had_chats != is_chat => {
+                return no("chats are mixed with other text: put them in separate files or folders");
+            }
+            had_chats => had_chats.is_none(),
+        };
+        let chat;
+        let pieces = match example {
+            Example::Document { text, begins, .. } => {
+                [if begins && !is_first { self.forms.between } else { "" }, text]
+            }
+            Example::Completion(..) => {
                 return no(
-                    "this is a ZIP archive, a Word document or a workbook: unpack it, or save its text as .txt",
+                    "this session cannot use prompts with completions: write each as {\"text\": \"...\"}",
                 );
             }
-            [0xd0, 0xcf, 0x11, 0xe0, ..] => return no("this is an Office document: save its text as .txt"),
-            [b'%', b'P', b'D', b'F', ..] => return no("this is a PDF: save its text as .txt"),
-            [b'B', b'Z', b'h', ..] | [0xfd, b'7', b'z', ..] | [b'7', b'z', ..] => {
-                return no("unsupported compression: decompress the file first, or use gzip or zstd");
+            Example::Conversation(json) => {
+                let object = serde_json::from_str(json).map_err(|error| error.to_string());
+                chat = object.and_then(|object| (self.forms.chat)(&object)).map_err(Rejection::Content)?;
+                [if is_first { self.forms.chats } else { "" }, &chat]
             }
-            _ => {}
-        }
-        let text = Text::of_texts(path)?;
-        match Objects::of(&text, path)? {
-            Some(objects) if is_chat(&objects.first) => Ok(Source::Chats(objects)),
-            Some(objects) => Ok(Source::Objects(objects)),
-            None if text.is_clean(&start) => Ok(Source::Plain),
-            None => Ok(Source::Text(text)),
-        }
+        };
+        pieces.iter().try_for_each(|piece| self.out.write_all(piece.as_bytes())).map_err(Rejection::Disk)
     }
-
-    fn write(&mut self, path: &Path, out: &mut Texts<'_, impl Write>) -> Result<(), TableError> {
-        let failed = |error| TableError::io(path, error);
-        match self {
-            Source::Plain => {
-                out.begin().map_err(failed)?;
-                std::io::copy(&mut File::open(path).map_err(failed)?, &mut out.out).map_err(failed)?;
-            }
-            Source::Text(text) => {
-                out.begin().map_err(failed)?;
-                std::io::copy(&mut text.decoded(path)?, &mut out.out).map_err(failed)?;
-            }
-            Source::Chats(objects) => {
-                objects.for_each(path, &mut |object| {
-                    let chat = (out.forms.chat)(object).map_err(Wrong::Content)?;
-                    out.any = true;
-                    out.out.write_all(chat.as_bytes()).map_err(Wrong::Disk)
-                })?;
-            }
-            Source::Objects(objects) => {
-                let mut column = None;
-                objects.for_each(path, &mut |object| {
-                    let column = match &column {
-                        Some(column) => column,
-                        None => column.insert(column_of(object).map_err(Wrong::Content)?),
-                    };
-                    match object.get(column) {
-                        Some(Value::String(text)) => out.add(text).map_err(Wrong::Disk),
-                        Some(Value::Null) | None => Ok(()),
-                        Some(_) => Err(Wrong::Content(format!("{column} is not a string"))),
-                    }
-                })?;
-            }
-            Source::Columnar(columnar) => {
-                let names = columnar.names();
-                let found = NAMES.iter().find_map(|name| names.iter().position(|known| known == name));
-                let none = || match names.iter().any(|name| CHATS.contains(&name.as_str())) {
-                    true => {
-                        TableError::file(path, "chats in Parquet are not supported: save them as JSON Lines")
-                    }
-                    false => TableError::file(path, no_column(names.iter())),
-                };
-                columnar.texts(found.ok_or_else(none)?, &mut |text| out.add(text).map_err(failed))?;
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Whether it has a list of messages, and no text.
-fn is_chat(object: &Map<String, Value>) -> bool {
-    column_of(object).is_err() && CHATS.iter().any(|name| object.get(*name).is_some_and(Value::is_array))
-}
-
-/// The name of the text column, judging by this object.
-fn column_of(object: &Map<String, Value>) -> Result<String, String> {
-    let is_text = |name: &&str| object.get(*name).is_some_and(Value::is_string);
-    // The first may be empty.
-    let is_empty = |name: &&str| object.get(*name).is_some_and(Value::is_null);
-    match NAMES.iter().copied().find(is_text).or(NAMES.iter().copied().find(is_empty)) {
-        Some(name) => Ok(name.to_owned()),
-        None => Err(no_column(object.keys())),
-    }
-}
-
-fn no_column<'n>(names: impl Iterator<Item = &'n String>) -> String {
-    let names: Vec<&str> = names.map(String::as_str).collect();
-    format!("it has no column \"text\"; it has {}", names.join(", "))
 }
 
 #[cfg(test)]
@@ -285,7 +174,7 @@ mod tests {
         );
         assert!(
             error("a.jsonl", "{\"title\": \"a\", \"id\": 1}")
-                .contains("no column \"text\"; it has id, title")
+                .contains("no column \"text\"; it has title, id")
         );
         assert_eq!(
             read("a.jsonl", b"{\"messages\": [1]}\n{\"messages\": [2, 3]}").as_deref(),

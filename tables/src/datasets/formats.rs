@@ -1,0 +1,246 @@
+//! Decides what a record is, from the names of its columns.
+
+use super::{Contents, Each, Example, Json, Rejection};
+
+/// The names of a conversation's list of messages.
+const CHATS: [&str; 3] = ["messages", "conversations", "conversation"];
+/// The names of a text column, likeliest first.
+const TEXTS: [&str; 4] = ["text", "content", "document", "body"];
+/// The columns that a chat template gets beside the messages.
+const VARIABLES: [&str; 3] = ["tools", "documents", "chat_template_kwargs"];
+/// The most unused columns that are remembered.
+const MOST_UNUSED: usize = 32;
+
+/// The content of a record.
+enum Content<'a> {
+    Document(&'a str),
+    Completion(&'a str, &'a str),
+    Messages(Vec<Json>),
+    /// The record only wraps a list of records.
+    Records(&'a [Json]),
+}
+
+/// A record that remembers which of its columns were read.
+struct Record<'a> {
+    json: &'a Json,
+    used: Vec<&'a str>,
+}
+
+/// Passes the example of a record to `each`.
+pub(super) fn read(
+    json: &Json,
+    columns: &[String],
+    contents: &mut Contents,
+    each: &mut Each<'_>,
+) -> Result<(), Rejection> {
+    let mut record = Record { json, used: Vec::new() };
+    let (format, content) = record.content(columns).map_err(Rejection::Content)?;
+    let is_wrapper = matches!(content, Content::Records(_));
+    match content {
+        Content::Document(text) if text.trim().is_empty() => {
+            contents.empty += 1;
+            return Ok(());
+        }
+        Content::Document(text) => each(Example::Document { text, begins: true, ends: true })?,
+        Content::Completion(prompt, completion) => each(Example::Completion(prompt, completion))?,
+        Content::Messages(messages) => {
+            each(Example::Conversation(&record.conversation(messages).map_err(Rejection::Content)?))?;
+        }
+        Content::Records(records) => records.iter().zip(1_u64..).try_for_each(|(record, number)| {
+            read(record, columns, contents, each).map_err(|rejection| match rejection {
+                Rejection::Content(reason) => {
+                    Rejection::Content(format!("item {number} of {format}: {reason}"))
+                }
+                disk @ Rejection::Disk(_) => disk,
+            })
+        })?,
+    }
+    if !is_wrapper {
+        *contents.formats.entry(format).or_default() += 1;
+    }
+    for (name, value) in json.fields() {
+        if !value.is_empty() && !record.used.contains(&name.as_str()) && contents.unused.len() < MOST_UNUSED {
+            contents.unused.insert(name.clone());
+        }
+    }
+    Ok(())
+}
+
+impl<'a> Record<'a> {
+    /// The record's content, and a description of its format.
+    fn content(&mut self, columns: &'a [String]) -> Result<(String, Content<'a>), String> {
+        let json = self.json;
+        let has = |name: &&str| json.get(name).is_some();
+        let filled = |name: &&str| json.get(name).is_some_and(|value| !value.is_empty());
+        let answer = ["output", "response"].into_iter().find(has);
+        match (json, columns) {
+            (Json::Text(text), []) => return Ok(("strings".into(), Content::Document(text))),
+            (Json::List(items), []) if is_chat(items) => {
+                return Ok(("messages".into(), Content::Messages(items.clone())));
+            }
+            (Json::Object(_), []) => {}
+            (Json::Object(_), [name]) if has(&name.as_str()) => return self.column(name),
+            (Json::Object(_), [question, answer]) if has(&question.as_str()) && has(&answer.as_str()) => {
+                let messages =
+                    vec![message("user", self.text(question)?), message("assistant", self.text(answer)?)];
+                return Ok((
+                    format!("questions in {question:?} with answers in {answer:?}"),
+                    Content::Messages(messages),
+                ));
+            }
+            (Json::Object(_), _) => return self.wrapped(columns),
+            _ => return Err("not a JSON object".into()),
+        }
+        let is_list = |name: &&str| match json.get(name) {
+            Some(Json::Text(text)) => text.starts_with('['),
+            value => matches!(value, Some(Json::List(_))),
+        };
+        if let Some(name) = CHATS.into_iter().find(is_list) {
+            self.column(name)
+        } else if has(&"prompt") && has(&"completion") {
+            Ok(("prompt and completion".into(), self.completion()?))
+        } else if let Some(answer) = answer.filter(|_| has(&"instruction")) {
+            let format = if answer == "output" { "Alpaca" } else { "Dolly" };
+            Ok((format.into(), self.instruction(answer)?))
+        } else if has(&"role") && has(&"content") {
+            Err("this is a single message; put each conversation into {\"messages\": [...]}".into())
+        } else if let Some(name) = TEXTS.into_iter().find(filled).or(TEXTS.into_iter().find(has)) {
+            Ok((format!("text in {name:?}"), Content::Document(self.text(name)?)))
+        } else {
+            self.wrapped(columns)
+        }
+    }
+
+    /// The value of a column, which is null if there is none.
+    fn take(&mut self, name: &'a str) -> &'a Json {
+        self.used.push(name);
+        self.json.get(name).unwrap_or(&Json::Null)
+    }
+
+    fn text(&mut self, name: &'a str) -> Result<&'a str, String> {
+        match self.take(name) {
+            Json::Text(text) => Ok(text),
+            Json::Null => Ok(""),
+            _ => Err(format!("{name} is not a string")),
+        }
+    }
+
+    /// A column of messages or of text.
+    fn column(&mut self, name: &'a str) -> Result<(String, Content<'a>), String> {
+        let value = self.take(name);
+        match list(value).filter(|items| is_chat(items) || CHATS.contains(&name)) {
+            Some(items) => {
+                let is_shared = items.first().is_some_and(|first| first.get("from").is_some());
+                let format = if is_shared { "ShareGPT" } else { "messages" };
+                let format =
+                    if CHATS.contains(&name) { format.into() } else { format!("{format} in {name:?}") };
+                Ok((format, Content::Messages(items)))
+            }
+            None if CHATS.contains(&name) && matches!(value, Json::Text(text) if text.starts_with('[')) => {
+                Err(format!(
+                    "{name} looks like a list, but is not a list of messages in JSON; save it with json.dumps"
+                ))
+            }
+            None => Ok((format!("text in {name:?}"), Content::Document(self.text(name)?))),
+        }
+    }
+
+    /// The only list of a record without known columns, such as `{"data": [...]}`.
+    fn wrapped(&mut self, columns: &'a [String]) -> Result<(String, Content<'a>), String> {
+        let fields = self.json.fields();
+        let mut lists = fields.iter().filter_map(|(name, value)| match value {
+            Json::List(items) if matches!(items.first(), Some(Json::Object(_))) => Some((name, items)),
+            _ => None,
+        });
+        if let (Some((name, items)), None) = (lists.next(), lists.next())
+            && !is_chat(items)
+        {
+            self.used.push(name);
+            return Ok((format!("{name:?}"), Content::Records(items)));
+        }
+        let names: Vec<&str> = fields.iter().map(|(name, _)| name.as_str()).collect();
+        let wanted =
+            columns.iter().find(|name| self.json.get(name).is_none()).map_or(TEXTS[0], String::as_str);
+        Err(format!(
+            "it has no column {wanted:?}; it has {}. Use --column NAME for a column of texts or messages, or \
+             --column QUESTION,ANSWER for two",
+            names.join(", ")
+        ))
+    }
+
+    /// TRL's `prompt` and `completion`, which are both strings or both lists of messages.
+    fn completion(&mut self) -> Result<Content<'a>, String> {
+        let chat = |value: &Json| list(value).filter(|items| is_chat(items));
+        let (Some(mut messages), Some(completion)) =
+            (chat(self.take("prompt")), chat(self.take("completion")))
+        else {
+            return Ok(Content::Completion(self.text("prompt")?, self.text("completion")?));
+        };
+        for message in &mut messages {
+            if let Json::Object(fields) = message {
+                fields.push(("weight".into(), Json::Number(0.into())));
+            }
+        }
+        messages.extend(completion);
+        Ok(Content::Messages(messages))
+    }
+
+    /// An instruction with an optional input, after any earlier turns in `history`.
+    fn instruction(&mut self, answer: &'a str) -> Result<Content<'a>, String> {
+        let mut messages = Vec::new();
+        for turn in list(self.take("history")).unwrap_or_default() {
+            let Json::List(turn) = turn else { return Err("history is not a list of pairs".into()) };
+            let [Json::Text(question), Json::Text(answer)] = &turn[..] else {
+                return Err("history is not a list of pairs".into());
+            };
+            messages.extend([message("user", question), message("assistant", answer)]);
+        }
+        let parts = [self.text("instruction")?, self.text("input")?, self.text("context")?];
+        let parts: Vec<&str> = parts.into_iter().filter(|part| !part.trim().is_empty()).collect();
+        messages.extend([message("user", &parts.join("\n\n")), message("assistant", self.text(answer)?)]);
+        Ok(Content::Messages(messages))
+    }
+
+    /// The messages, after the record's system prompt, and the template's other variables, as JSON.
+    fn conversation(&mut self, mut messages: Vec<Json>) -> Result<String, String> {
+        let is_system = |first: &Json| {
+            ["role", "from"].iter().any(|name| first.get(name) == Some(&Json::Text("system".into())))
+        };
+        if !messages.first().is_some_and(is_system) {
+            let system =
+                [self.text("system")?, self.text("system_prompt")?].into_iter().find(|text| !text.is_empty());
+            messages.splice(..0, system.map(|text| message("system", text)));
+        }
+        let mut fields = vec![("messages", Json::List(messages))];
+        for name in VARIABLES {
+            match self.take(name) {
+                value if value.is_empty() => {}
+                Json::Text(text) => {
+                    fields.push((
+                        name,
+                        serde_json::from_str(text).map_err(|error| format!("{name} is not JSON: {error}"))?,
+                    ));
+                }
+                value => fields.push((name, value.clone())),
+            }
+        }
+        serde_json::to_string(&Json::object(fields)).map_err(|error| error.to_string())
+    }
+}
+
+fn message(role: &str, content: &str) -> Json {
+    Json::object([("role", Json::Text(role.into())), ("content", Json::Text(content.into()))])
+}
+
+/// The items of a list, which a table may hold as a string of JSON.
+fn list(value: &Json) -> Option<Vec<Json>> {
+    match value {
+        Json::List(items) => Some(items.clone()),
+        Json::Text(text) if text.starts_with('[') => serde_json::from_str(text).ok(),
+        _ => None,
+    }
+}
+
+fn is_chat(items: &[Json]) -> bool {
+    items.first().is_some_and(|first| first.get("role").or(first.get("from")).is_some())
+}
