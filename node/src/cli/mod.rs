@@ -52,6 +52,7 @@ use commands::new::{self, NewArguments};
 use commands::peer::{self, PeerArguments};
 use commands::plan::{self, PlanArguments};
 use commands::predict::{self, PredictArguments};
+use commands::preview::{self, PreviewArguments};
 use commands::run::RunArguments;
 use commands::sample::{self, SampleArguments};
 use commands::sessions::{self, EndArguments, ResetArguments, ResumeArguments, SessionArgument};
@@ -130,6 +131,7 @@ pub enum Command {
     Sample(SampleArguments),
     Export(ExportArguments),
     Import(ImportArguments),
+    Preview(PreviewArguments),
     Plan(PlanArguments),
     Bench(BenchArguments),
     /// List the GPUs that can be selected with `--device gpu:NAME`.
@@ -221,6 +223,7 @@ async fn dispatch(arguments: Arguments, extra: &ExtraOptions, output: Output) ->
         Command::Sample(options) => sample::run(options, &dir()?, output),
         Command::Export(options) => export::run(options, &dir()?, output),
         Command::Import(options) => import::run(options, &dir()?, output),
+        Command::Preview(options) => preview::run(options, output),
         Command::Plan(options) => plan::run(options, output),
         Command::Bench(options) => bench::run(options, output).await,
         Command::Devices => devices::run(output),

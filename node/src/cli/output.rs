@@ -156,6 +156,14 @@ impl Progress {
         }
     }
 
+    /// Runs `print` while the bar is hidden.
+    pub(crate) fn suspended(&self, print: impl FnOnce()) {
+        match &self.bar {
+            Some(bar) => bar.suspend(print),
+            None => print(),
+        }
+    }
+
     /// Removes the progress bar.
     pub fn clear(&mut self) {
         if let Some(bar) = self.bar.take() {

@@ -1,5 +1,6 @@
 //! Builds a manifest from a creator's files and options: presets, text datasets and tables.
 
+pub(crate) mod dataset;
 mod files;
 pub mod presets;
 pub mod step_size;

@@ -9,6 +9,8 @@ use super::terms::{Overrides, Terms, TermsError};
 pub const METHOD: MethodName = MethodName::StreamingDiLoCo;
 /// Default length of the learning rate schedule, in epochs.
 pub const EPOCHS: u32 = 1;
+/// Default length of a session on conversations or completions, in epochs, as in TRL's `SFTTrainer`.
+pub(crate) const INSTRUCTION_EPOCHS: u32 = 3;
 
 /// The usual learning rate for full fine-tuning of Hugging Face models.
 const LEARNING_RATE: f32 = 5e-5;

@@ -13,7 +13,8 @@ use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{
-    Admission, DataFile, Held, Manifest, ManifestError, Origin, Pacing, Parent, Preset, SignedManifest,
+    Admission, DataFile, Held, Manifest, ManifestError, Origin, Pacing, Parent, Preset, STRICT_RULES,
+    SignedManifest,
 };
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::Signer;
@@ -181,7 +182,9 @@ pub fn found_on(parent: &Offline, options: &Wishes, creator: &Signer) -> Result<
         ..terms.clone()
     };
     refuse_open_median(&manifest)?;
-    let manifest = Manifest { rules: rules_for(&manifest), ..manifest };
+    // The rules also determine how the dataset is stored, which is inherited.
+    let inherited = if terms.rules >= STRICT_RULES && terms.model.is_of_texts() { STRICT_RULES } else { 0 };
+    let manifest = Manifest { rules: rules_for(&manifest).max(inherited), ..manifest };
     let control = Charter::new(manifest.clone())?.genesis_control();
     let genesis = State { control: control.into(), ..parent.state.clone().without_estimates() }.digest();
     Ok(Founding { manifest: SignedManifest::seal(Manifest { genesis, ..manifest }, creator)?, files })

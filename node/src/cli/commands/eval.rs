@@ -8,7 +8,7 @@ use driftless_protocol::agreed::manifest::Origin;
 use driftless_protocol::agreed::state::State;
 use serde_json::json;
 
-use super::StateArgument;
+use super::{ColumnArgument, StateArgument};
 use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::cli::output::Output;
@@ -17,6 +17,7 @@ use crate::engine::data_for;
 use crate::engine::predictor::Predictor;
 use crate::engine::quality::Quality;
 use crate::engine::quality_page::{Judged, page};
+use crate::founding::dataset::{Dataset, Prepared};
 use crate::founding::texts::{self, Reads};
 use crate::offline::{self, Offline};
 
@@ -33,6 +34,9 @@ pub struct EvalArguments {
     /// language model, the loss of the base model is reported too, which shows forgetting.
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
+    /// The columns to read.
+    #[command(flatten)]
+    pub columns: ColumnArgument,
     /// Also write an HTML report with plots to this file (tabular models only).
     #[arg(long, requires = "data", value_name = "FILE")]
     pub page: Option<PathBuf>,
@@ -107,8 +111,10 @@ fn read_others(offline: &Offline, options: &EvalArguments, output: Output) -> Re
     let tokenizer = offline.tokenizer();
     let companions = offline.companions();
     let reads = Reads { tokenizer: tokenizer.as_deref(), companions: companions.as_deref() };
-    let texts = texts::plain(&options.data, &[], reads, cache.path())?;
     let manifest = &offline.charter.manifest;
+    let dataset = Dataset::new(&options.data, &options.columns.names, reads)?.under(manifest.rules);
+    let Prepared { files: texts, summary } = dataset.prepare(cache.path())?;
+    summary.notes(manifest.model.context() as usize)?.iter().for_each(|line| output.note(line));
     let read = |path| texts::tokenizer(path, companions.is_some(), move |text| output.note(text));
     let tokenizer = tokenizer.as_deref().map(read).transpose()?;
     let tokenizer = tokenizer.as_ref().map(|tokenizer| (tokenizer, cache.path()));

@@ -8,7 +8,7 @@ use clap::builder::ArgPredicate;
 use driftless_protocol::agreed::invitation::{Invitation, InvitationError};
 use tokio::sync::watch;
 
-use super::open_sessions;
+use super::{ColumnArgument, open_sessions};
 use crate::cli::error::CommandError;
 use crate::cli::foreground::{Foreground, Opening};
 use crate::cli::invocation::ExtraOptions;
@@ -17,7 +17,7 @@ use crate::cli::output::{Output, bytes};
 use crate::cli::report::short;
 use crate::cli::settings::{NetworkArguments, session_options};
 use crate::cli::terms;
-use crate::session::node::{JoinProgress, SessionOptions, private_addresses_note};
+use crate::session::node::{JoinProgress, Reading, SessionOptions, private_addresses_note};
 
 /// Characters of an invalid argument that an error shows. It may be an invitation, which is secret.
 const SHOWN: usize = 24;
@@ -42,6 +42,9 @@ pub struct JoinArguments {
     /// [default: download it from peers].
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
+    /// The columns to read.
+    #[command(flatten)]
+    pub columns: ColumnArgument,
     /// Follow the session without training: keep the model up to date, but contribute nothing.
     #[arg(long)]
     pub follow: bool,
@@ -122,7 +125,8 @@ pub(crate) async fn run(
             sender.send_modify(|opening| opening.arrived(bytes, length))
         }
     };
-    let joining = node.join(&invitation, options.data.clone(), config.caps, &mut progress);
+    let reading = Reading { columns: &options.columns.names, note: &move |line| output.note(line) };
+    let joining = node.join_reading(&invitation, options.data.clone(), reading, config.caps, &mut progress);
     let session = foreground.before(receiver, joining).await??;
     foreground.set_follow_reported(follows);
     kept::keep(&own, &typed, Some(&invitation.to_text()?))?;

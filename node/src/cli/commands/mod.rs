@@ -18,6 +18,7 @@ mod open_sessions;
 pub mod peer;
 pub mod plan;
 pub mod predict;
+pub mod preview;
 pub mod run;
 pub mod sample;
 pub mod sessions;
@@ -32,4 +33,14 @@ use clap::Args;
 pub struct StateArgument {
     /// The session's name or a prefix of its id, or the path of a data folder or session folder.
     pub session: Option<String>,
+}
+
+/// Selects the columns of a language model's dataset.
+#[derive(Debug, Clone, Default, Args)]
+#[non_exhaustive]
+pub struct ColumnArgument {
+    /// The column of --data that holds the texts or the messages of a language model, or two columns that hold a
+    /// question and its answer [default: detected from the columns' names].
+    #[arg(id = "column", long, value_name = "NAME[,NAME]", value_delimiter = ',', requires = "data")]
+    pub names: Vec<String>,
 }

@@ -5,6 +5,7 @@
 //! `shown` formats a session's status.
 
 mod asked;
+mod forecast;
 mod opening;
 mod revoking;
 mod shown;
@@ -31,6 +32,7 @@ use crate::session::node::{
 };
 use shown::{Waits, summary_of};
 
+pub(super) use forecast::Forecast;
 pub(super) use opening::Opening;
 
 /// Capacity of the output queue.
@@ -71,6 +73,8 @@ pub(super) struct Foreground {
     opening: Option<Opening>,
     /// Whether the user already knows why this peer only follows.
     follows: bool,
+    /// Printed once the first steps have been timed.
+    forecast: Option<Forecast>,
     news: mpsc::Sender<News>,
     inbox: mpsc::Receiver<News>,
     requests: mpsc::Receiver<Request>,
@@ -123,6 +127,7 @@ impl Foreground {
             sessions,
             opening: None,
             follows: false,
+            forecast: None,
             news,
             inbox,
             requests,
@@ -140,6 +145,11 @@ impl Foreground {
     /// Writes a line.
     pub fn say(&self, line: Line) {
         self.output.line(&line, &self.progress);
+    }
+
+    /// Predicts the session's duration once its speed is known.
+    pub(super) fn forecast(&mut self, forecast: Forecast) {
+        self.forecast = Some(forecast);
     }
 
     /// Reports the node's listen addresses.
@@ -248,6 +258,12 @@ impl Foreground {
     }
 
     fn take(&mut self, news: News) {
+        if let News::Line { line, .. } = &news
+            && let Report::Trained { steps_per_second, .. } = line.report
+            && let Some(forecast) = self.forecast.take_if(|_| steps_per_second > 0.0)
+        {
+            self.progress.suspended(|| self.output.note(&forecast.text(steps_per_second)));
+        }
         match news {
             News::Line { line, quiet: false } => self.say(*line),
             News::Line { line, quiet: true } => self.output.object(&line),

@@ -9,11 +9,12 @@ use std::path::PathBuf;
 
 use driftless_compute::DataError;
 use driftless_compute::huggingface::HuggingFaceError;
+use driftless_compute::sequences::is_token_file;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{
-    Admission, Data, DeadlineBounds, Manifest, ManifestError, Origin, Pacing, Preset, SignedManifest,
-    TABLE_RULES,
+    Admission, Data, DeadlineBounds, Manifest, ManifestError, Origin, Pacing, Preset, STRICT_RULES,
+    SignedManifest, TABLE_RULES,
 };
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::codec::Codec;
@@ -226,6 +227,9 @@ pub fn complete(
     mut files: FoundingFiles,
     creator: &Signer,
 ) -> Result<Founding, TermsError> {
+    if files.data.iter().any(|path| is_token_file(path)) {
+        manifest.rules = manifest.rules.max(STRICT_RULES);
+    }
     let companions = files.companions.as_deref().map(list_file).transpose()?;
     let base = files.base.as_deref().map(list_file).transpose()?;
     let state = match imported {

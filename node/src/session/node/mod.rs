@@ -53,6 +53,7 @@ pub(crate) use discovery::neighbourhood::Neighbourhood;
 pub(crate) use discovery::tried::private_addresses_note;
 pub use error::NodeError;
 pub use joining::JoinProgress;
+pub(crate) use joining::Reading;
 pub use prepared::SessionOptions;
 
 /// Capacity of a session's event queue.

@@ -13,12 +13,12 @@ use driftless_protocol::model::Model;
 use driftless_tables::TableError;
 
 use super::from::{self, Beginning, Source};
-use super::{NewArguments, PacingName};
+use super::{NewArguments, PacingName, data};
 use crate::cli::error::CommandError;
 use crate::cli::output::Output;
 use crate::founding::FoundingFiles;
 use crate::founding::terms::{self, Founding, Overrides, Terms};
-use crate::founding::texts::{self, Reads};
+use crate::founding::texts;
 use crate::founding::{step_size, tables, tuning};
 use crate::store::Folder;
 
@@ -43,6 +43,7 @@ fn build(
     output: Output,
 ) -> Result<Founding, CommandError> {
     if let Some(path) = &options.manifest {
+        data::refuse_columns(options)?;
         return super::manifest_file::create(path, options, signer, scratch, output);
     }
     if let Some(method) = options.method.filter(|method| method.is_for_silos() && !options.table.private) {
@@ -54,7 +55,8 @@ fn build(
         match options.from.as_deref().map(|from| from::source(from, folder, scratch)).transpose()? {
             Some(Source::Session(parent)) => {
                 refuse_epochs(options)?;
-                return from::create(&parent, options, signer, output);
+                let data = data::for_successor(&parent, options, scratch, output)?;
+                return from::create(&parent, &NewArguments { data, ..options.clone() }, signer, output);
             }
             Some(Source::Model(imported)) if options.model.is_none() => Some(imported),
             Some(Source::Model(_)) => {
@@ -64,7 +66,8 @@ fn build(
             }
             None => None,
         };
-    if imported.is_none() && tables::are_described(&options.data, options.model.as_deref()) {
+    let is_text = imported.is_some() || !options.columns.names.is_empty();
+    if !is_text && tables::are_described(&options.data, options.model.as_deref()) {
         refuse_epochs(options)?;
         match super::table::create(options, signer, output) {
             Err(CommandError::Table(error @ TableError::TooWide { .. })) if options.model.is_none() => {
@@ -80,8 +83,10 @@ fn build(
     }
     super::table::refuse_options(options)?;
     let beginning = options.from.as_deref().zip(imported);
-    let beginning =
+    let mut beginning =
         beginning.map(|(from, model)| from::beginning(from, model, options, scratch, output)).transpose()?;
+    let prepared =
+        beginning.as_mut().map(|beginning| data::for_model(beginning, options, scratch)).transpose()?;
     let preset = match &beginning {
         Some(beginning) => tuning::preset(terms::preset_of(&beginning.shape)?),
         None => Manifest::preset(options.model.as_deref().unwrap_or(Model::NAMES[0]))
@@ -104,18 +109,20 @@ fn build(
         None => (options.tokenizer.clone(), None, FoundingFiles::default()),
     };
     let mut terms = Terms { tokenizer, parameters, ..terms_of(options, preset, signer)? };
+    let has_prompts = prepared.as_ref().is_some_and(|prepared| prepared.summary.has_prompts());
     if terms.preset.model.is_of_texts() {
-        let reads = Reads { tokenizer: terms.tokenizer.as_deref(), companions: files.companions.as_deref() };
-        terms.data = texts::plain(&terms.data, &[], reads, scratch).map_err(terms::TermsError::from)?;
+        terms.data = data::files(prepared, &terms, options, scratch, output)?;
     } else {
         refuse_epochs(options)?;
+        data::refuse_columns(options)?;
     }
     let seed = terms::draw_seed()?;
     // Validate the dataset now, even if it is private.
     let tokenizer = terms.tokenizer.as_deref();
     let read = |path| texts::tokenizer(path, files.companions.is_some(), move |text| output.note(text));
     let tokenizer = tokenizer.map(read).transpose().map_err(terms::TermsError::from)?;
-    let mut data = terms::list_data_as(&terms.data, tokenizer.as_ref(), &terms.preset.model, seed)?;
+    let listed = terms::list_data_as(&terms.data, tokenizer.as_ref(), &terms.preset.model, seed);
+    let mut data = listed.map_err(|error| data::with_given_name(error, &terms.data, &options.data))?;
     let own = match data.held() {
         Held::ByAll { samples_per_epoch, .. } => samples_per_epoch * u64::from(terms.preset.model.context()),
         Held::ByEach { .. } => 0,
@@ -125,7 +132,9 @@ fn build(
     }
     // The sizes of other sites' datasets are unknown, so assume that they match this one.
     let all = if options.table.private { own * u64::from(options.peers) } else { own };
-    plan_epochs(&mut terms, all, options, is_tuned, output);
+    let is_open_ended = options.tokens.or(options.stop_at).is_none();
+    let epochs = options.epochs.or((has_prompts && is_open_ended).then_some(tuning::INSTRUCTION_EPOCHS));
+    plan_epochs(&mut terms, all, &NewArguments { epochs, ..options.clone() }, is_tuned, output);
     Ok(terms::found_with(&terms, data, files, seed, signer)?)
 }
 

@@ -85,7 +85,7 @@ pub(super) fn beginning(
 
 /// Writes the token and chat template settings of the model (or of another tokenizer) to a file for joining
 /// peers.
-fn companions(
+pub(crate) fn companions(
     from: &Path,
     tokenizer: Option<&Path>,
     scratch: &Path,

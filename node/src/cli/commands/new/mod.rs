@@ -1,8 +1,9 @@
 //! `driftless new`: creates a session and trains in it.
 
+mod data;
 mod disclosure;
 pub(super) mod founding;
-mod from;
+pub(super) mod from;
 mod manifest_file;
 pub mod table;
 
@@ -15,9 +16,9 @@ use driftless_protocol::basics::quantity;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Combine, MethodName};
 
-use super::{identity, plan};
+use super::{ColumnArgument, identity, plan};
 use crate::cli::error::CommandError;
-use crate::cli::foreground::Foreground;
+use crate::cli::foreground::{Forecast, Foreground};
 use crate::cli::invocation::ExtraOptions;
 use crate::cli::kept::{self, PrivacyArguments};
 use crate::cli::output::Output;
@@ -52,10 +53,14 @@ pub struct NewArguments {
     /// --from].
     #[arg(long, conflicts_with = "manifest")]
     pub model: Option<String>,
-    /// The training dataset: text (plain, gzip or zstd files, JSON or Parquet with a "text" column, or a
-    /// folder of these) or tables (CSV, Excel, Parquet, LIBSVM, IDX).
+    /// The training dataset. For language models: text, conversations or prompts with completions, as plain text, JSON,
+    /// Parquet, Arrow, CSV or TSV, or a folder of these; `driftless preview` shows how they are read. For other
+    /// models: tables (CSV, Excel, Parquet, LIBSVM, IDX).
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
+    /// The columns to read.
+    #[command(flatten)]
+    pub columns: ColumnArgument,
     /// A Hugging Face tokenizer.json [default: byte-level tokens].
     #[arg(long, value_name = "FILE")]
     pub tokenizer: Option<PathBuf>,
@@ -71,7 +76,7 @@ pub struct NewArguments {
     #[arg(long, value_name = "DIR|SESSION", conflicts_with = "manifest")]
     pub from: Option<PathBuf>,
     /// Sequence length for fine-tuning the model of --from. Shorter sequences need less memory [default: the
-    /// model's context length, at most 2048, or the value given to `import`].
+    /// model's context length, at most 2048, or the value given to `import`; less if all conversations are shorter].
     #[arg(long, value_name = "TOKENS", requires = "from")]
     pub context: Option<usize>,
     /// Fine-tune with LoRA: freeze the model of --from and train adapters of this rank, which needs far less
@@ -124,8 +129,8 @@ pub struct NewArguments {
     /// The length of the learning rate schedule, in tokens.
     #[arg(long, conflicts_with = "manifest", value_parser = quantity::count)]
     pub tokens: Option<u64>,
-    /// Stop after this many epochs, and fit the learning rate schedule to them [default: never stop; when
-    /// fine-tuning, the schedule lasts 1 epoch].
+    /// Stop after this many epochs, and fit the learning rate schedule to them [default: 3 when fine-tuning on
+    /// conversations or completions; otherwise never stop, and when fine-tuning, the schedule lasts 1 epoch].
     #[arg(long, value_name = "N", conflicts_with_all = ["tokens", "stop_at", "manifest"], value_parser = clap::value_parser!(u32).range(1..))]
     pub epochs: Option<u32>,
     /// Stop once this many tokens have been counted [default: never stop].
@@ -219,6 +224,9 @@ pub(crate) async fn run(
     foreground.say(Line { session: Some(short(session)), ..Line::new(report) });
     foreground.warn_if_alone(&config);
     warn_of_seats(manifest, output);
+    if options.from.is_some() && manifest.model.is_of_texts() && manifest.method.one_byte().is_none() {
+        foreground.forecast(Forecast::new(manifest, options.peers));
+    }
     foreground.run(std::future::pending()).await
 }
 

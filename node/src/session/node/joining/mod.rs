@@ -11,7 +11,7 @@ use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::invitation::{Invitation, Ticket};
-use driftless_protocol::agreed::manifest::{DataFile, Held, Manifest, Schema, SignedManifest};
+use driftless_protocol::agreed::manifest::{Manifest, Schema, SignedManifest};
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
@@ -23,7 +23,7 @@ use crate::bandwidth::Caps;
 use crate::blobs::BlobStore;
 use crate::control::RequestError;
 use crate::engine::check_size;
-use crate::founding::texts::{self, Reads};
+use crate::founding::dataset;
 use crate::session::wait::Scene;
 
 /// How long an invitation's addresses may take to answer.
@@ -99,6 +99,15 @@ async fn count_rows(files: Vec<PathBuf>, schema: Schema) -> Result<usize, NodeEr
     Ok(read.await.map_err(|error| NodeError::Crashed(error.to_string()))??.labels.len())
 }
 
+/// How this peer's own dataset is read.
+#[derive(Clone, Copy)]
+pub(crate) struct Reading<'a> {
+    /// The columns to read, or none to detect them.
+    pub(crate) columns: &'a [String],
+    /// Receives each line about what was found.
+    pub(crate) note: &'a (dyn Fn(&str) + Sync),
+}
+
 impl Node {
     /// Fetches the manifest and the files of the invitation's session (or takes `data`, whose
     /// hashes must match) and makes its folder.
@@ -109,9 +118,21 @@ impl Node {
         caps: Caps,
         progress: &mut (dyn FnMut(JoinProgress) + Send),
     ) -> Result<Hash, NodeError> {
+        let reading = Reading { columns: &[], note: &|line| tracing::info!("{line}") };
+        self.join_reading(invitation, data, reading, caps, progress).await
+    }
+
+    pub(crate) async fn join_reading(
+        &self,
+        invitation: &Invitation,
+        data: Vec<PathBuf>,
+        reading: Reading<'_>,
+        caps: Caps,
+        progress: &mut (dyn FnMut(JoinProgress) + Send),
+    ) -> Result<Hash, NodeError> {
         let session = invitation.session;
         if self.inner.folder.session(session).exists() {
-            self.take_moved(session, data).await?;
+            self.take_moved(session, data, reading).await?;
             return Ok(session);
         }
         let (manifest, peer) = self.fetch_manifest(invitation).await?;
@@ -139,7 +160,7 @@ impl Node {
         let are_own = !data.is_empty();
         let mut files = self.fetch_files(&charter, peer, data, caps, progress).await?;
         if are_own {
-            files.data = self.own_texts(&charter.manifest, files.data).await?;
+            files.data = self.own_texts(&charter.manifest, files.data, reading).await?;
         }
         if let (true, Some(schema)) = (charter.manifest.data.is_private(), charter.manifest.data.schema()) {
             // Check before creating the folder, so that the user can retry with another file.
@@ -159,13 +180,18 @@ impl Node {
     }
 
     /// Updates the paths of private data files that have moved.
-    async fn take_moved(&self, session: Hash, data: Vec<PathBuf>) -> Result<(), NodeError> {
+    async fn take_moved(
+        &self,
+        session: Hash,
+        data: Vec<PathBuf>,
+        reading: Reading<'_>,
+    ) -> Result<(), NodeError> {
         let folder = self.inner.folder.session(session);
         let manifest = folder.manifest()?;
         if !manifest.manifest().data.is_private() || data.is_empty() {
             return Ok(());
         }
-        let data = self.own_texts(manifest.manifest(), data).await?;
+        let data = self.own_texts(manifest.manifest(), data, reading).await?;
         creating::keep_private_list(&BlobStore::open(folder.blobs())?, &data)?;
         // Delete the converted copies of the previous files.
         let old = std::fs::read_dir(folder.path().join(OWN_TEXTS)).into_iter().flatten().flatten();
@@ -175,25 +201,24 @@ impl Node {
         Ok(())
     }
 
-    /// Converts private datasets to plain text in the session's folder where necessary.
-    async fn own_texts(&self, manifest: &Manifest, data: Vec<PathBuf>) -> Result<Vec<PathBuf>, NodeError> {
+    /// Converts a language model's dataset into the session's folder where necessary.
+    async fn own_texts(
+        &self,
+        manifest: &Manifest,
+        data: Vec<PathBuf>,
+        reading: Reading<'_>,
+    ) -> Result<Vec<PathBuf>, NodeError> {
         if !manifest.model.is_of_texts() || data.is_empty() {
             return Ok(data);
         }
         let folder = self.inner.folder.session(manifest.id());
-        let blob = |file: &DataFile| folder.blobs().join(file.root.to_string());
-        let (tokenizer, companions) =
-            (manifest.tokenizer.as_ref().map(blob), manifest.origin.companions().map(blob));
-        let own = folder.path().join(OWN_TEXTS);
-        let listed = match manifest.data.held() {
-            Held::ByAll { files, .. } => files.to_vec(),
-            Held::ByEach { .. } => Vec::new(),
-        };
+        let (manifest, columns) = (manifest.clone(), reading.columns.to_vec());
         let made = tokio::task::spawn_blocking(move || {
-            let reads = Reads { tokenizer: tokenizer.as_deref(), companions: companions.as_deref() };
-            texts::plain(&data, &listed, reads, &own)
+            dataset::for_session(&manifest, &folder.blobs(), &data, &columns, &folder.path().join(OWN_TEXTS))
         });
-        Ok(made.await.map_err(|error| NodeError::Crashed(error.to_string()))??)
+        let (files, notes) = made.await.map_err(|error| NodeError::Crashed(error.to_string()))??;
+        notes.iter().for_each(|line| (reading.note)(line));
+        Ok(files)
     }
 
     pub(crate) async fn fetch_manifest(

@@ -1,0 +1,90 @@
+//! Prepares the dataset of a new session that trains a language model, and tells the user what was found.
+
+use std::path::{Path, PathBuf};
+
+use driftless_compute::{DataError, LanguageShape};
+
+use super::NewArguments;
+use super::from::Beginning;
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+use crate::founding::dataset::{self, Dataset, Prepared};
+use crate::founding::terms::{Terms, TermsError};
+use crate::founding::texts::Reads;
+use crate::store::SessionFolder;
+
+/// Prepares the dataset for a pretrained model, and fits the model's context length to it.
+pub(super) fn for_model(
+    beginning: &mut Beginning,
+    options: &NewArguments,
+    scratch: &Path,
+) -> Result<Prepared, CommandError> {
+    let reads = Reads {
+        tokenizer: beginning.tokenizer.as_deref(),
+        companions: beginning.files.companions.as_deref(),
+    };
+    let prepared = Dataset::new(&options.data, &options.columns.names, reads)?.prepare(scratch)?;
+    if let (None, Some(language)) = (options.context, beginning.shape.language()) {
+        let window = prepared.summary.context(language.window, options.table.private);
+        beginning.shape = LanguageShape { window, ..language }.into();
+    }
+    Ok(prepared)
+}
+
+/// The files to store. They are prepared here unless that was done for a pretrained model.
+pub(super) fn files(
+    prepared: Option<Prepared>,
+    terms: &Terms,
+    options: &NewArguments,
+    scratch: &Path,
+    output: Output,
+) -> Result<Vec<PathBuf>, CommandError> {
+    let reads = Reads { tokenizer: terms.tokenizer.as_deref(), companions: None };
+    let Prepared { files, summary } = match prepared {
+        Some(prepared) => prepared,
+        None => Dataset::new(&options.data, &options.columns.names, reads)?.prepare(scratch)?,
+    };
+    summary.notes(terms.preset.model.context() as usize)?.iter().for_each(|line| output.note(line));
+    Ok(files)
+}
+
+/// The files of `--data`, in the form in which the parent session stores its own.
+pub(super) fn for_successor(
+    parent: &SessionFolder,
+    options: &NewArguments,
+    scratch: &Path,
+    output: Output,
+) -> Result<Vec<PathBuf>, CommandError> {
+    let manifest = parent.manifest()?;
+    if !manifest.manifest().model.is_of_texts() {
+        return refuse_columns(options).map(|()| options.data.clone());
+    }
+    let (files, notes) = dataset::for_session(
+        manifest.manifest(),
+        &parent.blobs(),
+        &options.data,
+        &options.columns.names,
+        scratch,
+    )?;
+    notes.iter().for_each(|line| output.note(line));
+    Ok(files)
+}
+
+pub(super) fn refuse_columns(options: &NewArguments) -> Result<(), CommandError> {
+    match options.columns.names.is_empty() {
+        true => Ok(()),
+        false => Err(CommandError::Usage(
+            "--column applies only to language models, and not with --manifest".into(),
+        )),
+    }
+}
+
+/// Makes an error name the file that the user gave, instead of its converted copy.
+pub(super) fn with_given_name(mut error: TermsError, converted: &[PathBuf], given: &[PathBuf]) -> TermsError {
+    if let TermsError::Data(DataError::TooShort { path, .. }) = &mut error
+        && let Some((_, given)) = converted.iter().zip(given).find(|(converted, _)| *converted == path)
+    {
+        path.clone_from(given);
+    }
+    error
+}

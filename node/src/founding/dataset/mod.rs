@@ -1,0 +1,244 @@
+//! Prepares a language model's dataset for a session.
+//!
+//! Plain text is kept where it can express the dataset, so that programs that know only rules 4 or 5 can join.
+//! Otherwise the samples are tokenized into token files, which need rules 6.
+
+mod summary;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+
+use driftless_compute::huggingface::{ChatTemplate, Companions};
+use driftless_compute::sequences::{Encoder, Sample, Writer, is_token_file};
+use driftless_compute::{DataError, Tokenizer};
+use driftless_protocol::agreed::manifest::{Held, Manifest, STRICT_RULES};
+use driftless_tables::TableError;
+use driftless_tables::datasets::{Contents, Example, Files, Rejection, Source, Split};
+use driftless_tables::texts::unused_path;
+
+use super::texts::{self, BETWEEN, NO_TEMPLATE, Reads};
+pub(crate) use summary::Summary;
+
+/// A dataset as the user named it, with the parts of the model that read it.
+pub(crate) struct Dataset<'a> {
+    paths: &'a [PathBuf],
+    columns: &'a [String],
+    reads: Reads<'a>,
+    tokenizer: Option<Tokenizer>,
+    /// The chat template, or why conversations cannot be rendered.
+    template: Result<ChatTemplate, String>,
+    /// The pretrained model's BOS token, if it has one, and its EOS token if plain text would get another.
+    begin: Vec<u32>,
+    end: Option<u32>,
+}
+
+/// The files that a session stores for a dataset.
+pub(crate) struct Prepared {
+    pub(crate) files: Vec<PathBuf>,
+    pub(crate) summary: Summary,
+}
+
+/// Receives each sample with its split.
+type Each<'a> = dyn FnMut(&Sample, Split) -> std::io::Result<()> + 'a;
+
+fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> DataError {
+    DataError::Other(error.into())
+}
+
+impl<'a> Dataset<'a> {
+    pub(crate) fn new(
+        paths: &'a [PathBuf],
+        columns: &'a [String],
+        reads: Reads<'a>,
+    ) -> Result<Self, DataError> {
+        if columns.len() > 2 {
+            return Err(failed("--column takes one name, or two for a question and its answer"));
+        }
+        let tokenizer = reads.tokenizer.map(Tokenizer::load).transpose()?.map(Tokenizer::joining);
+        let companions = reads.companions.map(Companions::load).transpose().map_err(failed)?;
+        let template = companions.as_ref().map_or(Ok(None), ChatTemplate::of);
+        let template = template.and_then(|template| template.ok_or_else(|| NO_TEMPLATE.into()));
+        let (begin, end) = match (&tokenizer, &companions) {
+            (Some(tokenizer), Some(companions)) => {
+                let usual = tokenizer.end_of_text().and_then(|mark| tokenizer.id_of(mark));
+                (
+                    tokenizer.begin_of_text(),
+                    companions.end_of_text(tokenizer).filter(|end| Some(*end) != usual),
+                )
+            }
+            _ => (Vec::new(), None),
+        };
+        Ok(Dataset { paths, columns, reads, tokenizer, template, begin, end })
+    }
+
+    /// Separates documents as sessions of these rules do.
+    pub(crate) fn under(self, rules: u32) -> Self {
+        if rules < STRICT_RULES { Dataset { begin: Vec::new(), end: None, ..self } } else { self }
+    }
+
+    /// Whether plain text cannot express the dataset.
+    pub(crate) fn needs_tokens(&self) -> Result<bool, DataError> {
+        if !self.begin.is_empty() || self.end.is_some() || self.paths.iter().any(|path| is_token_file(path)) {
+            return Ok(true);
+        }
+        for path in self.paths {
+            for (file, split) in Files::of(path).map_err(failed)?.read {
+                if split == Split::Validation || self.has_prompts(&file).map_err(failed)? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether a file has anything but documents.
+    fn has_prompts(&self, file: &Path) -> Result<bool, TableError> {
+        let (source, mut found) = (Source::open(file)?, false);
+        if source.is_plain() {
+            return Ok(false);
+        }
+        let read = source.read(self.columns, &mut Contents::default(), &mut |example| {
+            found = !matches!(example, Example::Document { .. });
+            if found { Err(Rejection::Content(String::new())) } else { Ok(()) }
+        });
+        if found { Ok(true) } else { read.map(|()| false) }
+    }
+
+    /// Writes into `folder` the files that differ from the user's.
+    pub(crate) fn prepare(&self, folder: &Path) -> Result<Prepared, DataError> {
+        if !self.needs_tokens()? {
+            return self.as_plain_text(folder);
+        }
+        std::fs::create_dir_all(folder).map_err(|error| DataError::Io { path: folder.into(), error })?;
+        let (mut files, mut summary) = (Vec::new(), Summary::new(self.paths));
+        for path in self.paths {
+            if is_token_file(path) {
+                files.push(path.clone());
+                continue;
+            }
+            let into = unused_path(path, "tokens", folder);
+            let mut writer = Writer::create(&into, self.tokenizer.as_ref())?;
+            self.read(path, &mut summary, &mut |sample, split| {
+                writer.add(sample, split == Split::Validation)
+            })?;
+            writer.finish()?;
+            files.push(into);
+        }
+        Ok(Prepared { files, summary })
+    }
+
+    fn as_plain_text(&self, folder: &Path) -> Result<Prepared, DataError> {
+        let mut summary = Summary::new(self.paths);
+        let files = texts::plain_of(self.paths, self.columns, self.reads, folder, &mut summary.contents)?;
+        for path in self.paths {
+            summary.add_files(Files::of(path).map_err(failed)?);
+        }
+        Ok(Prepared { files, summary })
+    }
+
+    /// Passes every sample to `each`, in the order of the files.
+    pub(crate) fn samples(&self, each: &mut Each<'_>) -> Result<Summary, DataError> {
+        let mut summary = Summary::new(self.paths);
+        self.paths.iter().try_for_each(|path| self.read(path, &mut summary, each)).map(|()| summary)
+    }
+
+    fn read(&self, path: &Path, summary: &mut Summary, each: &mut Each<'_>) -> Result<(), DataError> {
+        let (files, encoder) = (Files::of(path).map_err(failed)?, self.encoder()?);
+        let (mut contents, mut is_empty) = (std::mem::take(&mut summary.contents), true);
+        for (file, split) in &files.read {
+            let add = &mut |example: Example<'_>| {
+                let sample = self.sample(&encoder, example, summary).map_err(Rejection::Content)?;
+                summary.add_sample(&sample, *split);
+                is_empty = false;
+                each(&sample, *split).map_err(Rejection::Disk)
+            };
+            Source::open(file)
+                .and_then(|source| source.read(self.columns, &mut contents, add))
+                .map_err(failed)?;
+        }
+        if is_empty {
+            return Err(failed(format!("{}: it contains no text", path.display())));
+        }
+        summary.contents = contents;
+        summary.add_files(files);
+        Ok(())
+    }
+
+    fn encoder(&self) -> Result<Encoder<'_>, DataError> {
+        let end = match (self.end, &self.tokenizer) {
+            (Some(end), _) => vec![end],
+            (None, Some(tokenizer)) => tokenizer.encode(tokenizer.end_of_text().unwrap_or(BETWEEN))?,
+            (None, None) => BETWEEN.bytes().map(u32::from).collect(),
+        };
+        Encoder::new(self.tokenizer.as_ref(), self.begin.clone(), end)
+    }
+
+    fn sample(
+        &self,
+        encoder: &Encoder<'_>,
+        example: Example<'_>,
+        summary: &mut Summary,
+    ) -> Result<Sample, String> {
+        let sample = match example {
+            Example::Document { text, begins, ends } => encoder.document(text, begins, ends),
+            Example::Completion(prompt, completion) => encoder.completion(prompt, completion),
+            Example::Conversation(json) => {
+                let template = self.template.as_ref().map_err(String::clone)?;
+                let tokenizer = self
+                    .tokenizer
+                    .as_ref()
+                    .ok_or("conversations need a tokenizer; pass the model's with --tokenizer")?;
+                let rendered = template.conversation(json, tokenizer)?;
+                summary.add_conversation(&rendered.omitted, template.end_token(tokenizer).is_some());
+                encoder.conversation(&rendered.text, &rendered.learned)
+            }
+        };
+        sample.map_err(|error| error.to_string())
+    }
+}
+
+/// Prepares this peer's own files for an existing session, whose tokenizer and settings are in `blobs`. Returns them
+/// with the notes for the user.
+pub(crate) fn for_session(
+    manifest: &Manifest,
+    blobs: &Path,
+    paths: &[PathBuf],
+    columns: &[String],
+    folder: &Path,
+) -> Result<(Vec<PathBuf>, Vec<String>), DataError> {
+    let listed = match manifest.data.held() {
+        Held::ByAll { files, .. } => files,
+        Held::ByEach { .. } => &[],
+    };
+    let is_listed = |path: &PathBuf| texts::is_listed(path, listed);
+    let others: Vec<PathBuf> = paths.iter().filter(|path| !is_listed(path)).cloned().collect();
+    if others.is_empty() {
+        return Ok((paths.to_vec(), Vec::new()));
+    }
+    let [tokenizer, companions] = [manifest.tokenizer.as_ref(), manifest.origin.companions()]
+        .map(|file| file.map(|file| blobs.join(file.root.to_string())));
+    let reads = Reads { tokenizer: tokenizer.as_deref(), companions: companions.as_deref() };
+    let dataset = Dataset::new(&others, columns, reads)?.under(manifest.rules);
+    let is_old = manifest.rules < STRICT_RULES;
+    let Prepared { files, summary } =
+        if is_old { dataset.as_plain_text(folder) } else { dataset.prepare(folder) }?;
+    if !is_old && !listed.is_empty() && !files.iter().all(is_listed) {
+        return Err(failed(
+            "the files given with --data do not give the session's samples; omit --data to download them",
+        ));
+    }
+    let mut notes = summary.notes(manifest.model.context() as usize)?;
+    if is_old && dataset.needs_tokens()? {
+        notes.push(format!(
+            "warning: this session has rules {}, under which a validation split is not read, conversations attend to \
+             each other, and tool calls and reasoning fields are not learned; a new session does better",
+            manifest.rules
+        ));
+    }
+    let mut converted = files.into_iter();
+    let files = paths
+        .iter()
+        .filter_map(|path| if others.contains(path) { converted.next() } else { Some(path.clone()) });
+    Ok((files.collect(), notes))
+}
