@@ -182,16 +182,21 @@ impl Search<'_> {
         let mark = (Value::from(BLOCK_MARK), Value::from(self.probe.as_str()));
         let variables = [&self.conversation.variables[..], &[mark]].concat();
         let marked = self.template.render(&self.conversation.messages, &variables, false).ok()?;
+        if marked.replace(&self.probe, "") != self.text {
+            return None;
+        }
+        let special = self.tokenizer.special_tokens(self.text);
         let (mut blocks, mut end) = (Vec::new(), 0);
         for (number, part) in marked.split(&self.probe).enumerate() {
+            let start = end;
             end += part.len();
             if number % 2 == 1 {
-                let closing = self.turns.closing.as_deref().unwrap_or_default();
-                let follows = self.text.get(end..)?.starts_with(closing);
-                blocks.push(end - part.len()..if follows { end + closing.len() } else { end });
+                let is_closed = special.iter().any(|(_, place)| place.end == start + part.trim_end().len());
+                let next = special.iter().find(|(_, place)| place.start == end && !is_closed);
+                blocks.push(start..next.map_or(end, |(_, place)| place.end));
             }
         }
-        (marked.replace(&self.probe, "") == self.text && !blocks.is_empty()).then_some(blocks)
+        Some(blocks).filter(|blocks| !blocks.is_empty())
     }
 
     fn learns_every_answer(&self) -> bool {

@@ -116,6 +116,19 @@ fn build(
         refuse_epochs(options)?;
         data::refuse_columns(options)?;
     }
+    with_data(terms, files, is_tuned, has_prompts, options, signer, output)
+}
+
+/// Counts the samples of the prepared dataset, plans the session's length from them, and signs the manifest.
+fn with_data(
+    mut terms: Terms,
+    files: FoundingFiles,
+    is_tuned: bool,
+    has_prompts: bool,
+    options: &NewArguments,
+    signer: &Signer,
+    output: Output,
+) -> Result<Founding, CommandError> {
     let seed = terms::draw_seed()?;
     // Validate the dataset now, even if it is private.
     let tokenizer = terms.tokenizer.as_deref();

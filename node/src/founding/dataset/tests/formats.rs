@@ -24,7 +24,7 @@ fn instructions_and_conversations_become_turns() {
             "not read: text",
         ),
         (json!({ "instruction": "Q", "context": "I", "response": "A" }), with_input, "Dolly (1)"),
-        (json!({ "system": "S", "conversations": shared }), &with_system, "ShareGPT (1)"),
+        (json!({ "system": "S", "conversations": shared }), with_system.as_str(), "ShareGPT (1)"),
         (json!({ "text": "topic", "messages": shared }), ANSWERED, "not read: text"),
         (
             json!({ "prompt": "1 plus 1 is", "completion": " 2." }),
@@ -33,7 +33,7 @@ fn instructions_and_conversations_become_turns() {
         ),
         (
             json!({ "prompt": earlier["messages"], "completion": last["messages"] }),
-            &format!("^user\nP$\n^assistant\nO$\n{ANSWERED}"),
+            "^user\nP$\n^assistant\nO$\n^user\nQ$\n^assistant\n[[A$]]\n",
             "prompt and completion",
         ),
     ] {
