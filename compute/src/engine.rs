@@ -13,7 +13,7 @@ pub use options::EngineOptions;
 use crate::checkpoint::CheckpointError;
 use crate::cpu::{CpuEngine, Score};
 use crate::gpu::GpuEngine;
-use crate::model::{Shape, Tensor};
+use crate::model::{Shape, Tensor, TrainedShape};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -57,6 +57,15 @@ impl Engine {
         }
     }
 
+    /// The model's shape with the token rows that are trained beside LoRA adapters.
+    #[must_use]
+    pub fn trained(&self) -> &TrainedShape {
+        match self {
+            Engine::Cpu(engine) => engine.trained(),
+            Engine::Gpu(engine) => engine.trained(),
+        }
+    }
+
     /// The options that the engine was made with.
     #[must_use]
     pub fn options(&self) -> &EngineOptions {
@@ -84,7 +93,7 @@ impl Engine {
     /// Length of the flat parameter buffer.
     #[must_use]
     pub fn parameter_count(&self) -> usize {
-        self.shape().parameter_count()
+        self.trained().parameter_count()
     }
 
     /// The optimizer's step count.

@@ -67,7 +67,7 @@ pub use gpu::bench as gpu_bench;
 pub use gpu::{Adapter, AdapterChoice, Encoding, GpuEngine, GpuError, GpuOptions, Perturbation, adapters};
 pub use model::{
     Adapters, CnnShape, DecoderShape, Family, GptShape, LanguageShape, LlamaShape, LogisticShape, MlpShape,
-    Rope, RopeScaling, RowShape, Shape, ShapeError, Tensor, TextShape,
+    Rope, RopeScaling, RowShape, Shape, ShapeError, Tensor, TextShape, TrainedShape,
 };
 pub use optimizer::{AdamW, Muon, Optimizer, Sgd};
 pub use priority::{give_way, give_way as lower_thread_priority};

@@ -1,7 +1,7 @@
-//! Generates text from a language model, with temperature and top-k sampling.
+//! Generates text from a language model, with a KV cache, temperature and top-k sampling.
 
-use crate::cpu::CpuEngine;
 use crate::cpu::math::exp;
+use crate::cpu::{CpuEngine, Decoding};
 use crate::engine::EngineError;
 use crate::rng;
 use rand_chacha::ChaCha8Rng;
@@ -53,30 +53,81 @@ pub fn generate(
     sampling: &Sampling,
     mut each: impl FnMut(u32),
 ) -> Result<Vec<u32>, SampleError> {
-    if !sampling.temperature.is_finite() || sampling.temperature < 0.0 {
-        return Err(SampleError::Temperature(sampling.temperature));
-    }
-    if sampling.top_k == Some(0) {
-        return Err(SampleError::TopK);
-    }
+    let window = engine.shape().text().map_or(1, |text| text.context);
+    let mut generator = Generator { stride: 1, ..Generator::new(engine, window, sampling)? };
     if prompt.is_empty() {
         return Err(SampleError::EmptyPrompt);
     }
-    let mut seed = [0; 32];
-    seed[..8].copy_from_slice(&sampling.seed.to_le_bytes());
-    let mut random = rng::stream(seed, 0);
-    let Some(context) = engine.shape().text().map(|text| text.context) else {
-        return Err(EngineError::Kind { model: engine.shape().name() }.into());
-    };
     let mut tokens = prompt.to_vec();
     for _ in 0..count {
-        let seen = &tokens[tokens.len().saturating_sub(context)..];
-        let logits = engine.logits_last(seen)?;
-        let token = sample_token(&logits, sampling, &mut random);
+        let token = generator.next_token(&tokens)?;
         each(token);
         tokens.push(token);
     }
     Ok(tokens.split_off(prompt.len()))
+}
+
+/// A window of more tokens than this moves by a quarter at a time, because every move invalidates the KV cache.
+const SHORT_WINDOW: usize = 256;
+
+/// Generates one token at a time. The caller keeps the text, and so decides where it stops.
+pub struct Generator<'a> {
+    decoding: Decoding<'a>,
+    sampling: Sampling,
+    random: ChaCha8Rng,
+    /// How many tokens the window moves at once when the text outgrows it.
+    stride: usize,
+}
+
+impl std::fmt::Debug for Generator<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Generator").field("sampling", &self.sampling).finish_non_exhaustive()
+    }
+}
+
+impl<'a> Generator<'a> {
+    /// A generator that sees at most `window` tokens, or as many as the model supports if that is fewer. The window may
+    /// be longer than the engine's training sequences.
+    ///
+    /// # Errors
+    /// Fails if a sampling option is invalid, or this is not a language model.
+    pub fn new(
+        engine: &'a CpuEngine,
+        window: usize,
+        sampling: &Sampling,
+    ) -> Result<Generator<'a>, SampleError> {
+        if !sampling.temperature.is_finite() || sampling.temperature < 0.0 {
+            return Err(SampleError::Temperature(sampling.temperature));
+        }
+        if sampling.top_k == Some(0) {
+            return Err(SampleError::TopK);
+        }
+        let mut seed = [0; 32];
+        seed[..8].copy_from_slice(&sampling.seed.to_le_bytes());
+        let decoding = Decoding::new(engine, window)?;
+        let stride = if decoding.window() > SHORT_WINDOW { decoding.window() / 4 } else { 1 };
+        Ok(Generator { decoding, sampling: *sampling, random: rng::stream(seed, 0), stride })
+    }
+
+    /// The most tokens that the model sees.
+    #[must_use]
+    pub fn window(&self) -> usize {
+        self.decoding.window()
+    }
+
+    /// Samples the token that follows `text`, or the end of it that fits the window. Tokens that the previous call's
+    /// text also began with are not computed again.
+    ///
+    /// # Errors
+    /// Fails if the text is empty, a token is outside the vocabulary, or the logits are not finite.
+    pub fn next_token(&mut self, text: &[u32]) -> Result<u32, SampleError> {
+        if text.is_empty() {
+            return Err(SampleError::EmptyPrompt);
+        }
+        let start = text.len().saturating_sub(self.window()).next_multiple_of(self.stride);
+        let logits = self.decoding.logits(&text[start..])?;
+        Ok(sample_token(&logits, &self.sampling, &mut self.random))
+    }
 }
 
 /// Samples one token from finite logits.

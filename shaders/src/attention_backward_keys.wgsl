@@ -4,10 +4,11 @@
 /// (sequences, H, T): the dot product of each output with its gradient, written by the kernel for queries.
 @group(0) @binding(4) var<storage, read> means: array<f32>;
 
-/// The probabilities of one key for four queries from `query` on. They are zero for earlier queries and past the end.
+/// The probabilities of one key for four queries from `query` on. They are zero for earlier queries, for those of
+/// a later packed sequence, and past the end.
 fn probabilities(products: vec4<f32>, logarithm: vec4<f32>, key: u32, query: u32) -> vec4<f32> {
     let queries = vec4<u32>(query, query + 1u, query + 2u, query + 3u);
-    let seen = (queries >= vec4<u32>(key)) & (queries < vec4<u32>(LENGTH));
+    let seen = (queries >= vec4<u32>(key)) & (queries < vec4<u32>(LENGTH)) & (firsts_of(query) <= vec4<u32>(key));
     return select(vec4<f32>(), exp2(products * SCALE - logarithm), seen);
 }
 

@@ -16,10 +16,10 @@ fn mean_part(row: u32, column: u32) -> f32 {
     return sum;
 }
 
-/// The probabilities of one query for the keys from `key` on. They are zero for later keys.
+/// The probabilities of one query for the keys from `key` on. They are zero for masked keys.
 fn probabilities(products: vec4<f32>, logarithm: f32, query: u32, key: u32) -> vec4<f32> {
-    let keys = vec4<u32>(key, key + 1u, key + 2u, key + 3u);
-    return select(exp2(products * SCALE - logarithm), vec4<f32>(), keys > vec4<u32>(query));
+    let first = firsts[sequence + min(query, LENGTH - 1u)];
+    return select(exp2(products * SCALE - logarithm), vec4<f32>(), masked(first, query, key));
 }
 
 @compute @workgroup_size(THREADS)

@@ -19,15 +19,15 @@ fn fetch(source: u32, row: u32, column: u32) -> mat4x4<f32> {
     return mat4x4<f32>(load_qkv(qkv[at.x]), load_qkv(qkv[at.y]), load_qkv(qkv[at.z]), load_qkv(qkv[at.w]));
 }
 
-/// Applies the causal mask to the scores of the queries from `query` on (rows) and the keys from `key` on.
+/// Applies the mask to the scores of the queries from `query` on (rows) and the keys from `key` on.
 fn hide(scores: mat4x4<f32>, query: u32, key: u32) -> mat4x4<f32> {
-    let keys = vec4<u32>(key, key + 1u, key + 2u, key + 3u);
+    let first = firsts_of(query);
     let hidden = vec4<f32>(HIDDEN);
     return mat4x4<f32>(
-        select(scores[0], hidden, keys > vec4<u32>(query)),
-        select(scores[1], hidden, keys > vec4<u32>(query + 1u)),
-        select(scores[2], hidden, keys > vec4<u32>(query + 2u)),
-        select(scores[3], hidden, keys > vec4<u32>(query + 3u)),
+        select(scores[0], hidden, masked(first.x, query, key)),
+        select(scores[1], hidden, masked(first.y, query + 1u, key)),
+        select(scores[2], hidden, masked(first.z, query + 2u, key)),
+        select(scores[3], hidden, masked(first.w, query + 3u, key)),
     );
 }
 
@@ -64,6 +64,7 @@ fn main(@builtin(local_invocation_index) index: u32, @builtin(workgroup_id) id: 
             exp2(scores[2] - largest.z),
             exp2(scores[3] - largest.w),
         );
+        // While all keys of a row have been masked, its weights are meaningless. Its first real score makes this 0.
         let shrink = exp2(before - largest);
         sum = sum * shrink + vec4<f32>(1.0) * weights;
         for (var part = 0u; part < PARTS; part++) {

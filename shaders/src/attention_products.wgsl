@@ -6,10 +6,13 @@
 //
 // Constants: D4 and STRIDE4, the vectors in a head and in a row of `qkv`; LENGTH, the sequence length; LANES and
 // GROUPS, powers of two of at least 8; DEEP, the vectors of a head that are multiplied at once (1, 2, 4 or 8, and a
-// divisor of D4); STEP, the columns that are summed at once (a multiple of 4 that divides 4 x LANES, at most 32).
+// divisor of D4); FIRSTS, a binding; STEP, the columns that are summed at once (a multiple of 4 that divides 4 x LANES, at most 32).
 //
 // The including kernel defines `store(row, column, value)` and `fetch(source, row, column)`, which reads one vector
 // from each of four rows so that four loads are in flight at a time.
+
+/// (R): the first position that each row attends to, which is where its packed sequence begins.
+@group(0) @binding(FIRSTS) var<storage, read> firsts: array<u32>;
 
 const THREADS = LANES * GROUPS;
 /// Tiles of rows in a sequence.
@@ -47,6 +50,18 @@ fn locate(index: u32, sequence_number: u32) {
 /// The global indices of four rows of this sequence, from `row` on.
 fn places(row: u32) -> vec4<u32> {
     return sequence + min(row + vec4<u32>(0u, 1u, 2u, 3u), vec4<u32>(LENGTH - 1u));
+}
+
+/// The first positions that four queries from `query` on attend to.
+fn firsts_of(query: u32) -> vec4<u32> {
+    let at = places(query);
+    return vec4<u32>(firsts[at.x], firsts[at.y], firsts[at.z], firsts[at.w]);
+}
+
+/// Which of four keys from `key` on are masked for a query that attends to the positions from `first` to its own.
+fn masked(first: u32, query: u32, key: u32) -> vec4<bool> {
+    let keys = vec4<u32>(key, key + 1u, key + 2u, key + 3u);
+    return (keys > vec4<u32>(query)) | (keys < vec4<u32>(first));
 }
 
 fn outer(a: vec4<f32>, b: vec4<f32>) -> mat4x4<f32> {

@@ -89,4 +89,8 @@ kernels! {
     SGD: "sgd.wgsl",
     SQUARES: "squares.wgsl",
     SWIGLU: "swiglu.wgsl",
+    TOKEN_ROWS: "token_rows.wgsl",
+    TOKEN_ROWS_EMBEDDING: "token_rows_embedding.wgsl",
+    TOKEN_ROWS_HEAD: "token_rows_head.wgsl",
+    TOKEN_ROWS_MERGE: "token_rows_merge.wgsl",
 }

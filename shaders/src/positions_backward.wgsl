@@ -2,6 +2,9 @@
 
 @group(0) @binding(0) var<storage, read> running: array<vec4f>;
 @group(0) @binding(1) var<storage, read_write> gradients: array<vec4f>;
+// The first row of each sequence, and the row after its last. An end of 0 follows the last sequence.
+@group(0) @binding(2) var<storage, read> begins: array<u32>;
+@group(0) @binding(3) var<storage, read> ends: array<u32>;
 
 @compute @workgroup_size(64)
 fn main(
@@ -14,8 +17,10 @@ fn main(
         return;
     }
     var sum = vec4f();
-    for (var sequence = 0u; sequence < SEQUENCES; sequence++) {
-        sum += running[sequence * LENGTH * VECTORS + place];
+    for (var sequence = 0u; ends[sequence] != 0u; sequence++) {
+        if begins[sequence] + place / VECTORS < ends[sequence] {
+            sum += running[begins[sequence] * VECTORS + place];
+        }
     }
     gradients[place] = sum;
 }

@@ -18,10 +18,19 @@
 
 mod language;
 
-use driftless_compute::{CnnShape, GptShape, LlamaShape, LogisticShape, MlpShape, Shape};
+use driftless_compute::{CnnShape, GptShape, LlamaShape, LogisticShape, MlpShape, Shape, TrainedShape};
 use driftless_protocol::model::{self, Model};
 
-/// Converts a manifest's model to the engine's shape.
+/// Converts a manifest's model to everything that an engine trains for it.
+#[must_use]
+pub fn trained_shape_of(model: &Model) -> TrainedShape {
+    let trained = TrainedShape::from(shape_of(model));
+    let Model::TokenRows(rows) = model else { return trained };
+    trained.with_token_rows(rows.tokens().map(|range| range.start as usize..range.end as usize))
+}
+
+/// Converts a manifest's model to the engine's shape. Token rows that are trained beside LoRA adapters are not part
+/// of it; [`trained_shape_of`] includes them.
 #[must_use]
 pub fn shape_of(model: &Model) -> Shape {
     match *model {
@@ -39,6 +48,7 @@ pub fn shape_of(model: &Model) -> Shape {
             tied: shape.tied,
         }),
         Model::Language(shape) => Shape::Language(language::shape_of(&shape)),
+        Model::TokenRows(shape) => Shape::Language(language::shape_of(&shape.language())),
         Model::Mlp(shape) => Shape::Mlp(MlpShape {
             inputs: shape.inputs as usize,
             hidden: shape.hidden as usize,
@@ -142,6 +152,13 @@ mod tests {
             let (own, other) = (model.tensors(), shape.tensors());
             let own = own.iter().map(|tensor| (tensor.name.as_str(), tensor.len() as usize));
             assert!(own.eq(other.iter().map(|tensor| (tensor.name.as_str(), tensor.len()))), "{model:?}");
+        }
+        for language in [whole("gpt:tiny"), LanguageShape { window: 32, ..decoder }] {
+            let rows = model::TokenRowsShape::new(LanguageShape { adapters, ..language }, &[3, 4, 255]);
+            let (own, other) =
+                (Model::TokenRows(rows).tensors(), trained_shape_of(&Model::TokenRows(rows)).tensors());
+            let own = own.iter().map(|tensor| (tensor.name.as_str(), tensor.len() as usize));
+            assert!(own.eq(other.iter().map(|tensor| (tensor.name.as_str(), tensor.len()))), "{rows:?}");
         }
         assert_eq!(model_of(&shape_of(&named("mlp:4-3-2"))), None);
     }

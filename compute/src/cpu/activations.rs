@@ -3,25 +3,50 @@
 
 use super::Buffer;
 use super::attention::{HeadShape, Heads, Scratch, attention, attention_backward};
-use super::head::{Head, row_logits};
-use super::matmul::Matrix;
+use super::head::{Head, HeadWeights};
+use super::kv_cache::KvCache;
+use super::products::Products;
 use crate::model::{DecoderShape, Family, GptShape, LanguageShape};
 use std::ops::Range;
 
-/// The rows of one pass: `sequences` of `length` positions each.
+/// The rows of one pass: sequences that follow each other, each at most as long as the model's context.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Rows {
-    /// Number of sequences.
-    pub sequences: usize,
-    /// The sequence length, at most the model's context.
-    pub length: usize,
+pub(crate) struct Rows<'a> {
+    /// The end of each sequence.
+    pub ends: &'a [usize],
+    /// The position of a sequence's first row. It is 0 unless earlier positions are in the KV cache.
+    pub past: usize,
 }
 
-impl Rows {
+impl<'a> Rows<'a> {
+    /// Sequences that start at position 0.
+    pub(crate) fn new(ends: &'a [usize]) -> Rows<'a> {
+        Rows { ends, past: 0 }
+    }
+
     /// R, the number of rows.
     pub(crate) fn count(self) -> usize {
-        self.sequences * self.length
+        self.ends.last().copied().unwrap_or(0)
     }
+
+    /// The rows of each sequence.
+    pub(crate) fn sequences(self) -> impl Iterator<Item = Range<usize>> {
+        std::iter::once(&0).chain(self.ends).zip(self.ends).map(|(start, end)| *start..*end)
+    }
+
+    /// The position of each row.
+    pub(crate) fn positions(self) -> impl Iterator<Item = usize> {
+        self.sequences().flat_map(move |sequence| self.past..self.past + sequence.len())
+    }
+}
+
+/// The rows of a pass that the head runs on.
+#[derive(Default)]
+pub(crate) struct Targets {
+    /// In ascending order.
+    pub rows: Vec<usize>,
+    /// The token that each of them predicts.
+    pub tokens: Vec<u32>,
 }
 
 /// Which activations a forward pass keeps.
@@ -141,7 +166,11 @@ pub(crate) struct Activations {
     scratch: Scratch,
     heads: HeadShape,
     /// The output head's scratch space.
-    pub head: Head,
+    head: Head,
+    /// How a forward pass multiplies by the weights.
+    pub products: Products,
+    /// The keys and values of earlier passes, when generating text.
+    pub cache: Option<KvCache>,
 }
 
 impl Activations {
@@ -175,34 +204,77 @@ impl Activations {
             scratch: Scratch::new(heads, sizes.context),
             heads,
             head: Head::new(sizes.vocabulary, rows),
+            products: Products::Training,
+            cache: None,
         }
     }
 
-    /// The sum of nats of `targets` (R) after a forward pass, given the head's weights (V, C).
-    pub(crate) fn loss(&mut self, table: Matrix<'_>, targets: &[u32]) -> f64 {
-        let normed = &self.normed[self.keep.stage(2 * self.layers) * self.rows * table.columns()..];
-        self.head.loss(normed, table, targets)
+    /// Moves the last norm's output for the targets to the front of its stage, and returns where that begins.
+    fn gather(&mut self, targets: &Targets, c: usize) -> usize {
+        let start = self.keep.stage(2 * self.layers) * self.rows * c;
+        for (into, row) in targets.rows.iter().enumerate().filter(|(into, row)| into != *row) {
+            self.normed[start..].copy_within(part(*row, c), into * c);
+        }
+        start
     }
 
-    /// The logits (V) of the last row after a forward pass, given the head's weights (V, C).
-    pub(crate) fn last_logits(&self, table: Matrix<'_>, rows: Rows) -> Vec<f32> {
+    /// The sum of nats of `targets` after a forward pass.
+    pub(crate) fn loss(&mut self, weights: HeadWeights<'_>, targets: &Targets) -> f64 {
+        let start = self.gather(targets, weights.table.columns());
+        self.head.loss(&self.normed[start..], weights, &targets.tokens)
+    }
+
+    /// The same sum. Leaves the gradient of the sum times `scale` for all `rows` of the last norm in `narrow`, and
+    /// that of the head's trained weights in `trained`.
+    pub(crate) fn head_gradient(
+        &mut self,
+        weights: HeadWeights<'_>,
+        targets: &Targets,
+        rows: Rows<'_>,
+        scale: f32,
+        trained: Option<&mut [f32]>,
+    ) -> f64 {
+        let c = weights.table.columns();
+        let start = self.gather(targets, c);
+        let Activations { head, normed, narrow, .. } = self;
+        let nats = head.gradient(&normed[start..], weights, &targets.tokens, scale, narrow, trained);
+        // Move the gradients back to their rows, the last one first. All other rows get zeros.
+        let mut end = rows.count();
+        for (from, row) in targets.rows.iter().enumerate().rev() {
+            narrow.copy_within(part(from, c), row * c);
+            narrow[(row + 1) * c..end * c].fill(0.0);
+            end = *row;
+        }
+        narrow[..end * c].fill(0.0);
+        nats
+    }
+
+    /// The logits (V) of the last row after a forward pass.
+    pub(crate) fn last_logits(&self, weights: HeadWeights<'_>, rows: Rows<'_>) -> Vec<f32> {
         let last = self.keep.stage(2 * self.layers) * self.rows + rows.count() - 1;
-        row_logits(&self.normed[last * table.columns()..], table)
+        let mut logits = vec![0.0; weights.table.rows()];
+        weights.logits(self.products, &self.normed[last * weights.table.columns()..], 1, &mut logits);
+        logits
     }
 
     /// Attention over the queries, keys and values of a layer, into its `attended`.
     pub(super) fn attend(&mut self, layer: usize, rows: Rows) {
         let (r, place, row) = (rows.count(), self.keep.layer(layer), self.heads.row());
         let width = self.heads.width();
+        let qkv = &self.qkv[place * self.rows * row..][..r * row];
+        let out = &mut self.attended[place * self.rows * width..][..r * width];
+        if let Some(cache) = &mut self.cache {
+            return cache.attend(layer, rows.past, qkv, out);
+        }
         let kept = part(place, self.heads.heads * self.rows);
         let heads = Heads {
-            qkv: &self.qkv[place * self.rows * row..][..r * row],
+            qkv,
             largest: &mut self.largest[kept.clone()],
             inverse_sum: &mut self.inverse_sum[kept],
             scratch: &mut self.scratch,
             shape: self.heads,
         };
-        attention(heads, rows, &mut self.attended[place * self.rows * width..][..r * width]);
+        attention(heads, rows, out);
     }
 
     /// From `narrow`, the gradient of a layer's `attended`, to `wide_gradient`, that of its queries, keys and values.

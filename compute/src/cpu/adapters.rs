@@ -2,6 +2,7 @@
 
 use super::gradients::Gradients;
 use super::matmul::{Matrix, Write, multiply};
+use super::token_rows::TokenRows;
 use crate::model::{Adapter, BlockAdapters, Family, LanguageShape};
 
 /// LoRA adapters and their parameters.
@@ -13,6 +14,8 @@ pub(crate) struct Adapted<'a> {
     pub rank: usize,
     /// alpha / r
     pub scale: f32,
+    /// The trained additions to the embedding.
+    pub embedding: Option<TokenRows<'a>>,
 }
 
 /// A product's outputs or their gradients, in rows `stride` apart.
@@ -110,7 +113,8 @@ pub fn merged(shape: &LanguageShape, mut model: Vec<f32>, adapters: &[f32]) -> V
     assert_eq!((model.len(), adapters.len()), (shape.family.parameter_count(), shape.parameter_count()));
     let Some(of) = shape.adapters else { return model };
     let blocks = shape.adapter_blocks();
-    let adapted = Adapted { blocks: &blocks, values: adapters, rank: of.rank, scale: of.scale() };
+    let adapted =
+        Adapted { blocks: &blocks, values: adapters, rank: of.rank, scale: of.scale(), embedding: None };
     for (block, matrices) in blocks.iter().zip(shape.family.matrices()) {
         let products = [&block.qkv, &block.projection, &block.expand, &block.contract];
         for (adapters, range) in products.into_iter().zip(matrices) {

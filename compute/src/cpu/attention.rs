@@ -10,7 +10,7 @@ use super::transpose::transpose;
 use std::ops::Range;
 
 /// Query rows handled at once.
-const QUERY_BLOCK: usize = 32;
+pub(super) const QUERY_BLOCK: usize = 32;
 
 /// The heads of one block of a model. A row of queries, keys and values is (H + 2K) D long.
 #[derive(Clone, Copy)]
@@ -35,7 +35,7 @@ impl HeadShape {
     }
 
     /// Heads of queries that share a head of keys.
-    fn group(self) -> usize {
+    pub(super) fn group(self) -> usize {
         self.heads / self.kv_heads
     }
 }
@@ -82,6 +82,8 @@ pub(crate) struct Heads<'a> {
 struct Tile {
     /// First row of the sequence.
     first_row: usize,
+    /// Rows of the sequence.
+    length: usize,
     start: usize,
     end: usize,
     head: usize,
@@ -128,12 +130,13 @@ impl Tile {
 
 /// Calls `each` for every block of query rows of every head of every sequence, in order.
 fn for_each_tile(rows: Rows, shape: HeadShape, mut each: impl FnMut(Tile)) {
-    for sequence in 0..rows.sequences {
+    for sequence in rows.sequences() {
+        let length = sequence.len();
         for head in 0..shape.heads {
             let mut start = 0;
-            while start < rows.length {
-                let end = (start + QUERY_BLOCK).min(rows.length);
-                each(Tile { first_row: sequence * rows.length, start, end, head, shape });
+            while start < length {
+                let end = (start + QUERY_BLOCK).min(length);
+                each(Tile { first_row: sequence.start, length, start, end, head, shape });
                 start = end;
             }
         }
@@ -142,7 +145,7 @@ fn for_each_tile(rows: Rows, shape: HeadShape, mut each: impl FnMut(Tile)) {
 
 vectorised! {
     /// Turns scores (rows, `keys`) into probabilities: row i sees keys 0 ..= `start` + i, the others become 0.
-    fn softmax(scores: &mut [f32], keys: usize, start: usize, largest: &mut [f32], inverse_sum: &mut [f32]) {
+    pub(super) fn softmax(scores: &mut [f32], keys: usize, start: usize, largest: &mut [f32], inverse_sum: &mut [f32]) {
         for (i, row) in scores.chunks_exact_mut(keys).enumerate() {
             let (seen, hidden) = row.split_at_mut(start + i + 1);
             let top = max(seen);
@@ -207,19 +210,19 @@ pub(crate) fn attention(heads: Heads<'_>, rows: Rows, out: &mut [f32]) {
     for_each_tile(rows, shape, |tile| {
         let keys = tile.end;
         let scores = &mut scratch.scores[..tile.rows() * keys];
-        let transposed = &mut scratch.transposed[..depth * rows.length];
+        let transposed = &mut scratch.transposed[..depth * tile.length];
         if tile.start == 0 && tile.is_first_of_group() {
             transpose(
                 &qkv[tile.part_offset(1, 0)..],
-                rows.length,
+                tile.length,
                 depth,
                 shape.row(),
                 transposed,
-                rows.length,
+                tile.length,
             );
         }
         let queries = tile.part(qkv, 0, tile.start, tile.end);
-        let transposed_keys = Matrix::new(transposed, depth, keys, rows.length);
+        let transposed_keys = Matrix::new(transposed, depth, keys, tile.length);
         multiply(scores, keys, Write::Replace, tile.scale(), queries, transposed_keys);
         let kept = tile.kept(rows);
         softmax(scores, keys, tile.start, &mut largest[kept.clone()], &mut inverse_sum[kept]);

@@ -1,4 +1,4 @@
-//! The backward pass of a GPT, from the head to the embeddings, into one flat gradient buffer.
+//! The backward pass of a GPT, from the last norm to the embeddings, into one flat gradient buffer.
 
 use super::activations::{Activations, Keep, Rows};
 use super::adapters::Outputs;
@@ -12,23 +12,15 @@ use super::transpose::transpose;
 use crate::model::BlockAdapters;
 use std::ops::Range;
 
-/// Computes the gradients of the summed loss times `scale`, after a [`forward`](super::forward()) that kept
-/// everything. The embeddings' gradients are left in the rows of `running`. Returns the summed loss in nats.
-pub(crate) fn backward(
-    model: Model<'_>,
-    targets: &[u32],
-    rows: Rows,
-    scale: f32,
-    a: &mut Activations,
-    gradients: &mut Gradients<'_, '_>,
-) -> f64 {
+/// Computes the gradients from that of the last norm in `narrow`, after a [`forward`](super::forward()) that kept
+/// everything. The embeddings' gradients are left in the rows of `running`.
+pub(crate) fn backward(model: Model<'_>, rows: Rows, a: &mut Activations, gradients: &mut Gradients<'_, '_>) {
     let (c, r, layers) = (model.shape.width, rows.count(), model.shape.layers);
     debug_assert_eq!(
         a.keep,
         Keep::Everything,
         "the backward pass needs a forward pass that kept all activations"
     );
-    let total = head(model, targets, scale, a, gradients);
     a.running[..r * c].fill(0.0);
     for layer in (0..layers).rev() {
         let block = &model.layout.blocks[layer];
@@ -38,23 +30,6 @@ pub(crate) fn backward(
         attention_branch(model, layer, rows, a, gradients);
     }
     stage_backward(model, 0, &(0..0), r, a, gradients);
-    total
-}
-
-/// The tied head: leaves the gradient of the last norm in `narrow`.
-fn head(
-    model: Model<'_>,
-    targets: &[u32],
-    scale: f32,
-    a: &mut Activations,
-    gradients: &mut Gradients<'_, '_>,
-) -> f64 {
-    let c = model.shape.width;
-    let tokens = &model.layout.tokens;
-    let table = model.matrix(tokens, model.shape.vocabulary);
-    let normed = &a.normed[2 * model.shape.layers * a.rows * c..];
-    let mut of_table = gradients.of_matrix(tokens);
-    a.head.gradient(normed, table, targets, scale, &mut a.narrow, of_table.as_deref_mut())
 }
 
 /// The norm of `stage`, whose output's gradient is in `narrow`: adds to `running` and to the bias of the branch that

@@ -4,21 +4,25 @@
 //! added in a fixed order, so the result does not depend on the number of threads. Idle threads sleep. With one thread
 //! or a small model, the calling thread does the work.
 
+mod decoding;
 #[cfg(test)]
 mod gradient_tests;
 mod passes;
 mod pool;
 mod shard;
 mod text;
+#[cfg(test)]
+pub(crate) mod tuning_tests;
 mod update;
 
 use crate::checkpoint::{self, CheckpointError};
 use crate::cpu::{self, Buffer, Values};
 use crate::ending;
 use crate::engine::{Batch, EngineError, EngineOptions, StepReport, check_tokens};
-use crate::model::{Shape, Tensor};
+use crate::model::{Shape, Tensor, TrainedShape};
 use crate::optimizer::Decay;
 use crate::optimizer::muon::{self, Block, Scratch};
+pub(crate) use decoding::Decoding;
 use passes::Passes;
 use pool::Pool;
 use shard::{Shard, Worker};
@@ -37,7 +41,7 @@ const CHUNK: usize = 1 << 15;
 /// no large allocation. On systems that allocate lazily, such as Linux, unused buffers take no memory: an engine that
 /// only evaluates holds one block's activations and no gradient.
 pub struct CpuEngine {
-    shape: Shape,
+    trained: TrainedShape,
     options: EngineOptions,
     tensors: Vec<Tensor>,
     decay: Decay,
@@ -63,7 +67,7 @@ pub struct CpuEngine {
 impl std::fmt::Debug for CpuEngine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("CpuEngine")
-            .field("shape", &self.shape)
+            .field("shape", self.shape())
             .field("options", &self.options)
             .field("steps", &self.steps)
             .finish_non_exhaustive()
@@ -75,23 +79,24 @@ impl CpuEngine {
     ///
     /// # Errors
     /// Fails for an invalid shape, an option that is out of range, or zero threads.
-    pub fn new(shape: impl Into<Shape>, options: EngineOptions) -> Result<CpuEngine, EngineError> {
-        let shape = shape.into();
-        shape.check()?;
+    pub fn new(shape: impl Into<TrainedShape>, options: EngineOptions) -> Result<CpuEngine, EngineError> {
+        let trained = shape.into();
+        let shape = *trained.shape();
+        trained.check()?;
         options.check(&shape)?;
-        let tensors = shape.tensors();
-        let len = shape.parameter_count();
+        let tensors = trained.tensors();
+        let len = trained.parameter_count();
         let pool = Pool::new(&options, len)?;
         let parts = SHARDS.min(options.batch);
         let blocks = options.optimizer.muon().map_or_else(Vec::new, |_| muon::blocks(&shape));
         let samples = options.batch.div_ceil(parts);
         let worker = || Worker {
-            passes: Passes::new(&shape, samples),
+            passes: Passes::new(&trained, samples),
             scratch: Scratch::new(&blocks),
             scratch_space: Buffer::zeros(len),
         };
         let workers = (0..parts.min(pool.threads())).map(|_| worker()).collect();
-        let embedded = passes::embedded(&shape) * samples;
+        let embedded = passes::embedded(&trained) * samples;
         let moments = if options.optimizer.has_moments() { len } else { 0 };
         Ok(CpuEngine {
             decay: Decay::new(&tensors, &blocks),
@@ -104,7 +109,7 @@ impl CpuEngine {
             steps: 0,
             ramp: 0,
             squares: vec![0.0; len.div_ceil(CHUNK)],
-            shape,
+            trained,
             options,
             tensors,
             shards: (0..parts).map(|_| Shard { embedded: Buffer::zeros(embedded), nats: 0.0 }).collect(),
@@ -116,7 +121,11 @@ impl CpuEngine {
     /// The model's shape.
     #[must_use]
     pub fn shape(&self) -> &Shape {
-        &self.shape
+        self.trained.shape()
+    }
+
+    pub(crate) fn trained(&self) -> &TrainedShape {
+        &self.trained
     }
 
     /// The tensor table, in buffer order.
@@ -170,7 +179,11 @@ impl CpuEngine {
     /// # Panics
     /// If `base` has the wrong number of parameters.
     pub fn set_base(&mut self, base: Arc<Vec<f32>>) {
-        assert_eq!(base.len(), self.shape.base_count(), "the base model has the wrong number of parameters");
+        assert_eq!(
+            base.len(),
+            self.shape().base_count(),
+            "the base model has the wrong number of parameters"
+        );
         self.base = base;
     }
 
@@ -191,8 +204,8 @@ impl CpuEngine {
     /// Fails if the samples do not fit the model or the batch size, the learning rate is invalid, or the loss or
     /// gradient is not finite. The parameters and the optimizer are then unchanged.
     pub fn step(&mut self, batch: Batch<'_>, learning_rate: f32) -> Result<StepReport, EngineError> {
-        let samples = self.options.check_step(&self.shape, batch, learning_rate)?;
-        let (loss, norm) = self.batch_gradient(batch, samples, batch.predictions(&self.shape), true)?;
+        let samples = self.options.check_step(self.shape(), batch, learning_rate)?;
+        let (loss, norm) = self.batch_gradient(batch, samples, batch.predictions(self.shape()), true)?;
         self.update(learning_rate, norm);
         Ok(StepReport { loss: loss as f32, gradient_norm: norm as f32 })
     }
@@ -213,12 +226,12 @@ impl CpuEngine {
             "a gradient has as many values as there are parameters"
         );
         self.options.check_gradient()?;
-        let samples = batch.check(&self.shape)?;
+        let samples = batch.check(self.shape())?;
         if samples == 0 {
             return Err(EngineError::NoSamples);
         }
         into.fill(0.0);
-        let (mut total, predictions) = (0.0, batch.predictions(&self.shape));
+        let (mut total, predictions) = (0.0, batch.predictions(self.shape()));
         for start in (0..samples).step_by(self.options.batch) {
             let end = (start + self.options.batch).min(samples);
             let part = batch.part(start..end, samples);
@@ -234,7 +247,7 @@ impl CpuEngine {
     /// # Errors
     /// Fails if there are no samples, they do not fit the model, or the loss is not finite.
     pub fn loss(&mut self, batch: Batch<'_>) -> Result<f64, EngineError> {
-        let samples = batch.check(&self.shape)?;
+        let samples = batch.check(self.shape())?;
         if samples == 0 {
             return Err(EngineError::NoSamples);
         }
@@ -248,20 +261,15 @@ impl CpuEngine {
     /// Fails if the context is empty or too long, a token is outside the vocabulary, the logits are not finite, or
     /// this is not a language model.
     pub fn logits_last(&mut self, context: &[u32]) -> Result<Vec<f32>, EngineError> {
-        let CpuEngine { shape, parameters, base, workers, .. } = self;
+        let CpuEngine { trained, parameters, base, workers, .. } = self;
+        let shape = trained.shape();
         let Some(text) = shape.text() else { return Err(EngineError::Kind { model: shape.name() }) };
         if context.is_empty() || context.len() > text.context {
             let expected = format!("1 to {}", text.context);
             return Err(EngineError::TokenCount { expected, got: context.len() });
         }
         check_tokens(context, text.vocabulary)?;
-        let logits = workers[0].passes.last_logits(values(base, parameters), context);
-        ending::check()?;
-        if logits.iter().all(|logit| logit.is_finite()) {
-            Ok(logits)
-        } else {
-            Err(EngineError::NonFinite("logits"))
-        }
+        checked_logits(workers[0].passes.last_logits(values(base, parameters), context))
     }
 
     /// Returns a tabular model's outputs (N, classes): the class logits of each row, or its predicted value.
@@ -269,8 +277,8 @@ impl CpuEngine {
     /// # Errors
     /// Fails if `features` is not a whole number of rows, an output is not finite, or this is a language model.
     pub fn predict(&mut self, features: &[f32]) -> Result<Vec<f32>, EngineError> {
-        let Some(shape) = self.shape.rows() else {
-            return Err(EngineError::Kind { model: self.shape.name() });
+        let Some(shape) = self.shape().rows() else {
+            return Err(EngineError::Kind { model: self.shape().name() });
         };
         if !features.len().is_multiple_of(shape.inputs) {
             let (inputs, features) = (shape.inputs, features.len());
@@ -294,12 +302,12 @@ impl CpuEngine {
     /// Parameters and optimizer as a checkpoint: versioned, with a BLAKE3 hash over everything.
     #[must_use]
     pub fn save(&self) -> Vec<u8> {
-        checkpoint::save(&self.shape, self.steps, [&self.parameters, &self.first, &self.second])
+        checkpoint::save(self.shape(), self.steps, [&self.parameters, &self.first, &self.second])
     }
 
     /// Passes the bytes of [`CpuEngine::save`] to `put` in pieces.
     pub fn save_to(&self, put: &mut dyn FnMut(&[u8])) {
-        checkpoint::save_to(&self.shape, self.steps, [&self.parameters, &self.first, &self.second], put);
+        checkpoint::save_to(self.shape(), self.steps, [&self.parameters, &self.first, &self.second], put);
     }
 
     /// Restores a checkpoint that [`CpuEngine::save`] wrote for a model of this shape.
@@ -308,8 +316,18 @@ impl CpuEngine {
     /// Fails if it is truncated, too long, corrupt, or of another version or model. The engine is then unchanged.
     pub fn load(&mut self, bytes: &[u8]) -> Result<(), CheckpointError> {
         let arrays = [&mut self.parameters[..], &mut self.first, &mut self.second];
-        self.steps = checkpoint::load(&self.shape, arrays, bytes)?;
+        self.steps = checkpoint::load(self.trained.shape(), arrays, bytes)?;
         Ok(())
+    }
+}
+
+/// Rejects the logits of a cancelled pass, and those that are not finite.
+fn checked_logits(logits: Vec<f32>) -> Result<Vec<f32>, EngineError> {
+    ending::check()?;
+    if logits.iter().all(|logit| logit.is_finite()) {
+        Ok(logits)
+    } else {
+        Err(EngineError::NonFinite("logits"))
     }
 }
 

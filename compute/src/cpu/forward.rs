@@ -4,7 +4,7 @@ use super::Values;
 use super::activations::{Activations, Keep, Rows, part, two_parts};
 use super::adapters::Adapted;
 use super::gelu::bias_gelu;
-use super::matmul::{Matrix, Write, multiply};
+use super::matmul::Matrix;
 use super::norm::{norm, residual_norm};
 use super::reduce::add_bias;
 use crate::model::{GptShape, Layout};
@@ -66,12 +66,15 @@ fn embed(model: Model<'_>, tokens: &[u32], rows: Rows, a: &mut Activations) {
     let c = model.shape.width;
     let table = model.get(&model.layout.tokens);
     let positions = model.get(&model.layout.positions);
-    for (row, (&token, out)) in tokens.iter().zip(a.residual.chunks_exact_mut(c)).enumerate() {
+    for ((&token, position), out) in tokens.iter().zip(rows.positions()).zip(a.residual.chunks_exact_mut(c)) {
         let token = &table[part(token as usize, c)];
-        let position = &positions[part(row % rows.length, c)];
+        let position = &positions[part(position, c)];
         for i in 0..c {
             out[i] = token[i] + position[i];
         }
+    }
+    if let Some(added) = model.adapted.and_then(|adapted| adapted.embedding) {
+        added.embed(tokens, &mut a.residual);
     }
 }
 
@@ -82,7 +85,7 @@ fn attention_branch(model: Model<'_>, layer: usize, rows: Rows, a: &mut Activati
     let place = a.keep.layer(layer);
     let qkv = &mut a.qkv[place * a.rows * 3 * c..][..r * 3 * c];
     let normed = Matrix::new(&a.normed[a.keep.stage(stage) * a.rows * c..], r, c, c);
-    multiply(qkv, 3 * c, Write::Replace, 1.0, normed, model.matrix(&block.qkv, c));
+    a.products.multiply(qkv, normed, model.matrix(&block.qkv, c));
     if let Some(adapted) = model.adapted {
         adapted.forward(&adapted.blocks[layer].qkv, normed, qkv, 3 * c, &mut a.low);
     }
@@ -91,7 +94,7 @@ fn attention_branch(model: Model<'_>, layer: usize, rows: Rows, a: &mut Activati
     a.attend(layer, rows);
     let attended = &a.attended[place * a.rows * c..];
     let attended = Matrix::new(attended, r, c, c);
-    multiply(&mut a.narrow, c, Write::Replace, 1.0, attended, model.matrix(&block.projection, c));
+    a.products.multiply(&mut a.narrow, attended, model.matrix(&block.projection, c));
     if let Some(adapted) = model.adapted {
         adapted.forward(&adapted.blocks[layer].projection, attended, &mut a.narrow, c, &mut a.low);
     }
@@ -104,14 +107,14 @@ fn feed_forward_branch(model: Model<'_>, layer: usize, rows: Rows, a: &mut Activ
     let stage = 2 * layer + 1;
     let expanded = &mut a.expanded[a.keep.layer(layer) * a.rows * 4 * c..][..r * 4 * c];
     let normed = Matrix::new(&a.normed[a.keep.stage(stage) * a.rows * c..], r, c, c);
-    multiply(expanded, 4 * c, Write::Replace, 1.0, normed, model.matrix(&block.expand, c));
+    a.products.multiply(expanded, normed, model.matrix(&block.expand, c));
     if let Some(adapted) = model.adapted {
         adapted.forward(&adapted.blocks[layer].expand, normed, expanded, 4 * c, &mut a.low);
     }
     bias_gelu(expanded, model.get(&block.expand_bias), &mut a.active[..r * 4 * c]);
 
     let active = Matrix::new(&a.active, r, 4 * c, 4 * c);
-    multiply(&mut a.narrow, c, Write::Replace, 1.0, active, model.matrix(&block.contract, 4 * c));
+    a.products.multiply(&mut a.narrow, active, model.matrix(&block.contract, 4 * c));
     if let Some(adapted) = model.adapted {
         adapted.forward(&adapted.blocks[layer].contract, active, &mut a.narrow, c, &mut a.low);
     }

@@ -3,12 +3,35 @@
 use super::Buffer;
 use super::cross_entropy::{loss_and_gradient, loss_only};
 use super::matmul::{Matrix, Write, multiply};
+use super::products::Products;
+use super::token_rows::TokenRows;
 use super::transpose::transpose;
 
 /// The rows per block, chosen so that the logits stay in cache for a small vocabulary and bounded in size for a large
 /// one.
 fn block_rows(vocabulary: usize) -> usize {
     ((1 << 18) / vocabulary).max(256)
+}
+
+/// The head's weights.
+#[derive(Clone, Copy)]
+pub(crate) struct HeadWeights<'a> {
+    /// (V, C)
+    pub table: Matrix<'a>,
+    /// The trained additions to some rows of a frozen table.
+    pub added: Option<TokenRows<'a>>,
+}
+
+impl HeadWeights<'_> {
+    /// Writes the `logits` (R, V) of `rows` rows of the last norm's output.
+    pub(crate) fn logits(self, products: Products, normed: &[f32], rows: usize, logits: &mut [f32]) {
+        let (v, c) = (self.table.rows(), self.table.columns());
+        let normed = Matrix::new(normed, rows, c, c);
+        products.multiply(logits, normed, self.table.transposed());
+        for (tokens, _, added) in self.added.into_iter().flat_map(TokenRows::ranges) {
+            multiply(&mut logits[tokens.start..], v, Write::Add, 1.0, normed, added.transposed());
+        }
+    }
 }
 
 /// Buffers of one block of rows.
@@ -26,56 +49,54 @@ impl Head {
         Head { logits: Buffer::zeros(len), transposed_logits: Buffer::zeros(len) }
     }
 
-    /// The sum of nats of `targets` (R) after the last norm's output (R, C), given the weights (V, C).
-    pub(crate) fn loss(&mut self, normed: &[f32], table: Matrix<'_>, targets: &[u32]) -> f64 {
-        let (v, c) = (table.rows(), table.columns());
+    /// The sum of nats of `targets` (R) after the last norm's output (R, C).
+    pub(crate) fn loss(&mut self, normed: &[f32], weights: HeadWeights<'_>, targets: &[u32]) -> f64 {
+        let (v, c) = (weights.table.rows(), weights.table.columns());
         let mut total = 0.0;
         for (targets, normed) in targets.chunks(block_rows(v)).zip(normed.chunks(block_rows(v) * c)) {
             let logits = &mut self.logits[..targets.len() * v];
-            let normed = Matrix::new(normed, targets.len(), c, c);
-            multiply(logits, v, Write::Replace, 1.0, normed, table.transposed());
+            weights.logits(Products::Training, normed, targets.len(), logits);
             total += loss_only(logits, v, targets);
         }
         total
     }
 
-    /// The same sum; overwrites `normed_gradient` (R, C) and, if it is needed, `table_gradient` (V, C) by those of the sum times
-    /// `scale`.
+    /// The same sum. Overwrites `normed_gradient` (R, C) and `trained` by the gradients of the sum times `scale`.
+    /// `trained` is that of the added rows if there are any, and otherwise that of the table, unless it is frozen.
     pub(crate) fn gradient(
         &mut self,
         normed: &[f32],
-        table: Matrix<'_>,
+        weights: HeadWeights<'_>,
         targets: &[u32],
         scale: f32,
         normed_gradient: &mut [f32],
-        mut table_gradient: Option<&mut [f32]>,
+        mut trained: Option<&mut [f32]>,
     ) -> f64 {
-        let (v, c) = (table.rows(), table.columns());
+        let (v, c) = (weights.table.rows(), weights.table.columns());
         let step = block_rows(v);
         let mut total = 0.0;
         for (index, targets) in targets.chunks(step).enumerate() {
             let n = targets.len();
-            let normed = Matrix::new(&normed[index * step * c..], n, c, c);
+            let (normed, normed_gradient) =
+                (&normed[index * step * c..], &mut normed_gradient[index * step * c..]);
             let logits = &mut self.logits[..n * v];
-            multiply(logits, v, Write::Replace, 1.0, normed, table.transposed());
+            weights.logits(Products::Training, normed, n, logits);
             total += loss_and_gradient(logits, v, targets, scale);
-            let logits = Matrix::new(logits, n, v, v);
-            multiply(&mut normed_gradient[index * step * c..], c, Write::Replace, 1.0, logits, table);
-            if let Some(table_gradient) = &mut table_gradient {
-                transpose(&self.logits, n, v, v, &mut self.transposed_logits, n);
-                let transposed_logits = Matrix::new(&self.transposed_logits, v, n, n);
-                let write = if index == 0 { Write::Replace } else { Write::Add };
-                multiply(table_gradient, c, write, 1.0, transposed_logits, normed);
+            multiply(normed_gradient, c, Write::Replace, 1.0, Matrix::new(logits, n, v, v), weights.table);
+            let Some(trained) = &mut trained else { continue };
+            let normed = Matrix::new(normed, n, c, c);
+            let write = if index == 0 { Write::Replace } else { Write::Add };
+            let Some(added) = weights.added else {
+                transpose(logits, n, v, v, &mut self.transposed_logits, n);
+                multiply(trained, c, write, 1.0, Matrix::new(&self.transposed_logits, v, n, n), normed);
+                continue;
+            };
+            for (tokens, offset, added) in added.ranges() {
+                let logits = Matrix::new(&logits[tokens.start..], n, tokens.len(), v);
+                multiply(normed_gradient, c, Write::Add, 1.0, logits, added);
+                multiply(&mut trained[offset..], c, write, 1.0, logits.transposed(), normed);
             }
         }
         total
     }
-}
-
-/// The logits (V) of one row (C) of the last norm's output, given the weights (V, C).
-pub(crate) fn row_logits(normed: &[f32], table: Matrix<'_>) -> Vec<f32> {
-    let (v, c) = (table.rows(), table.columns());
-    let mut logits = vec![0.0; v];
-    multiply(&mut logits, v, Write::Replace, 1.0, Matrix::new(normed, 1, c, c), table.transposed());
-    logits
 }

@@ -56,6 +56,21 @@ impl<'a> Matrix<'a> {
         self.columns
     }
 
+    /// The view of `rows` rows from `first` on.
+    ///
+    /// # Panics
+    /// If they are not all in this view.
+    pub(crate) fn band(self, first: usize, rows: usize) -> Matrix<'a> {
+        assert!(first + rows <= self.rows, "rows beyond their matrix");
+        Matrix { data: &self.data[first * self.row_stride..], rows, ..self }
+    }
+
+    /// All values, if they are stored row by row without gaps.
+    pub(crate) fn contiguous(self) -> Option<&'a [f32]> {
+        let is_dense = self.column_stride == 1 && self.row_stride == self.columns;
+        is_dense.then(|| &self.data[..self.rows * self.columns])
+    }
+
     /// The transposed view.
     #[inline]
     pub(crate) fn transposed(self) -> Matrix<'a> {

@@ -18,20 +18,23 @@ mod forward;
 pub(crate) mod gelu;
 mod gradients;
 mod head;
+mod kv_cache;
 mod logistic;
 pub(crate) mod math;
 pub(crate) mod matmul;
 pub(crate) mod mlp;
 pub(crate) mod norm;
+mod products;
 pub(crate) mod reduce;
 pub(crate) mod rms_norm;
 pub(crate) mod rotary;
 mod score;
 mod squared_error;
 pub(crate) mod swiglu;
+mod token_rows;
 pub(crate) mod transpose;
 
-pub(crate) use activations::{Activations, Keep, Rows, Sizes};
+pub(crate) use activations::{Activations, Keep, Rows, Sizes, Targets};
 pub(crate) use adapters::Adapted;
 pub use adapters::merged;
 #[cfg(test)]
@@ -39,6 +42,9 @@ pub(crate) use attention::{HeadShape, Heads, Scratch, attention, attention_backw
 pub(crate) use backward::backward;
 pub(crate) use buffer::Buffer;
 pub(crate) use cnn::Cnn;
+pub(crate) use engine::Decoding;
+#[cfg(test)]
+pub(crate) use engine::tuning_tests;
 pub use engine::{CpuEngine, SHARDS};
 pub(crate) use forward::{Model, forward};
 pub(crate) use gradients::{Gradients, Sum};

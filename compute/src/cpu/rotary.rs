@@ -1,8 +1,8 @@
 //! Rotary position embeddings (RoPE; Su et al. 2021, arXiv 2104.09864). As in Hugging Face's Llama, channels i and i +
 //! D / 2 of a head are rotated by an angle that grows with the position.
 
-use super::Buffer;
 use super::math::{cos_pi, fused, power};
+use super::{Buffer, Rows};
 use crate::model::{Rope, RopeScaling};
 
 /// Cosines and sines of every position and pair of channels.
@@ -39,19 +39,21 @@ impl Rotary {
         Rotary { cosines, sines, pairs }
     }
 
-    /// Rotates the first `heads` heads of every row of `x`. Rows are `stride` long, and positions restart every
-    /// `length` rows.
+    /// Rotates the first `heads` heads of every row of `x`. Rows are `stride` long.
     pub(crate) fn rotate(
         &self,
         x: &mut [f32],
         stride: usize,
         heads: usize,
-        length: usize,
+        rows: Rows<'_>,
         direction: Rotation,
     ) {
         let sign = if direction == Rotation::Forward { 1.0 } else { -1.0 };
-        for sequence in x.chunks_exact_mut(length * stride) {
-            rotate_rows(sequence, stride, heads, &self.cosines, &self.sines, self.pairs, sign);
+        let (cosines, sines) =
+            (&self.cosines[rows.past * self.pairs..], &self.sines[rows.past * self.pairs..]);
+        for sequence in rows.sequences() {
+            let sequence = &mut x[sequence.start * stride..sequence.end * stride];
+            rotate_rows(sequence, stride, heads, cosines, sines, self.pairs, sign);
         }
     }
 }

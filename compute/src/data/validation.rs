@@ -21,7 +21,7 @@ pub struct Evaluation {
 /// Evaluates the engine on all validation samples, or on `most` evenly spaced ones.
 ///
 /// # Errors
-/// Fails if the data does not fit the model, or the loss is not finite.
+/// Fails if the data does not fit the model, none of the tokens is learned, or the loss is not finite.
 pub fn evaluate(engine: &mut Engine, data: &Data, most: Option<u64>) -> Result<Evaluation, EngineError> {
     data.check(engine.shape())?;
     let all = data.validation_samples();
@@ -34,6 +34,9 @@ pub fn evaluate(engine: &mut Engine, data: &Data, most: Option<u64>) -> Result<E
         data.gather_validation((done..done + group).map(place), &mut sample_buffer);
         total = total + engine.score(sample_buffer.batch())?;
         done += group;
+    }
+    if total.predictions == 0 {
+        return Err(EngineError::NoSamples);
     }
     let is_classifier = engine.shape().rows().is_some_and(|rows| !rows.is_of_values());
     Ok(Evaluation {

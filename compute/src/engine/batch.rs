@@ -1,7 +1,7 @@
 //! A batch of token sequences or table rows, and its validation.
 
 use super::EngineError;
-use crate::data::chats::UNLEARNED;
+use super::flags::{TOKEN, is_learned};
 use crate::model::Shape;
 use std::ops::Range;
 
@@ -9,7 +9,8 @@ use std::ops::Range;
 #[derive(Clone, Copy, Debug)]
 pub enum Batch<'a> {
     /// Token sequences (N, T + 1), whose first T tokens predict the last T. A token with its highest bit set is masked
-    /// out of the loss.
+    /// out of the loss. A token with bit 30 set begins a packed sequence: it has position 0, it is not predicted, and
+    /// no attention reaches across it.
     Tokens(&'a [u32]),
     /// Rows of a table.
     Rows {
@@ -34,22 +35,26 @@ impl<'a> Batch<'a> {
 
     /// The number of predictions that its mean loss is taken over, at least 1.
     pub(crate) fn predictions(self, shape: &Shape) -> usize {
-        let count = match (self, shape.text()) {
+        self.learned(shape).max(1)
+    }
+
+    /// The number of tokens or rows that its loss covers.
+    pub(crate) fn learned(self, shape: &Shape) -> usize {
+        match (self, shape.text()) {
             (Batch::Tokens(tokens), Some(text)) => {
                 let targets = tokens.chunks_exact(text.context + 1).flat_map(|row| &row[1..]);
-                targets.filter(|target| **target & UNLEARNED == 0).count()
+                targets.filter(|target| is_learned(**target)).count()
             }
             (Batch::Tokens(tokens), None) => tokens.len(),
             (Batch::Rows { labels, .. }, _) => labels.len(),
-        };
-        count.max(1)
+        }
     }
 
     /// Checks that the batch fits a model of this shape, and returns its number of samples.
     pub(crate) fn check(self, shape: &Shape) -> Result<usize, EngineError> {
         match (self, shape.text(), shape.rows()) {
             (Batch::Tokens(tokens), Some(text), _) => {
-                check(tokens, text.vocabulary, !UNLEARNED)?;
+                check(tokens, text.vocabulary, TOKEN)?;
                 let row = text.context + 1;
                 if !tokens.len().is_multiple_of(row) {
                     let expected = format!("a multiple of {row}");

@@ -84,8 +84,8 @@ pub enum EngineError {
         /// Samples given.
         got: usize,
     },
-    /// The batch is empty.
-    #[error("no samples were given")]
+    /// There are no samples, or the validation samples have no token that the loss covers.
+    #[error("there is no loss to compute: there are no samples, or none of their tokens is learned")]
     NoSamples,
     /// A token is outside of the vocabulary.
     #[error("token {token} at position {position} is outside of the vocabulary of {vocabulary}")]

@@ -5,8 +5,9 @@ use super::arrangement::{Arrangement, Place};
 use super::epilogue::Epilogue;
 use super::matmul::Product;
 use super::places::{Dense, Form, Places};
+use super::token_rows::{TokenPlaces, TokenRows};
 use super::{Array, Dispatch, Gpu, View};
-use crate::model::{Adapter, LanguageShape};
+use crate::model::{Adapter, Adapters, LanguageShape};
 
 /// The location of a LoRA adapter that covers some outputs of a product.
 #[derive(Clone, Debug)]
@@ -21,6 +22,14 @@ pub(super) struct AdapterPlace {
     first: usize,
 }
 
+/// The layout of a frozen base model, and the settings of what is trained on it.
+#[derive(Debug)]
+pub(super) struct BasePlaces {
+    pub arrangement: Arrangement,
+    pub adapters: Adapters,
+    pub token_rows: Option<TokenPlaces>,
+}
+
 /// The frozen base model and its merged copy.
 pub(super) struct Base {
     pub arrangement: Arrangement,
@@ -30,6 +39,7 @@ pub(super) struct Base {
     pub merged: Array,
     /// The gradient of one matrix.
     pub gradient: Array,
+    pub token_rows: Option<TokenRows>,
     rank: usize,
     scale: f32,
 }
@@ -55,23 +65,26 @@ pub(super) fn place(shape: &LanguageShape, places: &mut Places, arrangement: &mu
             dense.adapters = adapters.iter().map(|adapter| place(adapter, is_transposed)).collect();
         }
     }
-    arrangement.end_of_matrices();
 }
 
 impl Base {
     /// Allocates the buffers for a base model.
-    pub(super) fn new(
-        gpu: &Gpu,
-        shape: &LanguageShape,
-        places: &Places,
-        arrangement: Arrangement,
-    ) -> Option<Base> {
-        let adapters = shape.adapters?;
+    pub(super) fn new(gpu: &Gpu, places: &Places, base: &BasePlaces) -> Base {
+        let (arrangement, adapters) = (base.arrangement.clone(), base.adapters);
         let matrices = places.blocks.iter().flat_map(|block| block.products());
         let largest = matrices.map(|dense| dense.weights.len).max().unwrap_or(0);
         let [frozen, merged] = ["frozen", "merged"].map(|name| gpu.array(name, arrangement.len));
         let gradient = gpu.array("a matrix' gradient", largest);
-        Some(Base { arrangement, frozen, merged, gradient, rank: adapters.rank, scale: adapters.scale() })
+        let token_rows = base.token_rows.as_ref().map(|places| TokenRows::new(gpu, places));
+        Base {
+            arrangement,
+            frozen,
+            merged,
+            gradient,
+            token_rows,
+            rank: adapters.rank,
+            scale: adapters.scale(),
+        }
     }
 
     /// Merges a matrix with its adapters, whose values are in `trained`.

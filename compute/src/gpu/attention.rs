@@ -3,6 +3,9 @@
 //! Both passes work on tiles in workgroup memory. The backward pass recomputes the scores twice, once for the queries'
 //! gradients and once for those of keys and values, so that every gradient has one writer and sums have a fixed order.
 //!
+//! Packed sequences are masked from each other. RoPE needs no restart for them, because a score depends only on the
+//! distance between its query and its key.
+//!
 //! These kernels are limited by registers. docs/benchmarks.md lists how many they use.
 
 use driftless_shaders as shaders;
@@ -37,6 +40,8 @@ pub(crate) struct Attention {
 pub(crate) struct Passed<'a> {
     /// (R, (H + 2 K) x D)
     pub qkv: View<'a>,
+    /// (R): the first position that each row attends to.
+    pub firsts: View<'a>,
     /// (R, H x D)
     pub outputs: View<'a>,
     /// (sequences, H, T), as the forward pass left them.
@@ -56,18 +61,20 @@ impl Attention {
         self.sequences * self.heads * self.length
     }
 
-    /// `outputs` (R, H x D) and `logarithms` (sequences, H, T) of `qkv` (R, (H + 2 K) x D).
+    /// `outputs` (R, H x D) and `logarithms` (sequences, H, T) of `qkv` (R, (H + 2 K) x D). `firsts` (R) is the
+    /// first position that each row attends to.
     pub(crate) fn forward(
         &self,
         gpu: &Gpu,
         qkv: View<'_>,
+        firsts: View<'_>,
         outputs: View<'_>,
         logarithms: View<'_>,
     ) -> Dispatch {
         let kernel =
             self.kernel("attention forward", &[shaders::ATTENTION_PRODUCTS, shaders::ATTENTION_FORWARD]);
-        let kernel = kernel.with_stored("qkv", qkv).with_stored("outputs", outputs);
-        gpu.dispatch(&kernel, &[qkv, outputs, logarithms], self.groups(self.heads))
+        let kernel = kernel.with_stored("qkv", qkv).with_stored("outputs", outputs).with("FIRSTS", 3);
+        gpu.dispatch(&kernel, &[qkv, outputs, logarithms, firsts], self.groups(self.heads))
     }
 
     /// Overwrites `qkv_gradients` (R, (H + 2 K) x D), using `means` (sequences, H, T) as scratch space. The dispatches
@@ -80,10 +87,10 @@ impl Attention {
         means: View<'_>,
         qkv_gradients: View<'_>,
     ) -> [Dispatch; 2] {
-        let Passed { qkv, outputs, logarithms, output_gradients } = passed;
+        let Passed { qkv, firsts, outputs, logarithms, output_gradients } = passed;
         let shared = [qkv, output_gradients, logarithms, qkv_gradients];
         let dispatch = |name, file, own: &[View<'_>], heads| {
-            let buffers: Vec<_> = shared.iter().chain(own).copied().chain(angles).collect();
+            let buffers: Vec<_> = shared.iter().chain(own).copied().chain([firsts]).chain(angles).collect();
             let gradients = if angles.is_some() {
                 shaders::ATTENTION_GRADIENTS_ROTARY
             } else {
@@ -91,6 +98,7 @@ impl Attention {
             };
             let kernel = self
                 .kernel(name, &[shaders::ATTENTION_PRODUCTS, shaders::ATTENTION_BACKWARD, file, gradients])
+                .with("FIRSTS", shared.len() + own.len())
                 .with("ANGLES", buffers.len() - 1);
             let kernel = kernel.with_stored("qkv", qkv).with_stored("outputs", outputs);
             gpu.dispatch(&kernel, &buffers, self.groups(heads))

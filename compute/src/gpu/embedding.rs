@@ -4,8 +4,10 @@ use std::ops::Range;
 
 use driftless_shaders as shaders;
 
+use super::cross_entropy::NO_TARGET;
 use super::kernel::in_a_row;
 use super::{Array, Dispatch, Gpu, Kernel, View};
+use crate::engine::flags::{self, TOKEN};
 
 /// Rows of so many sequences of `length` positions.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +25,7 @@ pub(crate) struct Slice<'a> {
     pub rows: View<'a>,
 }
 
-/// A batch's tokens and targets, as one array on the GPU.
+/// A batch's tokens, targets and sequences, as one array on the GPU.
 #[derive(Debug)]
 pub(crate) struct Inputs {
     rows: usize,
@@ -34,7 +36,7 @@ pub(crate) struct Inputs {
 impl Inputs {
     /// Allocates space for `rows` tokens and their targets.
     pub(crate) fn new(gpu: &Gpu, rows: usize) -> Inputs {
-        let numbers = vec![0; 4 * Inputs::part(rows)];
+        let numbers = vec![0; 7 * Inputs::part(rows)];
         Inputs { rows, array: gpu.array("inputs", numbers.len()), numbers }
     }
 
@@ -42,13 +44,39 @@ impl Inputs {
         (rows + 1).next_multiple_of(Array::ALIGNMENT)
     }
 
-    /// Uploads `tokens` and `targets`, one per row. The rows are also sorted by token, which gives the sums of the
-    /// embedding's gradient a fixed order.
-    pub(crate) fn write(&mut self, gpu: &Gpu, tokens: &[u32], targets: &[u32]) {
+    /// Uploads rows of `context` + 1 tokens. Positions outside of every sequence attend only to themselves and have no
+    /// target.
+    pub(crate) fn write(&mut self, gpu: &Gpu, batch: &[u32], context: usize) {
+        let mut parts = self.numbers.chunks_exact_mut(Inputs::part(self.rows));
+        let [tokens, targets, _, _, firsts, begins, ends] =
+            [(); 7].map(|()| parts.next().unwrap_or_default());
+        tokens.fill(0);
+        targets.fill(NO_TARGET);
+        ends.fill(0);
+        firsts.iter_mut().enumerate().for_each(|(row, first)| *first = (row % context) as u32);
+        let mut count = 0;
+        for (text, offset) in batch.chunks_exact(context + 1).zip((0..).step_by(context)) {
+            for sequence in flags::sequences(text) {
+                (begins[count], ends[count]) =
+                    ((offset + sequence.start) as u32, (offset + sequence.end) as u32);
+                count += 1;
+                for position in sequence.clone() {
+                    tokens[offset + position] = text[position] & TOKEN;
+                    // A masked target is outside the vocabulary, so the kernel ignores it.
+                    targets[offset + position] = text[position + 1];
+                    firsts[offset + position] = sequence.start as u32;
+                }
+            }
+        }
+        self.sort();
+        gpu.write(&self.array, 0, &self.numbers);
+    }
+
+    /// Sorts the rows by token, which gives the sums of the embedding's gradient a fixed order.
+    fn sort(&mut self) {
         let part = Inputs::part(self.rows);
-        self.numbers[..self.rows].copy_from_slice(tokens);
-        self.numbers[part..][..self.rows].copy_from_slice(targets);
-        let (order, starts) = self.numbers[2 * part..].split_at_mut(part);
+        let (tokens, rest) = self.numbers.split_at_mut(2 * part);
+        let (order, starts) = rest[..2 * part].split_at_mut(part);
         for (row, place) in order[..self.rows].iter_mut().enumerate() {
             *place = row as u32;
         }
@@ -63,7 +91,6 @@ impl Inputs {
                 count += 1;
             }
         }
-        gpu.write(&self.array, 0, &self.numbers);
     }
 
     pub(crate) fn tokens(&self) -> View<'_> {
@@ -82,6 +109,16 @@ impl Inputs {
     fn starts(&self) -> View<'_> {
         self.array.part(3 * Inputs::part(self.rows), self.rows + 1)
     }
+
+    /// For each row, the position in its window at which its sequence begins.
+    pub(crate) fn firsts(&self) -> View<'_> {
+        self.array.part(4 * Inputs::part(self.rows), self.rows)
+    }
+
+    /// The first row of each sequence, and the row after its last. An end of 0 follows the last sequence.
+    fn sequences(&self) -> [View<'_>; 2] {
+        [5, 6].map(|index| self.array.part(index * Inputs::part(self.rows), self.rows + 1))
+    }
 }
 
 impl Embedding {
@@ -91,7 +128,6 @@ impl Embedding {
 
     fn kernel(&self, name: &'static str, files: &[&str]) -> Kernel {
         Kernel::new(name, files)
-            .with("SEQUENCES", self.sequences)
             .with("LENGTH", self.length)
             .with("ROWS", self.rows())
             .with("VECTORS", self.width / 4)
@@ -116,6 +152,7 @@ impl Embedding {
             None => shaders::NO_POSITIONS,
         };
         let kernel = self.of_slice("embed", &[file, shaders::EMBED], table);
+        let positions = positions.into_iter().flat_map(|positions| [positions, inputs.firsts()]);
         let buffers: Vec<_> = [inputs.tokens(), table.rows, residual].into_iter().chain(positions).collect();
         let groups = in_a_row((self.rows() * self.width / 4).div_ceil(256));
         gpu.dispatch(&kernel, &buffers, groups)
@@ -146,12 +183,18 @@ impl Embedding {
     pub(crate) fn positions_backward(
         &self,
         gpu: &Gpu,
+        inputs: &Inputs,
         running: View<'_>,
         position_gradient: View<'_>,
     ) -> Dispatch {
         let file = shaders::POSITIONS_BACKWARD;
         let groups = in_a_row((self.length * self.width / 4).div_ceil(64));
-        gpu.dispatch(&self.kernel("positions_backward", &[file]), &[running, position_gradient], groups)
+        let [begins, ends] = inputs.sequences();
+        gpu.dispatch(
+            &self.kernel("positions_backward", &[file]),
+            &[running, position_gradient, begins, ends],
+            groups,
+        )
     }
 }
 
@@ -169,7 +212,8 @@ mod tests {
         let (rows, width) = (21, 76);
         let tokens: Vec<u32> = (0..21).map(|row| [4, 0, 9, 4, 4][row % 5]).collect();
         let mut inputs = Inputs::new(gpu(), rows);
-        inputs.write(gpu(), &tokens, &tokens);
+        let batch: Vec<u32> = tokens.chunks(7).flat_map(|row| [row, &[0]].concat()).collect();
+        inputs.write(gpu(), &batch, 7);
         let (table, positions, running) =
             (random(1, 10 * width), random(2, 7 * width), random(3, rows * width));
         let residual = array(&vec![0.0_f32; rows * width]);
@@ -192,7 +236,7 @@ mod tests {
         let positions_into = array(&vec![5.0_f32; 7 * width]);
         let both = [
             sizes.backward(gpu(), &inputs, running.all(), &all),
-            sizes.positions_backward(gpu(), running.all(), positions_into.all()),
+            sizes.positions_backward(gpu(), &inputs, running.all(), positions_into.all()),
         ];
         gpu().run(&both);
         assert_close(
@@ -214,7 +258,7 @@ mod tests {
         let sizes = Embedding { sequences: 1, length: 5, width: 12 };
         let tokens = [3, 0, 3, 1, 0];
         let mut inputs = Inputs::new(gpu(), 5);
-        inputs.write(gpu(), &tokens, &tokens);
+        inputs.write(gpu(), &[&tokens[..], &[0]].concat(), 5);
         let table = random(1, 4 * 12);
         let (there, residual, gradient) = (array(&table), array(&[9.0_f32; 60]), array(&[9.0_f32; 48]));
         let [table_there, into] = [&there, &gradient].map(|array| Slice { tokens: 0..4, rows: array.all() });

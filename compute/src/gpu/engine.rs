@@ -17,7 +17,7 @@ use super::update::{MOST_STEPS, Numbers, Outcomes};
 use super::{Adapter, AdapterChoice, Array, Dispatch, Gpu, GpuError};
 use crate::checkpoint::CheckpointError;
 use crate::engine::{Batch, EngineError, EngineOptions, StepReport};
-use crate::model::{Shape, Tensor};
+use crate::model::{Shape, Tensor, TrainedShape};
 use crate::optimizer::muon::SCALE;
 use crate::optimizer::{AdamW, Coefficients, Optimizer, SgdStep};
 use std::collections::VecDeque;
@@ -52,7 +52,7 @@ const AHEAD: usize = 2;
 /// Trains a model on a GPU. The parameters and all buffers that a step needs are allocated there once.
 pub struct GpuEngine {
     gpu: Arc<Gpu>,
-    shape: Shape,
+    trained: TrainedShape,
     options: EngineOptions,
     share: f32,
     tensors: Vec<Tensor>,
@@ -89,7 +89,7 @@ impl std::fmt::Debug for GpuEngine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("GpuEngine")
             .field("adapter", &self.gpu.adapter)
-            .field("shape", &self.shape)
+            .field("shape", self.shape())
             .field("options", &self.options)
             .field("steps", &self.steps)
             .finish_non_exhaustive()
@@ -103,7 +103,7 @@ impl GpuEngine {
     /// Fails if there is no such GPU, the model is unsupported or does not fit its memory, the shape is invalid, or an
     /// option is out of range.
     pub fn new(
-        shape: impl Into<Shape>,
+        shape: impl Into<TrainedShape>,
         options: EngineOptions,
         on: &GpuOptions,
     ) -> Result<GpuEngine, EngineError> {
@@ -120,7 +120,7 @@ impl GpuEngine {
         }
         loop {
             let gpu = Gpu::open(&on.adapter, on.tiles.as_deref(), on.f16)?;
-            match GpuEngine::in_parts(&gpu, shape, options, sequences, keep) {
+            match GpuEngine::in_parts(&gpu, shape.clone(), options, sequences, keep) {
                 Err(EngineError::Gpu(GpuError::TooSmall { .. })) if sequences > 1 => {
                     sequences = sequences.div_ceil(2);
                 }
@@ -175,7 +175,11 @@ impl GpuEngine {
     }
 
     pub(crate) fn shape(&self) -> &Shape {
-        &self.shape
+        self.trained.shape()
+    }
+
+    pub(crate) fn trained(&self) -> &TrainedShape {
+        &self.trained
     }
 
     pub(crate) fn options(&self) -> &EngineOptions {
@@ -196,7 +200,7 @@ impl GpuEngine {
 
     /// Starts a training step on a batch of B samples. [`GpuEngine::finish_steps`] returns its result.
     pub(crate) fn begin_step(&mut self, batch: Batch<'_>, learning_rate: f32) -> Result<(), EngineError> {
-        self.options.check_step(&self.shape, batch, learning_rate)?;
+        self.options.check_step(self.shape(), batch, learning_rate)?;
         if self.pending == MOST_STEPS {
             self.done = self.finish_steps().map_err(|(_, error)| error)?;
         }
@@ -260,7 +264,7 @@ impl GpuEngine {
 
     /// The hyperparameters of the current step. The GPU applies clipping itself, because only it knows the norm.
     fn numbers(&self, batch: Batch<'_>, learning_rate: f32) -> Numbers {
-        let share = 1.0 / batch.predictions(&self.shape) as f32;
+        let share = 1.0 / batch.predictions(self.shape()) as f32;
         let of_adamw = |adamw: &AdamW| {
             let coefficients = Coefficients::new(adamw, self.steps, learning_rate, 0.0);
             Numbers { clip: adamw.clip, ..Numbers::of_adamw(share, &coefficients) }
@@ -290,3 +294,5 @@ impl GpuEngine {
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tuning_tests;

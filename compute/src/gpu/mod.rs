@@ -35,6 +35,7 @@ mod perturbation;
 mod places;
 mod samples;
 mod tiles;
+mod token_rows;
 mod update;
 
 pub use adapter::{Adapter, AdapterChoice, adapters};

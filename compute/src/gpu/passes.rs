@@ -14,6 +14,7 @@ use super::attention::Attention;
 use super::embedding::{Embedding, Inputs, Slice};
 use super::norm::{Backward, Norm};
 use super::places::{Places, Positions};
+use super::token_rows::TokenRows;
 use super::{Array, Dispatch, Gpu, View};
 use std::ops::Range;
 use values::{StageValues, Values};
@@ -71,6 +72,7 @@ impl PassBuilder<'_> {
         if let Some(base) = self.base {
             let matrices = self.places.blocks.iter().flat_map(|block| block.products());
             forward.extend(matrices.flat_map(|dense| base.merge(self.gpu, dense, self.trained)));
+            forward.extend(self.merge_token_rows(base));
         }
         forward.extend(self.token_table(self.parameters()).map(embed));
         forward.push(self.norm_forward(&values, 0));
@@ -94,7 +96,36 @@ impl PassBuilder<'_> {
         if self.base.is_none() {
             backward.extend(self.inputs_backward(values));
         }
+        let (tokens, running) = (self.inputs.tokens(), values.running.all());
+        backward.extend(
+            self.token_rows().map(|rows| rows.embedding_gradient(self.gpu, tokens, running, self.gradients)),
+        );
         backward
+    }
+
+    /// The token rows that are trained beside LoRA adapters.
+    fn token_rows(&self) -> Option<&TokenRows> {
+        self.base?.token_rows.as_ref()
+    }
+
+    /// Adds the trained token rows to the merged copies of the embedding and the head.
+    fn merge_token_rows(&self, base: &Base) -> Vec<Dispatch> {
+        let Some(rows) = &base.token_rows else { return Vec::new() };
+        let head = (!self.places.is_tied()).then_some((self.places.head, rows.places.head));
+        let mut dispatches = Vec::new();
+        for (table, added) in [(self.places.tokens, rows.places.embedding)].into_iter().chain(head) {
+            for slice in self.slices() {
+                let place = table.rows(&slice, self.places.width);
+                let merged = Slice { rows: place.of(&base.merged), tokens: slice };
+                dispatches.push(rows.merge(
+                    self.gpu,
+                    added.of(self.trained),
+                    place.of(&base.frozen),
+                    &merged,
+                ));
+            }
+        }
+        dispatches
     }
 
     /// The model parameters that the passes read.

@@ -1,11 +1,12 @@
 //! Describes a model for the GPU passes: its dimensions and the locations of its tensors.
 
-use super::adapters::{self, AdapterPlace};
+use super::adapters::{self, AdapterPlace, BasePlaces};
 use super::arrangement::{Arrangement, Place};
 use super::mlp::Layer;
 use super::pairs::Pairs;
+use super::token_rows::TokenPlaces;
 use super::{Array, decoder, gpt, mlp};
-use crate::model::{Family, LanguageShape, MlpShape, Rope, Shape};
+use crate::model::{Family, MlpShape, Rope, Shape, TrainedShape};
 
 /// How a matrix of weights is stored.
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +67,7 @@ pub(super) enum Positions {
 #[derive(Debug)]
 pub(super) enum Model {
     /// A language model and, with LoRA, the separate layout of its base model.
-    Text(Box<Places>, Option<Box<(LanguageShape, Arrangement)>>),
+    Text(Box<Places>, Option<Box<BasePlaces>>),
     /// Dense layers over rows of a table.
     Mlp(MlpShape, Vec<Layer>),
 }
@@ -100,19 +101,23 @@ pub(super) struct Places {
 impl Model {
     /// Lays out a model with its matrices first. Returns `None` for CNNs, linear models and regression, which only the
     /// CPU trains.
-    pub(super) fn new(shape: &Shape, arrangement: &mut Arrangement) -> Option<Model> {
+    pub(super) fn new(trained: &TrainedShape, arrangement: &mut Arrangement) -> Option<Model> {
+        let shape = trained.shape();
         if let Some(shape) = shape.language() {
             let arrange = |arrangement: &mut Arrangement| match &shape.family {
                 Family::Gpt(gpt) => gpt::places(gpt, shape.window, arrangement),
                 Family::Decoder(decoder) => decoder::places(decoder, shape.window, arrangement),
             };
-            if shape.adapters.is_none() {
+            let Some(adapters) = shape.adapters else {
                 return Some(Model::Text(arrange(arrangement).into(), None));
-            }
+            };
             let mut of_base = Arrangement::default();
             let mut places = arrange(&mut of_base);
             adapters::place(&shape, &mut places, arrangement);
-            return Some(Model::Text(places.into(), Some((shape, of_base).into())));
+            let token_rows = trained.token_layout().map(|layout| TokenPlaces::new(&layout, arrangement));
+            arrangement.end_of_matrices();
+            let base = BasePlaces { arrangement: of_base, adapters, token_rows };
+            return Some(Model::Text(places.into(), Some(base.into())));
         }
         match shape {
             Shape::Mlp(shape) if shape.layers > 0 && shape.classes > 1 => {

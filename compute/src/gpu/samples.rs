@@ -5,7 +5,6 @@ use super::cross_entropy::NO_TARGET;
 use super::embedding::Inputs;
 use super::{Array, Gpu};
 use crate::cpu::Score;
-use crate::data::chats::UNLEARNED;
 use crate::engine::{Batch, EngineError};
 use crate::model::MlpShape;
 
@@ -20,7 +19,7 @@ impl Samples {
     /// Sends a batch, which the engine has checked.
     pub(super) fn send(&mut self, gpu: &Gpu, batch: Batch<'_>) {
         match (self, batch) {
-            (Samples::Texts(texts), Batch::Tokens(tokens)) => texts.send(gpu, tokens),
+            (Samples::Texts(texts), Batch::Tokens(tokens)) => texts.inputs.write(gpu, tokens, texts.context),
             (Samples::Rows(rows), Batch::Rows { features, labels }) => rows.send(gpu, features, labels),
             _ => {}
         }
@@ -32,29 +31,11 @@ impl Samples {
 pub(super) struct Texts {
     pub inputs: Inputs,
     context: usize,
-    /// (R)
-    tokens: Vec<u32>,
-    targets: Vec<u32>,
 }
 
 impl Texts {
     pub(super) fn new(gpu: &Gpu, sequences: usize, context: usize) -> Texts {
-        let rows = sequences * context;
-        Texts { inputs: Inputs::new(gpu, rows), context, tokens: vec![0; rows], targets: vec![0; rows] }
-    }
-
-    /// Splits them into inputs and targets.
-    fn send(&mut self, gpu: &Gpu, texts: &[u32]) {
-        let context = self.context;
-        self.tokens.fill(0);
-        self.targets.fill(NO_TARGET);
-        let places = self.tokens.chunks_exact_mut(context).zip(self.targets.chunks_exact_mut(context));
-        for (text, (tokens, targets)) in texts.chunks_exact(context + 1).zip(places) {
-            tokens.iter_mut().zip(text).for_each(|(into, token)| *into = token & !UNLEARNED);
-            // A masked target is outside the vocabulary, so the kernel ignores it.
-            targets.copy_from_slice(&text[1..]);
-        }
-        self.inputs.write(gpu, &self.tokens, &self.targets);
+        Texts { inputs: Inputs::new(gpu, sequences * context), context }
     }
 }
 

@@ -1,9 +1,11 @@
 //! A model's companion settings: special tokens, generation settings and the chat template. They travel with the model
 //! as one file, and are written into every export.
 
+mod generation;
+
 use super::error::{HuggingFaceError, read_bytes, read_json};
 use super::file::{put, remove};
-use super::{CONFIG, CONFIG_BYTES};
+use super::{CONFIG, CONFIG_BYTES, fused};
 use crate::data::Tokenizer;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -77,7 +79,11 @@ impl Companions {
         let named = |name: &&str| Some(((*name).to_owned(), config.get(name)?.clone()));
         let tokens = TOKENS.iter().filter_map(named).filter(|(_, token)| !token.is_null()).collect();
         let files = read_files(directory, std::iter::once(GENERATION).chain(OF_TOKENIZER))?;
-        Ok(Companions { tokens, files })
+        let mut companions = Companions { tokens, files };
+        if config.get("model_type").is_some_and(|name| name == fused::MODEL_TYPE) {
+            companions.set_model_type(fused::MODEL_TYPE);
+        }
+        Ok(companions)
     }
 
     /// Takes the tokenizer settings from the files next to another tokenizer, if there are any.
@@ -89,6 +95,9 @@ impl Companions {
         if beside.contains_key(TOKENIZER_CONFIG) {
             self.files.retain(|name, _| name == GENERATION);
             self.files.extend(beside);
+        } else if let Some(Value::Object(config)) = self.files.get_mut(TOKENIZER_CONFIG) {
+            // `transformers` prefers this list to the tokenizer's own, which may have more tokens.
+            config.remove("added_tokens_decoder");
         }
         Ok(self)
     }

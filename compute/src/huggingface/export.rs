@@ -3,7 +3,7 @@
 use super::companions::Companions;
 use super::error::{HuggingFaceError, io_error};
 use super::file::{put, remove};
-use super::{CONFIG, TOKENIZER, config, weights};
+use super::{CONFIG, TOKENIZER, config, fused, weights};
 use crate::model::{Shape, Tensor};
 use std::fs;
 use std::path::Path;
@@ -114,7 +114,11 @@ pub fn export_with(
     if parameters.len() != expected {
         return Err(HuggingFaceError::ParameterCount { expected, got: parameters.len() });
     }
-    let tensors = shape.tensors();
+    let mut tensors = shape.tensors();
+    if options.companions.has_model_type(fused::MODEL_TYPE) {
+        config::make_phi3(&mut config);
+        tensors = fused::tensors(tensors);
+    }
     let broken = |tensor: &&Tensor| !parameters[tensor.range()].iter().all(|value| value.is_finite());
     if let Some(tensor) = tensors.iter().find(broken) {
         return Err(HuggingFaceError::NonFinite { path: directory.into(), name: tensor.name.clone() });

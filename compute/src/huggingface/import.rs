@@ -4,7 +4,7 @@ use super::error::HuggingFaceError;
 use super::export::Precision;
 use super::file::put;
 use super::weights::{WeightFiles, Weights, write_file};
-use super::{CONFIG, TOKENIZER, config, names_of};
+use super::{CONFIG, TOKENIZER, config, format, fused, names_of};
 use crate::model::{DecoderShape, Family, GptShape, LanguageShape, Shape, Tensor};
 use safetensors::tensor::{Dtype, TensorView};
 use std::path::{Path, PathBuf};
@@ -30,11 +30,20 @@ pub struct Imported {
 /// Fails if a file is missing, truncated, too large or malformed, the model is unsupported, or a tensor is missing,
 /// not finite, or of the wrong shape or type. The error names the file and the tensor.
 pub fn import(directory: &Path) -> Result<Imported, HuggingFaceError> {
-    let shape = config::read(&directory.join(CONFIG))?;
+    let shape = read_shape(directory)?;
     let files = WeightFiles::open(directory)?;
     let parameters = read_weights(&files, &shape)?;
     let tokenizer = Some(directory.join(TOKENIZER)).filter(|path| path.is_file());
     Ok(Imported { shape, parameters, tokenizer })
+}
+
+/// Reads only the shape of the model in `directory`, without touching its weights.
+///
+/// # Errors
+/// Fails if the configuration is missing or invalid, or the model or its format is unsupported.
+pub fn read_shape(directory: &Path) -> Result<Shape, HuggingFaceError> {
+    format::check_files(directory)?;
+    config::read(&directory.join(CONFIG))
 }
 
 /// Writes a language model's parameters as one file, in 16 bits if that loses nothing.
@@ -99,7 +108,10 @@ impl Imported {
 
 fn read_weights(files: &WeightFiles, shape: &Shape) -> Result<Vec<f32>, HuggingFaceError> {
     let weights = files.parse()?;
-    let tensors = shape.tensors();
+    let is_fused = names_of("model.layers.0.self_attn.qkv_proj.weight")
+        .iter()
+        .any(|name| weights.tensor(name).is_some());
+    let tensors = if is_fused { fused::tensors(shape.tensors()) } else { shape.tensors() };
     // Everything is checked before anything is allocated.
     let found = tensors.iter().map(|tensor| find(&weights, tensor, &files.path));
     let views: Vec<(&Path, TensorView<'_>)> = found.collect::<Result<_, _>>()?;
@@ -140,7 +152,7 @@ fn find<'a>(
 }
 
 /// The name of an untied output head in both families.
-pub(super) const HEAD: &str = "lm_head.weight";
+const HEAD: &str = "lm_head.weight";
 
 /// If the head is tied, a head in the file must equal the token embedding.
 fn check_head(

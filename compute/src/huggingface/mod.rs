@@ -6,8 +6,11 @@ mod config;
 mod error;
 mod export;
 mod file;
+mod format;
+mod fused;
 mod import;
 mod peft;
+mod untrained;
 mod vocabulary;
 mod weights;
 
@@ -18,8 +21,10 @@ pub use companions::Companions;
 pub use config::family_name;
 pub use error::HuggingFaceError;
 pub use export::{ExportOptions, Precision, export, export_in_files, export_with};
-pub use import::{Imported, import, load_weights, save_weights};
-pub use peft::export_adapters;
+pub use format::unsupported_format;
+pub use import::{Imported, import, load_weights, read_shape, save_weights};
+pub use peft::{export_adapters, export_adapters_and_rows};
+pub use vocabulary::find_tokenizer;
 
 /// Names of the files of a folder.
 const CONFIG: &str = "config.json";
@@ -42,7 +47,7 @@ pub fn is_exported(name: &str) -> bool {
 fn names_of(tensor: &str) -> [String; 2] {
     match tensor.strip_prefix("model.") {
         Some(bare) => [tensor.into(), bare.into()],
-        None if tensor == import::HEAD => [tensor.into(), tensor.into()],
+        None if tensor.starts_with("lm_head.") => [tensor.into(), tensor.into()],
         None => [format!("transformer.{tensor}"), tensor.into()],
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::error::{HuggingFaceError, read_bytes, read_json};
 use super::file;
-use super::{Imported, TOKENIZER};
+use super::{CONFIG, Imported, TOKENIZER};
 use crate::data::MAX_TOKENIZER_BYTES;
 
 impl Imported {
@@ -17,19 +17,59 @@ impl Imported {
     /// # Errors
     /// Fails if those files exist but are invalid.
     pub fn with_vocabulary(mut self, directory: &Path, into: &Path) -> Result<Imported, HuggingFaceError> {
-        let [vocabulary, merges] = ["vocab.json", "merges.txt"].map(|name| directory.join(name));
-        if self.tokenizer.is_none() && vocabulary.is_file() && merges.is_file() {
-            let tokenizer = tokenizer(directory, &vocabulary, &merges)?.to_string();
-            let path: PathBuf = into.join(TOKENIZER);
-            file::put(&path, |path| std::fs::write(path, &tokenizer))?;
-            self.tokenizer = Some(path);
+        if self.tokenizer.is_none() {
+            self.tokenizer = convert(directory, into)?;
         }
         Ok(self)
     }
 }
 
+/// The `tokenizer.json` of the model in `directory`. If there are only a vocabulary and merges, it is written to the
+/// folder `into`.
+///
+/// # Errors
+/// Fails if those files are invalid, or belong to another tokenizer than GPT-2's.
+pub fn find_tokenizer(directory: &Path, into: &Path) -> Result<Option<PathBuf>, HuggingFaceError> {
+    let own = directory.join(TOKENIZER);
+    if own.is_file() { Ok(Some(own)) } else { convert(directory, into) }
+}
+
+fn convert(directory: &Path, into: &Path) -> Result<Option<PathBuf>, HuggingFaceError> {
+    let [vocabulary, merges] = ["vocab.json", "merges.txt"].map(|name| directory.join(name));
+    if !(vocabulary.is_file() && merges.is_file()) {
+        return Ok(None);
+    }
+    let settings = optional_json(directory, "tokenizer_config.json")?;
+    // The two files do not say how a text is split into words. That depends on the tokenizer's class.
+    let config = optional_json(directory, CONFIG)?;
+    let class = [&settings["tokenizer_class"], &config["model_type"]].into_iter().find_map(Value::as_str);
+    if let Some(class) = class.filter(|class| !["GPT2Tokenizer", "GPT2TokenizerFast", "gpt2"].contains(class))
+    {
+        let reason = format!(
+            "vocab.json and merges.txt can be read only for GPT-2's tokenizer, not for that of {class:.40}; add the \
+             model's tokenizer.json, which `AutoTokenizer.save_pretrained` of transformers writes"
+        );
+        return Err(HuggingFaceError::Config { path: directory.into(), reason });
+    }
+    let tokenizer = tokenizer(directory, &settings, &vocabulary, &merges)?.to_string();
+    let path = into.join(TOKENIZER);
+    file::put(&path, |path| std::fs::write(path, &tokenizer))?;
+    Ok(Some(path))
+}
+
+/// A JSON file of the folder, or `null` if there is none.
+fn optional_json(directory: &Path, name: &str) -> Result<Value, HuggingFaceError> {
+    let path = directory.join(name);
+    if path.is_file() { read_json(&path, MAX_TOKENIZER_BYTES) } else { Ok(Value::Null) }
+}
+
 /// Builds a byte-level BPE tokenizer, as `GPT2Tokenizer` does.
-fn tokenizer(directory: &Path, vocabulary: &Path, merges: &Path) -> Result<Value, HuggingFaceError> {
+fn tokenizer(
+    directory: &Path,
+    settings: &Value,
+    vocabulary: &Path,
+    merges: &Path,
+) -> Result<Value, HuggingFaceError> {
     let wrong = |path: &Path, reason: String| HuggingFaceError::Config { path: path.into(), reason };
     let tokens: BTreeMap<String, u32> =
         serde_json::from_value(read_json(vocabulary, MAX_TOKENIZER_BYTES)?)
@@ -41,35 +81,49 @@ fn tokenizer(directory: &Path, vocabulary: &Path, merges: &Path) -> Result<Value
     if let Some(line) = pairs.iter().find(|line| line.split(' ').count() != 2) {
         return Err(wrong(merges, format!("{line:?} is not a pair of tokens")));
     }
-    let special = special_tokens(directory)?;
-    let special = special.iter().filter_map(|content| {
-        let id = tokens.get(content)?;
-        Some(json!({ "id": id, "content": content, "single_word": false, "lstrip": false, "rstrip": false,
-            "normalized": false, "special": true }))
-    });
-    let special: Vec<Value> = special.collect();
+    let added = added_tokens(settings, &optional_json(directory, "added_tokens.json")?, &tokens);
     let bytes =
         json!({ "type": "ByteLevel", "add_prefix_space": false, "trim_offsets": true, "use_regex": true });
     Ok(json!({
-        "version": "1.0", "truncation": null, "padding": null, "added_tokens": special, "normalizer": null,
+        "version": "1.0", "truncation": null, "padding": null, "added_tokens": added, "normalizer": null,
         "pre_tokenizer": bytes, "post_processor": bytes, "decoder": bytes,
         "model": { "type": "BPE", "dropout": null, "unk_token": null, "continuing_subword_prefix": "",
             "end_of_word_suffix": "", "fuse_unk": false, "byte_fallback": false, "vocab": tokens, "merges": pairs },
     }))
 }
 
-/// The special tokens in `tokenizer_config.json`, or GPT-2's if there is no such file.
-fn special_tokens(directory: &Path) -> Result<Vec<String>, HuggingFaceError> {
-    let path = directory.join("tokenizer_config.json");
-    let config = if path.is_file() { read_json(&path, MAX_TOKENIZER_BYTES)? } else { Value::Null };
-    let named = ["bos_token", "eos_token", "unk_token", "pad_token"].into_iter().filter_map(|name| {
-        let token = config.get(name)?;
-        token.as_str().or_else(|| token.get("content")?.as_str()).map(str::to_owned)
-    });
-    let mut named: Vec<String> = named.chain(["<|endoftext|>".to_owned()]).collect();
-    named.sort();
-    named.dedup();
-    Ok(named)
+/// The tokens that are matched before a text is split, in the order of their IDs: those that the settings name or list,
+/// those of the older `added_tokens.json`, and GPT-2's end-of-text token.
+fn added_tokens(settings: &Value, older: &Value, vocabulary: &BTreeMap<String, u32>) -> Vec<Value> {
+    let entry = |id: u64, content: &str, special: bool| {
+        let token = json!({ "id": id, "content": content, "single_word": false, "lstrip": false, "rstrip": false,
+            "normalized": !special, "special": special });
+        (id, token)
+    };
+    let older = older.as_object().into_iter().flatten();
+    let mut added: BTreeMap<u64, Value> =
+        older.filter_map(|(content, id)| Some(entry(id.as_u64()?, content, false))).collect();
+    let named = ["bos_token", "eos_token", "unk_token", "pad_token"].into_iter().map(|name| &settings[name]);
+    let named = named.chain(settings["additional_special_tokens"].as_array().into_iter().flatten());
+    for content in
+        named.filter_map(|token| token.as_str().or(token["content"].as_str())).chain(["<|endoftext|>"])
+    {
+        let known = added.iter().find(|(_, token)| token["content"] == content).map(|(id, _)| *id);
+        let id = known.or(vocabulary.get(content).map(|id| u64::from(*id)));
+        added.extend(id.map(|id| entry(id, content, true)));
+    }
+    for (id, listed) in settings["added_tokens_decoder"].as_object().into_iter().flatten() {
+        let (Ok(id), Some(content)) = (id.parse(), listed["content"].as_str()) else { continue };
+        let (id, mut token) = entry(id, content, listed["special"] == true);
+        for flag in ["single_word", "lstrip", "rstrip", "normalized"]
+            .into_iter()
+            .filter(|flag| listed[flag].is_boolean())
+        {
+            token[flag] = listed[flag].clone();
+        }
+        added.insert(id, token);
+    }
+    added.into_values().collect()
 }
 
 #[cfg(test)]
@@ -90,6 +144,17 @@ mod tests {
         let tokenizer = Tokenizer::load(&imported.tokenizer.unwrap()).unwrap();
         assert_eq!(tokenizer.encode("ab ab<|endoftext|>ba").unwrap(), [4, 5, 0, 2, 1]);
         assert_eq!(tokenizer.end_of_text(), Some("<|endoftext|>"));
+        write("added_tokens.json", r#"{"<a>": 6}"#);
+        write(
+            "tokenizer_config.json",
+            r#"{"added_tokens_decoder": {"7": {"content": "<|im_start|>", "special": true}}}"#,
+        );
+        let path = find_tokenizer(folder.path(), into.path()).unwrap().unwrap();
+        assert_eq!(Tokenizer::load(&path).unwrap().encode("<|im_start|>ab<a>").unwrap(), [7, 4, 6]);
+        write("tokenizer_config.json", r#"{"tokenizer_class": "Qwen2Tokenizer"}"#);
+        let error = find_tokenizer(folder.path(), into.path()).unwrap_err().to_string();
+        assert!(error.contains("Qwen2Tokenizer") && error.contains("tokenizer.json"), "{error}");
+        write("tokenizer_config.json", "{}");
         write("merges.txt", "a b c\n");
         let imported = Imported { shape, parameters: Vec::new(), tokenizer: None };
         let error = imported.with_vocabulary(folder.path(), into.path()).unwrap_err().to_string();

@@ -178,6 +178,20 @@ impl Family {
         }
     }
 
+    /// Where the token embedding and the head lie, each (V, C). They are the same range if the head is tied.
+    pub(crate) fn token_tables(&self) -> [Range<usize>; 2] {
+        match self {
+            Family::Gpt(shape) => {
+                let tokens = shape.table().1.tokens;
+                [tokens.clone(), tokens]
+            }
+            Family::Decoder(shape) => {
+                let layout = shape.table().1;
+                [layout.tokens, layout.head]
+            }
+        }
+    }
+
     /// The prefix of a block's tensor names.
     fn prefix(&self, layer: usize) -> String {
         match self {

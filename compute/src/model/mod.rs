@@ -10,6 +10,7 @@ mod logistic;
 mod mlp;
 mod shape;
 mod tensors;
+mod trained;
 
 pub use cnn::CnnShape;
 pub(crate) use cnn::{Convolution, KERNEL};
@@ -26,3 +27,5 @@ pub use mlp::MlpShape;
 pub use shape::{RowShape, Shape, TextShape};
 pub(crate) use tensors::Layout;
 pub use tensors::Tensor;
+pub(crate) use trained::TokenLayout;
+pub use trained::TrainedShape;

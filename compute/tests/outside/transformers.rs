@@ -1,7 +1,7 @@
 //! Compares losses with those of `transformers`. `data/transformers/make.py` generated the models and the expected
 //! values.
 
-use driftless_compute::{Batch, CpuEngine, EngineOptions, Optimizer, huggingface};
+use driftless_compute::{Batch, CpuEngine, EngineOptions, Family, Optimizer, RopeScaling, huggingface};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -27,6 +27,7 @@ fn losses_are_those_of_transformers() {
         ("llama", 4.161_150),
         ("llama3", 3.217_077),
         ("mistral", 4.014_183),
+        ("phi3", 4.791_355),
         ("qwen2", 3.602_279),
         ("qwen3", 3.571_930),
         ("smollm3", 3.877_414),
@@ -190,4 +191,65 @@ fn configurations_of_other_llamas_are_refused() {
     assert!(with("hidden_size", "wide".into()).contains("config.json"));
     // A head that differs from the embeddings is not tied.
     assert!(with("tie_word_embeddings", true.into()).contains("different from model.embed_tokens.weight"));
+}
+
+#[test]
+fn phi3_is_exported_with_its_own_class_and_fused_matrices() {
+    let (imported, written) = (huggingface::import(&folder("phi3")).unwrap(), tempfile::tempdir().unwrap());
+    let companions = huggingface::Companions::of_folder(&folder("phi3")).unwrap();
+    let options = huggingface::ExportOptions { companions, ..Default::default() };
+    huggingface::export_with(written.path(), &imported.shape, &imported.parameters, &options).unwrap();
+    let read = |folder: &Path, name: &str| fs::read(folder.join(name)).unwrap();
+    let json = |name| serde_json::from_slice::<serde_json::Value>(&read(written.path(), name)).unwrap();
+    assert_eq!(json("config.json")["architectures"][0], "Phi3ForCausalLM");
+    assert_eq!(
+        json("generation_config.json"),
+        serde_json::json!({ "bos_token_id": 1, "eos_token_id": 2, "pad_token_id": 0 })
+    );
+    let files = [written.path(), &folder("phi3")].map(|folder| read(folder, "model.safetensors"));
+    let [ours, theirs] = files.each_ref().map(|bytes| safetensors::SafeTensors::deserialize(bytes).unwrap());
+    assert_eq!(ours.len(), theirs.len());
+    for (name, tensor) in theirs.iter() {
+        assert!(ours.tensor(name).unwrap() == tensor, "{name}");
+    }
+}
+
+#[test]
+fn formats_that_cannot_be_trained_are_named() {
+    let with = |field: &str, value| refused("config.json", |bytes| Some(with_field(&bytes, field, value)));
+    let awq = with("quantization_config", serde_json::json!({ "quant_method": "awq", "bits": 4 }));
+    assert!(awq.contains("quantized checkpoint (awq)"), "{awq}");
+    assert!(with("model_type", "gemma3_text".into()).contains("GeGLU"));
+    for (file, name) in
+        [("m.Q4_K_M.gguf", "GGUF"), ("adapter_config.json", "PEFT"), ("pytorch_model.bin", "pickle")]
+    {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join(file), "").unwrap();
+        for path in [folder.path(), &folder.path().join(file)] {
+            let error = huggingface::import(path).unwrap_err().to_string();
+            assert!(error.contains(name), "{error}");
+        }
+    }
+}
+
+#[test]
+fn ambiguous_fields_mean_what_they_mean_in_transformers() {
+    let shape = |fields: &[(&str, serde_json::Value)]| {
+        let set = |bytes: Vec<u8>, (field, value): &(&str, serde_json::Value)| {
+            with_field(&bytes, field, value.clone())
+        };
+        let copy = changed("config.json", |bytes| Some(fields.iter().fold(bytes, set)));
+        match huggingface::read_shape(copy.path()).unwrap().language().unwrap().family {
+            Family::Decoder(shape) => shape,
+            Family::Gpt(_) => panic!("a decoder"),
+        }
+    };
+    let linear = |factor: f32| serde_json::json!({ "rope_type": "linear", "factor": factor, "rope_theta": 100.0 * factor });
+    let both = shape(&[("rope_parameters", linear(2.0)), ("rope_scaling", linear(4.0))]).rope;
+    assert_eq!((both.theta, both.scaling), (400, Some(RopeScaling::Linear { factor: 4.0 })));
+    assert_eq!(shape(&[("rope_scaling", serde_json::json!({}))]).rope.theta, 500);
+    assert_eq!(
+        shape(&[("model_type", "qwen2".into()), ("num_key_value_heads", serde_json::Value::Null)]).kv_heads,
+        4
+    );
 }

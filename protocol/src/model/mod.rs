@@ -11,6 +11,7 @@ pub mod layout;
 mod llama;
 mod names;
 mod small;
+mod token_rows;
 
 use bincode::{Decode, Encode};
 use serde::Serialize;
@@ -20,6 +21,7 @@ pub use gpt::GptShape;
 pub use language::{Adapters, Family, LanguageShape};
 pub use llama::LlamaShape;
 pub use small::{CnnShape, DenseShape, LogisticShape, MlpShape};
+pub use token_rows::TokenRowsShape;
 
 /// The model that a session trains.
 #[derive(Clone, Copy, PartialEq, Debug, Encode, Decode, Serialize)]
@@ -39,6 +41,8 @@ pub enum Model {
     Dense(DenseShape),
     /// A pretrained language model.
     Language(LanguageShape),
+    /// A pretrained language model with LoRA adapters and some trained token rows.
+    TokenRows(TokenRowsShape),
 }
 
 /// How a tensor is initialized.
@@ -195,6 +199,7 @@ impl Model {
             Model::Llama(shape) => shape.check()?,
             Model::Dense(shape) => shape.check()?,
             Model::Language(shape) => shape.check()?,
+            Model::TokenRows(shape) => shape.check()?,
         }
         within(&[("parameters", self.parameters(), 1, Model::MAX_PARAMETERS)])
     }
@@ -209,6 +214,7 @@ impl Model {
             Model::Llama(shape) => DecoderShape::from(*shape).tensors(),
             Model::Dense(shape) => shape.tensors(),
             Model::Language(shape) => shape.tensors(),
+            Model::TokenRows(shape) => shape.tensors(),
         }
     }
 
@@ -218,7 +224,7 @@ impl Model {
             Model::Gpt(shape) => shape.parameters(),
             Model::Llama(shape) => DecoderShape::from(*shape).parameters(),
             Model::Language(shape) => shape.parameters(),
-            Model::Mlp(_) | Model::Cnn(_) | Model::Logistic(_) | Model::Dense(_) => {
+            Model::Mlp(_) | Model::Cnn(_) | Model::Logistic(_) | Model::Dense(_) | Model::TokenRows(_) => {
                 self.tensors().iter().fold(0, |sum: u64, tensor| sum.saturating_add(tensor.len()))
             }
         }
@@ -230,6 +236,7 @@ impl Model {
             Model::Gpt(shape) => shape.layers,
             Model::Llama(shape) => shape.layers,
             Model::Language(shape) => shape.family.layers(),
+            Model::TokenRows(shape) => shape.language().family.layers(),
             Model::Mlp(shape) => shape.layers.saturating_add(1),
             Model::Dense(shape) => shape.layers.saturating_add(1),
             Model::Cnn(_) => CnnShape::LAYERS,
@@ -254,6 +261,7 @@ impl Model {
             Model::Gpt(shape) => whole(Family::Gpt(shape), shape.context),
             Model::Llama(shape) => whole(Family::Decoder(shape.into()), shape.context),
             Model::Language(shape) => Some(shape),
+            Model::TokenRows(shape) => Some(shape.language()),
             Model::Mlp(_) | Model::Cnn(_) | Model::Logistic(_) | Model::Dense(_) => None,
         }
     }
@@ -276,7 +284,7 @@ impl Model {
     /// The numbers of inputs and outputs of a tabular model.
     pub fn row(&self) -> Option<(u32, u32)> {
         match self {
-            Model::Gpt(_) | Model::Llama(_) | Model::Language(_) => None,
+            Model::Gpt(_) | Model::Llama(_) | Model::Language(_) | Model::TokenRows(_) => None,
             Model::Mlp(shape) => Some((shape.inputs, shape.classes)),
             Model::Cnn(CnnShape { side, channels, classes, .. }) => {
                 Some((side.saturating_mul(*side).saturating_mul(*channels), *classes))

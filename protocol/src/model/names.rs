@@ -112,6 +112,7 @@ impl<'de> Deserialize<'de> for Model {
                     Llama(LlamaShape),
                     Dense(DenseShape),
                     Language(LanguageShape),
+                    TokenRows(super::TokenRowsShape),
                 }
                 Ok(match Shape::deserialize(MapAccessDeserializer::new(map))? {
                     Shape::Gpt(shape) => Model::Gpt(shape),
@@ -121,6 +122,7 @@ impl<'de> Deserialize<'de> for Model {
                     Shape::Llama(shape) => Model::Llama(shape),
                     Shape::Dense(shape) => Model::Dense(shape),
                     Shape::Language(shape) => Model::Language(shape),
+                    Shape::TokenRows(shape) => Model::TokenRows(shape),
                 })
             }
         }

@@ -162,7 +162,7 @@ fn activations(manifest: &Manifest, threads: u32) -> u64 {
     let (parts, workers) = (SHARDS.min(batch).max(1), workers(manifest, threads));
     let rows = batch.div_ceil(parts).saturating_mul(u64::from(manifest.model.context()));
     let values = match manifest.model {
-        Model::Gpt(_) | Model::Llama(_) | Model::Language(_) => {
+        Model::Gpt(_) | Model::Llama(_) | Model::Language(_) | Model::TokenRows(_) => {
             manifest.model.language().map_or(0, |model| of_texts(&model.family, rows))
         }
         Model::Mlp(shape) => {

@@ -1,4 +1,4 @@
-//! The backward pass of a Llama-style model, from the head to the embeddings, into one flat gradient buffer.
+//! The backward pass of a Llama-style model, from the last norm to the embeddings, into one flat gradient buffer.
 
 use super::{Decoder, heads};
 use crate::cpu::activations::{Activations, Keep, Rows};
@@ -10,19 +10,16 @@ use crate::cpu::rms_norm::rms_norm_backward;
 use crate::cpu::swiglu::swiglu_backward;
 use crate::model::BlockAdapters;
 
-/// Computes the gradients of the summed loss times `scale`, after a [`forward`](super::forward()) that kept
-/// everything. The embeddings' gradients are left in the rows of `running`. Returns the summed loss in nats.
+/// Computes the gradients from that of the last norm in `narrow`, after a [`forward`](super::forward()) that kept
+/// everything. The embeddings' gradients are left in the rows of `running`.
 pub(crate) fn backward(
     model: Decoder<'_>,
-    targets: &[u32],
     rows: Rows,
-    scale: f32,
     a: &mut Activations,
     gradients: &mut Gradients<'_, '_>,
-) -> f64 {
+) {
     let (c, r, layers) = (model.shape.width, rows.count(), model.shape.layers);
     debug_assert_eq!(a.keep, Keep::Everything, "a backward pass after a forward pass that kept too little");
-    let total = head(model, targets, scale, a, gradients);
     a.running[..r * c].fill(0.0);
     for layer in (0..layers).rev() {
         stage_backward(model, 2 * layer + 2, r, a, gradients);
@@ -31,22 +28,6 @@ pub(crate) fn backward(
         attention_branch(model, layer, rows, a, gradients);
     }
     stage_backward(model, 0, r, a, gradients);
-    total
-}
-
-/// Leaves the gradient of the last norm in `narrow`.
-fn head(
-    model: Decoder<'_>,
-    targets: &[u32],
-    scale: f32,
-    a: &mut Activations,
-    gradients: &mut Gradients<'_, '_>,
-) -> f64 {
-    let (c, place) = (model.shape.width, &model.layout.head);
-    let normed = &a.normed[2 * model.shape.layers * a.rows * c..];
-    let mut of_table = gradients.of_matrix(place);
-    let table = model.matrix(place, c);
-    a.head.gradient(normed, table, targets, scale, &mut a.narrow, of_table.as_deref_mut())
 }
 
 /// The norm of `stage`, whose output's gradient is in `narrow`: adds to `running`.

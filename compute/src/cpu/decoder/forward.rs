@@ -2,7 +2,7 @@
 
 use super::{Decoder, heads};
 use crate::cpu::activations::{Activations, Keep, Rows, part, two_parts};
-use crate::cpu::matmul::{Matrix, Write, multiply};
+use crate::cpu::matmul::Matrix;
 use crate::cpu::rms_norm::{residual_rms_norm, rms_norm};
 use crate::cpu::swiglu::swiglu;
 
@@ -14,6 +14,9 @@ pub(crate) fn forward(model: Decoder<'_>, tokens: &[u32], rows: Rows, keep: Keep
     let table = model.get(&model.layout.tokens);
     for (&token, out) in tokens.iter().zip(a.residual.chunks_exact_mut(c)) {
         out.copy_from_slice(&table[part(token as usize, c)]);
+    }
+    if let Some(added) = model.adapted.and_then(|adapted| adapted.embedding) {
+        added.embed(tokens, &mut a.residual);
     }
     let (gain, epsilon) = (model.get(model.gain(0)), model.shape.norm_epsilon());
     rms_norm(&a.residual[..r * c], gain, epsilon, &mut a.normed[..r * c], &mut a.inverse[..r]);
@@ -29,7 +32,7 @@ fn attention_branch(model: Decoder<'_>, layer: usize, rows: Rows, a: &mut Activa
     let place = a.keep.layer(layer);
     let qkv = &mut a.qkv[place * a.rows * row..][..r * row];
     let normed = Matrix::new(&a.normed[a.keep.stage(2 * layer) * a.rows * c..], r, c, c);
-    multiply(qkv, row, Write::Replace, 1.0, normed, model.matrix(&block.qkv, c).transposed());
+    a.products.multiply(qkv, normed, model.matrix(&block.qkv, c).transposed());
     if let Some(adapted) = model.adapted {
         adapted.forward(&adapted.blocks[layer].qkv, normed, qkv, row, &mut a.low);
     }
@@ -38,14 +41,7 @@ fn attention_branch(model: Decoder<'_>, layer: usize, rows: Rows, a: &mut Activa
     a.attend(layer, rows);
     let all = model.shape.attended();
     let attended = Matrix::new(&a.attended[place * a.rows * all..], r, all, all);
-    multiply(
-        &mut a.narrow,
-        c,
-        Write::Replace,
-        1.0,
-        attended,
-        model.matrix(&block.projection, all).transposed(),
-    );
+    a.products.multiply(&mut a.narrow, attended, model.matrix(&block.projection, all).transposed());
     if let Some(adapted) = model.adapted {
         adapted.forward(&adapted.blocks[layer].projection, attended, &mut a.narrow, c, &mut a.low);
     }
@@ -58,21 +54,14 @@ fn feed_forward_branch(model: Decoder<'_>, layer: usize, r: usize, a: &mut Activ
     let stage = 2 * layer + 1;
     let expanded = &mut a.expanded[a.keep.layer(layer) * a.rows * 2 * hidden..][..r * 2 * hidden];
     let normed = Matrix::new(&a.normed[a.keep.stage(stage) * a.rows * c..], r, c, c);
-    multiply(expanded, 2 * hidden, Write::Replace, 1.0, normed, model.matrix(&block.expand, c).transposed());
+    a.products.multiply(expanded, normed, model.matrix(&block.expand, c).transposed());
     if let Some(adapted) = model.adapted {
         adapted.forward(&adapted.blocks[layer].expand, normed, expanded, 2 * hidden, &mut a.low);
     }
     swiglu(expanded, hidden, &mut a.active[..r * hidden]);
 
     let active = Matrix::new(&a.active, r, hidden, hidden);
-    multiply(
-        &mut a.narrow,
-        c,
-        Write::Replace,
-        1.0,
-        active,
-        model.matrix(&block.contract, hidden).transposed(),
-    );
+    a.products.multiply(&mut a.narrow, active, model.matrix(&block.contract, hidden).transposed());
     if let Some(adapted) = model.adapted {
         adapted.forward(&adapted.blocks[layer].contract, active, &mut a.narrow, c, &mut a.low);
     }

@@ -32,7 +32,7 @@ pub(super) fn complete(model: Decoder<'_>, layer: usize, rows: Rows, a: &mut Act
         }
     }
     if shape.rope.uses_rope(layer) {
-        model.rotary.rotate(qkv, row, heads, rows.length, Rotation::Forward);
+        model.rotary.rotate(qkv, row, heads, rows, Rotation::Forward);
     }
 }
 
@@ -49,7 +49,7 @@ pub(super) fn complete_backward(
     let wide = &mut a.wide_gradient[..r * row];
     let heads = shape.heads + shape.kv_heads;
     if shape.rope.uses_rope(layer) {
-        model.rotary.rotate(wide, row, heads, rows.length, Rotation::Back);
+        model.rotary.rotate(wide, row, heads, rows, Rotation::Back);
     }
     if shape.head_norms {
         let (d, normed) = (shape.head_width, heads * shape.head_width);

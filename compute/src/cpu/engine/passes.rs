@@ -3,7 +3,7 @@
 use super::Batch;
 use super::text::TextPasses;
 use crate::cpu::{self, Gradients, Score, Values};
-use crate::model::{Family, LanguageShape, Shape};
+use crate::model::{Family, LanguageShape, Shape, TrainedShape};
 
 /// The passes of one model on one thread. A batch of the wrong kind, which the engine has already excluded, gives NaN.
 pub(super) enum Passes {
@@ -15,21 +15,18 @@ pub(super) enum Passes {
 
 impl Passes {
     /// Buffers for `samples` samples, none of which is touched before a pass needs it.
-    pub(super) fn new(shape: &Shape, samples: usize) -> Passes {
-        match shape {
-            Shape::Gpt(shape) => Passes::of_text(&LanguageShape::whole(Family::Gpt(*shape)), samples),
-            Shape::Llama(shape) => {
-                Passes::of_text(&LanguageShape::whole(Family::Decoder((*shape).into())), samples)
-            }
-            Shape::Language(shape) => Passes::of_text(shape, samples),
+    pub(super) fn new(trained: &TrainedShape, samples: usize) -> Passes {
+        let of_text = |shape: &LanguageShape| {
+            Passes::Text(Box::new(TextPasses::new(shape, trained.token_layout(), samples * shape.window)))
+        };
+        match trained.shape() {
+            Shape::Gpt(shape) => of_text(&LanguageShape::whole(Family::Gpt(*shape))),
+            Shape::Llama(shape) => of_text(&LanguageShape::whole(Family::Decoder((*shape).into()))),
+            Shape::Language(shape) => of_text(shape),
             Shape::Mlp(shape) => Passes::Mlp(cpu::Mlp::new(shape, samples)),
             Shape::Cnn(shape) => Passes::Cnn(Box::new(cpu::Cnn::new(shape, samples))),
             Shape::Logistic(_) => Passes::Logistic(cpu::Logistic),
         }
-    }
-
-    fn of_text(shape: &LanguageShape, samples: usize) -> Passes {
-        Passes::Text(Box::new(TextPasses::new(shape, samples)))
     }
 
     /// Computes the gradients of the batch's summed loss times `scale`, except for the embeddings. Returns the summed
@@ -99,16 +96,17 @@ impl Passes {
     /// The logits (V) after `context`, which holds 1 to T tokens.
     pub(super) fn last_logits(&mut self, values: Values<'_>, context: &[u32]) -> Vec<f32> {
         match self {
-            Passes::Text(text) => text.last_logits(values, context),
+            Passes::Text(text) => text.last_logits(values, 0, context),
             Passes::Mlp(_) | Passes::Cnn(_) | Passes::Logistic(_) => vec![f32::NAN],
         }
     }
 }
 
 /// The number of values that a sample leaves for the embeddings' gradients, or 0 if embeddings are not trained.
-pub(super) fn embedded(shape: &Shape) -> usize {
-    let whole = shape.language().filter(|language| language.adapters.is_none());
-    whole.map_or(0, |language| language.window * language.family.width())
+pub(super) fn embedded(trained: &TrainedShape) -> usize {
+    let has_rows = trained.token_layout().is_some();
+    let language = trained.shape().language().filter(|language| language.adapters.is_none() || has_rows);
+    language.map_or(0, |language| language.window * language.family.width())
 }
 
 #[cfg(test)]

@@ -37,6 +37,14 @@ impl Pool {
         }
     }
 
+    /// Runs one task whose parallel iterators use this pool's threads.
+    pub(super) fn install<T: Send>(&self, task: impl FnOnce() -> T + Send) -> T {
+        match self {
+            Pool::Caller => task(),
+            Pool::Threads(pool) => pool.install(task),
+        }
+    }
+
     /// Does every task, in any order, and returns when all are done.
     pub(super) fn run<T: Send>(&self, tasks: impl Iterator<Item = T> + Send, each: impl Fn(T) + Sync) {
         match self {

@@ -49,7 +49,7 @@ impl CpuEngine {
     /// Forward and backward of every part of the batch, in turn by the workers: returns the sum of nats.
     fn run_shards(&mut self, batch: Batch<'_>, samples: usize, predictions: usize) -> f64 {
         let scale = 1.0 / predictions as f32;
-        let CpuEngine { shape, tensors, parameters, base, gradients, shards, workers, pool, .. } = self;
+        let CpuEngine { trained, tensors, parameters, base, gradients, shards, workers, pool, .. } = self;
         let values = values(base, parameters);
         let parts = shards.len().min(samples);
         let of = |part: usize| batch.part(part * samples / parts..(part + 1) * samples / parts, samples);
@@ -65,7 +65,7 @@ impl CpuEngine {
                 *nats = passes.gradient(values, of(part), scale, &mut gradients, embedded);
             }
         });
-        if passes::embedded(shape) > 0 {
+        if passes::embedded(trained) > 0 {
             let embedded =
                 shards[..parts].iter().enumerate().map(|(part, shard)| (of(part), &*shard.embedded));
             workers[0].passes.embed(embedded, gradients);
@@ -84,7 +84,7 @@ impl CpuEngine {
 
     /// The summed loss of the batch without the regularizer, by forward passes only.
     pub(crate) fn score(&mut self, batch: Batch<'_>) -> Result<Score, EngineError> {
-        let samples = batch.check(&self.shape)?;
+        let samples = batch.check(self.shape())?;
         // Groups are as large as a shard, whatever the number of threads.
         let group = self.options.batch.div_ceil(self.shards.len());
         let mut scores = vec![Score::default(); samples.div_ceil(group)];
@@ -100,7 +100,7 @@ impl CpuEngine {
         });
         ending::check()?;
         let total = scores.into_iter().fold(Score::default(), |total, score| total + score);
-        let total = Score { predictions: batch.predictions(&self.shape) as u64, ..total };
+        let total = Score { predictions: batch.learned(self.shape()) as u64, ..total };
         if total.nats.is_finite() { Ok(total) } else { Err(EngineError::NonFinite("loss")) }
     }
 
@@ -111,7 +111,7 @@ impl CpuEngine {
 
     /// What the regularizer adds to every mean loss.
     fn penalty(&self) -> f64 {
-        match self.shape {
+        match self.shape() {
             Shape::Logistic(shape) => cpu::penalty(shape.regularization, &self.parameters),
             _ => 0.0,
         }
@@ -119,7 +119,7 @@ impl CpuEngine {
 
     /// Adds the regularizer's gradient.
     fn add_penalty_gradient(&mut self) {
-        if let Shape::Logistic(shape) = self.shape {
+        if let Shape::Logistic(shape) = *self.shape() {
             cpu::add_penalty_gradient(shape.regularization, &self.parameters, &mut self.gradients);
         }
     }

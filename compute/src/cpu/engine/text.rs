@@ -1,27 +1,39 @@
 //! One thread's passes for language models: the code that all model families share.
 
+use crate::cpu::activations::part;
 use crate::cpu::decoder::{self, Decoder};
+use crate::cpu::head::HeadWeights;
+use crate::cpu::kv_cache::KvCache;
 use crate::cpu::matmul::Matrix;
+use crate::cpu::products::Products;
 use crate::cpu::reduce::add;
-use crate::cpu::{self, Activations, Adapted, Gradients, Keep, Rotary, Rows, Sizes, Values};
-use crate::data::chats::UNLEARNED;
+use crate::cpu::token_rows::TokenRows;
+use crate::cpu::{self, Activations, Adapted, Gradients, Keep, Rotary, Rows, Sizes, Targets, Values};
+use crate::engine::flags::{self, PADDING, TOKEN};
 use crate::model::{
     Adapters, BlockAdapters, DecoderLayout, DecoderShape, Family, GptShape, LanguageShape, Layout,
+    TokenLayout,
 };
+use std::ops::Range;
 
 /// A language model with its buffers.
 pub(super) struct TextPasses {
     model: Model,
     context: usize,
     pub(super) activations: Activations,
+    /// The inputs of all sequences, and where each sequence ends.
     tokens: Vec<u32>,
-    targets: Vec<u32>,
+    ends: Vec<usize>,
+    targets: Targets,
 }
 
 /// The model description that every pass reads.
 struct Model {
     family: Laid,
+    /// C
+    width: usize,
     adapters: Option<(Adapters, Vec<BlockAdapters>)>,
+    token_rows: Option<TokenLayout>,
 }
 
 /// A model's shape and tensor offsets.
@@ -37,8 +49,8 @@ enum Valued<'a> {
 }
 
 impl TextPasses {
-    /// For `samples` windows of T tokens.
-    pub(super) fn new(shape: &LanguageShape, samples: usize) -> TextPasses {
+    /// For passes over at most `rows` positions.
+    pub(super) fn new(shape: &LanguageShape, token_rows: Option<TokenLayout>, rows: usize) -> TextPasses {
         let family = match shape.family {
             Family::Gpt(shape) => Laid::Gpt(shape, shape.table().1),
             Family::Decoder(decoder) => {
@@ -46,15 +58,27 @@ impl TextPasses {
                 Laid::Decoder(decoder, decoder.table().1, rotary)
             }
         };
-        let (context, rows, sizes) = (shape.window, samples * shape.window, Sizes::from(shape));
-        let [tokens, targets] = [(); 2].map(|()| Vec::with_capacity(rows));
         let adapters = shape.adapters.map(|adapters| (adapters, shape.adapter_blocks()));
-        let model = Model { family, adapters };
-        TextPasses { model, context, activations: Activations::new(sizes, rows), tokens, targets }
+        TextPasses {
+            model: Model { family, width: shape.family.width(), adapters, token_rows },
+            context: shape.window,
+            activations: Activations::new(Sizes::from(shape), rows),
+            tokens: Vec::with_capacity(rows),
+            ends: Vec::new(),
+            targets: Targets::default(),
+        }
+    }
+
+    /// Makes the passes keep keys and values, and share their products among `threads` threads.
+    pub(super) fn with_cache(mut self, shape: &LanguageShape, threads: usize) -> TextPasses {
+        let Sizes { heads, layers, .. } = Sizes::from(shape);
+        self.activations.cache = Some(KvCache::new(heads, layers));
+        self.activations.products = Products::Generation { threads };
+        self
     }
 
     /// Computes the gradients of the summed loss of (N, T + 1) tokens times `scale`, and returns the summed loss. The
-    /// gradient of the embeddings' output is written to `embedded` (N T, C).
+    /// gradient of the embeddings' output is written to `embedded`, one row of C values for each input.
     pub(super) fn gradient(
         &mut self,
         values: Values<'_>,
@@ -63,14 +87,21 @@ impl TextPasses {
         gradients: &mut Gradients<'_, '_>,
         embedded: &mut [f32],
     ) -> f64 {
-        let rows = self.read(tokens);
-        let TextPasses { model, activations, tokens, targets, .. } = self;
-        let model = model.with(values);
-        model.forward(tokens, rows, Keep::Everything, activations);
-        let nats = match model {
-            Valued::Gpt(model) => cpu::backward(model, targets, rows, scale, activations, gradients),
-            Valued::Decoder(model) => decoder::backward(model, targets, rows, scale, activations, gradients),
+        self.read(tokens);
+        let TextPasses { model, activations, tokens, ends, targets, .. } = self;
+        let (rows, valued) = (Rows::new(ends), model.with(values));
+        valued.forward(tokens, rows, Keep::Everything, activations);
+        let mut trained = match &model.token_rows {
+            Some(layout) => Some(gradients.of(&layout.head)),
+            None => gradients.of_matrix(model.head_range()),
         };
+        let nats =
+            activations.head_gradient(model.head(values), targets, rows, scale, trained.as_deref_mut());
+        drop(trained);
+        match valued {
+            Valued::Gpt(model) => cpu::backward(model, rows, activations, gradients),
+            Valued::Decoder(model) => decoder::backward(model, rows, activations, gradients),
+        }
         embedded.copy_from_slice(&activations.running[..embedded.len()]);
         nats
     }
@@ -82,26 +113,27 @@ impl TextPasses {
         parts: impl Iterator<Item = (&'a [u32], &'a [f32])>,
         gradients: &mut [f32],
     ) {
-        let (tokens, positions, width) = match &self.model.family {
-            Laid::Gpt(shape, layout) => (&layout.tokens, layout.positions.clone(), shape.width),
-            Laid::Decoder(shape, layout, _) => {
-                if layout.head != layout.tokens {
-                    gradients[layout.tokens.clone()].fill(0.0);
-                }
-                (&layout.tokens, 0..0, shape.width)
-            }
+        let Model { family, width, token_rows, .. } = &self.model;
+        let (table, head, positions) = match (token_rows, family) {
+            (Some(layout), _) => (&layout.embedding, &layout.head, 0..0),
+            (None, Laid::Gpt(_, layout)) => (&layout.tokens, &layout.tokens, layout.positions.clone()),
+            (None, Laid::Decoder(_, layout, _)) => (&layout.tokens, &layout.head, 0..0),
         };
+        if head != table {
+            gradients[table.clone()].fill(0.0);
+        }
         gradients[positions.clone()].fill(0.0);
-        for (sequences, embedded) in parts {
-            let sequences = sequences.chunks_exact(self.context + 1);
-            for (sequence, embedded) in sequences.zip(embedded.chunks_exact(self.context * width)) {
-                for (at, (token, row)) in sequence.iter().zip(embedded.chunks_exact(width)).enumerate() {
-                    let of_token = tokens.start + (*token & !UNLEARNED) as usize * width;
-                    add(&mut gradients[of_token..of_token + width], row);
-                    if !positions.is_empty() {
-                        let of_position = positions.start + at * width;
-                        add(&mut gradients[of_position..of_position + width], row);
-                    }
+        for (batch, embedded) in parts {
+            let rows = batch.chunks_exact(self.context + 1);
+            let sequences = rows.flat_map(|row| flags::sequences(row).map(move |sequence| &row[sequence]));
+            let inputs = sequences.flat_map(|sequence| sequence.iter().enumerate());
+            for ((position, token), embedded) in inputs.zip(embedded.chunks_exact(*width)) {
+                let token = (token & TOKEN) as usize;
+                if let Some(row) = token_rows.as_ref().map_or(Some(token), |layout| layout.row_of(token)) {
+                    add(&mut gradients[table.clone()][part(row, *width)], embedded);
+                }
+                if !positions.is_empty() {
+                    add(&mut gradients[positions.clone()][part(position, *width)], embedded);
                 }
             }
         }
@@ -109,30 +141,48 @@ impl TextPasses {
 
     /// The sum of nats of (N, T + 1) tokens.
     pub(super) fn nats(&mut self, values: Values<'_>, tokens: &[u32]) -> f64 {
-        let rows = self.read(tokens);
-        let TextPasses { model, activations, tokens, targets, .. } = self;
-        model.with(values).forward(tokens, rows, Keep::Latest, activations);
+        self.read(tokens);
+        let TextPasses { model, activations, tokens, ends, targets, .. } = self;
+        model.with(values).forward(tokens, Rows::new(ends), Keep::Latest, activations);
         activations.loss(model.head(values), targets)
     }
 
-    /// The logits (V) after `context`, which holds 1 to T tokens.
-    pub(super) fn last_logits(&mut self, values: Values<'_>, context: &[u32]) -> Vec<f32> {
+    /// The logits (V) after `tokens`, which follow `past` positions in the KV cache.
+    pub(super) fn last_logits(&mut self, values: Values<'_>, past: usize, tokens: &[u32]) -> Vec<f32> {
         let TextPasses { model, activations, .. } = self;
-        let rows = Rows { sequences: 1, length: context.len() };
-        model.with(values).forward(context, rows, Keep::Latest, activations);
+        let rows = Rows { ends: &[tokens.len()], past };
+        model.with(values).forward(tokens, rows, Keep::Latest, activations);
         activations.last_logits(model.head(values), rows)
     }
 
-    /// Splits rows of T + 1 tokens into inputs and targets.
-    fn read(&mut self, rows: &[u32]) -> Rows {
-        let context = self.context;
-        self.tokens.clear();
-        self.targets.clear();
-        for row in rows.chunks_exact(context + 1) {
-            self.tokens.extend(row[..context].iter().map(|token| token & !UNLEARNED));
-            self.targets.extend_from_slice(&row[1..]);
+    /// Splits rows of T + 1 tokens into sequences of inputs, and their targets. Padding is left out.
+    fn read(&mut self, rows: &[u32]) {
+        let TextPasses { tokens, ends, targets, context, .. } = self;
+        tokens.clear();
+        ends.clear();
+        targets.rows.clear();
+        targets.tokens.clear();
+        for row in rows.chunks_exact(*context + 1) {
+            // The head runs on all positions of a window, because the shape of a product determines its rounding.
+            let is_window = !flags::is_packed(row);
+            for sequence in flags::sequences(row) {
+                for position in sequence {
+                    if is_window || flags::is_learned(row[position + 1]) {
+                        targets.rows.push(tokens.len());
+                        targets.tokens.push(row[position + 1]);
+                    }
+                    tokens.push(row[position] & TOKEN);
+                }
+                ends.push(tokens.len());
+            }
         }
-        Rows { sequences: self.tokens.len() / context, length: context }
+        if tokens.is_empty() {
+            // Every shard must write its gradients, so one masked position yields the zeros.
+            targets.rows.push(0);
+            targets.tokens.push(PADDING);
+            tokens.push(0);
+            ends.push(1);
+        }
     }
 }
 
@@ -143,6 +193,7 @@ impl Model {
             values: values.adapters,
             rank: adapters.rank,
             scale: adapters.scale(),
+            embedding: self.added(values, |layout| &layout.embedding),
         });
         match &self.family {
             Laid::Gpt(shape, layout) => Valued::Gpt(cpu::Model { shape, layout, values, adapted }),
@@ -152,13 +203,30 @@ impl Model {
         }
     }
 
-    /// The head's weights (V, C).
-    fn head<'a>(&self, values: Values<'a>) -> Matrix<'a> {
-        let (range, columns) = match &self.family {
-            Laid::Gpt(shape, layout) => (&layout.tokens, shape.width),
-            Laid::Decoder(shape, layout, _) => (&layout.head, shape.width),
-        };
-        Matrix::new(&values.parameters[range.clone()], range.len() / columns, columns, columns)
+    /// The trained additions to one of the two tables.
+    fn added<'a>(
+        &'a self,
+        values: Values<'a>,
+        table: fn(&TokenLayout) -> &Range<usize>,
+    ) -> Option<TokenRows<'a>> {
+        let layout = self.token_rows.as_ref()?;
+        Some(TokenRows { layout, values: &values.adapters[table(layout).clone()], width: self.width })
+    }
+
+    /// Where the head's weights (V, C) lie.
+    fn head_range(&self) -> &Range<usize> {
+        match &self.family {
+            Laid::Gpt(_, layout) => &layout.tokens,
+            Laid::Decoder(_, layout, _) => &layout.head,
+        }
+    }
+
+    fn head<'a>(&'a self, values: Values<'a>) -> HeadWeights<'a> {
+        let (table, c) = (&values.parameters[self.head_range().clone()], self.width);
+        HeadWeights {
+            table: Matrix::new(table, table.len() / c, c, c),
+            added: self.added(values, |layout| &layout.head),
+        }
     }
 }
 

@@ -20,9 +20,11 @@ fn on_the_gpu(shape: &Attention, qkv: &[f32], output_gradients: &[f32]) -> Resul
         [output_gradients.len(), shape.kept(), shape.kept(), qkv.len()]
             .map(|len| array(&vec![f32::NAN; len]));
     let (qkv, output_gradients) = (array(qkv), array(output_gradients));
-    let forward = shape.forward(gpu(), qkv.all(), outputs.all(), logarithms.all());
+    let firsts = array(&vec![0_u32; shape.sequences * shape.length]);
+    let forward = shape.forward(gpu(), qkv.all(), firsts.all(), outputs.all(), logarithms.all());
     let passed = Passed {
         qkv: qkv.all(),
+        firsts: firsts.all(),
         outputs: outputs.all(),
         logarithms: logarithms.all(),
         output_gradients: output_gradients.all(),
@@ -47,7 +49,8 @@ fn inputs(shape: &Attention) -> (Vec<f32>, Vec<f32>) {
 /// Both passes on the CPU engine.
 fn on_the_cpu(shape: &Attention, qkv: &[f32], output_gradients: &[f32]) -> (Vec<f32>, Vec<f32>) {
     let &Attention { sequences, length, heads, depth, .. } = shape;
-    let (rows, width) = (Rows { sequences, length }, heads * depth);
+    let ends: Vec<usize> = (1..=sequences).map(|count| count * length).collect();
+    let (rows, width) = (Rows::new(&ends), heads * depth);
     let head_shape = HeadShape { heads, kv_heads: shape.key_heads, depth };
     let mut scratch = Scratch::new(head_shape, length);
     let (mut largest, mut inverse_sum) = (vec![0.0; heads * rows.count()], vec![0.0; heads * rows.count()]);

@@ -12,41 +12,44 @@ impl GpuEngine {
     /// in `keep`.
     pub(super) fn in_parts(
         gpu: &Arc<Gpu>,
-        shape: Shape,
+        shape: impl Into<TrainedShape>,
         options: EngineOptions,
         sequences: usize,
         keep: Keep,
     ) -> Result<GpuEngine, EngineError> {
-        shape.check()?;
+        let trained = shape.into();
+        let shape = *trained.shape();
+        trained.check()?;
         options.check(&shape)?;
         if let Some(reason) = obstacle(&shape) {
             let adapter = gpu.adapter.name.clone();
             return Err(GpuError::Unfit { adapter, reason: reason.into() }.into());
         }
         let mut arrangement = Arrangement::default();
-        let model = Model::new(&shape, &mut arrangement);
+        let model = Model::new(&trained, &mut arrangement);
         let model = model.ok_or(EngineError::NotOnGpu { model: shape.name() })?;
         let make =
-            || GpuEngine::allocate(Arc::clone(gpu), shape, &model, arrangement, options, sequences, keep);
+            || GpuEngine::allocate(Arc::clone(gpu), trained, &model, arrangement, options, sequences, keep);
         Ok(gpu.allocating(make)?)
     }
 
     fn allocate(
         gpu: Arc<Gpu>,
-        shape: Shape,
+        trained: TrainedShape,
         model: &Model,
         arrangement: Arrangement,
         options: EngineOptions,
         sequences: usize,
         keep: Keep,
     ) -> GpuEngine {
+        let shape = *trained.shape();
         let array = |name, needed| gpu.array(name, if needed { arrangement.len } else { 0 });
         let (trains, moments) = (keep != Keep::Latest, options.optimizer.has_moments());
         let (parameters, gradients) = (array("parameters", true), array("gradients", trains));
         let (first, second) = (array("first moments", moments), array("second moments", moments));
         let outcomes = Outcomes::new(&gpu, arrangement.len);
         let base = match model {
-            Model::Text(places, Some(base)) => Base::new(&gpu, &base.0, places, base.1.clone()),
+            Model::Text(places, Some(base)) => Some(Base::new(&gpu, places, base)),
             _ => None,
         };
         let arrays = [&parameters, &gradients];
@@ -60,8 +63,8 @@ impl GpuEngine {
         let exchange = Exchange::new(&gpu, if trains { arrangement.len } else { 0 });
         let perturbed = (!trains).then(|| Perturbed::new(&gpu, &arrangement, &parameters));
         GpuEngine {
-            tensors: shape.tensors(),
-            shape,
+            tensors: trained.tensors(),
+            trained,
             gpu,
             options,
             share: 1.0,

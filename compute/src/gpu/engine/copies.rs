@@ -30,7 +30,7 @@ impl GpuEngine {
     pub fn set_base(&mut self, values: &[f32]) {
         assert_eq!(
             values.len(),
-            self.shape.base_count(),
+            self.shape().base_count(),
             "the base model has the wrong number of parameters"
         );
         let Some(base) = &self.base else { return };
@@ -67,22 +67,22 @@ impl GpuEngine {
 
     /// As [`Engine::save`](crate::Engine::save).
     pub(crate) fn save(&self) -> Result<Vec<u8>, EngineError> {
-        let all = self.shape.parameter_count();
+        let all = self.trained.parameter_count();
         let moments = if self.options.optimizer.has_moments() { all } else { 0 };
         let mut arrays = [vec![0.0; all], vec![0.0; moments], vec![0.0; moments]];
         for (array, values) in [&self.parameters, &self.first, &self.second].into_iter().zip(&mut arrays) {
             self.copy_out(array, 0..values.len(), values)?;
         }
-        Ok(checkpoint::save(&self.shape, self.steps, arrays.each_ref().map(Vec::as_slice)))
+        Ok(checkpoint::save(self.shape(), self.steps, arrays.each_ref().map(Vec::as_slice)))
     }
 
     /// As [`Engine::load`](crate::Engine::load).
     pub(crate) fn load(&mut self, bytes: &[u8]) -> Result<(), CheckpointError> {
-        let all = self.shape.parameter_count();
+        let all = self.trained.parameter_count();
         let moments = if self.options.optimizer.has_moments() { all } else { 0 };
         let mut arrays = [vec![0.0; all], vec![0.0; moments], vec![0.0; moments]];
         let into = arrays.each_mut().map(Vec::as_mut_slice);
-        self.steps = checkpoint::load(&self.shape, into, bytes)?;
+        self.steps = checkpoint::load(self.shape(), into, bytes)?;
         let [parameters, first, second] = &arrays;
         self.write(0..all, parameters);
         self.copy_in(&self.first, 0..moments, first);

@@ -7,9 +7,9 @@ impl GpuEngine {
     /// As [`Engine::gradient`](crate::Engine::gradient).
     pub(crate) fn gradient(&mut self, batch: Batch<'_>, into: &mut [f32]) -> Result<f32, EngineError> {
         self.options.check_gradient()?;
-        let all = 0..self.shape.parameter_count();
+        let all = 0..self.trained.parameter_count();
         let samples = self.some(batch)?;
-        let predictions = batch.predictions(&self.shape);
+        let predictions = batch.predictions(self.shape());
         let share = 1.0 / predictions as f32;
         let mut part_of = vec![0.0; into.len()];
         into.fill(0.0);
@@ -49,7 +49,7 @@ impl GpuEngine {
 
     /// The summed loss of the batch, and the number of correct predictions.
     pub(crate) fn score(&mut self, batch: Batch<'_>) -> Result<Score, EngineError> {
-        let samples = batch.check(&self.shape)?;
+        let samples = batch.check(self.shape())?;
         let mut total = Score::default();
         for part in self.split(batch, samples) {
             let begun = Instant::now();
@@ -58,12 +58,12 @@ impl GpuEngine {
             total = total + self.read_score()?;
             self.rest(begun);
         }
-        Ok(Score { predictions: batch.predictions(&self.shape) as u64, ..total })
+        Ok(Score { predictions: batch.learned(self.shape()) as u64, ..total })
     }
 
     /// The number of samples, which is not zero.
     fn some(&self, batch: Batch<'_>) -> Result<usize, EngineError> {
-        match batch.check(&self.shape)? {
+        match batch.check(self.shape())? {
             0 => Err(EngineError::NoSamples),
             samples => Ok(samples),
         }
@@ -79,7 +79,7 @@ impl GpuEngine {
 
     /// Reads the summed loss of the last pass.
     fn read_nats(&self) -> Result<f64, EngineError> {
-        let mut nats = vec![0.0_f32; self.sequences * self.shape.predictions()];
+        let mut nats = vec![0.0_f32; self.sequences * self.shape().predictions()];
         self.gpu.read(&self.passes.nats, 0..nats.len(), &mut nats)?;
         let total = nats.into_iter().map(f64::from).sum::<f64>();
         if total.is_finite() { Ok(total) } else { Err(EngineError::NonFinite("loss")) }

@@ -166,7 +166,7 @@ fn a_table_of_tokens_is_bound_in_slices_where_it_is_too_large() {
     let gpt2 = GptShape { layers: 1, heads: 12, width: 768, context: 16, vocabulary: 50_257 };
     let options = EngineOptions { threads: 1, batch: 2, optimizer: Optimizer::default() };
     let gpu = Gpu::checking(wgpu::Limits::default(), wgpu::Features::empty());
-    GpuEngine::in_parts(&gpu, gpt2.into(), options, 2, Keep::Everything).unwrap();
+    GpuEngine::in_parts(&gpu, gpt2, options, 2, Keep::Everything).unwrap();
 }
 
 /// Also of the digits.

@@ -1,5 +1,6 @@
 use super::{Pairs, angles};
 use crate::cpu::Rotary;
+use crate::cpu::Rows;
 use crate::cpu::matmul::{Matrix, Write, multiply};
 use crate::cpu::rotary::Rotation;
 use crate::cpu::swiglu::{swiglu, swiglu_backward};
@@ -39,7 +40,7 @@ fn rope_rotates_queries_and_keys_and_their_gradients_back() {
     let transposed_weights = Matrix::new(&weights, width, inputs, inputs).transposed();
     let mut expected = product(Matrix::new(&x, rows, inputs, inputs), transposed_weights, rows, width);
     let rotary = Rotary::new(&Rope::plain(100), 8, 7);
-    rotary.rotate(&mut expected, width, 8, 7, Rotation::Forward);
+    rotary.rotate(&mut expected, width, 8, Rows::new(&[7, 14]), Rotation::Forward);
 
     let angles = array(&angles(&Rope::plain(100), 8, 7));
     let [qkv, outputs, logarithms, means, straight, back] =
@@ -48,15 +49,17 @@ fn rope_rotates_queries_and_keys_and_their_gradients_back() {
     let epilogue = Epilogue::Rotary { into: qkv.all(), angles: angles.all(), heads };
     let forward = Product::new(rows, width, inputs).b_transposed().paired(pairs);
     let output_gradients = array(&random(3, rows * 48));
+    let firsts = array(&[0_u32; 14]);
     let passed = Passed {
         qkv: qkv.all(),
+        firsts: firsts.all(),
         outputs: outputs.all(),
         logarithms: logarithms.all(),
         output_gradients: output_gradients.all(),
     };
     gpu().run(&[
         forward.dispatch(gpu(), array(&x).all(), array(&weights).all(), epilogue),
-        heads.forward(gpu(), qkv.all(), outputs.all(), logarithms.all()),
+        heads.forward(gpu(), qkv.all(), firsts.all(), outputs.all(), logarithms.all()),
     ]);
     gpu().run(&heads.backward(gpu(), passed, None, means.all(), straight.all()));
     gpu().run(&heads.backward(gpu(), passed, Some(angles.all()), means.all(), back.all()));
@@ -71,7 +74,7 @@ fn rope_rotates_queries_and_keys_and_their_gradients_back() {
             plain[*place as usize] = *value;
         }
     }
-    rotary.rotate(&mut plain, width, 8, 7, Rotation::Back);
+    rotary.rotate(&mut plain, width, 8, Rows::new(&[7, 14]), Rotation::Back);
     assert_close(&values(&back, rows * width), &plain, TOLERANCE, "rotated back");
 }
 

@@ -36,8 +36,15 @@ impl PassBuilder<'_> {
                 Epilogue::Residual { into: into.all(), bias: self.bias(dense), before: before.all() };
             self.apply(dense, from, epilogue)
         };
+        let firsts = self.inputs.firsts();
         let rest = [
-            self.attention().forward(self.gpu, block.qkv.all(), block.attended.all(), block.logarithms.all()),
+            self.attention().forward(
+                self.gpu,
+                block.qkv.all(),
+                firsts,
+                block.attended.all(),
+                block.logarithms.all(),
+            ),
             branch(&places.projection, &block.attended, &before.residual, &between.residual),
             self.norm_forward(values, 2 * layer + 1),
             self.apply(&places.expand, &between.normed, expanded),
@@ -70,6 +77,7 @@ impl PassBuilder<'_> {
         };
         let passed = Passed {
             qkv: block.qkv.all(),
+            firsts: self.inputs.firsts(),
             outputs: block.attended.all(),
             logarithms: block.logarithms.all(),
             output_gradients: narrow,

@@ -52,6 +52,16 @@ impl PassBuilder<'_> {
                 let into = part_of_sum(first == 0, place.of(self.gradients));
                 dispatches.push(weights.dispatch(gpu, logits, normed, into));
             }
+            if let Some(token_rows) = self.token_rows().filter(|_| gradient) {
+                dispatches.push(token_rows.head_gradient(
+                    gpu,
+                    cross_entropy,
+                    logits,
+                    normed,
+                    first > 0,
+                    self.gradients,
+                ));
+            }
         }
         dispatches
     }
@@ -70,7 +80,12 @@ impl PassBuilder<'_> {
             dispatches.push(self.embedding().backward(gpu, self.inputs, running, &table));
         }
         if let Positions::Learned(positions) = self.places.positions {
-            dispatches.push(self.embedding().positions_backward(gpu, running, positions.of(gradients)));
+            dispatches.push(self.embedding().positions_backward(
+                gpu,
+                self.inputs,
+                running,
+                positions.of(gradients),
+            ));
         }
         dispatches.push(self.norm().gradients(gpu, norms.len(), values.shares.all(), all, stride));
         dispatches

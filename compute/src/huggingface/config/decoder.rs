@@ -1,7 +1,7 @@
-//! Reads and writes `config.json` for Llama-style models: Llama, Mistral, Qwen2, Qwen3 and SmolLM3.
+//! Reads and writes `config.json` for Llama-style models: Llama, Mistral, Phi-3, Qwen2, Qwen3 and SmolLM3.
 
 use super::{ConfigFile, differs};
-use crate::huggingface::HuggingFaceError;
+use crate::huggingface::{HuggingFaceError, fused};
 use crate::model::{DecoderShape, Rope, RopeScaling};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -21,6 +21,9 @@ struct Family {
     head_width: Option<usize>,
     theta: f64,
     tied: bool,
+    epsilon: f64,
+    /// Whether `sliding_window` takes effect, and its default.
+    slides: bool,
     sliding: Option<usize>,
     biases: bool,
     head_norms: bool,
@@ -36,6 +39,8 @@ const LLAMA: Family = Family {
     head_width: None,
     theta: 10_000.0,
     tied: false,
+    epsilon: 1e-6,
+    slides: false,
     sliding: None,
     biases: false,
     head_norms: false,
@@ -46,6 +51,7 @@ const MISTRAL: Family = Family {
     title: "Mistral",
     class: "MistralForCausalLM",
     kv_heads: Some(8),
+    slides: true,
     sliding: Some(4096),
     ..LLAMA
 };
@@ -76,7 +82,15 @@ const SMOLLM3: Family = Family {
     skipped: 4,
     ..LLAMA
 };
-const FAMILIES: [Family; 5] = [LLAMA, MISTRAL, QWEN2, QWEN3, SMOLLM3];
+const PHI3: Family = Family {
+    name: fused::MODEL_TYPE,
+    title: "Phi-3",
+    class: "Phi3ForCausalLM",
+    epsilon: 1e-5,
+    slides: true,
+    ..LLAMA
+};
+const FAMILIES: [Family; 6] = [LLAMA, MISTRAL, PHI3, QWEN2, QWEN3, SMOLLM3];
 
 /// The fields that matter.
 #[derive(Deserialize)]
@@ -97,6 +111,7 @@ struct Config {
     use_sliding_window: Option<bool>,
     no_rope_layers: Option<Vec<usize>>,
     no_rope_layer_interval: Option<usize>,
+    partial_rotary_factor: Option<f64>,
     /// Used up to `transformers` 4, together with `rope_scaling`.
     rope_theta: Option<f64>,
     rope_scaling: Option<Angles>,
@@ -104,13 +119,24 @@ struct Config {
     rope_parameters: Option<Angles>,
 }
 
+impl Config {
+    /// The RoPE settings that `transformers` uses, with their field. The older field wins unless it is empty.
+    fn angles(&self) -> Option<(&'static str, &Angles)> {
+        let older = self.rope_scaling.as_ref().filter(|angles| **angles != Angles::default());
+        older
+            .map(|angles| ("rope_scaling", angles))
+            .or(self.rope_parameters.as_ref().map(|angles| ("rope_parameters", angles)))
+    }
+}
+
 /// The RoPE settings.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize, PartialEq)]
 struct Angles {
     rope_theta: Option<f64>,
     rope_type: Option<String>,
     /// The older name of `rope_type`. Many files have both.
     r#type: Option<String>,
+    partial_rotary_factor: Option<f64>,
     factor: Option<f32>,
     low_freq_factor: Option<f32>,
     high_freq_factor: Option<f32>,
@@ -183,6 +209,13 @@ pub(super) fn to_json(shape: &DecoderShape) -> Value {
     config
 }
 
+/// Turns a configuration from [`to_json`] into that of the equivalent Phi-3.
+pub(in crate::huggingface) fn make_phi3(config: &mut Value) {
+    config["architectures"] = json!([PHI3.class]);
+    config["model_type"] = PHI3.name.into();
+    config["original_max_position_embeddings"] = config["max_position_embeddings"].clone();
+}
+
 fn angles(rope: &Rope) -> Value {
     let theta = f64::from(rope.theta);
     match rope.scaling {
@@ -209,14 +242,16 @@ pub(super) fn read(
         None => family.sliding,
         Some(window) => window.as_u64().and_then(|window| usize::try_from(window).ok()),
     };
+    // Likewise, `null` means one key-value head per query head.
+    let kv_heads = family.kv_heads.filter(|_| value.get("num_key_value_heads").is_none());
     let config: Config = file.parse(value)?;
     let heads = config.num_attention_heads;
-    check_supported(&config, file)?;
+    check_supported(&config, family, file)?;
     let usual = config.hidden_size.checked_div(heads).unwrap_or(0);
     Ok(DecoderShape {
         layers: config.num_hidden_layers,
         heads,
-        kv_heads: config.num_key_value_heads.or(family.kv_heads).unwrap_or(heads),
+        kv_heads: config.num_key_value_heads.or(kv_heads).unwrap_or(heads),
         head_width: config.head_dim.or(family.head_width).unwrap_or(usual),
         width: config.hidden_size,
         hidden: config.intermediate_size,
@@ -227,18 +262,18 @@ pub(super) fn read(
             skipped: skipped(&config, family, file)?,
             scaling: scaling(&config, file)?,
         },
-        epsilon: epsilon(&config, file)?,
+        epsilon: epsilon(&config, family, file)?,
         tied: config.tie_word_embeddings.unwrap_or(family.tied),
         biases: family.biases,
         head_norms: family.head_norms,
-        // Other families than Mistral must enable it explicitly, which is rejected.
-        sliding: sliding.filter(|_| family.sliding.is_some()),
+        // The other families must enable it explicitly, which is rejected.
+        sliding: sliding.filter(|_| family.slides),
     })
 }
 
 /// The RoPE base, which is an integer in every published model.
 fn theta(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<u32, HuggingFaceError> {
-    let of_rope = config.rope_parameters.as_ref().and_then(|rope| rope.rope_theta);
+    let of_rope = config.angles().and_then(|(_, angles)| angles.rope_theta);
     let theta = of_rope.or(config.rope_theta).unwrap_or(family.theta);
     let is_whole = theta.fract() == 0.0 && (2.0..=f64::from(u32::MAX)).contains(&theta);
     file.refuse("rope_theta", "an integer from 2 to 4294967295", (!is_whole).then_some(theta))?;
@@ -266,34 +301,25 @@ fn skipped(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<usiz
 
 /// The RoPE scaling.
 fn scaling(config: &Config, file: ConfigFile<'_>) -> Result<Option<RopeScaling>, HuggingFaceError> {
-    for (field, angles) in
-        [("rope_parameters", &config.rope_parameters), ("rope_scaling", &config.rope_scaling)]
-    {
-        let Some(angles) = angles else { continue };
-        let kind = angles.rope_type.as_deref().or(angles.r#type.as_deref()).unwrap_or("default");
-        let missing = || file.unsupported(field, "all factors of its type", kind);
-        match kind {
-            "default" => {}
-            "linear" => {
-                return Ok(Some(RopeScaling::Linear { factor: angles.factor.ok_or_else(missing)? }));
-            }
-            "llama3" => {
-                return Ok(Some(RopeScaling::Llama3 {
-                    factor: angles.factor.ok_or_else(missing)?,
-                    low: angles.low_freq_factor.ok_or_else(missing)?,
-                    high: angles.high_freq_factor.ok_or_else(missing)?,
-                    original: angles.original_max_position_embeddings.ok_or_else(missing)?,
-                }));
-            }
-            other => return Err(file.unsupported(field, "those of type default, linear or llama3", other)),
-        }
+    let Some((field, angles)) = config.angles() else { return Ok(None) };
+    let kind = angles.rope_type.as_deref().or(angles.r#type.as_deref()).unwrap_or("default");
+    let missing = || file.unsupported(field, "all factors of its type", kind);
+    match kind {
+        "default" => Ok(None),
+        "linear" => Ok(Some(RopeScaling::Linear { factor: angles.factor.ok_or_else(missing)? })),
+        "llama3" => Ok(Some(RopeScaling::Llama3 {
+            factor: angles.factor.ok_or_else(missing)?,
+            low: angles.low_freq_factor.ok_or_else(missing)?,
+            high: angles.high_freq_factor.ok_or_else(missing)?,
+            original: angles.original_max_position_embeddings.ok_or_else(missing)?,
+        })),
+        other => Err(file.unsupported(field, "those of type default, linear or llama3", other)),
     }
-    Ok(None)
 }
 
 /// The norms' epsilon in billionths, which is an integer in every published model.
-fn epsilon(config: &Config, file: ConfigFile<'_>) -> Result<u32, HuggingFaceError> {
-    let epsilon = config.rms_norm_eps.unwrap_or(1e-6);
+fn epsilon(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<u32, HuggingFaceError> {
+    let epsilon = config.rms_norm_eps.unwrap_or(family.epsilon);
     let billionths = (epsilon * BILLION).round();
     // Some files hold the double next to the f32.
     let is_whole = (1.0..=1e6).contains(&billionths) && (billionths / BILLION) as f32 == epsilon as f32;
@@ -302,7 +328,10 @@ fn epsilon(config: &Config, file: ConfigFile<'_>) -> Result<u32, HuggingFaceErro
 }
 
 /// Refuses every setting under which `transformers` would compute something else than the engine.
-fn check_supported(config: &Config, file: ConfigFile<'_>) -> Result<(), HuggingFaceError> {
+fn check_supported(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<(), HuggingFaceError> {
+    let rotated =
+        config.angles().and_then(|(_, angles)| angles.partial_rotary_factor).or(config.partial_rotary_factor);
+    file.refuse("partial_rotary_factor", "1", differs(rotated.filter(|_| family.name == PHI3.name), 1.0))?;
     file.refuse("hidden_act", "silu", differs(config.hidden_act.as_deref(), "silu"))?;
     file.refuse("attention_bias", "false", differs(config.attention_bias, false))?;
     file.refuse("mlp_bias", "false", differs(config.mlp_bias, false))?;

@@ -4,8 +4,10 @@
 mod decoder;
 mod gpt2;
 
-use super::CONFIG_BYTES;
+pub(super) use decoder::make_phi3;
+
 use super::error::{HuggingFaceError, read_json};
+use super::{CONFIG_BYTES, format};
 use crate::model::{Family, LanguageShape, Shape};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -39,9 +41,12 @@ pub(super) fn to_json(shape: &Shape) -> Option<Value> {
 /// The default limit of the training sequence length, because activation memory grows with it.
 const LONGEST_WINDOW: usize = 2048;
 
+const MODEL_TYPES: &str = "gpt2, llama, mistral, phi3, qwen2, qwen3, smollm3";
+
 /// Reads the shape from a configuration file.
 pub(super) fn read(path: &Path) -> Result<Shape, HuggingFaceError> {
     let value = read_json(path, CONFIG_BYTES)?;
+    format::check_config(path, &value)?;
     let file = ConfigFile(path);
     let model_type = value.get("model_type").and_then(Value::as_str).unwrap_or("missing");
     let window = value.get(WINDOW).and_then(Value::as_u64).and_then(|window| usize::try_from(window).ok());
@@ -51,9 +56,14 @@ pub(super) fn read(path: &Path) -> Result<Shape, HuggingFaceError> {
             let name = name.to_owned();
             Family::Decoder(decoder::read(file, &name, value)?)
         }
-        other => {
-            return Err(file.unsupported("model_type", "gpt2, llama, mistral, qwen2, qwen3, smollm3", other));
+        name if name.starts_with("gemma") => {
+            let reason = format!(
+                "model_type is {name:.40}, and Gemma is not supported: its blocks use GeGLU, and from Gemma 2 on also \
+                 four norms and local attention, which the engines do not implement; supported: {MODEL_TYPES}"
+            );
+            return Err(HuggingFaceError::Config { path: path.into(), reason });
         }
+        other => return Err(file.unsupported("model_type", MODEL_TYPES, other)),
     };
     let window = window.unwrap_or(family.longest_window().min(LONGEST_WINDOW));
     let shape = Shape::from(LanguageShape { family, window, adapters: None });

@@ -4,8 +4,8 @@ Random weights, away from special values such as gains of one; the Llama in seve
 """
 import torch
 from transformers import (
-    GPT2Config, GPT2LMHeadModel, LlamaConfig, LlamaForCausalLM, MistralConfig, MistralForCausalLM, Qwen2Config,
-    Qwen2ForCausalLM, Qwen3Config, Qwen3ForCausalLM, SmolLM3Config, SmolLM3ForCausalLM,
+    GPT2Config, GPT2LMHeadModel, LlamaConfig, LlamaForCausalLM, MistralConfig, MistralForCausalLM, Phi3Config,
+    Phi3ForCausalLM, Qwen2Config, Qwen2ForCausalLM, Qwen3Config, Qwen3ForCausalLM, SmolLM3Config, SmolLM3ForCausalLM,
 )
 
 torch.manual_seed(7)
@@ -45,6 +45,7 @@ llama3 = {
 for name, config, kind in [
     ("llama3", LlamaConfig(**{**alike, "max_position_embeddings": 32}, rope_parameters=llama3), LlamaForCausalLM),
     ("mistral", MistralConfig(**alike, head_dim=6, sliding_window=8), MistralForCausalLM),
+    ("phi3", Phi3Config(**alike, sliding_window=8, pad_token_id=0, eos_token_id=2), Phi3ForCausalLM),
     ("qwen2", Qwen2Config(**alike, tie_word_embeddings=True), Qwen2ForCausalLM),
     ("qwen3", Qwen3Config(**alike, head_dim=8), Qwen3ForCausalLM),
     ("smollm3", SmolLM3Config(**alike, no_rope_layer_interval=2, pad_token_id=0), SmolLM3ForCausalLM),

@@ -121,15 +121,19 @@ impl Manifest {
         let oldest = self.oldest_rules();
         let allowed = match oldest {
             RULES => {
-                "4 for this configuration; 5 and 6 are for sessions with private data or for members only"
+                "4 for this configuration; 5 and 6 are for sessions with private data or for members only, and 6 also for \
+                 language models"
             }
+            STRICT_RULES => "6 when token rows are trained beside LoRA adapters",
             _ => {
                 "5 with a table schema, fedcompass, secure aggregation, tern-loco or its codec, or a model that \
-                 brings its own settings; 6 is for sessions with private data or for members only"
+                 brings its own settings; 6 is for language models, and for sessions with private data or for members only"
             }
         };
         let closed = self.rules > oldest && (self.data.is_private() || self.is_for_members());
-        need(self.rules == oldest || closed, "rules", self.rules, allowed)
+        // A dataset may be stored as tokens, which only these rules know. The manifest does not say what its files hold.
+        let tokenized = self.rules == STRICT_RULES && self.model.is_of_texts();
+        need(self.rules == oldest || closed || tokenized, "rules", self.rules, allowed)
     }
 
     fn check_model_and_method(&self) -> Result<(), ManifestError> {

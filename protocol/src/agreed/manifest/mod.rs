@@ -332,6 +332,9 @@ impl Manifest {
 
     /// The lowest rules under which this configuration is valid.
     fn oldest_rules(&self) -> u32 {
+        if matches!(self.model, Model::TokenRows(_)) {
+            return STRICT_RULES;
+        }
         let described = self.data.schema().is_some() || matches!(self.model, Model::Dense(_));
         let masked = self.method.codec() == Some(Codec::Masked);
         let terms =
