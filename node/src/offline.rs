@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use driftless_compute::{LanguageShape, Shape, huggingface, merged};
+use driftless_compute::{LanguageShape, Shape, huggingface};
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::block::{CertifiedBlock, Height};
 use driftless_protocol::agreed::charter::Charter;
@@ -16,7 +16,7 @@ use driftless_protocol::agreed::state::{PAGE_BYTES, State};
 use driftless_protocol::agreed::transition::{self, CandidateError, CandidateJob, Invalid, Parent};
 use driftless_protocol::model::layout::LayoutError;
 
-use crate::engine::{EngineSetupError, check_size, parameters, shape_of};
+use crate::engine::{EngineSetupError, check_size, parameters, shape_of, trained_shape_of};
 use crate::session::node::{NodeError, genesis_state};
 use crate::store::{ChainReader, Folder, SessionFolder, StoreError, newest_snapshot, plain};
 
@@ -122,7 +122,7 @@ impl Offline {
         let (Some(adapted), Some(path)) = (adapted, self.base()) else { return Ok((shape, parameters)) };
         let whole = Shape::from(LanguageShape { adapters: None, ..adapted });
         let base = huggingface::load_weights(&path, &whole).map_err(EngineSetupError::from)?;
-        Ok((whole, merged(&adapted, base, &parameters)))
+        Ok((whole, trained_shape_of(&self.charter.manifest.model).merged(base, &parameters)))
     }
 
     /// The genesis state.

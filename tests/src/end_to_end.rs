@@ -5,6 +5,7 @@
 //! | `absences` | a pause outlasts a restart; `serve` gives the final model to a member that missed the end |
 //! | `adapters` | LoRA fine-tuning on chat data with two processes |
 //! | `foreign_formats` | models and datasets saved by other programs |
+//! | `chat` | a base model learns to end its answers; a model that does not fit is refused early |
 //! | `crashes` | a short run of `driftless-torture`: five times processes are killed, nothing is lost |
 //! | `demo` | several peers end with one state; its folders are of use afterwards |
 //! | `demo_faults` | a peer is killed; the demo is killed; Ctrl-C; a peer keeps failing |
@@ -45,6 +46,7 @@ mod absences;
 mod adapters;
 mod bad_input;
 mod bootstrap_nodes;
+mod chat;
 mod crashes;
 mod demo;
 mod demo_faults;

@@ -12,6 +12,7 @@ mod files;
 #[allow(unreachable_pub)]
 mod foreground;
 pub(crate) mod hints;
+mod hub;
 mod invocation;
 #[doc(hidden)]
 pub mod kept;
@@ -38,6 +39,7 @@ use driftless_protocol::basics::quantity::size;
 use crate::engine::thread::slow_down;
 use commands::audit::{self, AuditArguments};
 use commands::bench::{self, BenchArguments, ServeBlobsArguments};
+use commands::chat::{self, ChatArguments};
 use commands::devices;
 use commands::eval::{self, EvalArguments};
 use commands::export::{self, ExportArguments};
@@ -129,6 +131,7 @@ pub enum Command {
     Eval(EvalArguments),
     Predict(PredictArguments),
     Sample(SampleArguments),
+    Chat(ChatArguments),
     Export(ExportArguments),
     Import(ImportArguments),
     Preview(PreviewArguments),
@@ -221,9 +224,10 @@ async fn dispatch(arguments: Arguments, extra: &ExtraOptions, output: Output) ->
         Command::Eval(options) => eval::run(options, &dir()?, output),
         Command::Predict(options) => predict::run(options, &dir()?, output),
         Command::Sample(options) => sample::run(options, &dir()?, output),
+        Command::Chat(options) => chat::run(options, &dir()?, output),
         Command::Export(options) => export::run(options, &dir()?, output),
-        Command::Import(options) => import::run(options, &dir()?, output),
-        Command::Preview(options) => preview::run(options, output),
+        Command::Import(options) => import::run(options, &dir()?, output).await,
+        Command::Preview(options) => preview::run(options, output).await,
         Command::Plan(options) => plan::run(options, output),
         Command::Bench(options) => bench::run(options, output).await,
         Command::Devices => devices::run(output),

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use driftless_compute::{
     Adapter, AdapterChoice, CpuEngine, Engine, EngineError, EngineOptions, GpuEngine, GpuOptions, Shape,
-    adapters,
+    TrainedShape, adapters,
 };
 use driftless_protocol::basics::quantity;
 use serde::{Deserialize, Serialize};
@@ -146,11 +146,21 @@ impl Compute {
     /// # Errors
     /// The device does not exist or cannot train this model.
     pub fn engine(&self, shape: Shape, options: EngineOptions) -> Result<Engine, EngineError> {
+        self.engine_for(shape.into(), options)
+    }
+
+    /// As [`Compute::engine`], for a model that may have trained token rows.
+    pub(crate) fn engine_for(
+        &self,
+        trained: TrainedShape,
+        options: EngineOptions,
+    ) -> Result<Engine, EngineError> {
+        let shape = *trained.shape();
         let on_gpu = |adapter: &AdapterChoice| {
             let share = f32::from(self.gpu_share.0) / 100.0;
             let on =
                 GpuOptions { adapter: adapter.clone(), share, f16: self.gpu_f16, tiles: self.tiles.clone() };
-            GpuEngine::new(shape, options, &on)
+            GpuEngine::new(trained.clone(), options, &on)
         };
         match &self.device {
             Device::Cpu => {}
@@ -170,7 +180,7 @@ impl Compute {
                 }
             },
         }
-        Ok(CpuEngine::new(shape, options)?.into())
+        Ok(CpuEngine::new(trained, options)?.into())
     }
 }
 

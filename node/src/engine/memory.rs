@@ -1,4 +1,4 @@
-//! Determines the memory available to this process: the machine's, or a lower cgroup limit.
+//! Determines the memory available to this process: the machine's, or a lower cgroup limit or `ulimit`.
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,16 @@ pub fn give_back() {
 pub fn total() -> Option<u64> {
     let all = read_to_string("/proc/meminfo").ok().and_then(|text| installed(&text));
     let own = read_to_string("/proc/self/cgroup").unwrap_or_default();
-    all.into_iter().chain(limit(Path::new("/sys/fs/cgroup"), &own)).min()
+    let of_process = read_to_string("/proc/self/limits").ok().and_then(|text| process_limit(&text));
+    all.into_iter().chain(limit(Path::new("/sys/fs/cgroup"), &own)).chain(of_process).min()
+}
+
+/// The lower of the soft limits on the data segment and the address space.
+fn process_limit(limits: &str) -> Option<u64> {
+    let values = limits
+        .lines()
+        .filter_map(|line| line.strip_prefix("Max data size").or(line.strip_prefix("Max address space")));
+    values.filter_map(|values| values.split_whitespace().next()?.parse().ok()).min()
 }
 
 fn installed(meminfo: &str) -> Option<u64> {
@@ -53,6 +62,17 @@ fn limit(root: &Path, own: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_ulimit_counts() {
+        let limits =
+            "Max stack size  8388608  unlimited  bytes\nMax address space  unlimited  unlimited  bytes\n";
+        assert_eq!(process_limit(limits), None);
+        assert_eq!(
+            process_limit(&format!("{limits}Max data size  8192000000  unlimited  bytes\n")),
+            Some(8_192_000_000)
+        );
+    }
 
     #[test]
     fn the_least_limit_of_the_groups_above_counts() {

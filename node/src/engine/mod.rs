@@ -33,6 +33,7 @@ use device::Compute;
 
 pub use data::data_for;
 pub use driftless_shapes::shape_of;
+pub(crate) use driftless_shapes::trained_shape_of;
 
 /// Why an engine could not be made for a session.
 #[derive(Debug, thiserror::Error)]
@@ -137,7 +138,7 @@ impl TrainerEngine {
             }
         };
         let options = EngineOptions { threads: compute.threads, batch: training.batch as usize, optimizer };
-        let engine = compute.engine(shape_of(&charter.manifest.model), options)?;
+        let engine = compute.engine_for(trained_shape_of(&charter.manifest.model), options)?;
         let schedule =
             Schedule { peak: training.learning_rate, warm_up: training.warmup, floor: training.final_share };
         Ok(TrainerEngine {
@@ -232,15 +233,16 @@ impl TrainerEngine {
         match error {
             EngineError::NonFinite(what) => EngineFailure::NotFinite(format!("the {what}")),
             EngineError::Gpu(GpuError::Lost { .. }) => {
-                let (shape, options) = (*self.trainer.engine().shape(), *self.trainer.engine().options());
+                let (shape, options) =
+                    (self.trainer.engine().trained().clone(), *self.trainer.engine().options());
                 // Switch to a CPU engine first, so that the old engine frees its GPU memory.
-                match Compute::cpu(self.compute.threads).engine(shape, options) {
+                match Compute::cpu(self.compute.threads).engine_for(shape.clone(), options) {
                     Ok(engine) => self.trainer.set_engine(engine),
                     Err(error) => return EngineFailure::Other(error.to_string()),
                 }
                 // A GPU that is lost twice without a successful step in between would keep failing.
                 if !std::mem::replace(&mut self.gpu_lost, true)
-                    && let Ok(engine) = self.compute.engine(shape, options)
+                    && let Ok(engine) = self.compute.engine_for(shape, options)
                 {
                     self.trainer.set_engine(engine);
                 } else {

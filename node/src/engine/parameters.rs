@@ -6,14 +6,14 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::model::layout::LayoutError;
 
-use crate::engine::shape_of;
+use driftless_shapes::trained_shape_of;
 
 /// Each fragment as ranges of the engine's flat buffer.
 type Fragments = Vec<Vec<Range<usize>>>;
 
 /// The fragments, and the buffer's length.
 fn ranges(charter: &Charter) -> Result<(Fragments, usize), LayoutError> {
-    let tensors = shape_of(&charter.manifest.model).tensors();
+    let tensors = trained_shape_of(&charter.manifest.model).tensors();
     let length = tensors.iter().map(|tensor| tensor.range().end).max().unwrap_or(0);
     let tensors: Vec<(&str, usize, usize)> =
         tensors.iter().map(|tensor| (tensor.name.as_str(), tensor.offset, tensor.range().len())).collect();

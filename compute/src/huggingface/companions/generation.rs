@@ -5,8 +5,10 @@ use crate::data::Tokenizer;
 use serde_json::{Map, Value};
 
 const EOS: &str = "eos_token_id";
-/// Our own field of the generation settings, for a `model_type` that the shape does not determine. It is not exported.
+/// Our own fields, which are not exported. They are kept in the generation settings, where peers of every release accept
+/// unknown fields.
 const MODEL_TYPE: &str = "driftless_model_type";
+const LEARNS: &str = "driftless_learns";
 
 impl Companions {
     /// The EOS tokens of the generation settings and of the configuration, without duplicates.
@@ -51,7 +53,22 @@ impl Companions {
         self
     }
 
-    /// Records a `model_type` for exports.
+    /// Records that the model is fine-tuned on conversations, and so learns the end token of its chat template.
+    #[doc(hidden)]
+    pub fn set_learns_answers(&mut self) {
+        if let Some(settings) = self.generation_settings() {
+            settings.insert(LEARNS.into(), "answers".into());
+        }
+    }
+
+    /// Whether [`Companions::set_learns_answers`] was called.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn learns_answers(&self) -> bool {
+        self.files.get(GENERATION).is_some_and(|settings| settings[LEARNS] == "answers")
+    }
+
+    /// Records a `model_type` that the shape does not determine.
     pub(super) fn set_model_type(&mut self, model_type: &str) {
         if let Some(settings) = self.generation_settings() {
             settings.insert(MODEL_TYPE.into(), model_type.into());

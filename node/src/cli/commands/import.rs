@@ -3,18 +3,20 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use driftless_compute::Family;
 use driftless_compute::huggingface::{self, Companions, ExportOptions};
+use driftless_compute::{Family, Shape};
 use driftless_output::{Inputs, OutputFolder};
 use serde_json::json;
 
 use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::cli::hints::{dir_flag, quoted};
+use crate::cli::hub::{self, Files};
 use crate::cli::output::{Output, bytes};
+use crate::engine::total_memory;
 use crate::store::Folder;
 
-/// Validate a Hugging Face model (GPT-2, Llama, Mistral, Qwen2, Qwen3 or SmolLM3) and store a copy for `new
+/// Validate a Hugging Face model (GPT-2, Llama, Mistral, Phi-3, Qwen2, Qwen3 or SmolLM3) and store a copy for `new
 /// --from`.
 #[derive(Debug, Clone, Args)]
 #[command(
@@ -22,7 +24,7 @@ use crate::store::Folder;
 )]
 pub struct ImportArguments {
     /// A folder with config.json and either model.safetensors or the shards listed in
-    /// model.safetensors.index.json.
+    /// model.safetensors.index.json; or OWNER/NAME of a model on the Hugging Face Hub.
     pub folder: PathBuf,
     /// The name to store the model under [default: the folder's name].
     #[arg(long)]
@@ -33,11 +35,28 @@ pub struct ImportArguments {
     pub context: Option<usize>,
 }
 
+/// Checks that the model's weights fit into memory as float32, before any is read.
+pub(super) fn check_loadable(shape: &Shape) -> Result<(), CommandError> {
+    let needed = 4 * shape.parameter_count() as u64;
+    match total_memory().filter(|total| needed > *total) {
+        None => Ok(()),
+        Some(total) => Err(CommandError::Failed(format!(
+            "this model does not fit: its weights alone need {} of memory, but this machine has {}; use a smaller \
+             model or a machine with more memory",
+            bytes(needed),
+            bytes(total)
+        ))),
+    }
+}
+
 /// Validates the model and copies it to `DIR/imports/NAME`, in float32 with normalized tensor names.
-pub(crate) fn run(options: &ImportArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(options: &ImportArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
     let failed = |source| CommandError::File { path: std::env::temp_dir(), source };
     let scratch = tempfile::tempdir().map_err(failed)?;
-    let whole = huggingface::import(&options.folder)?.with_vocabulary(&options.folder, scratch.path())?;
+    let shape = huggingface::read_shape(&hub::model_folder(&options.folder, Files::Settings, output).await?)?;
+    check_loadable(&shape)?;
+    let from = hub::model_folder(&options.folder, Files::All, output).await?;
+    let whole = huggingface::import(&from)?.with_vocabulary(&from, scratch.path())?;
     let imported = match options.context {
         Some(context) => {
             whole.with_context(context).map_err(|error| CommandError::Usage(format!("--context: {error}")))?
@@ -60,12 +79,12 @@ pub(crate) fn run(options: &ImportArguments, dir: &Path, output: Output) -> Resu
             kept.display()
         )));
     }
-    let companions = Companions::of_folder(&options.folder)?;
+    let companions = Companions::of_folder(&from)?;
     let how =
         ExportOptions { tokenizer: imported.tokenizer.as_deref(), companions, ..ExportOptions::default() };
     let folder = OutputFolder::new(&kept).map_err(files::failed(&kept))?;
     huggingface::export_with(folder.staging(), &imported.shape, &imported.parameters, &how)?;
-    folder.commit(&Inputs::new([&options.folder]), |_| false).map_err(files::failed(&kept))?;
+    folder.commit(&Inputs::new([&from]), |_| false).map_err(files::failed(&kept))?;
     let shape = imported.shape;
     let language = shape.language();
     let language = language.ok_or_else(|| {

@@ -2,9 +2,11 @@
 
 pub mod audit;
 pub mod bench;
+pub mod chat;
 pub(crate) mod devices;
 pub mod eval;
 pub mod export;
+mod generation;
 pub mod guests;
 pub mod history;
 pub mod identity;

@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use driftless_compute::huggingface;
+use driftless_compute::huggingface::{self, Imported};
 use driftless_compute::sequences::Sample;
 use serde::Serialize;
 
 use super::ColumnArgument;
 use super::new::from;
 use crate::cli::error::CommandError;
+use crate::cli::hub::{self, Files};
 use crate::cli::output::Output;
 use crate::founding::dataset::Dataset;
 use crate::founding::texts::Reads;
@@ -65,9 +66,13 @@ struct Model {
     context: usize,
 }
 
-fn model_of(options: &PreviewArguments, scratch: &Path) -> Result<Model, CommandError> {
-    let folder = &options.from;
-    let mut model = huggingface::import(folder)?.with_vocabulary(folder, scratch)?;
+fn model_of(options: &PreviewArguments, folder: &Path, scratch: &Path) -> Result<Model, CommandError> {
+    let tokenizer = match &options.tokenizer {
+        Some(given) => Ok(Some(given.clone())),
+        None => huggingface::find_tokenizer(folder, scratch),
+    };
+    let mut model =
+        Imported { shape: huggingface::read_shape(folder)?, parameters: Vec::new(), tokenizer: tokenizer? };
     if let Some(context) = options.context {
         model = model
             .with_context(context)
@@ -75,15 +80,16 @@ fn model_of(options: &PreviewArguments, scratch: &Path) -> Result<Model, Command
     }
     Ok(Model {
         context: model.shape.text().map_or(0, |text| text.context),
-        tokenizer: options.tokenizer.clone().or(model.tokenizer),
+        tokenizer: model.tokenizer,
         companions: from::companions(folder, options.tokenizer.as_deref(), scratch)?,
     })
 }
 
-pub(crate) fn run(options: &PreviewArguments, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(options: &PreviewArguments, output: Output) -> Result<(), CommandError> {
     let scratch =
         tempfile::tempdir().map_err(|source| CommandError::File { path: std::env::temp_dir(), source })?;
-    let model = model_of(options, scratch.path())?;
+    let folder = hub::model_folder(&options.from, Files::Settings, output).await?;
+    let model = model_of(options, &folder, scratch.path())?;
     let reads = Reads { tokenizer: model.tokenizer.as_deref(), companions: model.companions.as_deref() };
     let dataset = Dataset::new(&options.data, &options.columns.names, reads)?;
     let is_fixed = options.context.is_some() || !dataset.needs_tokens()?;

@@ -7,18 +7,17 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use driftless_compute::Tokenizer;
-use driftless_compute::huggingface::{self, Companions, ExportOptions, Precision};
+use driftless_compute::huggingface::{self, ExportOptions, Precision};
 use driftless_output::OutputFolder;
 use serde_json::json;
 
 use super::StateArgument;
 use super::eval::{load, no_text};
+use super::generation::TextSettings;
 use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::cli::output::Output;
-use crate::engine::shape_of;
-use crate::founding::terms::TermsError;
+use crate::engine::{shape_of, trained_shape_of};
 
 /// Export a session's latest model: a language model as a Hugging Face folder, a tabular model as ONNX and
 /// safetensors.
@@ -68,11 +67,7 @@ pub(crate) fn run(options: &ExportArguments, dir: &Path, output: Output) -> Resu
         return Err(no_text(&shape, "exported because the session has no table schema"));
     }
     let tokenizer = offline.tokenizer();
-    let carried = offline.companions().as_deref().map(Companions::load).transpose()?.unwrap_or_default();
-    let companions = match &tokenizer {
-        Some(path) => carried.with_end_of_text(&Tokenizer::load(path).map_err(TermsError::from)?),
-        None => carried,
-    };
+    let companions = TextSettings::of(&offline)?.companions;
     let precision = match options.dtype {
         None | Some(NumberType::F32) => Precision::F32,
         Some(NumberType::Bf16) => Precision::Bf16,
@@ -82,7 +77,18 @@ pub(crate) fn run(options: &ExportArguments, dir: &Path, output: Output) -> Resu
     let folder = OutputFolder::new(&options.out).map_err(files::failed(&options.out))?;
     let written = match &options.adapters {
         Some(base) => {
-            huggingface::export_adapters(folder.staging(), &shape, &offline.parameters()?, base, &how)?;
+            let (trained, parameters) =
+                (trained_shape_of(&offline.charter.manifest.model), offline.parameters()?);
+            let has_rows = trained.parameter_count() > shape.parameter_count();
+            let merged = if has_rows { offline.model(&offline.state)?.1 } else { Vec::new() };
+            huggingface::export_adapters_and_rows(
+                folder.staging(),
+                &trained,
+                &parameters,
+                &merged,
+                base,
+                &how,
+            )?;
             "adapter_config.json and adapter_model.safetensors, which PEFT can load"
         }
         None => {

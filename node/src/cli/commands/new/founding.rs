@@ -52,7 +52,7 @@ fn build(
         )));
     }
     let imported =
-        match options.from.as_deref().map(|from| from::source(from, folder, scratch)).transpose()? {
+        match options.from.as_deref().map(|from| from::source(from, options, folder, scratch)).transpose()? {
             Some(Source::Session(parent)) => {
                 refuse_epochs(options)?;
                 let data = data::for_successor(&parent, options, scratch, output)?;
@@ -87,8 +87,9 @@ fn build(
         beginning.map(|(from, model)| from::beginning(from, model, options, scratch, output)).transpose()?;
     let prepared =
         beginning.as_mut().map(|beginning| data::for_model(beginning, options, scratch)).transpose()?;
+    let has_conversations = prepared.as_ref().is_some_and(|prepared| prepared.summary.has_conversations());
     let preset = match &beginning {
-        Some(beginning) => tuning::preset(terms::preset_of(&beginning.shape)?),
+        Some(beginning) => beginning.preset(has_conversations, output)?,
         None => Manifest::preset(options.model.as_deref().unwrap_or(Model::NAMES[0]))
             .map_err(|error| CommandError::Usage(error.to_string()))?,
     };

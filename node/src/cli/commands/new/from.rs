@@ -1,21 +1,27 @@
 //! `new --from`: starts a session from a pretrained model or from another session's state.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use driftless_compute::huggingface::{self, Companions, Imported};
 use driftless_compute::{Adapters, LanguageShape, Shape, Tokenizer};
-use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::{Data, Manifest, Preset};
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::model::Model;
 
 use super::NewArguments;
-use super::founding::{admission, committee, overrides, pacing};
+use super::founding::{admission, committee, method, overrides, pacing};
+use super::new_tokens::NewTokens;
+use crate::cli::commands::import::check_loadable;
 use crate::cli::commands::verify::with_progress;
 use crate::cli::error::CommandError;
+use crate::cli::hub::{self, Files};
 use crate::cli::output::Output;
 use crate::cli::report::ParentState;
-use crate::founding::FoundingFiles;
-use crate::founding::terms::{Founding, TermsError};
+use crate::engine::check_size;
+use crate::founding::terms::{self, Founding, Overrides, TermsError};
+use crate::founding::{FoundingFiles, tuning};
 use crate::offline;
 use crate::store::{Folder, SessionFolder};
 use crate::succession::{self, Wishes};
@@ -28,9 +34,30 @@ pub(super) enum Source {
     Session(SessionFolder),
 }
 
+/// Downloads the model if `--from` names one on the Hugging Face Hub, and returns options that name its folder.
+pub(super) async fn download(
+    options: NewArguments,
+    dir: &Path,
+    output: Output,
+) -> Result<NewArguments, CommandError> {
+    let is_session = |name: &str| offline::find(dir, Some(name)).is_ok();
+    let from =
+        options.from.as_deref().filter(|from| hub::model_name(from).is_some_and(|name| !is_session(name)));
+    let Some(from) = from else { return Ok(options) };
+    check_memory(&hub::model_folder(from, Files::Settings, output).await?, &options)?;
+    Ok(NewArguments { from: Some(hub::model_folder(from, Files::All, output).await?), ..options })
+}
+
 /// Resolves the value of `--from`. A folder that is neither a session folder nor a data folder is a model.
-pub(super) fn source(from: &Path, folder: &Folder, scratch: &Path) -> Result<Source, CommandError> {
-    let is_model = from.is_dir() && !from.join("chain").is_dir() && !from.join("sessions").is_dir();
+pub(super) fn source(
+    from: &Path,
+    options: &NewArguments,
+    folder: &Folder,
+    scratch: &Path,
+) -> Result<Source, CommandError> {
+    let is_gguf = from.is_file() && from.extension() == Some("gguf".as_ref());
+    let is_model =
+        is_gguf || (from.is_dir() && !from.join("chain").is_dir() && !from.join("sessions").is_dir());
     match from.to_str() {
         Some(text) if !is_model => match offline::find(folder.path(), Some(text)) {
             Err(error) if !from.exists() => {
@@ -38,8 +65,36 @@ pub(super) fn source(from: &Path, folder: &Folder, scratch: &Path) -> Result<Sou
             }
             found => Ok(Source::Session(found?)),
         },
-        _ => Ok(Source::Model(huggingface::import(from)?.with_vocabulary(from, scratch)?)),
+        _ => {
+            check_memory(from, options)?;
+            let model = huggingface::import(from)?;
+            Ok(Source::Model(if options.tokenizer.is_some() {
+                model
+            } else {
+                model.with_vocabulary(from, scratch)?
+            }))
+        }
     }
+}
+
+/// Refuses a model that cannot be trained here even on the shortest sequences, from its configuration alone.
+fn check_memory(from: &Path, options: &NewArguments) -> Result<(), CommandError> {
+    let shape = huggingface::read_shape(from)?;
+    if let Some(language) = shape.language().filter(|_| !options.print_manifest) {
+        let smallest = LanguageShape { window: 1, adapters: adapters(options), ..language };
+        let preset = tuning::preset(terms::preset_of(&smallest.into())?);
+        let requested = Overrides { method: Some(method(options, &preset.model)), ..Overrides::default() };
+        let committee = Committee::Elected { founder: Default::default() };
+        let manifest =
+            tuning::apply(requested, preset)?.manifest(committee, Data::Private { max_tokens_per_slot: 1 });
+        check_size(&manifest)
+            .map_err(|error| CommandError::Failed(format!("this session does not fit: {error}")))?;
+    }
+    check_loadable(&shape)
+}
+
+fn adapters(options: &NewArguments) -> Option<Adapters> {
+    options.lora.map(|rank| Adapters { rank: rank.into(), alpha: 2 * usize::from(rank) })
 }
 
 /// A pretrained model, and the files that joining peers need for it.
@@ -50,6 +105,7 @@ pub(super) struct Beginning {
     pub parameters: Option<Vec<f32>>,
     pub tokenizer: Option<PathBuf>,
     pub files: FoundingFiles,
+    new_tokens: NewTokens,
 }
 
 /// Resizes the embeddings for the tokenizer, and writes the files that all peers need.
@@ -61,9 +117,14 @@ pub(super) fn beginning(
     output: Output,
 ) -> Result<Beginning, CommandError> {
     let tokenizer = options.tokenizer.clone().or_else(|| model.tokenizer.clone());
-    let model = match &tokenizer {
+    let (model, added) = match &tokenizer {
         Some(tokenizer) => with_room_for(tokenizer, model, output)?,
-        None => model,
+        None => (model, 0..0),
+    };
+    let companions = companions(from, options.tokenizer.as_deref(), scratch)?;
+    let new_tokens = match tokenizer.as_deref().filter(|_| options.lora.is_some()) {
+        Some(tokenizer) => NewTokens::of(&model, added, tokenizer, companions.as_deref())?,
+        None => NewTokens::default(),
     };
     let Imported { shape, parameters, .. } = match options.context {
         Some(context) => {
@@ -71,16 +132,29 @@ pub(super) fn beginning(
         }
         None => model,
     };
-    let companions = companions(from, options.tokenizer.as_deref(), scratch)?;
     let files = FoundingFiles { companions, ..FoundingFiles::default() };
-    let (Some(rank), Some(language)) = (options.lora, shape.language()) else {
-        return Ok(Beginning { shape, parameters: Some(parameters), tokenizer, files });
+    let (adapters @ Some(_), Some(language)) = (adapters(options), shape.language()) else {
+        return Ok(Beginning { shape, parameters: Some(parameters), tokenizer, files, new_tokens });
     };
     let base = scratch.join("model.safetensors");
     huggingface::save_weights(&base, &shape, &parameters)?;
-    let adapters = Some(Adapters { rank: rank.into(), alpha: 2 * usize::from(rank) });
-    let shape = Shape::from(LanguageShape { adapters, ..language });
-    Ok(Beginning { shape, parameters: None, tokenizer, files: FoundingFiles { base: Some(base), ..files } })
+    let (shape, files) =
+        (Shape::from(LanguageShape { adapters, ..language }), FoundingFiles { base: Some(base), ..files });
+    Ok(Beginning { shape, parameters: None, tokenizer, files, new_tokens })
+}
+
+impl Beginning {
+    /// The default configuration for fine-tuning this model. With conversations, the model's settings are also updated
+    /// to say that it learns to end its answers.
+    pub(super) fn preset(&self, has_conversations: bool, output: Output) -> Result<Preset, CommandError> {
+        if let Some(path) = self.files.companions.as_deref().filter(|_| has_conversations) {
+            let mut companions = Companions::load(path)?;
+            companions.set_learns_answers();
+            companions.save(path)?;
+        }
+        let preset = tuning::preset(terms::preset_of(&self.shape)?);
+        Ok(Preset { model: self.new_tokens.train(preset.model, has_conversations, output), ..preset })
+    }
 }
 
 /// Writes the token and chat template settings of the model (or of another tokenizer) to a file for joining
@@ -103,9 +177,15 @@ pub(crate) fn companions(
     Ok(Some(path))
 }
 
-/// Tokens may have been added to a tokenizer after its model was trained.
-fn with_room_for(tokenizer: &Path, model: Imported, output: Output) -> Result<Imported, CommandError> {
-    let tokens = Tokenizer::load(tokenizer).map_err(TermsError::from)?.vocabulary();
+/// Extends the model to the tokenizer's vocabulary. Also returns the tokens that the model's own tokenizer lacks, some
+/// of which may already have unused rows.
+fn with_room_for(
+    tokenizer: &Path,
+    model: Imported,
+    output: Output,
+) -> Result<(Imported, Range<usize>), CommandError> {
+    let size = |path: &Path| Tokenizer::load(path).map(|tokenizer| tokenizer.vocabulary());
+    let tokens = size(tokenizer).map_err(TermsError::from)?;
     let known = model.shape.text().map_or(0, |text| text.vocabulary);
     if tokens > known {
         let added = tokens - known;
@@ -114,7 +194,8 @@ fn with_room_for(tokenizer: &Path, model: Imported, output: Output) -> Result<Im
              trained"
         ));
     }
-    Ok(model.with_tokens(tokens))
+    let own = model.tokenizer.as_deref().filter(|own| *own != tokenizer).and_then(|own| size(own).ok());
+    Ok((model.with_tokens(tokens), own.unwrap_or(known).min(known)..tokens))
 }
 
 /// Verifies the parent session's folder and creates a session from its state.

@@ -5,6 +5,7 @@ mod disclosure;
 pub(super) mod founding;
 pub(super) mod from;
 mod manifest_file;
+mod new_tokens;
 pub mod table;
 
 use std::path::PathBuf;
@@ -64,9 +65,9 @@ pub struct NewArguments {
     /// A Hugging Face tokenizer.json [default: byte-level tokens].
     #[arg(long, value_name = "FILE")]
     pub tokenizer: Option<PathBuf>,
-    /// Fine-tune a pretrained model, or continue from another session. Give a Hugging Face folder (GPT-2,
-    /// Llama, Mistral, Qwen2, Qwen3 or SmolLM3), the path that `import` printed, or a session's name, id
-    /// prefix or folder.
+    /// Fine-tune a pretrained model, or continue from another session. Give a Hugging Face folder or OWNER/NAME on
+    /// the Hub (GPT-2, Llama, Mistral, Phi-3, Qwen2, Qwen3 or SmolLM3), the path that `import` printed, or a
+    /// session's name, id prefix or folder.
     ///
     /// A session is verified first, and the new one starts from its latest certified state. It inherits the
     /// model, method and dataset, and the hyperparameters unless you override them. Parameters and outer
@@ -181,7 +182,9 @@ pub(crate) async fn run(
     dir: PathBuf,
     output: Output,
 ) -> Result<(), CommandError> {
-    let options = &NewArguments { data: driftless_compute::with_labels(&options.data), ..masked(options)? };
+    let options = NewArguments { data: driftless_compute::with_labels(&options.data), ..masked(options)? };
+    // Download before the node handles signals, so that Ctrl-C interrupts it.
+    let options = &from::download(options, &dir, output).await?;
     let mut typed = extra.settings(&options.network)?;
     // The creator stays a candidate, so that it can be elected again.
     typed.settings.stand = Some(true);

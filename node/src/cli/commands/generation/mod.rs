@@ -1,0 +1,160 @@
+//! Text generation with a session's latest model, which `sample`, `chat` and `demo` share.
+
+mod pieces;
+
+use std::io::{Read, Write};
+use std::time::Instant;
+
+use driftless_compute::huggingface::{ChatTemplate, Companions};
+use driftless_compute::sample::{Generator, SampleError, Sampling};
+use driftless_compute::{CHATS, CpuEngine, Tokenizer};
+use driftless_output::printable;
+
+use super::eval::{engine_of, no_text};
+use crate::cli::error::CommandError;
+use crate::cli::output::Output;
+use crate::cli::streams::Stdout;
+use crate::engine::shape_of;
+use crate::offline::Offline;
+use pieces::Pieces;
+
+/// The most tokens that the model sees, unless it was trained on more. It bounds the KV cache.
+const WINDOW: usize = 8192;
+
+/// A session's tokenizer and model settings.
+pub(super) struct TextSettings {
+    /// `None` if tokens are bytes.
+    pub tokenizer: Option<Tokenizer>,
+    /// After fine-tuning on conversations, their EOS is the token that ended the answers.
+    pub companions: Companions,
+}
+
+impl TextSettings {
+    pub(super) fn of(offline: &Offline) -> Result<TextSettings, CommandError> {
+        let companions =
+            offline.companions().as_deref().map(Companions::load).transpose()?.unwrap_or_default();
+        let Some(path) = offline.tokenizer() else { return Ok(TextSettings { tokenizer: None, companions }) };
+        let tokenizer = Tokenizer::load(&path)?;
+        let mut companions = companions.with_end_of_text(&tokenizer);
+        if (companions.learns_answers() || has_marked_chats(offline))
+            && let Some(end) = end_token(&companions, &tokenizer)
+        {
+            companions = companions.with_eos(end, &tokenizer);
+        }
+        Ok(TextSettings { tokenizer: Some(tokenizer), companions })
+    }
+
+    /// The tokens at which generation stops.
+    pub(super) fn stops(&self) -> Vec<u32> {
+        let Some(tokenizer) = &self.tokenizer else { return Vec::new() };
+        let others = [self.companions.end_of_text(tokenizer), end_token(&self.companions, tokenizer)];
+        self.companions.eos_token_ids().into_iter().chain(others.into_iter().flatten()).collect()
+    }
+}
+
+/// The token that ends an answer in the model's chat template.
+pub(super) fn end_token(companions: &Companions, tokenizer: &Tokenizer) -> Option<u32> {
+    ChatTemplate::of(companions).ok()??.end_token(tokenizer)
+}
+
+/// Whether the dataset has conversations in the text format of rules 5, whose model settings do not record that.
+fn has_marked_chats(offline: &Offline) -> bool {
+    offline.texts().unwrap_or_default().iter().any(|path| {
+        let mut start = [0; CHATS.len()];
+        std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok()
+            && start == CHATS.as_bytes()
+    })
+}
+
+/// An inference engine with the latest state of a language model.
+pub(super) fn language_model(offline: &Offline, threads: Option<usize>) -> Result<CpuEngine, CommandError> {
+    let shape = shape_of(&offline.charter.manifest.model);
+    match shape.text() {
+        Some(_) => engine_of(offline, threads, 1),
+        None => Err(no_text(&shape, "used to generate text")),
+    }
+}
+
+/// The sampling settings of a command's flags.
+pub(super) fn sampling(temperature: f32, top_k: usize, seed: u64) -> Sampling {
+    Sampling { temperature, top_k: Some(top_k).filter(|kept| *kept > 0), seed }
+}
+
+/// Prints a piece of generated text at once, unless the output is JSON.
+pub(super) fn stream(output: Output, piece: &str) {
+    if !output.is_json() {
+        // `Stdout` remembers a failure.
+        let _ = Stdout.write_all(printable(piece).as_bytes()).and_then(|()| Stdout.flush());
+    }
+}
+
+/// A generated text.
+#[derive(Debug)]
+pub(super) struct Generated {
+    pub text: String,
+    /// The number of tokens, without the EOS.
+    pub tokens: usize,
+    /// Whether the model ended the text with an EOS.
+    pub ended: bool,
+    /// The speed after the first token, which excludes the time for the prompt.
+    pub tokens_per_second: Option<f64>,
+}
+
+/// Generates texts with one KV cache.
+pub(super) struct Writer<'a> {
+    generator: Generator<'a>,
+    tokenizer: Option<&'a Tokenizer>,
+    stops: Vec<u32>,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(
+        engine: &'a CpuEngine,
+        tokenizer: Option<&'a Tokenizer>,
+        stops: Vec<u32>,
+        sampling: &Sampling,
+    ) -> Result<Writer<'a>, CommandError> {
+        let window = engine.shape().text().map_or(0, |text| text.context).max(WINDOW);
+        Ok(Writer { generator: Generator::new(engine, window, sampling).map_err(failed)?, tokenizer, stops })
+    }
+
+    /// The most tokens that the model sees.
+    pub(super) fn window(&self) -> usize {
+        self.generator.window()
+    }
+
+    /// Generates up to `length` tokens after `prompt`, and passes their text to `each` as it comes.
+    pub(super) fn write(
+        &mut self,
+        prompt: &[u32],
+        length: usize,
+        mut each: impl FnMut(&str),
+    ) -> Result<Generated, CommandError> {
+        let (mut tokens, mut pieces) = (prompt.to_vec(), Pieces::after(self.tokenizer, prompt));
+        let (mut first, mut ended) = (None, false);
+        while !ended && tokens.len() - prompt.len() < length {
+            let token = self.generator.next_token(&tokens).map_err(failed)?;
+            first.get_or_insert_with(Instant::now);
+            ended = self.stops.contains(&token);
+            if !ended {
+                tokens.push(token);
+                each(&pieces.push(token).unwrap_or_default());
+            }
+        }
+        let written = &tokens[prompt.len()..];
+        let timed = (written.len() + usize::from(ended)).saturating_sub(1);
+        let tokens_per_second =
+            first.filter(|_| timed > 0).map(|first| timed as f64 / first.elapsed().as_secs_f64());
+        each(&pieces.rest(&[]));
+        Ok(Generated {
+            text: Pieces::after(self.tokenizer, prompt).rest(written),
+            tokens: written.len(),
+            ended,
+            tokens_per_second,
+        })
+    }
+}
+
+fn failed(error: SampleError) -> CommandError {
+    CommandError::Failed(error.to_string())
+}
