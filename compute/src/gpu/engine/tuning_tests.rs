@@ -16,11 +16,10 @@ fn compare(gpu: &Arc<Gpu>, trained: &TrainedShape) {
     assert_near(&found, &expected, "gradient");
 }
 
+/// With learned positions. The next test packs conversations for a model with RoPE too.
 #[test]
 fn packed_conversations_have_the_loss_and_the_gradient_of_the_cpu_engine() {
-    for model in models() {
-        compare(gpu(), &model.into());
-    }
+    compare(gpu(), &models()[0].into());
 }
 
 /// The trained tokens lie in two slices of the table, and the head runs in several blocks of rows.
