@@ -33,7 +33,7 @@ const EVENTS: usize = 256;
 /// The minimum time for which a fetch lets a push of the same blob continue.
 const GRACE: Duration = Duration::from_secs(3);
 /// Slices being served, pushes being received and fetches in progress at a time.
-const SERVING: usize = 64;
+const SERVING: usize = driftless_protocol::agreed::limits::SERVED_DOWNLOADS;
 const SERVING_NON_MEMBERS: usize = SERVING / 4;
 const RECEIVING: usize = 32;
 pub(super) const FETCHING: usize = 64;

@@ -93,7 +93,7 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Limits {
         Limits {
-            established_incoming: 192,
+            established_incoming: limits::INCOMING_CONNECTIONS,
             established_outgoing: 96,
             established_total: 336,
             established_per_peer: 4,

@@ -36,6 +36,12 @@ pub const MIRRORS: usize = 4;
 pub const STATED_VOTES: usize = 8;
 /// Announcements returned to a restarted peer that asks what its key signed.
 pub const STATED_ANNOUNCEMENTS: usize = 32;
+/// Control connections that a peer accepts from members. The node and the simulator share this limit.
+#[doc(hidden)]
+pub const INCOMING_CONNECTIONS: u32 = 192;
+/// Downloads that a peer serves to members at a time. The node and the simulator share this limit.
+#[doc(hidden)]
+pub const SERVED_DOWNLOADS: usize = 64;
 
 pub(crate) fn check_certified(what: &'static str, certified: &CertifiedBlock) -> Result<(), WireError> {
     if certified.certificate.precommits.len() > MAX_SEATS {

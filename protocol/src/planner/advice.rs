@@ -7,11 +7,12 @@
 use super::Plan;
 
 /// Losses in nats per byte at equal tokens, measured on `gpt:tiny` with the presets, four peers,
-/// 1,536,000 tokens (our own runs, each at its preset's learning rate).
+/// 1,536,000 tokens (our own runs, each with its preset's inner optimizer and learning rate: AdamW for
+/// `streaming-diloco` and `co2`, and Muon for the others).
 pub const MEASURED: [(&str, f64); 6] = [
     ("muloco", 1.74),
     ("streaming-diloco", 2.01),
-    ("sparse-loco", 2.26),
+    ("sparse-loco", 1.91),
     ("co2", 2.27),
     ("tern-loco", 1.66),
     ("tern-loco-thin", 1.78),

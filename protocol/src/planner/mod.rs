@@ -24,6 +24,7 @@ mod disk;
 mod fit;
 mod memory;
 mod pace;
+mod period;
 #[cfg(test)]
 mod tests;
 
@@ -32,6 +33,8 @@ pub use disk::Disk;
 pub use fit::{Limits, Misfit, Nearest, misfits, nearest};
 pub use memory::{CHECKPOINTS_IN_FILES, Memory, memory};
 pub use pace::{ON_A_LINE, Pace};
+#[doc(hidden)]
+pub use period::ShortenedPeriod;
 
 use crate::agreed::manifest::{Manifest, Pacing};
 use crate::basics::rate::Rate;

@@ -145,10 +145,7 @@ impl Preset {
     pub fn with_method(mut self, name: MethodName) -> Preset {
         match name {
             MethodName::StreamingDiLoCo => {}
-            MethodName::SparseLoCo => {
-                let (period, eta, beta, codec) = (self.method.period(), 1.0, 0.95, SparseLoCo::CODEC);
-                self.method = Method::SparseLoCo(SparseLoCo { period, eta, beta, codec });
-            }
+            MethodName::SparseLoCo => self.with_top_k(),
             MethodName::Co2 => {
                 let (period, codec) = (self.method.period(), self.method.codec().unwrap_or(Codec::E3M0));
                 let (eta, beta, phi, penalty) = (1.0, 0.2, 1.0, true);
@@ -207,6 +204,17 @@ impl Preset {
         }
         self.training.optimizer = optimizer;
         self
+    }
+
+    /// Language models get TernLoCo's inner optimizer, with an outer step that suits it. Tables keep the
+    /// paper's values.
+    fn with_top_k(&mut self) {
+        let (eta, beta) = if self.model.is_of_texts() { (1.6, 0.7) } else { (1.0, 0.95) };
+        let (period, codec) = (self.method.period(), SparseLoCo::CODEC);
+        self.method = Method::SparseLoCo(SparseLoCo { period, eta, beta, codec });
+        if self.model.is_of_texts() {
+            self.training = self.training.for_muon();
+        }
     }
 
     /// With fewer bits the residual is larger, and a peer may keep less of it in its parameters.

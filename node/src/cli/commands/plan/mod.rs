@@ -10,8 +10,8 @@ use driftless_protocol::basics::quantity;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
 use driftless_protocol::planner::{
-    Advice, ByRole, Circumstances, Limits, Line, Nearest, Peers, Plan, Role, misfits, nearest, plan,
-    recommend,
+    Advice, ByRole, Circumstances, Limits, Line, Nearest, Peers, Plan, Role, ShortenedPeriod, misfits,
+    nearest, plan, recommend,
 };
 use driftless_protocol::session::WRITES_PER_DAY;
 use serde_json::json;
@@ -136,6 +136,15 @@ pub(crate) fn run(options: &PlanArguments, output: Output) -> Result<(), Command
         .collect();
     planned.iter().for_each(|planned| output.object(&object(planned, &around)));
     output.text(&text(options, &planned, &around));
+    let step = Span((1e6 / around.steps_per_second) as u64);
+    for Planned { name, manifest, .. } in &planned {
+        if let Some(shortened) = ShortenedPeriod::of(manifest, step) {
+            output.note(&format!(
+                "warning: {name}: {shortened}. The estimate assumes the full period, so raise the deadline \
+                 in a manifest file or lower --period"
+            ));
+        }
+    }
     if let Some(noise) = options.dp {
         print_privacy(noise, output)?;
     }
