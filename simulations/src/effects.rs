@@ -232,9 +232,7 @@ impl World {
         };
         let counted = |closing: &Closing| closing.counted.iter().filter_map(|one| peer(one.member)).collect();
         let closed = block.closings().map(|closing| (closing.slot, counted(closing))).collect();
-        let traffic = self.peers.iter().map(|peer| peer.traffic);
-        let sent = traffic.map(|traffic| traffic.messages_sent + traffic.blobs_sent).sum();
-        Some(Decided { at: self.now, closed, tokens: 0, sent })
+        Some(Decided { at: self.now, closed, tokens: 0, sent: self.bytes_sent() })
     }
 
     fn send(&mut self, from: usize, to: &[PeerKey], message: Message) -> Result<(), Violation> {

@@ -2,6 +2,7 @@
 
 use driftless_protocol::basics::time::{Span, Time};
 
+use crate::flows::Access;
 use crate::happening::Scheduled;
 use crate::random::Random;
 use crate::world::{Violation, World};
@@ -70,6 +71,23 @@ pub enum Fault {
     Heal,
     /// Sets the message loss, in messages per 1000.
     Loss(u32),
+    /// Sets a peer's bandwidth.
+    Bandwidth {
+        /// Which peer.
+        peer: usize,
+        /// Its bandwidth from now on.
+        access: Access,
+    },
+    /// Sets the number of incoming connections that a voter accepts, in place of the node's limit.
+    ConnectionLimit(usize),
+}
+
+impl Fault {
+    /// Whether it may delay blocks even if no voter waits for a straggler.
+    fn delays_blocks(&self) -> bool {
+        use Fault::{ConnectionLimit, Full, Heal, Loss, Slow};
+        !matches!(self, Full { .. } | Slow { .. } | Heal | Loss(0) | ConnectionLimit(_))
+    }
 }
 
 /// `count` crashes at random instants before `end`, each down for up to `down`.
@@ -104,7 +122,7 @@ pub fn partitions(seed: u64, peers: usize, count: usize, end: Time, lasting: Spa
 impl World {
     pub(crate) fn fault(&mut self, fault: Fault) -> Result<(), Violation> {
         self.checkers.progress.disturbed(self.now);
-        if !matches!(fault, Fault::Full { .. } | Fault::Slow { .. } | Fault::Heal | Fault::Loss(0)) {
+        if fault.delays_blocks() {
             self.checkers.stalls.stop_watching();
         }
         match fault {
@@ -153,6 +171,8 @@ impl World {
                 self.all_look_around();
             }
             Fault::Loss(per_mille) => self.network.set_loss(per_mille),
+            Fault::Bandwidth { peer, access } => self.set_bandwidth(peer, access),
+            Fault::ConnectionLimit(limit) => self.topology.set_limit(limit),
         }
         Ok(())
     }

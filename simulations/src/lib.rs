@@ -75,7 +75,9 @@ pub mod timesheet;
 mod topology;
 #[allow(unreachable_pub)]
 mod transfers;
+mod updates;
 pub mod world;
 
 pub use setup::{Lie, PeerSetup, Setup};
+pub use updates::ValueLie;
 pub use world::{Violation, World};

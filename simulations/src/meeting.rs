@@ -24,12 +24,23 @@ impl World {
         self.peers[a].is_up() && self.peers[b].is_up() && self.network.joins(a, b)
     }
 
+    /// Opens or closes the connection between two peers.
+    pub(crate) fn link(&mut self, a: usize, b: usize) -> Result<(), Violation> {
+        let in_reach = self.reach(a, b);
+        if let Some((a, b)) = self.topology.update(a, b, in_reach) {
+            self.schedule(self.now + self.network.latency(b, a), Scheduled::Link { a, b });
+        }
+        self.meet(a, b)?;
+        self.meet(b, a)
+    }
+
     /// Notifies `who` if its connection to `whom` has changed.
-    pub(crate) fn meet(&mut self, who: usize, whom: usize) -> Result<(), Violation> {
+    fn meet(&mut self, who: usize, whom: usize) -> Result<(), Violation> {
         if !self.peers[who].is_up() {
             return Ok(());
         }
-        let now = self.reach(who, whom).then(|| self.peers[whom].life);
+        let is_connected = self.reach(who, whom) && self.topology.admits(who, whom);
+        let now = is_connected.then(|| self.peers[whom].life);
         let before = self.peers[who].met.get(&whom).copied();
         let key = self.peers[whom].key;
         match now {

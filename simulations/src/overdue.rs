@@ -8,6 +8,7 @@ use driftless_protocol::session::event::Waiting;
 
 use crate::checkers::{Promise, Terms};
 use crate::engine::Nominal;
+use crate::faults::Fault;
 use crate::peer::Peer;
 use crate::setup::{Lie, Setup};
 use crate::world::{Violation, World};
@@ -38,7 +39,8 @@ impl World {
             return false;
         };
         let status = session.status();
-        let honest = matches!(setup.lie, None | Some(Lie::Boasts)) && !miscomputes && !unreadable;
+        let honest =
+            matches!(setup.lie, None | Some(Lie::Boasts | Lie::Values(_))) && !miscomputes && !unreadable;
         let writes = self.peers[peer].full.is_none();
         honest
             && writes
@@ -65,7 +67,12 @@ pub(crate) fn progress_parameters(setup: &Setup, charter: &Charter, nominal: Opt
     // A path carries one peer's contributions. An access link carries those of all peers, or one peer's
     // to all.
     let path = links.filter_map(|link| link.bandwidth).min().map(|rate| (one, rate));
-    let rates = setup.peers.iter().flat_map(|peer| [peer.access.up, peer.access.down]);
+    let later = setup.faults.iter().filter_map(|(_, fault)| match fault {
+        Fault::Bandwidth { access, .. } => Some(*access),
+        _ => None,
+    });
+    let accesses = setup.peers.iter().map(|peer| peer.access).chain(later);
+    let rates = accesses.flat_map(|access| [access.up, access.down]);
     // No peer waits for a link that carries nothing.
     let line = rates.flatten().filter(|rate| *rate > 1).min().map(|rate| (one.saturating_mul(peers), rate));
     let time = |(bytes, rate): (u64, u64)| Span(bytes.saturating_mul(1_000_000) / rate.max(1));

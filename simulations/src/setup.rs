@@ -20,6 +20,7 @@ use crate::faults::Fault;
 use crate::flows::Access;
 use crate::network::{Link, Reach};
 use crate::random::Random;
+use crate::updates::ValueLie;
 
 /// A whole simulation before it starts.
 #[derive(Debug, Clone)]
@@ -82,6 +83,8 @@ pub enum Lie {
     Certifies,
     /// Fabricated one-byte samples.
     Invents,
+    /// Updates whose values did not come from its training.
+    Values(ValueLie),
 }
 
 impl Default for PeerSetup {

@@ -54,6 +54,12 @@ impl Timesheet {
         ]
     }
 
+    /// The share of all peers' time that was counted.
+    #[must_use]
+    pub fn counted_share(&self) -> f64 {
+        self.counted / self.columns().iter().map(|(_, seconds)| seconds).sum::<f64>()
+    }
+
     fn add(&mut self, peer: &Peer, end: Time) {
         let switched = peer.switched.iter().map(|(at, on)| (*at, on.then_some(Waiting::No)));
         let events = peer.events().iter().filter_map(|(at, event)| match event {

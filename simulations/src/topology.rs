@@ -3,8 +3,13 @@
 //! In a small simulation all peers are connected to each other. In a large one, a peer is connected to
 //! the voters, as the protocol requires, and to six others, like gossipsub's mesh in `node`. These are
 //! its neighbours on three random rings through all peers, so the sparse mesh is always connected.
+//!
+//! A voter accepts as many incoming connections as the node does, in the order of their arrival. It is assumed
+//! to have dialled the other voters and its six neighbours itself. A peer that it refuses waits for a place.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+use driftless_protocol::agreed::limits::INCOMING_CONNECTIONS;
 
 use crate::random::Random;
 
@@ -26,6 +31,28 @@ struct Crowd {
     mesh: Vec<BTreeSet<usize>>,
     /// Who is connected to whom.
     links: Vec<BTreeSet<usize>>,
+    /// By voter.
+    incoming: BTreeMap<usize, Incoming>,
+    limit: usize,
+}
+
+/// The peers that have dialled a voter.
+#[derive(Debug, Default)]
+struct Incoming {
+    accepted: BTreeSet<usize>,
+    refused: BTreeSet<usize>,
+}
+
+impl Crowd {
+    /// The voter and the peer that dials it, if the connection between two counts against a limit.
+    fn dialled(&self, a: usize, b: usize) -> Option<(usize, usize)> {
+        match [a, b].map(|peer| self.incoming.contains_key(&peer)) {
+            _ if self.mesh[a].contains(&b) => None,
+            [true, false] => Some((a, b)),
+            [false, true] => Some((b, a)),
+            _ => None,
+        }
+    }
 }
 
 impl Topology {
@@ -50,7 +77,42 @@ impl Topology {
             false => mesh[peer].union(&voters).copied().collect(),
         };
         let links = (0..count).map(links).collect();
-        Topology { count, crowd: Some(Crowd { mesh, links }) }
+        let incoming = voters.iter().map(|voter| (*voter, Incoming::default())).collect();
+        Topology { count, crowd: Some(Crowd { mesh, links, incoming, limit: INCOMING_CONNECTIONS as usize }) }
+    }
+
+    /// Sets the number of incoming connections that a voter accepts from now on.
+    pub fn set_limit(&mut self, limit: usize) {
+        self.crowd.iter_mut().for_each(|crowd| crowd.limit = limit);
+    }
+
+    /// Takes or frees a voter's place for the connection between two peers, depending on whether they reach
+    /// each other. Returns a refused pair that should try again.
+    pub fn update(&mut self, a: usize, b: usize, in_reach: bool) -> Option<(usize, usize)> {
+        let crowd = self.crowd.as_mut()?;
+        let (voter, peer) = crowd.dialled(a, b)?;
+        let Incoming { accepted, refused } = crowd.incoming.get_mut(&voter)?;
+        refused.remove(&peer);
+        if !in_reach {
+            accepted.remove(&peer);
+        } else if accepted.len() < crowd.limit {
+            accepted.insert(peer);
+        } else if !accepted.contains(&peer) {
+            refused.insert(peer);
+        }
+        (accepted.len() < crowd.limit).then(|| refused.pop_first()).flatten().map(|next| (voter, next))
+    }
+
+    /// Whether no voter's limit keeps two peers apart.
+    pub fn admits(&self, a: usize, b: usize) -> bool {
+        let Some(crowd) = &self.crowd else { return true };
+        crowd.dialled(a, b).is_none_or(|(voter, peer)| crowd.incoming[&voter].accepted.contains(&peer))
+    }
+
+    /// The number of peers that wait for a place at one voter or more.
+    pub fn refused(&self) -> usize {
+        let voters = self.crowd.iter().flat_map(|crowd| crowd.incoming.values());
+        voters.flat_map(|voter| &voter.refused).collect::<BTreeSet<_>>().len()
     }
 
     /// Whom a peer is connected to, if they reach each other.
@@ -77,6 +139,24 @@ mod tests {
         let topology = Topology::new(1, &[true, false, false]);
         assert_eq!(topology.neighbours(1), [0, 2]);
         assert!(topology.mesh(1).is_none());
+    }
+
+    #[test]
+    fn a_full_voter_refuses_peers_until_a_place_is_free() {
+        let seats: Vec<bool> = (0..250).map(|peer| peer == 0).collect();
+        let mut topology = Topology::new(7, &seats);
+        let neighbours = topology.mesh(0).unwrap().clone();
+        let dialling: Vec<usize> = (1..250).filter(|peer| !neighbours.contains(peer)).collect();
+        assert!((1..250).all(|peer| topology.update(peer, 0, true).is_none()));
+        let (accepted, refused) = dialling.split_at(192);
+        assert!(accepted.iter().chain(&neighbours).all(|peer| topology.admits(0, *peer)));
+        assert!(refused.iter().all(|peer| !topology.admits(*peer, 0)));
+        assert_eq!(topology.refused(), refused.len());
+        assert_eq!(topology.update(0, accepted[5], false), Some((0, refused[0])));
+        // If that one has gone too, the place is offered to the next.
+        assert_eq!(topology.update(0, refused[0], false), Some((0, refused[1])));
+        assert_eq!(topology.update(0, refused[1], true), None);
+        assert!(topology.admits(0, refused[1]) && !topology.admits(0, accepted[5]));
     }
 
     #[test]

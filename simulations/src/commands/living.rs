@@ -1,60 +1,111 @@
-//! Runs a simulation to its end and summarizes the result.
+//! Runs a simulation to its end, validates its model at intervals, and summarizes the result.
 
-use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::basics::time::Time;
 use driftless_protocol::session::event::Ending;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::CommandError;
-use crate::scenario::Plan;
-use crate::world::World;
+use crate::peer::Peer;
+use crate::scenario::Timing;
+use crate::world::{Validation, Validator, World};
 
-/// Runs the simulation until the voters have finished, and every other peer that still can. The callback
-/// is called periodically with the simulation and the token count at which it ends.
-pub(super) fn live(
+/// What ended a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum End {
+    Tokens,
+    Duration,
+    Limit,
+    Violation,
+}
+
+/// Runs the simulation until its duration is over, or until the voters and every other peer that still can
+/// have finished. Returns the summary, also after a failure. `told` is called periodically.
+pub(super) fn simulate(
     world: &mut World,
-    plan: &Plan,
-    limit: Span,
-    told: &mut dyn FnMut(&World, u64),
-) -> Result<(), CommandError> {
-    let seats: Vec<bool> = plan.setup.peers.iter().map(|peer| peer.seat).collect();
-    let ended = |world: &World| {
-        let mut voters = world.peers().iter().zip(&seats).filter(|(_, seat)| **seat);
-        voters.all(|(peer, _)| peer.ending().is_some()) && world.is_over()
-    };
-    let tokens = plan.setup.manifest.stop_at.unwrap_or(0).max(1);
+    timing: &Timing,
+    told: &mut dyn FnMut(&World),
+) -> (Value, Result<(), CommandError>) {
+    let (mut validator, mut curve) = (Validator::new(timing.windows), Vec::new());
+    let mut end = if timing.ends_normally { End::Duration } else { End::Limit };
+    let mut error = None;
+    for stop in timing.validations() {
+        match advance(world, stop, told) {
+            Ok(false) => {}
+            Ok(true) => end = End::Tokens,
+            Err(violation) => (end, error) = (End::Violation, Some(violation)),
+        }
+        match validator.validate(world) {
+            Ok(validation) => curve.push(validation),
+            Err(failure) => error = error.or(Some(format!("cannot compute the validation loss: {failure}"))),
+        }
+        if end == End::Tokens || error.is_some() {
+            break;
+        }
+    }
+    let error = error.or_else(|| unfinished(world, timing, end));
+    (
+        summary(world, timing, end, &curve, error.as_deref()),
+        error.map(CommandError::Failed).map_or(Ok(()), Err),
+    )
+}
+
+/// Runs until `stop`. Returns whether the session ended before that.
+fn advance(world: &mut World, stop: Time, told: &mut dyn FnMut(&World)) -> Result<bool, String> {
+    let voters: Vec<usize> =
+        (0..world.peers().len()).filter(|peer| world.peers()[*peer].setup.seat).collect();
     let mut count = 0_u64;
-    let done = world.run_until(Time(limit.0), |world| {
+    let ended = world.run_until(stop, |world| {
         count += 1;
         // The callback may read the wall clock, which is slow.
         if count.is_multiple_of(256) {
-            told(world, tokens);
+            told(world);
         }
-        ended(world)
+        voters.iter().all(|voter| world.peers()[*voter].ending().is_some()) && world.is_over()
     });
-    let done = done.map_err(|violation| CommandError::Failed(violation.to_string()))?;
-    let complete = (0..seats.len())
-        .filter(|index| seats[*index])
-        .all(|index| matches!(world.peers()[index].ending(), Some(Ending::Complete | Ending::Left)));
-    if done && complete {
-        return Ok(());
-    }
-    let seconds = limit.0 / 1_000_000;
-    Err(CommandError::Failed(format!("not all peers finished within {seconds} virtual seconds")))
+    ended.map_err(|violation| violation.to_string())
+}
+
+/// The error of a run that did not end as its scenario asks.
+fn unfinished(world: &World, timing: &Timing, end: End) -> Option<String> {
+    let is_done = |peer: &Peer| matches!(peer.ending(), Some(Ending::Complete | Ending::Left));
+    let are_done = world.peers().iter().filter(|peer| peer.setup.seat).all(is_done);
+    (end != End::Duration && !(end == End::Tokens && are_done)).then(|| {
+        format!(
+            "not all peers finished within {} virtual seconds: raise `limit`, or use `duration` in its place \
+             to end the run normally at that time",
+            timing.end.0 / 1_000_000
+        )
+    })
 }
 
 /// The result of a run, as JSON.
-pub(super) fn summary(seed: u64, world: &World, error: Option<&CommandError>) -> Value {
+fn summary(world: &World, timing: &Timing, end: End, curve: &[Validation], error: Option<&str>) -> Value {
     let control = &world.certified().control;
     let digest = world.certified().digest();
-    let mut losses = world.peers().iter().filter_map(|peer| peer.validation_loss());
-    // A peer that left or is switched off may be behind.
-    let mut complete = world.peers().iter().filter(|peer| peer.ending() == Some(Ending::Complete));
-    let identical = complete.all(|peer| peer.head() == Some((control.height, digest)));
-    let traffic = world.peers().iter().map(|peer| peer.traffic());
-    let sent: u64 = traffic.map(|traffic| traffic.messages_sent + traffic.blobs_sent).sum();
-    let error = error.map(ToString::to_string);
-    json!({"event": "summary", "error": error, "seed": seed, "heights": control.height,
-        "tokens": control.counted_tokens, "seconds": world.now().0 as f64 / 1e6, "digest": digest.to_string(),
-        "replicas_identical": identical, "bytes_sent": sent, "validation_loss": losses.next(),
-        "trace": world.trace().to_string(), "events": world.happened()})
+    // A peer that has not completed the session may be behind.
+    let identical = world.peers().iter().all(|peer| {
+        let is_behind = peer.head().is_none_or(|(height, _)| height < control.height);
+        peer.head() == Some((control.height, digest)) || is_behind && peer.ending() != Some(Ending::Complete)
+    });
+    let seconds = world.now().0 as f64 / 1e6;
+    let last = curve.last().filter(|last| last.seconds >= seconds);
+    let reaches =
+        |point: &&Validation| point.loss.zip(timing.target).is_some_and(|(loss, target)| loss <= target);
+    let reached = curve.iter().find(reaches);
+    json!({
+        "event": "summary", "error": error, "ended_by": end, "seed": world.seed, "heights": control.height,
+        "tokens": control.counted_tokens, "seconds": seconds, "digest": digest.to_string(),
+        "replicas_identical": identical, "trace": world.trace().to_string(), "events": world.happened(),
+        "bytes_sent": world.bytes_sent(), "roles": world.roles(), "refused_peers": world.topology.refused(),
+        "counted_share": world.counted_share(), "steps_per_contribution": world.steps_per_contribution(),
+        "loss_source": world.loss_source(), "validation": curve,
+        "validation_loss": last.and_then(|last| last.loss),
+        "validation_accuracy": last.and_then(|last| last.accuracy),
+        "target_loss": timing.target,
+        "seconds_to_target": reached.map(|point| point.seconds),
+        "tokens_to_target": reached.map(|point| point.tokens),
+        "bytes_to_target": reached.map(|point| point.bytes_sent),
+    })
 }

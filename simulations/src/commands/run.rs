@@ -8,12 +8,12 @@ use driftless_protocol::basics::time::{Span, Time};
 use serde_json::Value;
 
 use super::CommandError;
-use super::living::{live, summary};
+use super::living::simulate;
 use crate::faults;
 use crate::report::{Run, check_folder};
-use crate::scenario::{Plan, Scenario, ScenarioError};
+use crate::scenario::{Plan, Scenario, ScenarioError, Timing};
 use crate::setup::Setup;
-use crate::world::World;
+use crate::world::{LossSource, World};
 
 /// Arguments of `run`.
 #[derive(Debug, clap::Args)]
@@ -49,6 +49,9 @@ pub struct Arguments {
     /// Time limit in virtual seconds [default: the scenario's, or 3600]
     #[arg(long, value_parser = seconds)]
     pub limit: Option<u64>,
+    /// End the run normally after this virtual time, such as 3h [default: the scenario's, or none]
+    #[arg(long, value_parser = seconds, conflicts_with = "limit")]
+    pub duration: Option<u64>,
     /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
@@ -68,10 +71,10 @@ pub enum Plot {
 /// The interval between progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A simulation that is ready to run, with its time limit and name.
+/// A simulation that is ready to run, with its timing and name.
 struct Prepared {
     plan: Plan,
-    limit: Span,
+    timing: Timing,
     name: String,
     about: String,
     /// The scenario's text.
@@ -88,17 +91,21 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         Some(path) => read(arguments, path)?,
         None => make(arguments)?,
     };
-    let Prepared { plan, limit, .. } = &prepared;
-    let seed = plan.setup.seed;
+    let Prepared { plan, timing, .. } = &prepared;
     let mut world = plan.world().map_err(|error| CommandError::Usage(error.to_string()))?;
     let (begun, mut told) = (Instant::now(), Instant::now());
-    let over = live(&mut world, plan, *limit, &mut |world, tokens| {
+    let (summary, over) = simulate(&mut world, timing, &mut |world| {
         if told.elapsed() >= PROGRESS_INTERVAL {
             told = Instant::now();
-            eprintln!("{}", progress(world, tokens, begun));
+            eprintln!("{}", progress(world, timing, begun));
         }
     });
-    let summary = summary(seed, &world, over.as_ref().err());
+    if let refused @ 1.. = world.topology.refused() {
+        eprintln!(
+            "warning: {refused} peers were refused by voters that had reached their connection limit \
+             (`network.connection-limit`)"
+        );
+    }
     if let Some(out) = &prepared.out {
         let Prepared { name, about, text, .. } = &prepared;
         let run =
@@ -115,23 +122,26 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
 fn read(arguments: &Arguments, path: &Path) -> Result<Prepared, CommandError> {
     let mut text = Scenario::text(path).map_err(|error| CommandError::Usage(error.to_string()))?;
     let wrong = |error: ScenarioError| CommandError::Failed(format!("{}, {error}", path.display()));
-    let limit = arguments.limit.map(|seconds| format!("{seconds}s"));
+    let time = |value: Option<u64>| value.map(|seconds| format!("{seconds}s"));
     let number = |value: Option<u64>| value.map(|value| value.to_string());
-    for (field, value) in
-        [("seed", number(arguments.seed)), ("tokens", number(arguments.tokens)), ("limit", limit)]
-    {
+    for (field, value) in [
+        ("seed", number(arguments.seed)),
+        ("tokens", number(arguments.tokens)),
+        ("limit", time(arguments.limit)),
+        ("duration", time(arguments.duration)),
+    ] {
         if let Some(value) = value {
             text = Scenario::vary(&text, field, &value).map_err(wrong)?;
         }
     }
-    let scenario = Scenario::parse(&text).map_err(wrong)?;
+    let scenario = Scenario::parse(&text).map_err(wrong)?.located_at(path);
     let stem = path.file_stem().map_or_else(|| "scenario".into(), |stem| stem.to_string_lossy());
     let folder = || PathBuf::from(format!("{stem}-{}", scenario.seed));
     let out = arguments.out.clone().unwrap_or_else(folder);
     check_folder(&out, path, &text).map_err(CommandError::Failed)?;
     Ok(Prepared {
         plan: scenario.plan().map_err(wrong)?,
-        limit: scenario.limit,
+        timing: scenario.timing(),
         out: Some(out),
         name: scenario.name,
         about: scenario.about,
@@ -157,7 +167,10 @@ fn make(arguments: &Arguments) -> Result<Prepared, CommandError> {
     setup.faults = faults::crashes(seed, arguments.peers, arguments.crashes, end, Span::seconds(10));
     Ok(Prepared {
         plan: Plan { setup, wishes: Vec::new(), regions: Vec::new() },
-        limit: Span::seconds(arguments.limit.unwrap_or(3600)),
+        timing: Timing::new(
+            arguments.duration.map(Span::seconds),
+            Span::seconds(arguments.limit.unwrap_or(3600)),
+        ),
         name: format!("{} peers, seed {seed}", arguments.peers),
         about: String::new(),
         text: String::new(),
@@ -165,13 +178,15 @@ fn make(arguments: &Arguments) -> Result<Prepared, CommandError> {
     })
 }
 
-fn progress(world: &World, tokens: u64, begun: Instant) -> String {
-    let counted = world.certified().control.counted_tokens;
-    let share = (counted as f64 / tokens as f64).min(1.0);
+fn progress(world: &World, timing: &Timing, begun: Instant) -> String {
+    let (counted, stop_at) = (world.certified().control.counted_tokens, world.charter().manifest.stop_at);
+    let of_tokens = stop_at.map_or(0.0, |tokens| counted as f64 / tokens as f64);
+    let share = of_tokens.max(world.now().0 as f64 / timing.end.0.max(1) as f64).min(1.0);
     let left = begun.elapsed().as_secs_f64() * (1.0 - share) / share.max(1e-9);
     let now = world.now().0 as f64 / 1e6;
     let left = if share > 0.0 { format!(", {left:.0} s left") } else { String::new() };
-    format!("{counted} of {tokens} tokens after {now:.0} virtual seconds{left}")
+    let goal = stop_at.map_or(String::new(), |tokens| format!(" of {tokens}"));
+    format!("{counted}{goal} tokens after {now:.0} virtual seconds{left}")
 }
 
 fn tell(arguments: &Arguments, world: &World, summary: &Value) {
@@ -194,8 +209,29 @@ fn tell(arguments: &Arguments, world: &World, summary: &Value) {
             peer.crashes()
         );
     }
+    if let (Some(share), Some(steps)) = (world.counted_share(), world.steps_per_contribution()) {
+        say!(
+            "{:.1}% of the peers' compute was counted, with {steps:.1} steps per contribution",
+            100.0 * share
+        );
+    }
+    let kind = match world.loss_source() {
+        LossSource::Measured => "",
+        LossSource::StandIn => " (of the stand-in model)",
+        LossSource::Assumed => " (assumed by the cost model, not measured)",
+    };
+    match (summary["target_loss"].as_f64(), summary["seconds_to_target"].as_f64()) {
+        (Some(target), Some(seconds)) => say!(
+            "the target loss of {target}{kind} was reached after {seconds:.0} virtual seconds, {} tokens and \
+             {} bytes",
+            summary["tokens_to_target"],
+            summary["bytes_to_target"]
+        ),
+        (Some(target), None) => say!("the target loss of {target}{kind} was not reached"),
+        (None, _) => {}
+    }
     let loss = summary["validation_loss"].as_f64();
-    let loss = loss.map_or("not evaluated".into(), |loss| format!("{loss:.4}"));
+    let loss = loss.map_or("not available".into(), |loss| format!("{loss:.4}{kind}"));
     let identical = &summary["replicas_identical"];
     say!("validation loss {loss}; identical replicas: {identical}; trace {}", world.trace().short());
 }

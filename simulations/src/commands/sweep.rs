@@ -8,7 +8,7 @@ use std::time::Instant;
 use driftless_output::{Cell, Inputs, Page};
 use serde_json::Value;
 
-use super::living::{live, summary};
+use super::living::simulate;
 use super::{CommandError, threads};
 use crate::report::{Run, check_folder, csv_cell, write_file};
 use crate::scenario::{Scenario, ScenarioError};
@@ -155,8 +155,7 @@ impl Point {
         let scenario = Scenario::parse(&self.text).map_err(|error| error.to_string())?;
         let plan = scenario.plan().map_err(|error| error.to_string())?;
         let mut world = plan.world().map_err(|error| error.to_string())?;
-        let over = live(&mut world, &plan, scenario.limit, &mut |_, _| {});
-        let summary = summary(scenario.seed, &world, over.as_ref().err());
+        let (summary, _) = simulate(&mut world, &scenario.timing(), &mut |_| {});
         let run = Run {
             name: &scenario.name,
             about: &scenario.about,

@@ -85,6 +85,8 @@ fn head(text: &mut String, charter: &Charter, history: &History) -> std::fmt::Re
     if manifest.committee.quorum_rule() == QuorumRule::Majority {
         writeln!(text, "quorum = \"majority\"")?;
     }
+    writeln!(text, "# The deadline is the real session's, even if it cuts periods short.")?;
+    writeln!(text, "allow-short-periods = true")?;
     let hours = (history.now.0 / 3_600_000_000 + 1) * 4;
     writeln!(text, "limit = \"{hours}h\"")
 }

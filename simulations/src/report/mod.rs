@@ -6,6 +6,7 @@
 //! | `summary.json` | seed, end, trace: what `run --json` prints last |
 //! | `events.jsonl` | all peers' events, in order of time |
 //! | `heights.csv` | every height: when it was decided, what it closed, who was counted |
+//! | `validation.csv` | every validation: time, tokens, bytes, loss and the loss's source |
 //! | `peers.csv` | every peer: work, bytes, how it ended |
 //! | `report.html` | all of it on one page without external files |
 
@@ -53,12 +54,13 @@ impl Run<'_> {
         let write = |name: &str, text: &str| write_file(&folder.join(name), text, &Inputs::default());
         // The summary of an earlier run must not mark this one as complete.
         let _ = std::fs::remove_file(folder.join("summary.json"));
-        let charts = series::charts(self.world);
+        let charts = series::charts(self.world, self.summary);
         if !self.scenario.is_empty() {
             write("scenario.toml", self.scenario)?;
         }
         write("events.jsonl", &events::lines(self.world))?;
         write("heights.csv", &heights(self.world))?;
+        write("validation.csv", &validations(self.summary))?;
         write("peers.csv", &self.peers())?;
         if plots {
             charts.iter().try_for_each(|chart| write(&format!("{}.svg", chart.name), &chart.svg()))?;
@@ -99,15 +101,18 @@ impl Run<'_> {
     }
 }
 
-/// Checks, before anything runs, that writing a run of the scenario `text` to `folder` cannot destroy the file `source`.
+/// Checks, before anything runs, that writing a run of the scenario `text` to `folder` cannot destroy the file
+/// `source` or its traces.
 pub(crate) fn check_folder(folder: &Path, source: &Path, text: &str) -> Result<(), String> {
     let is_unchanged = Scenario::text(source).is_ok_and(|original| original == text);
     let is_replaced = |name: &str| match name {
         "scenario.toml" => !is_unchanged,
         "summary.json" | "events.jsonl" | "heights.csv" | "peers.csv" | "report.html" => true,
+        "validation.csv" => true,
         _ => name.ends_with(".svg"),
     };
-    let inputs = Inputs::new([source]);
+    let traces = Scenario::parse(text).map(|scenario| scenario.located_at(source).trace_files());
+    let inputs = Inputs::new([source]).and(traces.unwrap_or_default());
     let existing = std::fs::read_dir(folder).into_iter().flatten().flatten();
     existing
         .filter(|entry| entry.file_name().to_str().is_some_and(is_replaced))
@@ -128,6 +133,18 @@ pub(crate) fn csv_cell(text: &str) -> String {
         true => format!("\"{}\"", text.replace('"', "\"\"")),
         false => text.into_owned(),
     }
+}
+
+fn validations(summary: &Value) -> String {
+    const COLUMNS: [&str; 6] = ["seconds", "height", "tokens", "bytes_sent", "loss", "accuracy"];
+    let source = summary["loss_source"].as_str().unwrap_or_default();
+    let mut text = format!("{},loss_source\n", COLUMNS.join(","));
+    for point in summary["validation"].as_array().into_iter().flatten() {
+        let cells =
+            COLUMNS.map(|column| point[column].as_number().map_or_else(String::new, ToString::to_string));
+        let _ = writeln!(text, "{},{source}", cells.join(","));
+    }
+    text
 }
 
 fn heights(world: &World) -> String {

@@ -1,19 +1,29 @@
 //! Builds `report.html`: a run's summary, plots, peers and scenario.
 
 use driftless_output::{Cell, Page};
+use serde_json::Value;
 
 use super::Run;
 use super::charts::Chart;
 use super::series::{Row, rows};
+use crate::world::LossSource;
 
 pub(super) fn page(run: &Run<'_>, charts: &[Chart]) -> String {
     let mut page = Page::new(run.name);
-    let fields = run.summary.as_object().into_iter().flatten().filter(|(key, _)| *key != "event");
-    let summary = fields.map(|(key, value)| {
+    let fields = run.summary.as_object().into_iter().flatten();
+    let fields = fields.filter(|(key, value)| *key != "event" && !value.is_array() && !value.is_object());
+    let summary = fields.filter(|(_, value)| !value.is_null()).map(|(key, value)| {
         let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         [Cell::new(key).left(), Cell::new(value).left()]
     });
-    page.paragraph(run.about).heading("Summary").table([], summary).heading("Plots");
+    page.paragraph(run.about).heading("Summary").table([], summary);
+    if run.world.loss_source() == LossSource::Assumed {
+        page.paragraph(
+            "No model was trained: all losses are read from the curve in the scenario's cost model.",
+        );
+    }
+    add_roles(page.heading("Traffic by role"), &run.summary["roles"]);
+    page.heading("Plots");
     for chart in charts {
         page.figure(chart.title, chart.svg());
     }
@@ -22,6 +32,24 @@ pub(super) fn page(run: &Run<'_>, charts: &[Chart]) -> String {
         page.heading("Scenario").preformatted(run.scenario);
     }
     page.render()
+}
+
+fn add_roles(page: &mut Page, roles: &Value) {
+    let head = [Cell::new("role").left(), Cell::new("peers"), Cell::new("MB sent"), Cell::new("MB received")];
+    let cells = |role: &str| {
+        let megabytes =
+            |key: &str| Cell::new(format!("{:.2}", roles[role][key].as_f64().unwrap_or(0.0) / 1e6));
+        [
+            Cell::new(role).left(),
+            Cell::new(&roles[role]["peers"]),
+            megabytes("bytes_sent"),
+            megabytes("bytes_received"),
+        ]
+    };
+    let present = ["voter", "contributor", "follower"]
+        .into_iter()
+        .filter(|role| roles[*role]["peers"].as_u64() > Some(0));
+    page.table(head, present.map(cells));
 }
 
 fn add_peers(page: &mut Page, rows: &[Row]) {

@@ -1,10 +1,12 @@
 //! Extracts the data for a simulation's plots and tables.
 
 use driftless_protocol::session::event::Event;
+use serde_json::Value;
 
 use super::charts::{Chart, Kind, Line};
+use crate::engine::EngineKind;
 use crate::peer::Traffic;
-use crate::world::World;
+use crate::world::{LossSource, World};
 
 /// One peer in the table.
 pub(super) struct Row {
@@ -58,19 +60,31 @@ pub(super) fn rows(world: &World, regions: &[String]) -> Vec<Row> {
 }
 
 /// Everything that is plotted.
-pub(super) fn charts(world: &World) -> Vec<Chart> {
-    let losses = losses(world);
-    let against = |x: fn(&Loss) -> f64| {
-        let training = losses.iter().filter_map(|point| Some((x(point), point.training?))).collect();
-        vec![Line { name: "training loss, mean over peers".into(), points: training }]
+pub(super) fn charts(world: &World, summary: &Value) -> Vec<Chart> {
+    let (losses, source) = (losses(world), world.loss_source());
+    let Labels { titles: [by_tokens, by_time, by_bytes], unit, training } = Labels::of(source);
+    let against = |x: fn(&Loss) -> f64, column: &str, scale: f64| {
+        let points = losses.iter().filter_map(|point| Some((x(point), point.training?))).collect();
+        let point = |point: &Value| Some((point[column].as_f64()? / scale, point["loss"].as_f64()?));
+        let validation: Vec<_> =
+            summary["validation"].as_array().into_iter().flatten().filter_map(point).collect();
+        let is_curve = validation.len() > 1 && source != LossSource::Assumed;
+        let validation = is_curve.then(|| Line { name: "validation loss".into(), points: validation });
+        [Line { name: training.into(), points }].into_iter().chain(validation).collect()
     };
     let chart = |name, title, x, y, lines| Chart { name, title, x, y, kind: Kind::Lines(lines) };
     let heights = world.decided().iter().zip(1u32..);
     let heights = heights.map(|(decided, height)| (decided.at.0 as f64 / 1e6, f64::from(height))).collect();
     vec![
-        chart("loss-tokens", "Loss against tokens", "counted tokens", "nats", against(|p| p.tokens)),
-        chart("loss-time", "Loss against time", "virtual seconds", "nats", against(|p| p.seconds)),
-        chart("loss-bytes", "Loss against bytes", "MB sent, all peers", "nats", against(|p| p.megabytes)),
+        chart("loss-tokens", by_tokens, "counted tokens", unit, against(|p| p.tokens, "tokens", 1.0)),
+        chart("loss-time", by_time, "virtual seconds", unit, against(|p| p.seconds, "seconds", 1.0)),
+        chart(
+            "loss-bytes",
+            by_bytes,
+            "MB sent, all peers",
+            unit,
+            against(|p| p.megabytes, "bytes_sent", 1e6),
+        ),
         chart(
             "heights",
             "Heights",
@@ -88,6 +102,45 @@ pub(super) fn charts(world: &World) -> Vec<Chart> {
     ]
 }
 
+/// The texts of the loss plots, which say where the losses come from.
+struct Labels {
+    /// Against tokens, time and bytes.
+    titles: [&'static str; 3],
+    unit: &'static str,
+    training: &'static str,
+}
+
+impl Labels {
+    fn of(source: LossSource) -> Labels {
+        let training = "training loss, mean over peers";
+        match source {
+            LossSource::Measured => Labels {
+                titles: ["Loss against tokens", "Loss against time", "Loss against bytes"],
+                unit: "nats",
+                training,
+            },
+            LossSource::StandIn => Labels {
+                titles: [
+                    "Stand-in loss against tokens",
+                    "Stand-in loss against time",
+                    "Stand-in loss against bytes",
+                ],
+                unit: "stand-in loss (no unit)",
+                training,
+            },
+            LossSource::Assumed => Labels {
+                titles: [
+                    "Assumed loss against tokens",
+                    "Assumed loss against time",
+                    "Assumed loss against bytes",
+                ],
+                unit: "assumed loss, not measured",
+                training: "the cost model's curve, not measured",
+            },
+        }
+    }
+}
+
 struct Loss {
     tokens: f64,
     seconds: f64,
@@ -95,7 +148,7 @@ struct Loss {
     training: Option<f64>,
 }
 
-/// At every height, the mean of the peers' latest training losses.
+/// At every height, the mean of the peers' latest training losses, or a cost model's assumed loss.
 fn losses(world: &World) -> Vec<Loss> {
     let mut told: Vec<_> = world
         .peers()
@@ -121,7 +174,10 @@ fn losses(world: &World) -> Vec<Loss> {
             tokens: decided.tokens as f64,
             seconds: decided.at.0 as f64 / 1e6,
             megabytes: decided.sent as f64 / 1e6,
-            training: (!known.is_empty()).then_some(mean),
+            training: match &world.peers()[0].setup.engine {
+                EngineKind::Cost(model) => Some(model.losses.at(decided.tokens)),
+                _ => (!known.is_empty()).then_some(mean),
+            },
         }
     };
     world.decided().iter().map(point).collect()

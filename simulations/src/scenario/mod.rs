@@ -7,8 +7,10 @@ mod faults;
 #[allow(unreachable_pub)]
 mod peers;
 mod plan;
+mod timing;
+mod traces;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use driftless_protocol::agreed::manifest::text;
 use driftless_protocol::basics::quantity::field;
@@ -19,6 +21,7 @@ use crate::setup::DETECTION;
 use cost::CostForm;
 use faults::FaultForm;
 use peers::PeersForm;
+pub(crate) use timing::Timing;
 
 /// The most peers that a scenario may have.
 const MAX_PEERS: usize = 10_000;
@@ -43,8 +46,8 @@ pub struct Scenario {
     /// What the peers train, if it is too large for a simulation.
     #[serde(default)]
     cost_model: Option<CostForm>,
-    /// Tokens at which the session ends.
-    #[serde(deserialize_with = "field::count")]
+    /// Tokens at which the session ends; 0 if it ends only with its duration.
+    #[serde(default, deserialize_with = "field::count")]
     pub tokens: u64,
     /// The quorum rule.
     #[serde(default)]
@@ -55,6 +58,21 @@ pub struct Scenario {
     /// The time limit, in virtual time.
     #[serde(with = "text::span", default = "four_hours")]
     pub limit: Span,
+    /// The virtual time at which the run ends normally.
+    #[serde(default)]
+    duration: Option<Duration>,
+    /// The interval between two validations.
+    #[serde(default)]
+    validate_every: Option<Duration>,
+    /// The largest number of windows or rows in a validation.
+    #[serde(default)]
+    validation_windows: Option<u64>,
+    /// The validation loss for which the time, tokens and bytes are reported.
+    #[serde(default)]
+    target_loss: Option<f64>,
+    /// Whether the deadline may cut the period short.
+    #[serde(default)]
+    allow_short_periods: bool,
     /// Fields of the manifest that differ from the model's defaults.
     #[serde(default)]
     session: toml::Table,
@@ -63,6 +81,9 @@ pub struct Scenario {
     peers: Vec<PeersForm>,
     #[serde(default)]
     faults: Vec<FaultForm>,
+    /// The folder that the scenario's paths are relative to.
+    #[serde(skip)]
+    folder: PathBuf,
 }
 
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
@@ -102,6 +123,12 @@ struct NetworkForm {
     /// Links between regions that differ.
     #[serde(default)]
     between: Vec<BetweenForm>,
+    /// A CSV file with the latencies between regions.
+    #[serde(default)]
+    latency_matrix: Option<PathBuf>,
+    /// Incoming connections that a voter accepts, if not as many as in the node.
+    #[serde(default)]
+    connection_limit: Option<usize>,
 }
 
 impl Default for NetworkForm {
@@ -113,6 +140,8 @@ impl Default for NetworkForm {
             duplicated: 0.0,
             detection: DETECTION,
             between: Vec::new(),
+            latency_matrix: None,
+            connection_limit: None,
         }
     }
 }
@@ -222,7 +251,20 @@ impl Scenario {
     /// # Errors
     /// What is wrong with it.
     pub fn parse(text: &str) -> Result<Scenario, ScenarioError> {
-        toml::from_str(text).map_err(|error| ScenarioError::Toml(text::explain(text, &error)))
+        let invalid = |error| ScenarioError::Toml(text::explain(text, &error));
+        let scenario: Scenario = toml::from_str(text).map_err(invalid)?;
+        scenario.with_end(&toml::from_str(text).map_err(invalid)?)
+    }
+
+    /// Makes the scenario's paths relative to the folder of its file, instead of the working directory.
+    #[must_use]
+    pub fn located_at(self, file: &Path) -> Scenario {
+        Scenario { folder: file.parent().map(Path::to_path_buf).unwrap_or_default(), ..self }
+    }
+
+    /// Resolves a path that the scenario names.
+    pub(super) fn path(&self, path: &Path) -> PathBuf {
+        self.folder.join(path)
     }
 }
 

@@ -1,5 +1,7 @@
 //! The `peers` of a scenario: groups of peers with the same role, speed, link and failure rate.
 
+use std::path::PathBuf;
+
 use driftless_protocol::agreed::manifest::text;
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::basics::time::{Span, Time};
@@ -16,6 +18,7 @@ use crate::network::Reach;
 use crate::random::Random;
 use crate::search::Wish;
 use crate::setup::{Lie, PeerSetup};
+use crate::updates::ValueLie;
 
 /// Peers of one kind.
 #[derive(Debug, Clone, Deserialize)]
@@ -64,10 +67,16 @@ pub(super) struct PeersForm {
     leave: Option<Duration>,
     /// Mean time between two failures of one.
     #[serde(default)]
-    fails_every: Option<Duration>,
+    pub fails_every: Option<Duration>,
     /// Mean time until it is back.
     #[serde(with = "text::span", default = "one_minute")]
     repair: Span,
+    /// A CSV file with their availability and bandwidth over time.
+    #[serde(default)]
+    pub trace: Option<PathBuf>,
+    /// The time after which the trace starts again.
+    #[serde(default)]
+    pub trace_repeat: Option<Duration>,
     /// Never forget a contribution.
     #[serde(default = "yes")]
     keep_history: bool,
@@ -101,6 +110,30 @@ enum LieForm {
     StaleBase,
     Certifies,
     Invents,
+    Zeros,
+    Noise,
+    Flipped,
+    Copies,
+    Spikes,
+    Adaptive,
+}
+
+impl LieForm {
+    fn lie(self) -> Lie {
+        match self {
+            LieForm::Equivocates => Lie::Equivocates,
+            LieForm::Boasts => Lie::Boasts,
+            LieForm::StaleBase => Lie::StaleBase,
+            LieForm::Certifies => Lie::Certifies,
+            LieForm::Invents => Lie::Invents,
+            LieForm::Zeros => Lie::Values(ValueLie::Zeros),
+            LieForm::Noise => Lie::Values(ValueLie::Noise),
+            LieForm::Flipped => Lie::Values(ValueLie::Flipped),
+            LieForm::Copies => Lie::Values(ValueLie::Copies),
+            LieForm::Spikes => Lie::Values(ValueLie::Spikes),
+            LieForm::Adaptive => Lie::Values(ValueLie::Adaptive),
+        }
+    }
 }
 
 fn one() -> usize {
@@ -120,7 +153,7 @@ fn one_minute() -> Span {
 }
 
 /// The lowest bandwidth, in bytes per second: one kilobit.
-const SLOWEST_LINK: u64 = 125;
+pub(super) const SLOWEST_LINK: u64 = 125;
 /// Clocks of computers are better than this, in millionths.
 const MAX_DRIFT: u32 = 500;
 
@@ -189,13 +222,7 @@ impl PeersForm {
                 ReachForm::RelayOnly => Reach::RelayOnly,
             },
             engine: engine.clone(),
-            lie: self.lie.map(|lie| match lie {
-                LieForm::Equivocates => Lie::Equivocates,
-                LieForm::Boasts => Lie::Boasts,
-                LieForm::StaleBase => Lie::StaleBase,
-                LieForm::Certifies => Lie::Certifies,
-                LieForm::Invents => Lie::Invents,
-            }),
+            lie: self.lie.map(LieForm::lie),
             ..PeerSetup::default()
         };
         Ok((0..self.count as u64).map(peer).collect())

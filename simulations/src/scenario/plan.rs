@@ -2,9 +2,11 @@
 
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::manifest::{Manifest, text};
+use driftless_protocol::basics::time::Time;
 
 use super::{CommitteeForm, MAX_LIMIT, MAX_PEERS, QuorumForm, Scenario, ScenarioError, per_mille, wrong};
 use crate::engine::EngineKind;
+use crate::faults::Fault;
 use crate::network::Link;
 use crate::peer::SetupError;
 use crate::random::Random;
@@ -54,6 +56,7 @@ impl Scenario {
         if self.limit > MAX_LIMIT {
             return Err(wrong("limit", "must be at most a year (8760h)"));
         }
+        self.check_validation()?;
         let engine = self.engine()?;
         let mut setup = self.terms()?;
         let mut regions = Vec::new();
@@ -80,7 +83,10 @@ impl Scenario {
             }
             _ => {}
         }
+        self.fit_budget(&mut setup);
+        self.fit_deadline(&mut setup)?;
         self.links(&mut setup, &regions)?;
+        self.apply_traces(&mut setup)?;
         let mut wishes = Vec::new();
         let mut first = 0;
         for (index, group) in self.peers.iter().enumerate() {
@@ -115,7 +121,7 @@ impl Scenario {
     fn terms(&self) -> Result<Setup, ScenarioError> {
         let mut setup = match &self.model {
             Some(model) => {
-                Setup::real(self.seed, 1, model, self.tokens).map_err(|error| wrong("model", error))?
+                Setup::real(self.seed, 1, model, self.tokens.max(1)).map_err(|error| wrong("model", error))?
             }
             None => Setup::small(self.seed, 1),
         };
@@ -124,8 +130,8 @@ impl Scenario {
             QuorumForm::TwoThirds => QuorumRule::TwoThirds,
             QuorumForm::Majority => QuorumRule::Majority,
         };
-        setup.manifest.stop_at = Some(self.tokens);
-        setup.manifest.training.budget_tokens = self.tokens;
+        setup.manifest.stop_at = Some(self.tokens.max(1));
+        setup.manifest.training.budget_tokens = self.tokens.max(1);
         if self.session.contains_key("committee") {
             return Err(wrong(
                 "session.committee",
@@ -158,6 +164,13 @@ impl Scenario {
         let (latency, jitter) = (network.latency, network.jitter);
         setup.link = Link { latency, jitter, loss, duplicated, bandwidth: None };
         setup.detection = network.detection;
+        if let Some(limit) = network.connection_limit {
+            if limit < CROWD {
+                return Err(wrong("network.connection-limit", format!("must be at least {CROWD}")));
+            }
+            setup.faults.push((Time(0), Fault::ConnectionLimit(limit)));
+        }
+        self.apply_latencies(setup, regions)?;
         for between in &network.between {
             let [a, b] = &between.regions;
             if let Some(unknown) = between.regions.iter().find(|region| !regions.contains(region)) {

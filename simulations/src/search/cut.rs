@@ -77,7 +77,8 @@ fn subject(fault: &Fault) -> Option<usize> {
         | Fault::Miscompute { peer }
         | Fault::Full { peer, .. }
         | Fault::Slow { peer, .. }
+        | Fault::Bandwidth { peer, .. }
         | Fault::Unreadable { peer } => Some(*peer),
-        Fault::Partition(_) | Fault::Heal | Fault::Loss(_) => None,
+        Fault::Partition(_) | Fault::Heal | Fault::Loss(_) | Fault::ConnectionLimit(_) => None,
     }
 }

@@ -7,7 +7,10 @@
 //! idealized and has no overhead: a step counts if every peer is up for all of it, and a failure loses
 //! everything since the last checkpoint, which is free and written as often as ours. It restarts as soon
 //! as all peers are up.
+//!
+//! The table isolates the cost of failures, so bandwidth and the voters' connections are unlimited.
 
+use driftless_protocol::agreed::limits::INCOMING_CONNECTIONS;
 use driftless_protocol::agreed::manifest::Pacing;
 use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::method::{Method, MethodName};
@@ -149,6 +152,9 @@ impl Cell {
         };
         setup.faults =
             outages.flat_map(|(peer, all)| all.into_iter().map(move |one| crash(peer, one))).collect();
+        if self.peers > INCOMING_CONNECTIONS as usize {
+            setup.faults.push((Time(0), Fault::ConnectionLimit(self.peers)));
+        }
         setup.faults.sort_by_key(|(at, _)| *at);
         setup
     }

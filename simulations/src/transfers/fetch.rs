@@ -1,5 +1,6 @@
 //! Simulates a fetch: chooses the source of a blob, and switches away from a slow one.
 
+use driftless_protocol::agreed::limits::SERVED_DOWNLOADS;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::session::event::{Input, least_rate};
 use driftless_protocol::{Hash, PeerKey};
@@ -14,7 +15,7 @@ const NO_SOURCE: Span = Span::millis(50);
 const SPEED_CHECK: Span = Span::seconds(12);
 
 impl World {
-    /// From the first source that has it; a blob that is here already is simply here.
+    /// Fetches a blob from one of its sources, unless it is here already.
     pub(crate) fn fetch(&mut self, peer: usize, root: Hash, length: u64, sources: &[PeerKey]) {
         let life = self.peers[peer].life;
         if self.peers[peer].disk.blob(&root).is_some() {
@@ -26,7 +27,7 @@ impl World {
             self.transfers.awaited.insert((peer, life, root), awaited);
             return;
         }
-        let Some(from) = sources.iter().find_map(|key| self.holder(peer, key, &root)) else {
+        let Some(from) = self.source(peer, &root, sources) else {
             let input = Input::BlobFailed(root);
             return self
                 .schedule(self.now + NO_SOURCE, Scheduled::Input { peer, life, input: Box::new(input) });
@@ -55,14 +56,22 @@ impl World {
         let crawls = self
             .transfers
             .flows
-            .iter()
+            .of(peer)
             .any(|carried| is_it(&carried.transfer) && self.is_slow(carried.transfer.from));
         sources.retain(|key| self.holder(peer, key, &root).is_some_and(|from| !self.is_slow(from)));
         if crawls && !sources.is_empty() {
             self.transfers.awaited.remove(&(peer, self.peers[peer].life, root));
-            self.stop(is_it);
+            self.stop(peer, is_it);
             self.fetch(peer, root, length, &sources);
         }
+    }
+
+    /// The first source that has the blob and is not busy. If all are busy, `network` asks again and again;
+    /// here the fetch joins the shortest queue.
+    fn source(&self, peer: usize, root: &Hash, sources: &[PeerKey]) -> Option<usize> {
+        let downloads = |from: &usize| self.transfers.flows.downloads_from(*from);
+        let holders = || sources.iter().filter_map(|key| self.holder(peer, key, root));
+        holders().find(|from| downloads(from) < SERVED_DOWNLOADS).or_else(|| holders().min_by_key(downloads))
     }
 
     /// The peer of this key, if it can give the blob to `peer`.

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use driftless_protocol::Hash;
 use driftless_protocol::basics::identity::PeerKey;
 use driftless_protocol::basics::time::{Span, Time};
-use driftless_protocol::session::Session;
 use driftless_protocol::session::event::{Input, patience};
+use driftless_protocol::session::{Priorities, Session};
 
 use crate::checkers::Way;
 use crate::flows::{Access, Flows, Route};
@@ -74,11 +74,17 @@ pub(crate) struct Transfers {
     /// Blobs in flight, by receiver and its restart count.
     coming: BTreeSet<(usize, u32, Hash)>,
     awaited: BTreeMap<(usize, u32, Hash), Awaited>,
+    /// By sender: its priorities, with its restart count and its number of inputs when they were read.
+    priorities: Vec<Option<((u32, u32), Priorities)>>,
+    /// By peer: the highest bandwidth that it has had, which bounds every window of its transfers.
+    fastest: Vec<Access>,
 }
 
 impl Transfers {
     pub fn new(access: Vec<Access>) -> Transfers {
         Transfers {
+            priorities: vec![None; access.len()],
+            fastest: access.clone(),
             flows: Flows::new(access),
             version: 0,
             pushes: BTreeMap::new(),
@@ -109,10 +115,8 @@ impl World {
         let Transfer { from, to, life, root, .. } = transfer;
         self.transfers.coming.insert((to, life, root));
         if self.transfers.flows.are_limited(from, to) {
-            let priorities = self.peers[from].session().map(Session::priorities).unwrap_or_default();
-            let offered = transfer.push.map(|_| self.now);
-            let route =
-                Route { from, to, path: self.network.path(from, to), turn: priorities.of(&root), offered };
+            let (turn, offered) = (self.priority(from, &root), transfer.push.map(|_| self.now));
+            let route = Route { from, to, path: self.network.path(from, to), turn, offered };
             let carried = Carried { transfer, began: self.now, length };
             self.transfers.flows.begin(self.now, route, length, carried);
             self.await_next_end();
@@ -120,6 +124,25 @@ impl World {
             let arrival = self.now + self.network.transfer(from, to, length);
             self.arrives(transfer, arrival);
         }
+    }
+
+    /// The priority that a sender gives to a blob. Its priorities change only with an input.
+    fn priority(&mut self, sender: usize, root: &Hash) -> u64 {
+        let (peer, known) = (&self.peers[sender], &mut self.transfers.priorities[sender]);
+        let version = (peer.life, peer.told);
+        known.take_if(|(read, _)| *read != version);
+        let read = || (version, peer.session().map(Session::priorities).unwrap_or_default());
+        known.get_or_insert_with(read).1.of(root)
+    }
+
+    /// Changes a peer's bandwidth.
+    pub(crate) fn set_bandwidth(&mut self, peer: usize, access: Access) {
+        let faster = |a: Option<u64>, b: Option<u64>| Some(a?.max(b?));
+        let Access { up, down } = self.transfers.fastest[peer];
+        self.transfers.fastest[peer] = Access { up: faster(up, access.up), down: faster(down, access.down) };
+        self.peers[peer].setup.access = access;
+        self.transfers.flows.set_access(self.now, peer, access);
+        self.await_next_end();
     }
 
     /// A push of a peer's begins.
@@ -196,7 +219,8 @@ impl World {
         if self.peers[to].disk.blob(&push.root).is_some() {
             push.held.push(to);
         } else if late {
-            self.stop(|transfer| transfer.push == Some(number) && transfer.to == to);
+            let sender = push.peer;
+            self.stop(sender, |transfer| transfer.push == Some(number) && transfer.to == to);
         }
         self.advance_push(number)
     }
@@ -218,7 +242,7 @@ impl World {
     /// Checks the transfer against both links' bandwidths.
     fn carried(&mut self, carried: &Carried) -> Result<(), Violation> {
         let Carried { transfer: Transfer { from, to, .. }, began, length } = *carried;
-        let (up, down) = (self.peers[from].setup.access.up, self.peers[to].setup.access.down);
+        let (up, down) = (self.transfers.fastest[from].up, self.transfers.fastest[to].down);
         for (peer, way, rate) in [(from, Way::Up, up), (to, Way::Down, down)] {
             if let Some(rate) = rate {
                 let carried = self.checkers.caps.carried((peer, way), rate, (began, self.now), length);
@@ -244,18 +268,15 @@ impl World {
         for root in roots {
             self.transfers.awaited.remove(&(peer, life, *root));
         }
-        let cut = self.stop(|transfer| {
-            let whose = if transfer.push.is_some() { transfer.from } else { transfer.to };
-            whose == peer && roots.contains(&transfer.root)
-        });
+        let cut = self.stop(peer, |transfer| roots.contains(&transfer.root));
         for push in cut.iter().filter_map(|transfer| transfer.push) {
             self.transfers.pushes.remove(&push);
         }
     }
 
-    /// Aborts transfers over access links.
-    fn stop(&mut self, which: impl Fn(&Transfer) -> bool) -> Vec<Transfer> {
-        let cut = self.transfers.flows.take_given_up(self.now, |carried| which(&carried.transfer));
+    /// Aborts some of a peer's own fetches and pushes over access links.
+    fn stop(&mut self, peer: usize, which: impl Fn(&Transfer) -> bool) -> Vec<Transfer> {
+        let cut = self.transfers.flows.take_given_up(self.now, peer, |carried| which(&carried.transfer));
         let cut: Vec<Transfer> = cut.into_iter().map(|(_, _, carried)| carried.transfer).collect();
         if !cut.is_empty() {
             self.await_next_end();

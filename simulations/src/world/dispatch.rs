@@ -14,6 +14,7 @@ use crate::engine::EngineKind;
 use crate::happening::Scheduled;
 use crate::peer::Peer;
 use crate::setup::Lie;
+use crate::updates::Update;
 
 impl World {
     pub(crate) fn happen(&mut self, happening: Scheduled) -> Result<(), Violation> {
@@ -22,10 +23,7 @@ impl World {
             Scheduled::Fault(fault) => self.fault(fault),
             Scheduled::Space(peer) => self.space(peer),
             Scheduled::Wish { peer, command } => self.wish(peer, command),
-            Scheduled::Link { a, b } => {
-                self.meet(a, b)?;
-                self.meet(b, a)
-            }
+            Scheduled::Link { a, b } => self.link(a, b),
             Scheduled::Deliver { to, .. } | Scheduled::Gossip { to, .. } if self.peers[to].held.is_some() => {
                 if self.peers[to].waiting.len() < NET {
                     self.peers[to].waiting.push_back(happening);
@@ -70,7 +68,15 @@ impl World {
             return WorkDone::Failed(EngineFailure::Other("switched off".into()));
         };
         let Work::Evaluate { outer } = &work else {
+            let outer = if let Work::Encode { outer, .. } = &work { outer.clone() } else { Array::default() };
             return match (setup.lie, worker.execute(work)) {
+                (lie, WorkDone::Encoded { slot, bytes }) => {
+                    let update = Update { peer, fragment: slot.stream.into(), outer: &outer, bytes };
+                    match self.updates.alter(&self.charter, update, lie) {
+                        Ok(bytes) => WorkDone::Encoded { slot, bytes },
+                        Err(error) => WorkDone::Failed(error.into()),
+                    }
+                }
                 (Some(Lie::Invents), WorkDone::Measured { step, member, found }) if member == *key => {
                     WorkDone::Measured { step, member, found: invented(found) }
                 }

@@ -6,8 +6,11 @@
 //! the loop, `effects.rs` applies the sessions' outputs, and `faults.rs` injects faults.
 
 mod dispatch;
+mod usage;
+mod validation;
 
 pub(crate) use dispatch::read;
+pub(crate) use validation::{LossSource, Validation, Validator};
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -37,6 +40,7 @@ use crate::setup::Setup;
 use crate::stalled::usual_delay;
 use crate::topology::Topology;
 use crate::transfers::Transfers;
+use crate::updates::Updates;
 
 /// Messages that wait for a driver, as in `node`: more are lost.
 const NET: usize = 1024;
@@ -87,6 +91,7 @@ pub struct World {
     pub(crate) gossip: Gossip,
     pub(crate) network: Network,
     pub(crate) transfers: Transfers,
+    updates: Updates,
     /// After this long peers notice that they do not reach each other any more.
     pub(crate) detection: Span,
     /// Lengths of blobs, if the model is a nominal one.
@@ -137,6 +142,7 @@ impl World {
         setup.special.iter().for_each(|(from, to, link)| network.set(*from, *to, *link));
         let terms = progress_parameters(&setup, &charter, nominal.as_ref());
         let stalls = Stalls::new(usual_delay(&setup, &charter, nominal.as_ref()));
+        let updates = Updates::new(&setup)?;
         let access = setup.peers.iter().map(|peer| peer.access).collect();
         let signers = setup.signers();
         let liars = setup.peers.iter().zip(&signers).filter(|(peer, _)| peer.lie.is_some());
@@ -157,6 +163,7 @@ impl World {
             gossip: Gossip::default(),
             network,
             transfers: Transfers::new(access),
+            updates,
             detection: setup.detection,
             nominal,
             decided: Vec::new(),

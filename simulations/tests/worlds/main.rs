@@ -27,6 +27,7 @@ mod invariants; // writes, progress, bounds
 mod joining; // late joiners, followers, laggards, stewards
 mod liars; // an equivocator
 mod masked; // sums of what nobody can read
+mod measurements; // durations, traces, lies about values, and what a summary says
 mod memory_faults;
 mod nat; // who can be dialled, and who cannot
 mod network; // jitter, loss, partitions, slow links

@@ -18,13 +18,17 @@ fn folder() -> std::path::PathBuf {
 #[test]
 fn every_scenario_comes_to_its_end() {
     let files = std::fs::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path());
-    let mut files: Vec<_> = files.collect();
+    let mut files: Vec<_> = files.filter(|path| path.is_file()).collect();
     files.sort();
     assert!(files.len() >= 9, "{files:?}");
     for file in files {
         let text = Scenario::text(&file).unwrap();
         let mut scenario =
             Scenario::parse(&text).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+        if scenario.tokens == 0 {
+            // It ends at a time, and has a test of its own.
+            continue;
+        }
         scenario.model = None;
         let plan = scenario.plan().unwrap_or_else(|error| panic!("{}: {error}", file.display()));
         if plan.setup.peers.len() > 200 {

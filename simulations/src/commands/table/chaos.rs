@@ -101,15 +101,17 @@ fn name(cell: Cell) -> String {
 /// Prints the rows with failures, then how many of them reach the goal.
 fn print(arguments: &Arguments, terms: Terms, outcomes: &BTreeMap<Cell, (Outcome, Timesheet)>) {
     if !arguments.json {
-        say!("goodput: counted tokens, relative to a session without failures that runs for the same time");
+        say!("counted, synchronous: tokens kept, relative to what all peers could compute in the same time");
+        say!("relative: counted tokens, relative to a session without failures that runs for the same time");
         say!(
-            "{:>6}{:>12}{:>10}{:>9}{:>9}{:>14}",
+            "{:>6}{:>12}{:>10}{:>9}{:>9}{:>14}{:>10}",
             "peers",
             "MTBF",
             "failures",
             "heights",
-            "ours",
-            "synchronous"
+            "counted",
+            "synchronous",
+            "relative"
         );
     }
     let (mut required, mut reached) = (0, 0);
@@ -131,14 +133,15 @@ fn print(arguments: &Arguments, terms: Terms, outcomes: &BTreeMap<Cell, (Outcome
                 json!({"event": "cell", "peers": peers, "minutes": minutes, "failures": failures,
                     "heights": heights, "tokens": outcome.tokens, "undisturbed": undisturbed,
                     "goodput": goodput, "synchronous": synchronous, "trace": outcome.trace.to_string(),
-                    "seconds": sheet})
+                    "counted_share": sheet.counted_share(), "seconds": sheet})
             );
         } else {
             say!(
-                "{peers:>6}{:>12}{failures:>10}{heights:>9}{:>9}{:>14}",
+                "{peers:>6}{:>12}{failures:>10}{heights:>9}{:>9}{:>14}{:>10}",
                 format!("{minutes} min"),
-                percent(goodput),
-                percent(synchronous)
+                percent(sheet.counted_share()),
+                percent(synchronous),
+                percent(goodput)
             );
         }
     }
