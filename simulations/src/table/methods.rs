@@ -1,7 +1,10 @@
 //! Compares all methods on one task: `gpt:tiny` on the embedded text, equal tokens, four peers, against
 //! an independent PyTorch reference (one seed a row, untuned).
+//!
+//! Most rows have their paper's inner optimizer. Those named `-muon` and `-inner` have TernLoCo's, so that
+//! they differ from it only in what is exchanged and in the outer step.
 
-use driftless_protocol::agreed::manifest::Optimizer;
+use driftless_protocol::agreed::manifest::{Manifest, Optimizer, Training};
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Method, MethodName};
 
@@ -48,19 +51,65 @@ pub enum Kind {
         codec: Option<Codec>,
         /// Whether to use error feedback, if the method makes it optional.
         feedback: bool,
-        /// The outer step, where it is not the preset's.
+        /// The hyperparameters that are not the preset's.
         outer: Option<Outer>,
     },
     /// MuLoCo at H 15 with TernLoCo's inner learning rates, to isolate their effect.
     MuLoCoInner,
 }
 
-/// An outer step of Streaming DiLoCo on all parameters at once.
+/// Hyperparameters that differ from a method's preset.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Outer {
-    eta: f32,
-    mu: f32,
-    alpha: f32,
+pub struct Outer(Variation);
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Variation {
+    /// An outer step of Streaming DiLoCo on all parameters at once.
+    Step { eta: f32, mu: f32, alpha: f32 },
+    /// SparseLoCo as in its paper: AdamW, an outer learning rate of 1, and a residual that decays by 0.95.
+    Paper,
+    /// TernLoCo's inner optimizer, for a method whose preset has AdamW.
+    Muon,
+}
+
+impl Outer {
+    /// `adamw` is the model's default inner training.
+    fn apply(self, manifest: &mut Manifest, adamw: Training) {
+        match (self.0, &mut manifest.method) {
+            (Variation::Step { eta, mu, alpha }, Method::StreamingDiLoCo(method)) => {
+                (method.eta, method.mu, method.alpha, method.fragments) = (eta, mu, alpha, 1);
+            }
+            (Variation::Paper, Method::SparseLoCo(method)) => {
+                (method.eta, method.beta, manifest.training) = (1.0, 0.95, adamw);
+            }
+            (Variation::Muon, _) => manifest.training = adamw.for_muon(),
+            _ => {}
+        }
+    }
+}
+
+/// The multiples of its outer learning rate that a row is tuned over, its own first. A row without an outer
+/// step of this kind has only the first.
+pub(crate) fn outer_factors(row: &Row) -> &'static [f32] {
+    match row.kind {
+        Kind::Synchronous { .. } | Kind::Session { method: MethodName::Ef21, .. } => &[1.0],
+        _ => &[1.0, 0.7, 1.4],
+    }
+}
+
+/// Multiplies a method's outer learning rate.
+pub(crate) fn scale_outer_rate(method: &mut Method, factor: f32) {
+    match method {
+        Method::StreamingDiLoCo(method) => method.eta *= factor,
+        Method::SparseLoCo(method) => method.eta *= factor,
+        Method::Co2(method) => method.eta *= factor,
+        Method::TernLoCo(method) => method.eta *= factor,
+        _ => {}
+    }
+}
+
+const fn varied(method: MethodName, period: u32, variation: Variation) -> Kind {
+    Kind::Session { method, period, codec: None, feedback: false, outer: Some(Outer(variation)) }
 }
 
 const fn session(method: MethodName, period: u32, codec: Option<Codec>, feedback: bool) -> Kind {
@@ -69,8 +118,7 @@ const fn session(method: MethodName, period: u32, codec: Option<Codec>, feedback
 
 /// MuLoCo at 2 bits with another outer step.
 const fn tuned(period: u32, eta: f32, mu: f32, alpha: f32) -> Kind {
-    let outer = Some(Outer { eta, mu, alpha });
-    Kind::Session { method: MethodName::MuLoCo, period, codec: None, feedback: false, outer }
+    varied(MethodName::MuLoCo, period, Variation::Step { eta, mu, alpha })
 }
 
 const ADAMW: &[f32] = &[4e-3, 8e-3, 2e-3];
@@ -79,7 +127,7 @@ const TERN: &[f32] = &[0.017, 0.012, 0.025];
 const GAMMA: &[f32] = &[0.1, 0.05, 0.2];
 
 /// The rows.
-pub const ROWS: [Row; 20] = [
+pub const ROWS: [Row; 24] = [
     Row {
         name: "synchronous-adamw",
         kind: Kind::Synchronous { muon: false },
@@ -100,13 +148,13 @@ pub const ROWS: [Row; 20] = [
     },
     Row {
         name: "sparse-loco-h15",
-        kind: session(MethodName::SparseLoCo, 15, None, false),
+        kind: varied(MethodName::SparseLoCo, 15, Variation::Paper),
         rates: &[8e-3, 4e-3, 2e-3],
         reference: Some(2.25),
     },
     Row {
         name: "sparse-loco-h30",
-        kind: session(MethodName::SparseLoCo, 30, None, false),
+        kind: varied(MethodName::SparseLoCo, 30, Variation::Paper),
         rates: ADAMW,
         reference: Some(2.358),
     },
@@ -168,6 +216,24 @@ pub const ROWS: [Row; 20] = [
         reference: None,
     },
     Row { name: "muloco-h15-inner", kind: Kind::MuLoCoInner, rates: TERN, reference: None },
+    Row {
+        name: "sparse-loco-h15-muon",
+        kind: session(MethodName::SparseLoCo, 15, None, false),
+        rates: TERN,
+        reference: None,
+    },
+    Row {
+        name: "streaming-h15-muon",
+        kind: varied(MethodName::StreamingDiLoCo, 15, Variation::Muon),
+        rates: TERN,
+        reference: None,
+    },
+    Row {
+        name: "co2-h15-muon",
+        kind: varied(MethodName::Co2, 15, Variation::Muon),
+        rates: TERN,
+        reference: None,
+    },
     // The presets of a model whose own H is 30, such as gpt:small.
     Row {
         name: "tern-loco-h10",
@@ -178,6 +244,12 @@ pub const ROWS: [Row; 20] = [
     Row {
         name: "tern-loco-thin-h30",
         kind: session(MethodName::TernLoCoThin, 30, None, false),
+        rates: TERN,
+        reference: None,
+    },
+    Row {
+        name: "sparse-loco-h30-muon",
+        kind: session(MethodName::SparseLoCo, 30, None, false),
         rates: TERN,
         reference: None,
     },
@@ -227,6 +299,7 @@ impl Row {
                 }
             }
             Kind::Session { method, period, codec, feedback, outer } => {
+                let adamw = setup.manifest.training.clone();
                 setup.set_method(method);
                 let manifest = &mut setup.manifest;
                 manifest.method.set_period(period);
@@ -235,9 +308,8 @@ impl Row {
                 if let (true, Method::StreamingDiLoCo(method)) = (feedback, &mut manifest.method) {
                     method.feedback = Some(1.0);
                 }
-                if let (Some(outer), Method::StreamingDiLoCo(method)) = (outer, &mut manifest.method) {
-                    (method.eta, method.mu, method.alpha) = (outer.eta, outer.mu, outer.alpha);
-                    method.fragments = 1;
+                if let Some(outer) = outer {
+                    outer.apply(manifest, adamw);
                 }
             }
         }
@@ -255,5 +327,31 @@ impl Row {
             }
         }
         Ok(setup)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn manifest(name: &str) -> Manifest {
+        let row = ROWS.iter().find(|row| row.name == name).unwrap();
+        row.setup(TOKENS, row.rates[0], 1).unwrap().sealed_manifest()
+    }
+
+    #[test]
+    fn every_baseline_has_a_row_with_the_inner_optimizer_of_tern_loco() {
+        for name in ["sparse-loco-h15-muon", "streaming-h15-muon", "co2-h15-muon", "muloco-h15-inner"] {
+            assert_eq!(manifest(name).training, manifest("tern-loco-h5").training, "{name}");
+        }
+    }
+
+    /// A result is found by the hash of its manifest, so a changed preset would orphan it.
+    #[test]
+    fn the_published_results_belong_to_the_rows_as_they_are() {
+        let results = include_str!("../../../docs/methods.jsonl");
+        for name in ["sparse-loco-h15", "streaming-h15", "co2-h15", "tern-loco-h5"] {
+            assert!(results.contains(&manifest(name).id().to_string()), "{name}");
+        }
     }
 }

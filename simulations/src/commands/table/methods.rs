@@ -13,7 +13,7 @@ use super::frontier;
 use super::results::{Results, Run};
 use crate::commands::CommandError;
 use crate::table::Progress;
-use crate::table::methods::{ALLOWED, Kind, PEERS, ROWS, Row, TOKENS};
+use crate::table::methods::{ALLOWED, Kind, PEERS, ROWS, Row, TOKENS, outer_factors, scale_outer_rate};
 use crate::table::runs::Outcome;
 
 /// Arguments of `table methods`.
@@ -28,6 +28,10 @@ pub struct Arguments {
     /// Try every learning rate in the row's grid, not only the best known
     #[arg(long)]
     pub grid: bool,
+    /// Give every row the same tuning budget: its three learning rates, each with 0.7, 1 and 1.4 times its
+    /// outer learning rate
+    #[arg(long)]
+    pub tune: bool,
     /// Model to train
     #[arg(long, default_value = "gpt:tiny", value_parser = ["gpt:tiny", "gpt:small", "llama:tiny"])]
     pub model: String,
@@ -42,8 +46,15 @@ pub struct Arguments {
     pub figure: Option<PathBuf>,
 }
 
-/// A row with one of its learning rates.
-type Cell = (&'static Row, f32);
+/// A row with one of its learning rates, and a factor for its outer learning rate.
+type Cell = (&'static Row, f32, f32);
+
+/// The cells that are run for a row.
+fn cells_of(row: &'static Row, arguments: &Arguments) -> Vec<Cell> {
+    let rates = if arguments.grid || arguments.tune { row.rates } else { &row.rates[..1] };
+    let factors = if arguments.tune { outer_factors(row) } else { &[1.0] };
+    rates.iter().flat_map(|rate| factors.iter().map(move |outer| (row, *rate, *outer))).collect()
+}
 
 /// Runs the table and prints it.
 ///
@@ -54,9 +65,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         return Err(CommandError::Usage("--tokens must be at least 1".into()));
     }
     let rows = cells::rows(&ROWS, |row| row.name, &arguments.choice.rows)?;
-    let rates = if arguments.grid { usize::MAX } else { 1 };
-    let cells: Vec<Cell> =
-        rows.iter().flat_map(|row| row.rates.iter().take(rates).map(|rate| (*row, *rate))).collect();
+    let cells: Vec<Cell> = rows.iter().flat_map(|row| cells_of(row, arguments)).collect();
     let progress = Progress::new(arguments.tokens * (cells.len() * arguments.choice.seeds.len()) as u64);
     let data = Inputs::new(&arguments.data);
     let open =
@@ -65,10 +74,10 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let inputs = data.and(&arguments.results);
     let figure = |path| OutputFile::new(path, &inputs).map_err(|error| failed(path, &error));
     let figure = arguments.figure.as_deref().map(figure).transpose()?;
-    let results = cells::run_all(&cells, &arguments.choice, &progress, |(row, rate), seed| {
-        run_cell(arguments, (row, rate), seed, known.as_ref(), &progress)
-            .inspect(|outcome| report_cell(arguments, row, rate, seed, *outcome))
-            .map_err(|error| format!("{}: {error}", row.name))
+    let results = cells::run_all(&cells, &arguments.choice, &progress, |cell, seed| {
+        run_cell(arguments, cell, seed, known.as_ref(), &progress)
+            .inspect(|outcome| report_cell(arguments, cell, seed, *outcome))
+            .map_err(|error| format!("{}: {error}", cell.0.name))
     })?;
     print(arguments, &rows, &results, figure)
 }
@@ -79,12 +88,13 @@ fn failed(path: &Path, error: &dyn std::error::Error) -> CommandError {
 
 fn run_cell(
     arguments: &Arguments,
-    (row, rate): Cell,
+    (row, rate, outer): Cell,
     seed: u64,
     known: Option<&Results>,
     progress: &Progress,
 ) -> Result<Outcome, String> {
     let mut setup = row.setup_of(&arguments.model, arguments.tokens, rate, seed)?;
+    scale_outer_rate(&mut setup.manifest.method, outer);
     arguments.data.iter().try_for_each(|text| setup.set_text(text))?;
     let Some(known) = known else { return row.run_in(setup, progress) };
     let session = setup.sealed_manifest().id();
@@ -100,16 +110,18 @@ fn run_cell(
     Ok(outcome)
 }
 
-fn report_cell(arguments: &Arguments, row: &Row, rate: f32, seed: u64, outcome: Outcome) {
+fn report_cell(arguments: &Arguments, (row, rate, outer): Cell, seed: u64, outcome: Outcome) {
     let (loss, tokens) = (outcome.loss, outcome.tokens);
     eprintln!(
-        "{} at learning rate {rate}, seed {seed}: {loss:.3} nats per byte after {tokens} tokens",
+        "{} at learning rate {rate} and {outer} times the outer rate, seed {seed}: {loss:.3} nats per byte \
+         after {tokens} tokens",
         row.name
     );
     if arguments.choice.json {
         say!(
             "{}",
-            json!({"event": "cell", "row": row.name, "rate": rate, "seed": seed, "loss": loss, "tokens": tokens})
+            json!({"event": "cell", "row": row.name, "rate": rate, "outer_factor": outer, "seed": seed,
+                "loss": loss, "tokens": tokens})
         );
     }
 }
@@ -117,6 +129,8 @@ fn report_cell(arguments: &Arguments, row: &Row, rate: f32, seed: u64, outcome: 
 /// The results of a row at its best learning rate.
 struct Best {
     rate: f32,
+    /// The factor for its outer learning rate.
+    outer: f32,
     losses: Vec<f64>,
     mean: f64,
     /// Bits per parameter that a contribution takes.
@@ -133,9 +147,11 @@ fn best(model: &str, row: &Row, results: &[(Cell, Vec<Outcome>)]) -> Result<Opti
     let parameters = preset.model.parameters() as f64;
     let per_step = f64::from(preset.training.batch) * f64::from(preset.model.context());
     let mean = |outcomes: &[Outcome]| cells::mean(outcomes.iter().map(|outcome| outcome.loss));
-    let by_rate = results.iter().filter(|((of, _), _)| of.name == row.name);
-    let means = by_rate.map(|((_, rate), outcomes)| (*rate, mean(outcomes), outcomes));
-    let Some((rate, mean, outcomes)) = means.min_by(|a, b| a.1.total_cmp(&b.1)) else { return Ok(None) };
+    let by_rate = results.iter().filter(|((of, ..), _)| of.name == row.name);
+    let means = by_rate.map(|((_, rate, outer), outcomes)| ((*rate, *outer), mean(outcomes), outcomes));
+    let Some(((rate, outer), mean, outcomes)) = means.min_by(|a, b| a.1.total_cmp(&b.1)) else {
+        return Ok(None);
+    };
     let synchronous = 4.0 * parameters / per_step;
     let (bits, per_token) = match row.kind {
         Kind::Synchronous { .. } => (32.0, synchronous),
@@ -151,7 +167,7 @@ fn best(model: &str, row: &Row, results: &[(Cell, Vec<Outcome>)]) -> Result<Opti
         }
     };
     let losses = outcomes.iter().map(|outcome| outcome.loss).collect();
-    Ok(Some(Best { rate, losses, mean, bits, per_token, factor: synchronous / per_token }))
+    Ok(Some(Best { rate, outer, losses, mean, bits, per_token, factor: synchronous / per_token }))
 }
 
 /// A requirement on one row's loss relative to another's.
@@ -207,9 +223,10 @@ fn print(
     if !arguments.choice.json {
         say!("{title}; bits are per parameter and exchange");
         say!(
-            "{:<22}{:>7}{:>7}  {:<22}{:>10}{:>9}{:>13}{:>9}",
+            "{:<22}{:>7}{:>7}{:>7}  {:<22}{:>10}{:>9}{:>13}{:>9}",
             "row",
             "lr",
+            "outer",
             "mean",
             "seeds",
             "reference",
@@ -241,15 +258,16 @@ fn print(
 }
 
 fn print_row(as_json: bool, row: &Row, best: &Best) {
-    let Best { rate, losses, mean, bits, per_token, factor } = best;
+    let Best { rate, outer, losses, mean, bits, per_token, factor } = best;
     if as_json {
-        let line = json!({"event": "row", "row": row.name, "rate": rate, "mean": mean, "losses": losses,
-            "reference": row.reference, "bits": bits, "bytes_per_token": per_token, "factor": factor});
+        let line = json!({"event": "row", "row": row.name, "rate": rate, "outer_factor": outer, "mean": mean,
+            "losses": losses, "reference": row.reference, "bits": bits,
+            "bytes_per_token": per_token, "factor": factor});
         return say!("{line}");
     }
     let reference = row.reference.map_or("-".into(), |reference| format!("{reference:.3}"));
     say!(
-        "{:<22}{rate:>7}{mean:>7.3}  {:<22}{reference:>10}{bits:>9.4}{per_token:>13.2}{factor:>9.1}",
+        "{:<22}{rate:>7}{outer:>7}{mean:>7.3}  {:<22}{reference:>10}{bits:>9.4}{per_token:>13.2}{factor:>9.1}",
         row.name,
         cells::each(losses),
     );
