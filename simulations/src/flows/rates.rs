@@ -184,7 +184,7 @@ impl Rates {
         if std::mem::replace(&mut transfer.filling, self.filling) == self.filling {
             return;
         }
-        let before = std::mem::replace(&mut transfer.rate, share.max(1));
+        let before = std::mem::replace(&mut transfer.rate, share);
         for link in transfer.links {
             let link = &mut self.links[link];
             link.load = link.load - u128::from(before) + u128::from(transfer.rate);

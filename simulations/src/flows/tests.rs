@@ -116,7 +116,7 @@ fn textbook_rates(access: &[Access], routes: &[Route]) -> Vec<u64> {
         };
         let open = routes.iter().enumerate().filter(|(at, _)| rates[*at].is_none());
         let Some((rate, at)) = open.map(|(at, route)| (share(route), at)).min() else { break };
-        rates[at] = Some(rate.max(1));
+        rates[at] = Some(rate);
         for link in of(&routes[at]) {
             links[link] = (links[link].0 - rate, links[link].1 - 1);
         }

@@ -129,7 +129,7 @@ impl World {
     /// The priority that a sender gives to a blob. Its priorities change only with an input.
     fn priority(&mut self, sender: usize, root: &Hash) -> u64 {
         let (peer, known) = (&self.peers[sender], &mut self.transfers.priorities[sender]);
-        let version = (peer.life, peer.told);
+        let version = (peer.life, peer.inputs);
         known.take_if(|(read, _)| *read != version);
         let read = || (version, peer.session().map(Session::priorities).unwrap_or_default());
         known.get_or_insert_with(read).1.of(root)
