@@ -9,7 +9,9 @@ use std::process::ExitCode;
 use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser};
 
 use super::Arguments;
+use super::commands::ColumnArgument;
 use super::commands::run::ResumeFlags;
+use super::commands::sample::SampleFlags;
 use super::settings::{self, ConfigError, NetworkArguments, ProxyArguments, ProxySetting, SettingsWithProxy};
 use super::terms::TermsArguments;
 
@@ -27,6 +29,8 @@ pub(crate) struct ExtraOptions {
     pub proxy: Option<ProxySetting>,
     pub terms: TermsArguments,
     pub folder_moved: bool,
+    pub columns: Vec<String>,
+    pub ignore_eos: bool,
 }
 
 impl Invocation {
@@ -39,22 +43,31 @@ impl Invocation {
 impl ExtraOptions {
     fn add_to(command: Command) -> Command {
         match command.get_name() {
-            "new" => ProxyArguments::augment_args(command),
-            "join" => TermsArguments::augment_args(ProxyArguments::augment_args(command)),
+            "new" => ProxyArguments::augment_args(ColumnArgument::augment_args(command)),
+            "join" => TermsArguments::augment_args(ProxyArguments::augment_args(
+                ColumnArgument::augment_args(command),
+            )),
             "run" | "serve" => ResumeFlags::augment_args(ProxyArguments::augment_args(command)),
+            "eval" => ColumnArgument::augment_args(command),
+            "sample" => SampleFlags::augment_args(command),
             _ => command,
         }
     }
 
     fn of(command: &str, matches: &ArgMatches) -> Result<ExtraOptions, clap::Error> {
         let mut extra = ExtraOptions::default();
+        if let "new" | "join" | "eval" = command {
+            extra.columns = ColumnArgument::from_arg_matches(matches)?.names;
+        }
+        if let "new" | "join" | "run" | "serve" = command {
+            extra.proxy = ProxyArguments::from_arg_matches(matches)?.proxy;
+        }
         match command {
-            "new" => {}
             "join" => extra.terms = TermsArguments::from_arg_matches(matches)?,
             "run" | "serve" => extra.folder_moved = ResumeFlags::from_arg_matches(matches)?.folder_moved,
-            _ => return Ok(extra),
+            "sample" => extra.ignore_eos = SampleFlags::from_arg_matches(matches)?.ignore_eos,
+            _ => {}
         }
-        extra.proxy = ProxyArguments::from_arg_matches(matches)?.proxy;
         Ok(extra)
     }
 
@@ -102,7 +115,7 @@ mod tests {
             assert!(extra.proxy.is_some(), "{line}");
             extra
         };
-        assert!(!extra("new ward").folder_moved);
+        assert_eq!(extra("new ward --data a.csv --column question,answer").columns, ["question", "answer"]);
         assert!(extra("join invitation.txt --require-closed").terms.require_closed);
         assert!(extra("run --folder-moved").folder_moved && extra("serve --folder-moved").folder_moved);
     }

@@ -8,7 +8,7 @@ use driftless_protocol::agreed::manifest::Origin;
 use driftless_protocol::agreed::state::State;
 use serde_json::json;
 
-use super::{ColumnArgument, StateArgument};
+use super::StateArgument;
 use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::cli::output::Output;
@@ -34,9 +34,6 @@ pub struct EvalArguments {
     /// language model, the loss of the base model is reported too, which shows forgetting.
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
-    /// The columns to read.
-    #[command(flatten)]
-    pub columns: ColumnArgument,
     /// Also write an HTML report with plots to this file (tabular models only).
     #[arg(long, requires = "data", value_name = "FILE")]
     pub page: Option<PathBuf>,
@@ -49,11 +46,19 @@ pub struct EvalArguments {
 }
 
 /// Evaluates the state of a folder.
-pub(crate) fn run(options: &EvalArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+pub(crate) fn run(
+    options: &EvalArguments,
+    columns: &[String],
+    dir: &Path,
+    output: Output,
+) -> Result<(), CommandError> {
     let offline = load(dir, options.state.session.as_deref(), output)?;
     if !options.data.is_empty() {
         return match offline.charter.manifest.model.is_of_texts() {
-            true => read_others(&offline, options, output),
+            true => read_others(&offline, options, columns, output),
+            false if !columns.is_empty() => {
+                Err(CommandError::Usage("--column applies only to language models".into()))
+            }
             false => judge(&offline, options, output),
         };
     }
@@ -102,7 +107,12 @@ pub(crate) fn run(options: &EvalArguments, dir: &Path, output: Output) -> Result
 }
 
 /// Evaluates on the text files given with `--data`. For a fine-tuned model, also evaluates the base model.
-fn read_others(offline: &Offline, options: &EvalArguments, output: Output) -> Result<(), CommandError> {
+fn read_others(
+    offline: &Offline,
+    options: &EvalArguments,
+    columns: &[String],
+    output: Output,
+) -> Result<(), CommandError> {
     if options.page.is_some() {
         return Err(CommandError::Usage("--page is only available for tabular models".into()));
     }
@@ -112,7 +122,7 @@ fn read_others(offline: &Offline, options: &EvalArguments, output: Output) -> Re
     let companions = offline.companions();
     let reads = Reads { tokenizer: tokenizer.as_deref(), companions: companions.as_deref() };
     let manifest = &offline.charter.manifest;
-    let dataset = Dataset::new(&options.data, &options.columns.names, reads)?.under(manifest.rules);
+    let dataset = Dataset::new(&options.data, columns, reads)?.under(manifest.rules);
     let Prepared { files: texts, summary } = dataset.prepare(cache.path())?;
     summary.notes(manifest.model.context() as usize)?.iter().for_each(|line| output.note(line));
     let read = |path| texts::tokenizer(path, companions.is_some(), move |text| output.note(text));

@@ -8,7 +8,7 @@ use clap::builder::ArgPredicate;
 use driftless_protocol::agreed::invitation::{Invitation, InvitationError};
 use tokio::sync::watch;
 
-use super::{ColumnArgument, open_sessions};
+use super::open_sessions;
 use crate::cli::error::CommandError;
 use crate::cli::foreground::{Foreground, Opening};
 use crate::cli::invocation::ExtraOptions;
@@ -42,9 +42,6 @@ pub struct JoinArguments {
     /// [default: download it from peers].
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
-    /// The columns to read.
-    #[command(flatten)]
-    pub columns: ColumnArgument,
     /// Follow the session without training: keep the model up to date, but contribute nothing.
     #[arg(long)]
     pub follow: bool,
@@ -125,7 +122,7 @@ pub(crate) async fn run(
             sender.send_modify(|opening| opening.arrived(bytes, length))
         }
     };
-    let reading = Reading { columns: &options.columns.names, note: &move |line| output.note(line) };
+    let reading = Reading { columns: &extra.columns, note: &move |line| output.note(line) };
     let joining = node.join_reading(&invitation, options.data.clone(), reading, config.caps, &mut progress);
     let session = foreground.before(receiver, joining).await??;
     foreground.set_follow_reported(follows);

@@ -37,10 +37,8 @@ pub struct StateArgument {
     pub session: Option<String>,
 }
 
-/// Selects the columns of a language model's dataset.
 #[derive(Debug, Clone, Default, Args)]
-#[non_exhaustive]
-pub struct ColumnArgument {
+pub(crate) struct ColumnArgument {
     /// The column of --data that holds the texts or the messages of a language model, or two columns that hold a
     /// question and its answer [default: detected from the columns' names].
     #[arg(id = "column", long, value_name = "NAME[,NAME]", value_delimiter = ',', requires = "data")]

@@ -34,7 +34,7 @@ pub struct PreviewArguments {
     pub data: Vec<PathBuf>,
     /// The columns to read.
     #[command(flatten)]
-    pub columns: ColumnArgument,
+    columns: ColumnArgument,
     /// A Hugging Face tokenizer.json to use instead of the model's.
     #[arg(long, value_name = "FILE")]
     pub tokenizer: Option<PathBuf>,

@@ -27,9 +27,6 @@ pub struct SampleArguments {
     /// The most tokens to generate. The text also ends at the model's EOS token.
     #[arg(long, default_value_t = 300)]
     pub length: usize,
-    /// Continue after an EOS token.
-    #[arg(long)]
-    pub ignore_eos: bool,
     /// Sampling temperature: 0 is greedy decoding, and 1 samples from the model's distribution.
     #[arg(long, default_value_t = 0.8)]
     pub temperature: f32,
@@ -44,12 +41,24 @@ pub struct SampleArguments {
     pub threads: Option<usize>,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct SampleFlags {
+    /// Continue after an EOS token.
+    #[arg(long)]
+    pub ignore_eos: bool,
+}
+
 /// Generates and prints text.
-pub(crate) fn run(options: &SampleArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+pub(crate) fn run(
+    options: &SampleArguments,
+    ignore_eos: bool,
+    dir: &Path,
+    output: Output,
+) -> Result<(), CommandError> {
     let offline = load(dir, options.state.session.as_deref(), output)?;
     let engine = language_model(&offline, options.threads)?;
     let settings = TextSettings::of(&offline)?;
-    let stops = if options.ignore_eos { Vec::new() } else { settings.stops() };
+    let stops = if ignore_eos { Vec::new() } else { settings.stops() };
     let sampling = sampling(options.temperature, options.top_k, options.seed);
     let mut writer = Writer::new(&engine, settings.tokenizer.as_ref(), stops, &sampling)?;
     let prompt = encode(&settings, &options.prompt)?;

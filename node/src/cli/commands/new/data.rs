@@ -17,13 +17,14 @@ use crate::store::SessionFolder;
 pub(super) fn for_model(
     beginning: &mut Beginning,
     options: &NewArguments,
+    columns: &[String],
     scratch: &Path,
 ) -> Result<Prepared, CommandError> {
     let reads = Reads {
         tokenizer: beginning.tokenizer.as_deref(),
         companions: beginning.files.companions.as_deref(),
     };
-    let prepared = Dataset::new(&options.data, &options.columns.names, reads)?.prepare(scratch)?;
+    let prepared = Dataset::new(&options.data, columns, reads)?.prepare(scratch)?;
     if let (None, Some(language)) = (options.context, beginning.shape.language()) {
         let window = prepared.summary.context(language.window, options.table.private);
         beginning.shape = LanguageShape { window, ..language }.into();
@@ -35,14 +36,15 @@ pub(super) fn for_model(
 pub(super) fn files(
     prepared: Option<Prepared>,
     terms: &Terms,
-    options: &NewArguments,
+    data: &[PathBuf],
+    columns: &[String],
     scratch: &Path,
     output: Output,
 ) -> Result<Vec<PathBuf>, CommandError> {
     let reads = Reads { tokenizer: terms.tokenizer.as_deref(), companions: None };
     let Prepared { files, summary } = match prepared {
         Some(prepared) => prepared,
-        None => Dataset::new(&options.data, &options.columns.names, reads)?.prepare(scratch)?,
+        None => Dataset::new(data, columns, reads)?.prepare(scratch)?,
     };
     summary.notes(terms.preset.model.context() as usize)?.iter().for_each(|line| output.note(line));
     Ok(files)
@@ -51,27 +53,22 @@ pub(super) fn files(
 /// The files of `--data`, in the form in which the parent session stores its own.
 pub(super) fn for_successor(
     parent: &SessionFolder,
-    options: &NewArguments,
+    data: &[PathBuf],
+    columns: &[String],
     scratch: &Path,
     output: Output,
 ) -> Result<Vec<PathBuf>, CommandError> {
     let manifest = parent.manifest()?;
     if !manifest.manifest().model.is_of_texts() {
-        return refuse_columns(options).map(|()| options.data.clone());
+        return refuse_columns(columns).map(|()| data.to_vec());
     }
-    let (files, notes) = dataset::for_session(
-        manifest.manifest(),
-        &parent.blobs(),
-        &options.data,
-        &options.columns.names,
-        scratch,
-    )?;
+    let (files, notes) = dataset::for_session(manifest.manifest(), &parent.blobs(), data, columns, scratch)?;
     notes.iter().for_each(|line| output.note(line));
     Ok(files)
 }
 
-pub(super) fn refuse_columns(options: &NewArguments) -> Result<(), CommandError> {
-    match options.columns.names.is_empty() {
+pub(super) fn refuse_columns(columns: &[String]) -> Result<(), CommandError> {
+    match columns.is_empty() {
         true => Ok(()),
         false => Err(CommandError::Usage(
             "--column applies only to language models, and not with --manifest".into(),

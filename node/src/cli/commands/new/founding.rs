@@ -25,25 +25,27 @@ use crate::store::Folder;
 /// The manifest and the files that the options ask for. Text that has to be converted is written to `scratch`.
 pub(super) fn founding(
     options: &NewArguments,
+    columns: &[String],
     folder: &Folder,
     signer: &Signer,
     scratch: &Path,
     output: Output,
 ) -> Result<Founding, CommandError> {
-    let founding = build(options, folder, signer, scratch, output)?;
+    let founding = build(options, columns, folder, signer, scratch, output)?;
     super::disclosure::check(options, founding.manifest.manifest(), output)?;
     Ok(founding)
 }
 
 fn build(
     options: &NewArguments,
+    columns: &[String],
     folder: &Folder,
     signer: &Signer,
     scratch: &Path,
     output: Output,
 ) -> Result<Founding, CommandError> {
     if let Some(path) = &options.manifest {
-        data::refuse_columns(options)?;
+        data::refuse_columns(columns)?;
         return super::manifest_file::create(path, options, signer, scratch, output);
     }
     if let Some(method) = options.method.filter(|method| method.is_for_silos() && !options.table.private) {
@@ -55,7 +57,7 @@ fn build(
         match options.from.as_deref().map(|from| from::source(from, options, folder, scratch)).transpose()? {
             Some(Source::Session(parent)) => {
                 refuse_epochs(options)?;
-                let data = data::for_successor(&parent, options, scratch, output)?;
+                let data = data::for_successor(&parent, &options.data, columns, scratch, output)?;
                 return from::create(&parent, &NewArguments { data, ..options.clone() }, signer, output);
             }
             Some(Source::Model(imported)) if options.model.is_none() => Some(imported),
@@ -66,7 +68,7 @@ fn build(
             }
             None => None,
         };
-    let is_text = imported.is_some() || !options.columns.names.is_empty();
+    let is_text = imported.is_some() || !columns.is_empty();
     if !is_text && tables::are_described(&options.data, options.model.as_deref()) {
         refuse_epochs(options)?;
         match super::table::create(options, signer, output) {
@@ -85,8 +87,10 @@ fn build(
     let beginning = options.from.as_deref().zip(imported);
     let mut beginning =
         beginning.map(|(from, model)| from::beginning(from, model, options, scratch, output)).transpose()?;
-    let prepared =
-        beginning.as_mut().map(|beginning| data::for_model(beginning, options, scratch)).transpose()?;
+    let prepared = beginning
+        .as_mut()
+        .map(|beginning| data::for_model(beginning, options, columns, scratch))
+        .transpose()?;
     let has_conversations = prepared.as_ref().is_some_and(|prepared| prepared.summary.has_conversations());
     let preset = match &beginning {
         Some(beginning) => beginning.preset(has_conversations, output)?,
@@ -112,10 +116,10 @@ fn build(
     let mut terms = Terms { tokenizer, parameters, ..terms_of(options, preset, signer)? };
     let has_prompts = prepared.as_ref().is_some_and(|prepared| prepared.summary.has_prompts());
     if terms.preset.model.is_of_texts() {
-        terms.data = data::files(prepared, &terms, options, scratch, output)?;
+        terms.data = data::files(prepared, &terms, &options.data, columns, scratch, output)?;
     } else {
         refuse_epochs(options)?;
-        data::refuse_columns(options)?;
+        data::refuse_columns(columns)?;
     }
     with_data(terms, files, is_tuned, has_prompts, options, signer, output)
 }

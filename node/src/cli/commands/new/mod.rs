@@ -17,7 +17,7 @@ use driftless_protocol::basics::quantity;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Combine, MethodName};
 
-use super::{ColumnArgument, identity, plan};
+use super::{identity, plan};
 use crate::cli::error::CommandError;
 use crate::cli::foreground::{Forecast, Foreground};
 use crate::cli::invocation::ExtraOptions;
@@ -59,9 +59,6 @@ pub struct NewArguments {
     /// models: tables (CSV, Excel, Parquet, LIBSVM, IDX).
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
-    /// The columns to read.
-    #[command(flatten)]
-    pub columns: ColumnArgument,
     /// A Hugging Face tokenizer.json [default: byte-level tokens].
     #[arg(long, value_name = "FILE")]
     pub tokenizer: Option<PathBuf>,
@@ -193,7 +190,7 @@ pub(crate) async fn run(
         let folder = Folder::create(&config.node.dir)?;
         let signer = identity::own(&folder)?;
         let scratch = scratch_in(&folder)?;
-        let founding = founding(options, &folder, &signer, scratch.path(), output)?;
+        let founding = founding(options, &extra.columns, &folder, &signer, scratch.path(), output)?;
         check_stability(options, founding.manifest.manifest(), output)?;
         let text = founding.manifest.manifest().to_toml().map_err(terms::TermsError::from)?;
         output.result(&serde_json::json!({ "manifest": text }), || text.clone());
@@ -202,7 +199,8 @@ pub(crate) async fn run(
     let mut foreground = Foreground::start(&config, proxy, output).await?;
     let signer = foreground.node().signer().clone();
     let scratch = scratch_in(foreground.node().folder())?;
-    let founding = founding(options, foreground.node().folder(), &signer, scratch.path(), output)?;
+    let founding =
+        founding(options, &extra.columns, foreground.node().folder(), &signer, scratch.path(), output)?;
     check_stability(options, founding.manifest.manifest(), output)?;
     check_name(foreground.node().folder(), founding.manifest.manifest())?;
     plan::check(founding.manifest.manifest(), options, &config, output)?;
