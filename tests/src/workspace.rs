@@ -190,8 +190,6 @@ fn the_lock_file_has_no_known_vulnerabilities_and_no_incompatible_duplicates() {
         let found = versions.get(name).unwrap_or_else(|| panic!("{name} is gone: mend this list"));
         assert!(found.iter().all(|version| *version >= minimum), "{name} {found:?} is below {minimum:?}");
     }
-    // The client of the Hugging Face Hub has a rustls of its own, whose types it does not expose.
-    versions.get_mut("rustls").into_iter().for_each(|found| found.retain(|version| version.1 != 22));
     for name in SINGLE {
         assert_eq!(versions.get(name).map(Vec::len), Some(1), "{name} must be there once");
     }

@@ -40,6 +40,12 @@ pub(crate) async fn model_folder(from: &Path, files: Files, output: Output) -> R
     }
 }
 
+fn api_builder(cache: Cache) -> ApiBuilder {
+    // The HTTP client needs a provider. This fails only if the process has one already.
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    ApiBuilder::from_cache(cache)
+}
+
 /// A client of the Hub and its cache.
 struct Hub {
     /// `None` in offline mode.
@@ -64,9 +70,8 @@ impl Hub {
         {
             return Ok(Hub { api: None, cache });
         }
-        let mut builder = ApiBuilder::from_cache(default)
-            .with_cache_dir(cache.path().clone())
-            .with_progress(output.is_live());
+        let mut builder =
+            api_builder(default).with_cache_dir(cache.path().clone()).with_progress(output.is_live());
         if let Some(token) = variable("HF_TOKEN") {
             builder = builder.with_token(Some(token));
         }

@@ -56,8 +56,7 @@ async fn a_model_is_downloaded_once_and_an_unusable_one_is_refused_before_its_we
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     let server = tokio::spawn(serve(listener, Arc::clone(&requests)));
     let cache = Cache::new(home.path().join("hub"));
-    let api =
-        ApiBuilder::from_cache(cache.clone()).with_endpoint(endpoint).with_progress(false).build().unwrap();
+    let api = api_builder(cache.clone()).with_endpoint(endpoint).with_progress(false).build().unwrap();
     let hub = Hub { api: Some(api), cache: cache.clone() };
     let requested = || std::mem::take(&mut *requests.lock().unwrap()).join(" ");
 
