@@ -1,0 +1,87 @@
+//! Reads the rows of Arrow files as records: the streams that `datasets` saves, and Feather files.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::path::Path;
+
+use arrow_array::cast::AsArray;
+use arrow_array::types::{Float32Type, Float64Type};
+use arrow_array::{Array, ArrayRef, RecordBatch, downcast_integer_array};
+use arrow_ipc::reader::{FileReader, StreamReader};
+use arrow_schema::{ArrowError, DataType, Fields};
+
+use super::{EachRecord, Json};
+use crate::error::TableError;
+
+/// The start of a Feather file.
+const FEATHER: &[u8] = b"ARROW1";
+/// The last message of a stream. Every message starts with the first four bytes.
+const END_OF_STREAM: [u8; 8] = [0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0];
+
+type Batches = Box<dyn Iterator<Item = Result<RecordBatch, ArrowError>>>;
+
+pub(super) fn is_arrow(start: &[u8]) -> bool {
+    start.starts_with(FEATHER) || start.starts_with(&END_OF_STREAM[..4])
+}
+
+pub(super) fn read(path: &Path, each: &mut EachRecord<'_>) -> Result<(), TableError> {
+    let damaged = |error: ArrowError| TableError::file(path, format!("this Arrow file is damaged: {error}"));
+    let file = File::open(path).map_err(|error| TableError::io(path, error))?;
+    let mut number = 0_u64;
+    for batch in batches(BufReader::new(file)).map_err(damaged)? {
+        let batch = batch.map_err(damaged)?;
+        for row in 0..batch.num_rows() {
+            number += 1;
+            let record = Json::Object(fields(batch.schema_ref().fields(), batch.columns(), row));
+            each(&record).map_err(|rejection| rejection.at(path, &format!("row {number}")))?;
+        }
+    }
+    Ok(())
+}
+
+fn batches(mut file: BufReader<File>) -> Result<Batches, ArrowError> {
+    let mut end = [0; END_OF_STREAM.len()];
+    file.seek(SeekFrom::End(-8))?;
+    file.read_exact(&mut end)?;
+    file.rewind()?;
+    if end.ends_with(FEATHER) {
+        Ok(Box::new(FileReader::try_new(file, None)?))
+    } else if end == END_OF_STREAM {
+        Ok(Box::new(StreamReader::try_new(file, None)?))
+    } else {
+        // The reader would silently stop where the file was cut off.
+        Err(io::Error::other("its end is missing").into())
+    }
+}
+
+/// The named values of some columns in one row.
+fn fields(names: &Fields, columns: &[ArrayRef], row: usize) -> Vec<(String, Json)> {
+    names.iter().zip(columns).map(|(field, column)| (field.name().clone(), value(column, row))).collect()
+}
+
+fn value(column: &dyn Array, row: usize) -> Json {
+    let list = |items: ArrayRef| Json::List((0..items.len()).map(|item| value(&items, item)).collect());
+    if column.is_null(row) {
+        return Json::Null;
+    }
+    downcast_integer_array!(
+        column => Json::Number(column.value(row).into()),
+        DataType::Null => Json::Null,
+        DataType::Boolean => Json::Bool(column.as_boolean().value(row)),
+        DataType::Float32 => Json::float(column.as_primitive::<Float32Type>().value(row).into()),
+        DataType::Float64 => Json::float(column.as_primitive::<Float64Type>().value(row)),
+        DataType::Utf8 => Json::Text(column.as_string::<i32>().value(row).into()),
+        DataType::LargeUtf8 => Json::Text(column.as_string::<i64>().value(row).into()),
+        DataType::Utf8View => Json::Text(column.as_string_view().value(row).into()),
+        DataType::List(_) => list(column.as_list::<i32>().value(row)),
+        DataType::LargeList(_) => list(column.as_list::<i64>().value(row)),
+        DataType::FixedSizeList(..) => list(column.as_fixed_size_list().value(row)),
+        DataType::Struct(names) => Json::without_nulls(fields(names, column.as_struct().columns(), row)),
+        DataType::Dictionary(..) => {
+            let dictionary = column.as_any_dictionary();
+            let Json::Number(key) = value(dictionary.keys(), row) else { return Json::Null };
+            key.as_u64().map_or(Json::Null, |key| value(dictionary.values(), key as usize))
+        }
+        _ => Json::Opaque,
+    )
+}
