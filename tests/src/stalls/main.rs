@@ -13,8 +13,8 @@ use serde_json::Value;
 const OTHERS: u64 = 3;
 /// The share of their rate that they must keep.
 const REQUIRED: f64 = 0.9;
-/// Steps sleep for most of their 200 ms, so that the rate does not depend on the number of cores.
-const STEPS: &str = "--least-step 200000";
+/// Steps sleep for most of their second, so that the rate does not depend on the number of cores.
+const STEPS: &str = "--least-step 1000000";
 /// A twentieth of the 1 Mbit/s that sessions admit by default.
 const SLOW_KBIT: u32 = 50;
 /// The last member listens on this port, and transfers blobs on the next one.
@@ -76,7 +76,7 @@ fn measure(trouble: Trouble, time: Duration) -> Result<[f64; 2], Failure> {
     let links: Vec<Link> = (0..=OTHERS).map(|_| internet.link(Families::V4)).collect::<Result<_, _>>()?;
     let people: Vec<Person> = links.iter().map(|link| Person::at(&link.end)).collect();
     let (mut creator, invitation) =
-        people[0].creates_at(&format!("--model {SMALL} --period 10 --batch 2 {STEPS}"), "");
+        people[0].creates_at(&format!("--model {SMALL} --period 2 --batch 2 {STEPS}"), "");
     let join =
         |person: &Person| person.starts(&format!("join {invitation} --threads 1 --listen {PORT} {STEPS}"));
     let _members = [join(&people[1]), join(&people[2])];
