@@ -297,14 +297,14 @@ fn scratch_in(folder: &Folder) -> Result<tempfile::TempDir, CommandError> {
 pub(crate) fn warn_of_seats(manifest: &Manifest, output: Output) {
     if let Committee::Elected { .. } = manifest.committee {
         // In a closed session, only peers with the vote role qualify.
-        let guests = if manifest.data.is_private() && manifest.rules >= TABLE_RULES {
+        let invited = if manifest.data.is_private() && manifest.rules >= TABLE_RULES {
             "were invited with --role vote and "
         } else {
-            "who "
+            ""
         };
         output.note(&format!(
-            "note: this peer is the only voter until three others qualify, which peers that {guests}joined \
-             with --candidate do after 64 slots; until then the session pauses whenever this peer is offline"
+            "note: this peer is the only voter until three others qualify, and the session pauses whenever it is \
+             offline. Peers that {invited}joined with --candidate qualify after 64 slots"
         ));
     }
     let seats = manifest.committee.founding_seats().len();
