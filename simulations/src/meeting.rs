@@ -3,6 +3,8 @@
 use driftless_protocol::session::event::Input;
 
 use crate::happening::Scheduled;
+use crate::network::Network;
+use crate::peer::Peer;
 use crate::world::{Violation, World};
 
 impl World {
@@ -21,13 +23,13 @@ impl World {
     }
 
     fn reach(&self, a: usize, b: usize) -> bool {
-        self.peers[a].is_up() && self.peers[b].is_up() && self.network.joins(a, b)
+        reach(&self.peers, &self.network, a, b)
     }
 
     /// Opens or closes the connection between two peers.
     pub(crate) fn link(&mut self, a: usize, b: usize) -> Result<(), Violation> {
-        let in_reach = self.reach(a, b);
-        if let Some((a, b)) = self.topology.update(a, b, in_reach) {
+        let (peers, network) = (&self.peers, &self.network);
+        for (a, b) in self.topology.update(a, b, |a, b| reach(peers, network, a, b)) {
             self.schedule(self.now + self.network.latency(b, a), Scheduled::Link { a, b });
         }
         self.meet(a, b)?;
@@ -54,4 +56,8 @@ impl World {
             _ => Ok(()),
         }
     }
+}
+
+fn reach(peers: &[Peer], network: &Network, a: usize, b: usize) -> bool {
+    peers[a].is_up() && peers[b].is_up() && network.joins(a, b)
 }

@@ -4,8 +4,9 @@
 //! the voters, as the protocol requires, and to six others, like gossipsub's mesh in `node`. These are
 //! its neighbours on three random rings through all peers, so the sparse mesh is always connected.
 //!
-//! A voter accepts as many incoming connections as the node does, in the order of their arrival. It is assumed
-//! to have dialled the other voters and its six neighbours itself. A peer that it refuses waits for a place.
+//! A voter accepts as many incoming connections as the node does, in the order of their arrival. Peers that
+//! dial at the same time arrive in another random order at each voter, and a refused peer waits for a place. A
+//! voter is assumed to have dialled the other voters and its six neighbours itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,6 +40,8 @@ struct Crowd {
 /// The peers that have dialled a voter.
 #[derive(Debug, Default)]
 struct Incoming {
+    /// All peers that may dial it, in the order in which they win a race for a place.
+    order: Vec<usize>,
     accepted: BTreeSet<usize>,
     refused: BTreeSet<usize>,
 }
@@ -77,7 +80,12 @@ impl Topology {
             false => mesh[peer].union(&voters).copied().collect(),
         };
         let links = (0..count).map(links).collect();
-        let incoming = voters.iter().map(|voter| (*voter, Incoming::default())).collect();
+        let incoming = |voter: &usize| {
+            let mut order = random.order(count);
+            order.retain(|peer| !seats[*peer] && !mesh[*voter].contains(peer));
+            (*voter, Incoming { order, ..Incoming::default() })
+        };
+        let incoming = voters.iter().map(incoming).collect();
         Topology { count, crowd: Some(Crowd { mesh, links, incoming, limit: INCOMING_CONNECTIONS as usize }) }
     }
 
@@ -86,21 +94,38 @@ impl Topology {
         self.crowd.iter_mut().for_each(|crowd| crowd.limit = limit);
     }
 
-    /// Takes or frees a voter's place for the connection between two peers, depending on whether they reach
-    /// each other. Returns a refused pair that should try again.
-    pub fn update(&mut self, a: usize, b: usize, in_reach: bool) -> Option<(usize, usize)> {
-        let crowd = self.crowd.as_mut()?;
-        let (voter, peer) = crowd.dialled(a, b)?;
-        let Incoming { accepted, refused } = crowd.incoming.get_mut(&voter)?;
+    /// Takes or frees a voter's place for the connection between two peers. Returns the pairs that were refused
+    /// before and have a place now.
+    pub fn update(
+        &mut self,
+        a: usize,
+        b: usize,
+        reach: impl Fn(usize, usize) -> bool,
+    ) -> Vec<(usize, usize)> {
+        let mut admitted = Vec::new();
+        let Some(crowd) = &mut self.crowd else { return admitted };
+        let Some((voter, peer)) = crowd.dialled(a, b) else { return admitted };
+        let Some(Incoming { order, accepted, refused }) = crowd.incoming.get_mut(&voter) else {
+            return admitted;
+        };
         refused.remove(&peer);
-        if !in_reach {
+        if !reach(voter, peer) {
             accepted.remove(&peer);
-        } else if accepted.len() < crowd.limit {
-            accepted.insert(peer);
-        } else if !accepted.contains(&peer) {
+        } else if accepted.contains(&peer) {
+            return admitted;
+        }
+        for &next in order.iter() {
+            if accepted.len() >= crowd.limit {
+                break;
+            }
+            if reach(voter, next) && accepted.insert(next) && refused.remove(&next) {
+                admitted.push((voter, next));
+            }
+        }
+        if reach(voter, peer) && !accepted.contains(&peer) {
             refused.insert(peer);
         }
-        (accepted.len() < crowd.limit).then(|| refused.pop_first()).flatten().map(|next| (voter, next))
+        admitted
     }
 
     /// Whether no voter's limit keeps two peers apart.
@@ -142,21 +167,33 @@ mod tests {
     }
 
     #[test]
-    fn a_full_voter_refuses_peers_until_a_place_is_free() {
+    fn a_full_voter_refuses_later_peers_until_a_place_is_free() {
         let seats: Vec<bool> = (0..250).map(|peer| peer == 0).collect();
         let mut topology = Topology::new(7, &seats);
         let neighbours = topology.mesh(0).unwrap().clone();
         let dialling: Vec<usize> = (1..250).filter(|peer| !neighbours.contains(peer)).collect();
-        assert!((1..250).all(|peer| topology.update(peer, 0, true).is_none()));
+        assert!((1..250).all(|peer| topology.update(peer, 0, |_, other| other <= peer).is_empty()));
         let (accepted, refused) = dialling.split_at(192);
         assert!(accepted.iter().chain(&neighbours).all(|peer| topology.admits(0, *peer)));
         assert!(refused.iter().all(|peer| !topology.admits(*peer, 0)));
         assert_eq!(topology.refused(), refused.len());
-        assert_eq!(topology.update(0, accepted[5], false), Some((0, refused[0])));
-        // If that one has gone too, the place is offered to the next.
-        assert_eq!(topology.update(0, refused[0], false), Some((0, refused[1])));
-        assert_eq!(topology.update(0, refused[1], true), None);
-        assert!(topology.admits(0, refused[1]) && !topology.admits(0, accepted[5]));
+        let [(0, next)] = topology.update(0, accepted[5], |_, other| other != accepted[5])[..] else {
+            panic!("one peer gets the place")
+        };
+        assert!(refused.contains(&next) && topology.admits(0, next) && !topology.admits(0, accepted[5]));
+    }
+
+    #[test]
+    fn peers_that_start_together_are_refused_by_different_voters() {
+        let seats: Vec<bool> = (0..256).map(|peer| peer < 16).collect();
+        let mut topology = Topology::new(7, &seats);
+        for (voter, peer) in (16..256).flat_map(|peer| (0..16).map(move |voter| (voter, peer))) {
+            assert!(topology.update(peer, voter, |_, _| true).is_empty());
+        }
+        assert!(
+            (0..16).all(|voter| (16..256).filter(|peer| topology.admits(voter, *peer)).count() <= 192 + 6)
+        );
+        assert!((16..256).all(|peer| (0..16).any(|voter| topology.admits(voter, peer))));
     }
 
     #[test]

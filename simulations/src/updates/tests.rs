@@ -80,7 +80,7 @@ fn only_the_adaptive_liar_stays_within_the_clip() {
         assert!(norm(&flipped) > 3.0 * norm(&median), "{codec}");
         assert!((2.4..3.0).contains(&(norm(&adaptive) / norm(&median))), "{codec}");
         assert!(largest(&adaptive) <= 3.0 * largest(&median), "{codec}");
-        assert!(slot.measure(&adaptive).1 < -0.3, "{codec}");
+        assert!(slot.measure(&adaptive).1 < -0.5 * slot.measure(&median).1, "{codec}");
     }
 }
 

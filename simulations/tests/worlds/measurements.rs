@@ -68,7 +68,9 @@ fn a_run_ends_normally_at_its_duration_with_all_figures() {
     assert!((run.number("/counted_share") - tokens / (12.0 * 1800.0 * 8.0)).abs() < 1e-12);
     let counted = |line: &str| line.split(',').nth(3).unwrap().parse::<f64>().unwrap();
     let contributions: f64 = run.read("heights.csv").lines().skip(1).map(counted).sum();
-    assert!((run.number("/steps_per_contribution") * contributions * 8.0 / tokens - 1.0).abs() < 0.02);
+    // The tokens of an unusually long contribution are capped.
+    let trained = run.number("/steps_per_contribution") * contributions * 8.0;
+    assert!((1.0..1.05).contains(&(trained / tokens)), "{trained} {tokens}");
     assert_eq!([run.number("/roles/voter/peers"), run.number("/roles/contributor/peers")], [4.0, 8.0]);
     let sent = run.number("/roles/voter/bytes_sent") + run.number("/roles/contributor/bytes_sent");
     assert_eq!(sent, run.number("/bytes_sent"));
@@ -155,7 +157,11 @@ fn a_period_that_outlasts_the_deadline_is_refused_or_the_deadline_follows_it() {
         "{error}"
     );
     let steps = |text: &str| Run::of(text).number("/steps_per_contribution");
-    let small = [("session.model", "gpt:2-1-16-4"), ("session.method.tern-loco.fragments", "1")];
+    let small = [
+        ("session.model", "gpt:1-1-4-4"),
+        ("session.method.tern-loco.fragments", "1"),
+        ("duration", "70min"),
+    ];
     let text = case("long-period", &small);
     assert!(steps(&format!("allow-short-periods = true\n{text}")) < 250.0);
     let followed = steps(&text.replace("maximum = \"10min\"", ""));

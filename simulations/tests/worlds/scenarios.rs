@@ -26,7 +26,8 @@ fn every_scenario_comes_to_its_end() {
         let mut scenario =
             Scenario::parse(&text).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
         if scenario.tokens == 0 {
-            // It ends at a time, and has a test of its own.
+            // It ends at a time, which `measurements` tests.
+            scenario.located_at(&file).plan().unwrap();
             continue;
         }
         scenario.model = None;
