@@ -14,8 +14,25 @@ use super::wire;
 macro_rules! bytes32 {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode)]
+        #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Encode, Decode)]
         pub struct $name(pub [u8; 32]);
+
+        /// The order of the bytes. Maps compare these values all the time, and the first word nearly always
+        /// decides, which is much faster than a call of `memcmp`.
+        impl Ord for $name {
+            #[inline]
+            fn cmp(&self, other: &$name) -> std::cmp::Ordering {
+                let first = |&[a, b, c, d, e, f, g, h, ..]: &[u8; 32]| u64::from_be_bytes([a, b, c, d, e, f, g, h]);
+                first(&self.0).cmp(&first(&other.0)).then_with(|| self.0.cmp(&other.0))
+            }
+        }
+
+        impl PartialOrd for $name {
+            #[inline]
+            fn partial_cmp(&self, other: &$name) -> Option<std::cmp::Ordering> {
+                Some(self.cmp(other))
+            }
+        }
 
         impl $name {
             /// The first eight hex digits, for display.
