@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use driftless_compute::{Corpus, Tokenizer};
+use driftless_compute::{Corpus, CpuEngine, EngineOptions, Optimizer, Tokenizer, evaluate, huggingface};
 use serde_json::json;
 
-use super::{Dataset, Model, chat};
+use super::{Dataset, Model, chat, fixture};
 use crate::founding::dataset::Prepared;
 
 /// The flags of a token in a batch.
@@ -111,5 +111,25 @@ fn a_damaged_or_foreign_token_file_is_refused() {
             Corpus::tokenised(&files, &tokenizer, model.folder.path(), 32, [0; 32]).unwrap_err().to_string();
         let expected = if [48, first_ends].contains(&length) { "too small" } else { "damaged" };
         assert!(refused.contains(expected), "{length}: {refused}");
+    }
+}
+
+/// `transformers` gives 6.3097 as the mean over the answers' tokens, with each conversation evaluated alone.
+#[test]
+fn the_loss_is_that_of_each_conversation_alone_in_any_order() {
+    let model = Model::chatml();
+    let imported = huggingface::import(&fixture("model")).unwrap().with_context(128).unwrap();
+    let tokenizer = Tokenizer::load(&model.tokenizer).unwrap();
+    let line =
+        |at: u32| chat(json!([format!("What is {at} plus {at}?"), format!("It is {}.", 2 * at)])).to_string();
+    for lines in [(0..40).map(line).collect::<Vec<_>>(), (0..40).rev().map(line).collect()] {
+        let files = model.prepare(model.write("a.jsonl", lines.join("\n"))).files;
+        let corpus = Corpus::unseen(&files, Some((&tokenizer, model.folder.path())), 128).unwrap();
+        assert_eq!(corpus.validation_windows(), 20);
+        let options = EngineOptions { threads: 1, batch: 4, optimizer: Optimizer::None };
+        let mut engine = CpuEngine::new(imported.shape, options).unwrap();
+        engine.write(0..imported.parameters.len(), &imported.parameters);
+        let loss = evaluate(&mut engine.into(), &corpus.into(), None).unwrap().loss;
+        assert!((loss - 6.3097).abs() < 1e-4, "{loss}");
     }
 }
