@@ -35,7 +35,7 @@ fn what_does_not_fit_is_refused_with_the_sum_and_what_does_fit() {
     let outcome = run(plan);
     assert_eq!(outcome.code, Some(1), "{outcome:?}");
     for phrase in ["optimizer moments", "but only 2.0 GB is available", "--model gpt:small fits"] {
-        assert!(outcome.stderr.contains(phrase), "{phrases:?}: {outcome:?}");
+        assert!(outcome.stderr.contains(phrase), "{phrase:?}: {outcome:?}");
     }
     run(["plan", "--peers", "2", "--voters", "3"]).refused(2, &["--voters 3", "number of peers (2)"]);
     run(["plan", "--steps-per-second", "0"]).refused(2, &["--steps-per-second"]);

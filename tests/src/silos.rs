@@ -15,7 +15,7 @@ const CREATE: &str = "new ward --data ward.csv --private --method fedcompass --m
 #[test]
 fn a_coordinator_that_is_killed_loses_and_repeats_no_update() {
     let Some(internet) = Internet::permitted() else { return };
-    let lines = [(); 3].map(|()| internet.line(Families::V4).unwrap());
+    let lines = [(); 3].map(|()| internet.link(Families::V4).unwrap());
     let people = lines.each_ref().map(|line| Person::at(&line.end));
     for (index, person) in (0..).zip(&people) {
         // Sites of unequal size.
@@ -53,7 +53,7 @@ fn a_coordinator_that_is_killed_loses_and_repeats_no_update() {
 #[test]
 fn each_invitation_lets_in_whom_it_was_made_for_and_can_be_taken_back() {
     let Some(internet) = Internet::permitted() else { return };
-    let lines = [(); 4].map(|()| internet.line(Families::V4).unwrap());
+    let lines = [(); 4].map(|()| internet.link(Families::V4).unwrap());
     let people = lines.each_ref().map(|line| Person::at(&line.end));
     people.iter().for_each(|person| person.keeps("ward.csv", &patients(["age", "dose", "risk"], 0..120, 40)));
     let [creator, ward, lab, non_member] = &people;
@@ -123,7 +123,7 @@ fn each_invitation_lets_in_whom_it_was_made_for_and_can_be_taken_back() {
 #[test]
 fn of_masked_updates_only_the_sum_is_known() {
     let Some(internet) = Internet::permitted() else { return };
-    let lines = [(); 5].map(|()| internet.line(Families::V4).unwrap());
+    let lines = [(); 5].map(|()| internet.link(Families::V4).unwrap());
     let people = lines.each_ref().map(|line| Person::at(&line.end));
     for (index, person) in (0..).zip(&people) {
         let rows = 200 * index..200 * index + 60 * (index + 1);

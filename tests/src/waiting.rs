@@ -81,7 +81,7 @@ fn a_peer_on_a_slow_link_follows_and_a_download_reports_its_progress() {
 #[test]
 fn a_copy_of_a_running_folder_is_detected_and_the_other_continues() {
     let Some(internet) = Internet::permitted() else { return };
-    let lines = [(); 3].map(|()| internet.line(Families::V4).unwrap());
+    let lines = [(); 3].map(|()| internet.link(Families::V4).unwrap());
     let [creator, member, second] = lines.each_ref().map(|line| Person::at(&line.end));
     let (mut new, invitation) = creator.creates("");
     let mut join = takes_part(&member, &invitation, &mut new);

@@ -84,7 +84,7 @@ fn run(arguments: &Arguments) -> Result<bool, Failure> {
 
 fn session(arguments: &Arguments, method: &str, seed: u64) -> Result<Outcome, Failure> {
     let internet = Internet::build()?;
-    let lines = (0..=CLIENTS).map(|_| internet.line(Families::V4)).collect::<Result<Vec<_>, _>>()?;
+    let lines = (0..=CLIENTS).map(|_| internet.link(Families::V4)).collect::<Result<Vec<_>, _>>()?;
     let people: Vec<Person> = lines.iter().map(|line| Person::at(&line.end)).collect();
     let (parts, test) = tables(arguments, seed);
     for (person, part) in people.iter().zip(parts.iter().chain(parts.last())) {
