@@ -1,5 +1,6 @@
 //! Downloads models by name from the Hugging Face Hub, into the cache that Python's libraries use too.
 
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use driftless_compute::huggingface;
@@ -122,11 +123,31 @@ impl Hub {
                 huggingface::read_shape(&folder)?;
                 output.note(&format!("downloading {file} of {name} to {}", self.cache.path().display()));
             }
-            commit.download(file).await.map_err(|error| failed(name, &error))?;
+            let downloaded = match commit.download(file).await {
+                Err(ApiError::MissingHeader(_)) => {
+                    download_whole(api, &commit.url(file), &folder, file).await
+                }
+                done => done.map(drop),
+            };
+            downloaded.map_err(|error| failed(name, &error))?;
         }
         cached.create_ref(&sha).map_err(|source| CommandError::File { path: folder.clone(), source })?;
         Ok(folder)
     }
+}
+
+/// Downloads a file in one request, straight into a commit's folder. `hf-hub` needs metadata in the answer to a range
+/// request, which some mirrors leave out.
+async fn download_whole(api: &Api, url: &str, folder: &Path, file: &str) -> Result<(), ApiError> {
+    let mut response = api.client().get(url).send().await?.error_for_status()?;
+    std::fs::create_dir_all(folder)?;
+    let mut partial = tempfile::NamedTempFile::new_in(folder)?;
+    while let Some(chunk) = response.chunk().await? {
+        partial.write_all(&chunk)?;
+    }
+    partial.as_file().sync_all()?;
+    partial.persist(folder.join(file)).map_err(|failure| failure.error)?;
+    Ok(())
 }
 
 fn is_weights(file: &str) -> bool {

@@ -41,9 +41,12 @@ async fn serve(listener: TcpListener, requests: Arc<Mutex<Vec<String>>>) {
         requests.lock().unwrap().push(path.into());
         let (status, body) = body_of(path).map_or((404, String::new()), |body| (200, body));
         let (len, etag) = (body.len(), blake3::hash(body.as_bytes()));
+        // Like some mirrors, it has no ETag for the weights.
+        let etag =
+            if path.ends_with(".safetensors") { String::new() } else { format!("etag: \"{etag}\"\r\n") };
         let answer = format!(
             "HTTP/1.1 {status} \r\nconnection: close\r\ncontent-length: {len}\r\ncontent-range: bytes 0-0/{len}\r\n\
-             etag: \"{etag}\"\r\nx-repo-commit: c0ffee\r\n\r\n{body}"
+             {etag}x-repo-commit: c0ffee\r\n\r\n{body}"
         );
         stream.write_all(answer.as_bytes()).await.unwrap();
     }
