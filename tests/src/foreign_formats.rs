@@ -22,6 +22,7 @@ fn models_read_texts_as_transformers_does_and_leave_with_their_tokens() {
     for (model, texts, expected, end) in [
         ("gpt2_without_tokenizer_json", "documents.txt", 7.629_564, 0),
         ("llama3_rope", "plays.jsonl", 7.990_757, 2),
+        ("llama3_rope", "plays.parquet", 7.990_757, 2),
         ("llama_export_loses_eos", "documents.txt", 8.033_846, 2),
     ] {
         let folder = tempfile::tempdir().unwrap();
