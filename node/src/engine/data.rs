@@ -4,10 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use driftless_compute::{Corpus, Data, DataError, Progress, RowShape, Split, Table, Tokenizer};
+use driftless_compute::{Corpus, Data, DataError, Progress, Tokenizer};
 use driftless_protocol::agreed::charter::Charter;
-use driftless_protocol::agreed::manifest::Schema;
 use driftless_shapes::shape_of;
+
+pub use driftless_presets::tables::open as open_table;
 
 /// Opens the dataset that a session trains on. Tokenized text is cached in `cache`.
 pub fn data_for(
@@ -29,16 +30,6 @@ pub fn data_for(
         }
         _ => Data::open(files, &shape, seed),
     }
-}
-
-/// Reads the rows of table files as the schema describes them.
-pub fn open_table(paths: &[PathBuf], schema: &Schema, seed: [u8; 32]) -> Result<Data, DataError> {
-    let rows = driftless_tables::read(paths, schema).map_err(|error| DataError::Other(Box::new(error)))?;
-    let shape = RowShape { inputs: schema.inputs(), classes: schema.outputs() };
-    let table = Table::of_rows(rows.features, rows.labels, shape, Split::Shuffled, seed);
-    let named = |error| DataError::Table { path: paths.first().cloned().unwrap_or_default(), error };
-    let table = table.map_err(named)?;
-    Ok(if schema.balanced { table.balanced() } else { table }.into())
 }
 
 /// The interval between progress reports while a file is tokenized.

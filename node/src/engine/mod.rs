@@ -5,8 +5,6 @@ pub mod device;
 mod encoding;
 #[doc(hidden)]
 pub mod memory;
-#[doc(hidden)]
-pub mod parameters;
 pub mod predictor;
 pub mod quality;
 #[doc(hidden)]
@@ -32,6 +30,8 @@ use crate::store::{EngineFiles, StoreError};
 use device::Compute;
 
 pub use data::data_for;
+#[doc(hidden)]
+pub use driftless_presets::parameters;
 pub use driftless_shapes::shape_of;
 pub(crate) use driftless_shapes::trained_shape_of;
 

@@ -2,13 +2,12 @@
 
 pub(crate) mod dataset;
 mod files;
-pub mod presets;
-pub mod step_size;
-pub mod tables;
 pub mod terms;
 pub mod texts;
 pub mod tuning;
 
+#[doc(inline)]
+pub use driftless_presets::{presets, step_size, tables};
 #[doc(hidden)]
 pub use files::FoundingFiles;
 

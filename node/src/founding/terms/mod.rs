@@ -7,19 +7,14 @@ pub(crate) use files::{list_data_as, list_file, list_files};
 
 use std::path::PathBuf;
 
-use driftless_compute::DataError;
-use driftless_compute::huggingface::HuggingFaceError;
 use driftless_compute::sequences::is_token_file;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{
-    Admission, Data, DeadlineBounds, Manifest, ManifestError, Origin, Pacing, Preset, STRICT_RULES,
-    SignedManifest, TABLE_RULES,
+    Admission, Data, DeadlineBounds, Manifest, Origin, Pacing, Preset, STRICT_RULES, SignedManifest,
 };
 use driftless_protocol::basics::identity::Signer;
-use driftless_protocol::method::codec::Codec;
-use driftless_protocol::method::{Clip, Combine, Method, MethodName};
-use driftless_protocol::model::layout::LayoutError;
+use driftless_protocol::method::Combine;
 use driftless_protocol::model::{Model, ModelError};
 use rand::TryRng;
 use rand::rngs::SysRng;
@@ -28,17 +23,9 @@ use crate::engine::{parameters, shape_of};
 use crate::founding::FoundingFiles;
 
 pub use super::presets::{Overrides, preset_for, preset_of};
-
-/// Tokens that a contribution from private data may claim; its step count already bounds them.
-pub const MOST_TOKENS: u64 = 1 << 40;
-
-/// The slot deadlines. FedAvg waits for all connected sites, however slow.
-pub fn deadline_for(method: Option<MethodName>, usual: DeadlineBounds) -> DeadlineBounds {
-    match method {
-        Some(MethodName::FedAvg) => DeadlineBounds { minimum: usual.maximum, ..usual },
-        _ => usual,
-    }
-}
+pub use driftless_presets::TermsError;
+pub use driftless_presets::defaults::{MOST_TOKENS, deadline_for};
+pub(crate) use driftless_presets::defaults::{clip_for, rules_for};
 
 /// The configuration that a session's creator chooses; the rest comes from the model's preset.
 #[derive(Debug, Clone)]
@@ -74,71 +61,6 @@ pub struct Founding {
     pub manifest: SignedManifest,
     /// The files to store as blobs.
     pub files: FoundingFiles,
-}
-
-/// Why a session cannot be created with this configuration.
-#[derive(Debug, thiserror::Error)]
-pub enum TermsError {
-    /// No dataset was given.
-    #[error("there is nothing to train on; pass a dataset with --data FILE...")]
-    NoData,
-    /// A text or tokenizer.
-    #[error(transparent)]
-    Data(#[from] DataError),
-    /// The tokenizer is another model's.
-    #[error(
-        "{}: the tokenizer has {tokens} tokens, but the model's vocabulary has only {vocabulary}; use the \
-         model's own tokenizer", path.display()
-    )]
-    Tokenizer {
-        /// The tokenizer.
-        path: PathBuf,
-        /// The tokenizer's vocabulary size.
-        tokens: usize,
-        /// The model's vocabulary size.
-        vocabulary: usize,
-    },
-    /// The data are not what the model takes.
-    #[error("{0}")]
-    Mismatch(#[from] driftless_compute::Mismatch),
-    /// The model to start from.
-    #[error(transparent)]
-    Import(#[from] HuggingFaceError),
-    /// A model that does not exist, or is not possible.
-    #[error(transparent)]
-    Model(#[from] ModelError),
-    /// The manifest is not valid.
-    #[error(transparent)]
-    Manifest(#[from] ManifestError),
-    /// The model's parameters do not fit its layout.
-    #[error("the model's parameters do not match its layout: {0}")]
-    Layout(#[from] LayoutError),
-    /// A file's name cannot be stored in a manifest.
-    #[error("{}: the file name is missing or is not valid UTF-8, so it cannot go into a manifest; rename the \
-         file", .0.display())]
-    FileName(PathBuf),
-    /// A given file is not the one that the manifest file names.
-    #[error("the manifest file's data section does not list the files given with --data")]
-    OtherData,
-    /// An option that the method has no use for.
-    #[error("{option} {reason}; remove the option")]
-    Unused {
-        /// The option.
-        option: &'static str,
-        /// Why it does not apply.
-        reason: &'static str,
-    },
-    /// The operating system gave no randomness.
-    #[error("the operating system's random number generator failed: {0}")]
-    Randomness(String),
-    /// A file cannot be read.
-    #[error("{}: {source}", path.display())]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// The underlying error.
-        source: std::io::Error,
-    },
 }
 
 /// 32 bytes of the operating system's randomness.
@@ -189,15 +111,6 @@ pub fn found_with(
     complete(manifest, terms.parameters.as_deref(), files, creator)
 }
 
-/// The manifest's rules version. Sessions meant only for members need the rules that close them to
-/// non-members.
-pub(crate) fn rules_for(manifest: &Manifest) -> u32 {
-    match manifest.data.is_private() || manifest.is_for_members() {
-        true => manifest.needed_rules().max(TABLE_RULES),
-        false => manifest.needed_rules(),
-    }
-}
-
 /// Rejects a median or trimmed mean in an open session, where a Sybil attack could control it.
 pub(crate) fn refuse_open_median(manifest: &Manifest) -> Result<(), TermsError> {
     let counts_heads = matches!(manifest.combine, Combine::Median | Combine::TrimmedMean { .. });
@@ -209,15 +122,6 @@ pub(crate) fn refuse_open_median(manifest: &Manifest) -> Result<(), TermsError> 
         }),
         false => Ok(()),
     }
-}
-
-/// Clips updates unless the members are named and therefore trusted, so that one update cannot ruin the
-/// model. One-byte methods clip by themselves, and the norm of a masked update is unknown.
-pub(crate) fn clip_for(committee: &Committee, admission: Admission, method: &Method) -> Option<Clip> {
-    let untrusted = !matches!(committee, Committee::Named { .. }) || admission == Admission::Open;
-    let masked = method.codec() == Some(Codec::Masked);
-    let clipped = method.one_byte().is_none() && method.fedcompass().is_none() && !masked;
-    (untrusted && clipped).then_some(Clip { factor: 2.0 })
 }
 
 /// Fills in the genesis digest (and an imported model's pages) and signs.

@@ -158,14 +158,8 @@ fn with_data(
 
 /// The method given with `--method`, or the default for the other options.
 pub(crate) fn method(options: &NewArguments, model: &Model) -> MethodName {
-    // Sites may add differential privacy noise, which does not work with error feedback.
-    let noisy = options.table.private || options.privacy.terms().is_some();
-    match options.method {
-        Some(typed) => typed,
-        None if options.from.is_some() => tuning::METHOD,
-        None if noisy || options.codec.is_some() || options.combine.is_some() => MethodName::DEFAULT,
-        None => MethodName::best_for(model),
-    }
+    let is_private = options.table.private || options.privacy.terms().is_some();
+    driftless_presets::defaults::method_for(model, &overrides(options), options.from.is_some(), is_private)
 }
 
 /// Rejects `--epochs`, which needs the size of a new session's text dataset.

@@ -3,11 +3,10 @@
 
 use std::path::PathBuf;
 
+use driftless_compute::{Data, DataError, RowShape, Split, Table};
 use driftless_protocol::agreed::manifest::{Kind, Schema, Target};
 use driftless_protocol::model::{DenseShape, MlpShape, Model, ModelError};
 use driftless_tables::{Scaling, is_idx};
-
-pub use crate::engine::data::open_table as open;
 
 /// Default number of hidden units.
 const HIDDEN: u32 = 32;
@@ -89,6 +88,16 @@ pub fn are_described(paths: &[PathBuf], model: Option<&str>) -> bool {
         }
     };
     is_table && !paths.iter().any(|path| is_idx(path))
+}
+
+/// Reads the rows of table files as the schema describes them.
+pub fn open(paths: &[PathBuf], schema: &Schema, seed: [u8; 32]) -> Result<Data, DataError> {
+    let rows = driftless_tables::read(paths, schema).map_err(|error| DataError::Other(Box::new(error)))?;
+    let shape = RowShape { inputs: schema.inputs(), classes: schema.outputs() };
+    let table = Table::of_rows(rows.features, rows.labels, shape, Split::Shuffled, seed);
+    let named = |error| DataError::Table { path: paths.first().cloned().unwrap_or_default(), error };
+    let table = table.map_err(named)?;
+    Ok(if schema.balanced { table.balanced() } else { table }.into())
 }
 
 /// The schema as lines of text.

@@ -10,8 +10,7 @@ use driftless_compute::{Batch, Data, DataError, Shape};
 use driftless_protocol::agreed::manifest::Preset;
 use driftless_protocol::method::ef21::step_size::Smoothness;
 use driftless_protocol::method::{Ef21, Method};
-
-use crate::engine::shape_of;
+use driftless_shapes::shape_of;
 
 /// A step size with which EF21 provably converges, if `preset` is EF21 on a logistic regression and its codec
 /// has a known contraction factor.

@@ -5,7 +5,6 @@ use std::ops::Range;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::model::layout::LayoutError;
-
 use driftless_shapes::trained_shape_of;
 
 /// Each fragment as ranges of the engine's flat buffer.

@@ -9,7 +9,7 @@ use driftless_protocol::method::{Combine, Method, MethodName};
 use driftless_protocol::model::{Model, ModelError};
 use driftless_shapes::model_of;
 
-use super::terms::TermsError;
+use crate::TermsError;
 
 /// Overrides of a preset.
 #[derive(Debug, Clone, Copy, Default)]

@@ -1,0 +1,14 @@
+//! Derives a session's configuration from a model, a method's name and a dataset.
+//!
+//! `driftless new` and the simulator's scenarios both use this crate, so a name means the same session in both. It is
+//! internal to the programs: use its items through `driftless::founding`.
+
+pub mod defaults;
+mod error;
+pub mod parameters;
+pub mod presets;
+pub mod step_size;
+pub mod tables;
+pub mod tuning;
+
+pub use error::TermsError;
