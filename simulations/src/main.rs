@@ -27,11 +27,12 @@ enum Command {
     )]
     Run(commands::run::Arguments),
     /// Run a scenario with every combination of values for some of its fields
-    #[command(after_help = "Example:\n  driftless-sim sweep simulations/scenarios/lan-lab.toml --vary \
-         session.method.streaming-diloco.period=15,30 --vary seed=1,2,3\n\nFields are named by their \
-         path: peers.0.up is the upload bandwidth of the first group of peers. Each run gets its own \
-         folder, and sweep.csv and index.html summarize all runs. An interrupted sweep resumes with the \
-         missing runs when you start it again.")]
+    #[command(after_help = "Examples:\n  driftless-sim sweep simulations/studies/methods-on-adsl.toml\n  \
+         driftless-sim sweep simulations/scenarios/lan-lab.toml --vary method=muloco,co2 --vary \
+         seed=1,2,3\n\nFields are named by their path: peers.0.up is the upload bandwidth of the first \
+         group of peers. Each run gets its own folder. sweep.csv has the results and settings of all runs, \
+         and index.html the figures. An interrupted sweep resumes with the missing runs when you start it \
+         again.")]
     Sweep(commands::sweep::Arguments),
     /// Run random simulations until one violates an invariant, then shrink it
     #[command(

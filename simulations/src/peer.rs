@@ -15,7 +15,7 @@ use driftless_protocol::session::event::{Command, Ending, Event, Input, Output, 
 
 use crate::clock::Clock;
 use crate::disk::Disk;
-use crate::engine::SimEngine;
+use crate::engine::{EngineKind, PeerTask, SimEngine};
 use crate::gossip::Heard;
 use crate::happening::Scheduled;
 use crate::network::Reach;
@@ -176,6 +176,9 @@ impl Peer {
         }
         let mut session = Session::restore(now, charter, signer, options, || genesis.clone(), recovered);
         session.seed_round_keys(Random::key(self.life.into(), &format!("round keys of {}", self.key)));
+        if let EngineKind::CpuWith(PeerTask { shard: Some(shard), .. }) = &self.setup.engine {
+            session.declare_rows(u32::try_from(shard.len()).unwrap_or(u32::MAX));
+        }
         if self.keeps_serving {
             session.keep_serving();
         }

@@ -4,14 +4,17 @@ use std::path::Path;
 
 use driftless_compute::{Example, TINY_SHAKESPEARE};
 use driftless_protocol::Hash;
+use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::manifest::{
     Data, DataFile, DeadlineBounds, Manifest, Optimizer, Preset, Training,
 };
+use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::{PeerKey, Signer};
 use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Method, MethodName, Overrun, StreamingDiLoCo};
+use driftless_protocol::model::layout::LayoutError;
 use driftless_protocol::model::{GptShape, Model};
 use driftless_protocol::session::Options;
 
@@ -210,11 +213,7 @@ impl Setup {
     pub fn set_text(&mut self, path: &Path) -> Result<(), String> {
         let data = driftless_compute::Data::open(&[path.into()], &shape_of(&self.manifest.model), [0; 32]);
         let samples_per_epoch = data.map_err(|error| error.to_string())?.samples();
-        let mut hasher = blake3::Hasher::new();
-        let read = std::fs::File::open(path).and_then(|file| hasher.update_reader(file).map(drop));
-        read.map_err(|error| format!("{}: {error}", path.display()))?;
-        let file = DataFile { name: "text".into(), length: hasher.count(), root: hasher.finalize().into() };
-        self.manifest.data = Data::Public { files: vec![file], samples_per_epoch };
+        self.manifest.data = Data::Public { files: vec![list_file("text", path)?], samples_per_epoch };
         self.peers.iter_mut().for_each(|peer| peer.engine = EngineKind::CpuOn(path.into()));
         Ok(())
     }
@@ -245,6 +244,14 @@ impl Setup {
         }
     }
 
+    /// The state at which the session starts: a pretrained model, if the peers have one.
+    pub(crate) fn genesis(&self, charter: &Charter) -> Result<State, LayoutError> {
+        match self.peers.first().map(|peer| &peer.engine) {
+            Some(EngineKind::CpuWith(part)) => part.task.genesis(charter),
+            _ => Ok(charter.genesis_state()),
+        }
+    }
+
     /// The peers' keys.
     #[must_use]
     pub fn signers(&self) -> Vec<Signer> {
@@ -268,6 +275,14 @@ impl Setup {
         };
         Manifest { committee, ..self.manifest.clone() }
     }
+}
+
+/// A file as a manifest lists it.
+pub(crate) fn list_file(name: &str, path: &Path) -> Result<DataFile, String> {
+    let mut hasher = blake3::Hasher::new();
+    let read = std::fs::File::open(path).and_then(|file| hasher.update_reader(file).map(drop));
+    read.map_err(|error| format!("{}: {error}", path.display()))?;
+    Ok(DataFile { name: name.into(), length: hasher.count(), root: hasher.finalize().into() })
 }
 
 fn file_of(example: Example) -> DataFile {

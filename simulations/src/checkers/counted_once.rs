@@ -15,9 +15,15 @@ pub struct CountedOnce {
     positions: BTreeMap<u64, u64>,
     /// Updates that arrived, and whether they were merged.
     updates: BTreeMap<(PeerKey, u32), bool>,
+    /// Whether each peer has its own data, so that its samples only state its number of rows.
+    is_private: bool,
 }
 
 impl CountedOnce {
+    pub(super) fn new(is_private: bool) -> CountedOnce {
+        CountedOnce { is_private, ..CountedOnce::default() }
+    }
+
     /// A block on top of `before`.
     ///
     /// # Errors
@@ -61,6 +67,9 @@ impl CountedOnce {
                 before.members.get(usize::from(counted.member)).ok_or("the contributor is not a member")?;
             if !self.slots.insert((member.key, closing.slot)) {
                 return Err(format!("{} is counted twice for {:?}", member.key.short(), closing.slot));
+            }
+            if self.is_private {
+                continue;
             }
             for piece in counted.work.samples.pieces() {
                 self.range(piece.start, piece.start + u64::from(piece.samples))?;

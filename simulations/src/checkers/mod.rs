@@ -171,7 +171,7 @@ impl Checkers {
         Checkers {
             charter: charter.clone(),
             one_digest: OneDigest::new(genesis.digest()),
-            counted_once: CountedOnce::default(),
+            counted_once: CountedOnce::new(charter.manifest.data.is_private()),
             generations: 0,
             signed_once: SignedOnce::default(),
             quorum: Quorum::new(charter.session, rule),

@@ -139,8 +139,12 @@ fn read(arguments: &Arguments, path: &Path) -> Result<Prepared, CommandError> {
     let folder = || PathBuf::from(format!("{stem}-{}", scenario.seed));
     let out = arguments.out.clone().unwrap_or_else(folder);
     check_folder(&out, path, &text).map_err(CommandError::Failed)?;
+    let (plan, method) = scenario.plan_with_method().map_err(wrong)?;
+    if let Some(method) = method {
+        eprintln!("method {method} with a period of {} steps", plan.setup.manifest.method.period());
+    }
     Ok(Prepared {
-        plan: scenario.plan().map_err(wrong)?,
+        plan,
         timing: scenario.timing(),
         out: Some(out),
         name: scenario.name,

@@ -1,16 +1,19 @@
-//! The product's CPU engine on the embedded text, as a session's engine.
+//! The product's CPU engine as a simulated session's engine.
 
 use std::ops::Range;
 use std::path::PathBuf;
 
 use driftless_compute::{
-    AdamW, CpuEngine as ComputeEngine, Data, DataError, Engine as AnyEngine, EngineError, EngineOptions,
-    Example, Muon, Optimizer, Schedule, Sgd, TrainError, Trainer,
+    AdamW, Batch, CpuEngine as ComputeEngine, Data, DataError, Engine as AnyEngine, EngineError,
+    EngineOptions, Example, Muon, Optimizer, Schedule, Sgd, Split, Table, TrainError, Trainer,
 };
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{self, Training};
 use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Evaluation, Samples};
 use driftless_shapes::shape_of;
+
+use super::task::{PeerTask, Weights};
+use crate::random::Random;
 
 /// A trainer with the session's learning-rate schedule.
 #[derive(Debug)]
@@ -19,6 +22,29 @@ pub struct CpuEngine {
     schedule: Schedule,
     /// Samples taken of private data so far.
     own: u64,
+    /// The peer's part of a split dataset.
+    shard: Option<Shard>,
+    /// The dataset to validate on, if the trainer's has no validation set.
+    validation: Option<Data>,
+}
+
+/// A peer's own samples, which it shuffles before each pass.
+#[derive(Debug)]
+struct Shard {
+    samples: Vec<u64>,
+    random: Random,
+}
+
+impl Shard {
+    /// The peer's sample at `position`. Positions must be requested in order, from 0.
+    fn sample(&mut self, position: u64) -> u64 {
+        let place = (position % self.samples.len() as u64) as usize;
+        if place == 0 {
+            self.samples =
+                self.random.order(self.samples.len()).into_iter().map(|at| self.samples[at]).collect();
+        }
+        self.samples[place]
+    }
 }
 
 impl CpuEngine {
@@ -47,6 +73,34 @@ impl CpuEngine {
         CpuEngine::on(charter, Data::open(files, &shape, charter.manifest.seed), threads)
     }
 
+    /// An engine for a peer's part of a scenario's task. All peers validate on the same samples.
+    pub(super) fn on_task(charter: &Charter, part: &PeerTask) -> Result<CpuEngine, EngineFailure> {
+        let seed = charter.manifest.seed;
+        let data = part.task.open(&shape_of(&charter.manifest.model), seed).map_err(other)?;
+        let mut engine = match &data {
+            // A shard names rows, so the trainer needs them unshuffled.
+            Data::Rows(table)
+                if part.shard.is_some()
+                    && let Batch::Rows { features, labels } =
+                        table.rows(0..table.training_rows() as usize) =>
+            {
+                let rows =
+                    Table::of_rows(features.to_vec(), labels.to_vec(), table.shape(), Split::Whole, seed);
+                let engine = CpuEngine::on(charter, Ok(rows.map_err(other)?.into()), 1)?;
+                CpuEngine { validation: Some(data), ..engine }
+            }
+            _ => CpuEngine::on(charter, Ok(data), 1)?,
+        };
+        engine.shard = part.shard.as_ref().map(|samples| {
+            let random = Random::new(samples.first().copied().unwrap_or(0), "order of a shard");
+            Shard { samples: samples.to_vec(), random }
+        });
+        if let Weights::Frozen(base) = &part.task.weights {
+            engine.trainer.engine_mut().set_base(base.clone());
+        }
+        Ok(engine)
+    }
+
     fn on(
         charter: &Charter,
         data: Result<Data, DataError>,
@@ -68,16 +122,19 @@ impl CpuEngine {
         let engine = ComputeEngine::new(shape_of(&charter.manifest.model), options).map_err(failure)?;
         let trainer = Trainer::new(engine, data).map_err(other)?;
         let schedule = Schedule { peak: learning_rate, warm_up: warmup, floor: final_share };
-        Ok(CpuEngine { trainer, schedule, own: 0 })
+        Ok(CpuEngine { trainer, schedule, own: 0, shard: None, validation: None })
     }
 
     fn positions(&mut self, samples: &Samples, steps: usize) -> Vec<u64> {
         let count = (steps * self.trainer.engine().batch()) as u64;
         let from = self.own;
         self.own += count;
-        match samples {
-            Samples::Leased(positions) => positions.clone(),
-            Samples::Own => (from..from + count).collect(),
+        match (samples, &mut self.shard) {
+            (Samples::Leased(positions), _) => positions.clone(),
+            (Samples::Own, Some(shard)) => {
+                (from..from + count).map(|position| shard.sample(position)).collect()
+            }
+            (Samples::Own, None) => (from..from + count).collect(),
         }
     }
 
@@ -143,7 +200,11 @@ impl Engine for CpuEngine {
     }
 
     fn evaluate(&mut self, windows: Option<u64>) -> Result<Evaluation, EngineFailure> {
-        let found = self.trainer.evaluate(windows).map_err(failure)?;
+        let found = match &self.validation {
+            Some(data) => driftless_compute::evaluate(self.trainer.engine_mut(), data, windows),
+            None => self.trainer.evaluate(windows),
+        };
+        let found = found.map_err(failure)?;
         Ok(Evaluation { loss: found.loss, accuracy: found.accuracy })
     }
 

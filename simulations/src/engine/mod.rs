@@ -4,6 +4,7 @@
 mod cost;
 mod cpu;
 mod stand_in;
+pub(crate) mod task;
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -15,6 +16,8 @@ pub use cost::{CostEngine, CostModel, LossCurve, Nominal};
 pub use cpu::CpuEngine;
 pub use driftless_shapes::shape_of;
 pub use stand_in::{Landscape, StandIn};
+#[doc(hidden)]
+pub use task::PeerTask;
 
 /// Which engine a peer has.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,6 +35,9 @@ pub enum EngineKind {
     Cost(CostModel),
     /// The product's CPU engine on a text file.
     CpuOn(PathBuf),
+    /// The product's CPU engine on a scenario's own dataset or pretrained model.
+    #[doc(hidden)]
+    CpuWith(PeerTask),
 }
 
 impl EngineKind {
@@ -60,6 +66,7 @@ impl SimEngine {
             EngineKind::CpuOn(text) => {
                 SimEngine::Cpu(Box::new(CpuEngine::on_files(charter, std::slice::from_ref(text), 1)?))
             }
+            EngineKind::CpuWith(task) => SimEngine::Cpu(Box::new(CpuEngine::on_task(charter, task)?)),
             EngineKind::StandIn { landscape, breaks_at } => {
                 SimEngine::StandIn(StandIn::new(charter, *landscape, breaks_at.clone()))
             }

@@ -102,7 +102,7 @@ impl Run<'_> {
 }
 
 /// Checks, before anything runs, that writing a run of the scenario `text` to `folder` cannot destroy the file
-/// `source` or its traces.
+/// `source` or the files that it names.
 pub(crate) fn check_folder(folder: &Path, source: &Path, text: &str) -> Result<(), String> {
     let is_unchanged = Scenario::text(source).is_ok_and(|original| original == text);
     let is_replaced = |name: &str| match name {
@@ -111,8 +111,8 @@ pub(crate) fn check_folder(folder: &Path, source: &Path, text: &str) -> Result<(
         "validation.csv" => true,
         _ => name.ends_with(".svg"),
     };
-    let traces = Scenario::parse(text).map(|scenario| scenario.located_at(source).trace_files());
-    let inputs = Inputs::new([source]).and(traces.unwrap_or_default());
+    let named = Scenario::parse(text).map(|scenario| scenario.located_at(source).input_files());
+    let inputs = Inputs::new([source]).and(named.unwrap_or_default());
     let existing = std::fs::read_dir(folder).into_iter().flatten().flatten();
     existing
         .filter(|entry| entry.file_name().to_str().is_some_and(is_replaced))

@@ -4,23 +4,31 @@
 mod cost;
 #[allow(unreachable_pub)]
 mod faults;
+mod manifest;
+mod method;
 #[allow(unreachable_pub)]
 mod peers;
 mod plan;
+mod split;
+mod task;
 mod timing;
 mod traces;
+mod vary;
 
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::agreed::manifest::text;
 use driftless_protocol::basics::quantity::field;
 use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::method::codec::Codec;
 use serde::Deserialize;
 
 use crate::setup::DETECTION;
 use cost::CostForm;
 use faults::FaultForm;
+use method::MethodChoice;
 use peers::PeersForm;
+use split::Split;
 pub(crate) use timing::Timing;
 
 /// The most peers that a scenario may have.
@@ -40,9 +48,27 @@ pub struct Scenario {
     /// The random seed.
     #[serde(default = "one")]
     pub seed: u64,
-    /// What the product's engine trains on the embedded text; a stand-in model if not given.
+    /// The model that the product's engine trains. Without it and without a dataset, a stand-in is trained.
     #[serde(default)]
     pub model: Option<String>,
+    /// The dataset's files; a bundled dataset if there are none.
+    #[serde(default, deserialize_with = "one_or_many")]
+    data: Vec<PathBuf>,
+    /// How the dataset is divided among the peers; all share it if not given.
+    split: Option<Split>,
+    // From here to `aggregation`, each field is the option of `driftless new` that has its name.
+    tokenizer: Option<PathBuf>,
+    label: Option<String>,
+    from: Option<PathBuf>,
+    context: Option<usize>,
+    lora: Option<u16>,
+    method: Option<MethodChoice>,
+    period: Option<u32>,
+    codec: Option<Codec>,
+    batch: Option<u32>,
+    learning_rate: Option<f32>,
+    proximal: Option<f32>,
+    aggregation: Option<String>,
     /// What the peers train, if it is too large for a simulation.
     #[serde(default)]
     cost_model: Option<CostForm>,
@@ -81,6 +107,9 @@ pub struct Scenario {
     peers: Vec<PeersForm>,
     #[serde(default)]
     faults: Vec<FaultForm>,
+    /// The values that `driftless-sim sweep` tries, which it reads from the text.
+    #[serde(default, rename = "sweep")]
+    _sweep: toml::Table,
     /// The folder that the scenario's paths are relative to.
     #[serde(skip)]
     folder: PathBuf,
@@ -161,6 +190,19 @@ struct BetweenForm {
 #[serde(transparent)]
 struct Duration(#[serde(with = "text::span")] Span);
 
+fn one_or_many<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<PathBuf>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a path or a list of paths")]
+    enum Paths {
+        One(PathBuf),
+        Many(Vec<PathBuf>),
+    }
+    Ok(match Paths::deserialize(deserializer)? {
+        Paths::One(path) => vec![path],
+        Paths::Many(paths) => paths,
+    })
+}
+
 fn one() -> u64 {
     1
 }
@@ -218,34 +260,6 @@ impl Scenario {
         std::fs::read_to_string(path).map_err(failed)
     }
 
-    /// A text with another value for the field at a path such as `peers.0.step`.
-    ///
-    /// # Errors
-    /// The text is not TOML, or the path does not exist.
-    pub fn vary(text: &str, path: &str, value: &str) -> Result<String, ScenarioError> {
-        let table: toml::Table =
-            toml::from_str(text).map_err(|error| ScenarioError::Toml(text::explain(text, &error)))?;
-        let mut root = toml::Value::Table(table);
-        let mut place = &mut root;
-        for name in path.split('.') {
-            let next = match place {
-                toml::Value::Table(table) => {
-                    Some(table.entry(name).or_insert_with(|| toml::Value::Table(toml::Table::new())))
-                }
-                toml::Value::Array(array) => name.parse().ok().and_then(|at: usize| array.get_mut(at)),
-                _ => None,
-            };
-            place = next.ok_or_else(|| wrong(path, "there is no such field"))?;
-        }
-        // Numbers and switches as they are, everything else is text.
-        let parsed = toml::from_str::<toml::Table>(&format!("value = {value}"));
-        *place = parsed
-            .ok()
-            .and_then(|mut table| table.remove("value"))
-            .unwrap_or_else(|| toml::Value::String(value.to_owned()));
-        toml::to_string(&root).map_err(|error| ScenarioError::Toml(error.to_string()))
-    }
-
     /// Reads a text.
     ///
     /// # Errors
@@ -265,6 +279,13 @@ impl Scenario {
     /// Resolves a path that the scenario names.
     pub(super) fn path(&self, path: &Path) -> PathBuf {
         self.folder.join(path)
+    }
+
+    /// The files and folders that a run reads.
+    pub(crate) fn input_files(&self) -> Vec<PathBuf> {
+        let named = self.data.iter().chain(&self.tokenizer).chain(&self.from);
+        let named: Vec<PathBuf> = named.map(|path| self.path(path)).collect();
+        [driftless_compute::with_labels(&named), self.trace_files()].concat()
     }
 }
 

@@ -1,8 +1,8 @@
 //! Validates a scenario and converts it into the setup of a simulation.
 
-use driftless_protocol::agreed::committee::{Committee, QuorumRule};
-use driftless_protocol::agreed::manifest::{Manifest, text};
+use driftless_protocol::agreed::committee::QuorumRule;
 use driftless_protocol::basics::time::Time;
+use driftless_protocol::method::MethodName;
 
 use super::{CommitteeForm, MAX_LIMIT, MAX_PEERS, QuorumForm, Scenario, ScenarioError, per_mille, wrong};
 use crate::engine::EngineKind;
@@ -46,6 +46,11 @@ impl Scenario {
     /// # Errors
     /// A value is out of range, or the session's configuration is invalid.
     pub fn plan(&self) -> Result<Plan, ScenarioError> {
+        self.plan_with_method().map(|(plan, _)| plan)
+    }
+
+    /// The plan, and its method's name if the scenario chooses it by name.
+    pub(crate) fn plan_with_method(&self) -> Result<(Plan, Option<MethodName>), ScenarioError> {
         let count = self.peers.iter().fold(0, |sum: usize, group| sum.saturating_add(group.count));
         if !(1..=MAX_PEERS).contains(&count) {
             return Err(wrong(
@@ -58,9 +63,8 @@ impl Scenario {
         }
         self.check_validation()?;
         let engine = self.engine()?;
-        let mut setup = self.terms()?;
+        let mut setup = self.empty_setup();
         let mut regions = Vec::new();
-        setup.peers.clear();
         for (index, group) in self.peers.iter().enumerate() {
             let mut random = Random::new(self.seed, &format!("group {index}"));
             let mut peers = group.peers(&mut random, &engine, index)?;
@@ -83,9 +87,10 @@ impl Scenario {
             }
             _ => {}
         }
+        self.links(&mut setup, &regions)?;
+        let method = self.configure(&mut setup)?;
         self.fit_budget(&mut setup);
         self.fit_deadline(&mut setup)?;
-        self.links(&mut setup, &regions)?;
         self.apply_traces(&mut setup)?;
         let mut wishes = Vec::new();
         let mut first = 0;
@@ -102,59 +107,24 @@ impl Scenario {
             fault.happen(&mut random, &regions, &mut setup.faults, &mut wishes)?;
         }
         setup.faults.sort_by_key(|(at, _)| *at);
-        Ok(Plan { setup, wishes, regions })
+        Ok((Plan { setup, wishes, regions }, method))
     }
 
     /// What trains.
     pub(super) fn engine(&self) -> Result<EngineKind, ScenarioError> {
         match &self.cost_model {
-            Some(_) if self.model.is_some() => Err(wrong(
-                "cost-model",
-                "specify either `model` (real training) or `cost-model` (estimates only), not both",
-            )),
             Some(cost) => Ok(EngineKind::Cost(cost.model()?)),
             None => Ok(Setup::engine(self.model.is_some())),
         }
     }
 
-    /// The model's defaults with the fields that the scenario names.
-    fn terms(&self) -> Result<Setup, ScenarioError> {
-        let mut setup = match &self.model {
-            Some(model) => {
-                Setup::real(self.seed, 1, model, self.tokens.max(1)).map_err(|error| wrong("model", error))?
-            }
-            None => Setup::small(self.seed, 1),
-        };
-        setup.elected = self.committee == CommitteeForm::Elected;
-        setup.quorum = match self.quorum {
+    /// A setup without peers, which has only the rules of the committee.
+    fn empty_setup(&self) -> Setup {
+        let quorum = match self.quorum {
             QuorumForm::TwoThirds => QuorumRule::TwoThirds,
             QuorumForm::Majority => QuorumRule::Majority,
         };
-        setup.manifest.stop_at = Some(self.tokens.max(1));
-        setup.manifest.training.budget_tokens = self.tokens.max(1);
-        if self.session.contains_key("committee") {
-            return Err(wrong(
-                "session.committee",
-                "cannot be set here: the peers with role = \"voter\" form the committee",
-            ));
-        }
-        if self.session.contains_key("stop_at") {
-            return Err(wrong(
-                "session.stop_at",
-                "cannot be set here: use `tokens` to say when the session ends",
-            ));
-        }
-        let placeholder = Committee::Steward { key: setup.signers()[0].key() };
-        let manifest = Manifest { committee: placeholder, ..setup.manifest };
-        let session = |error: String| wrong("session", error);
-        let text = manifest.to_toml().map_err(|error| session(error.to_string()))?;
-        let mut table: toml::Table = toml::from_str(&text).map_err(|error| session(error.to_string()))?;
-        merge(&mut table, &self.session);
-        // Line numbers in the merged text would mean nothing to the scenario's author.
-        let merged = toml::Value::Table(table).try_into::<Manifest>();
-        setup.manifest = merged.map_err(|error| session(text::explain("", &error)))?;
-        setup.manifest.to_toml().map_err(|error| session(error.to_string()))?;
-        Ok(setup)
+        Setup { elected: self.committee == CommitteeForm::Elected, quorum, ..Setup::small(self.seed, 0) }
     }
 
     fn links(&self, setup: &mut Setup, regions: &[String]) -> Result<(), ScenarioError> {
@@ -188,23 +158,5 @@ impl Scenario {
             }
         }
         Ok(())
-    }
-}
-
-/// Fields of `over` take the place of those of `base`; tables are merged, but for those that choose one
-/// kind of several by their only name.
-fn merge(base: &mut toml::Table, over: &toml::Table) {
-    let only = |table: &toml::Table| (table.len() == 1).then(|| table.keys().next().cloned()).flatten();
-    for (key, value) in over {
-        match (base.get_mut(key), value) {
-            (Some(toml::Value::Table(base)), toml::Value::Table(over))
-                if only(base).is_none() || only(over).is_none() || only(base) == only(over) =>
-            {
-                merge(base, over);
-            }
-            _ => {
-                base.insert(key.clone(), value.clone());
-            }
-        }
     }
 }

@@ -84,7 +84,7 @@ impl World {
             };
         };
         match &setup.engine {
-            EngineKind::Cpu | EngineKind::CpuOn(_) => {}
+            EngineKind::Cpu | EngineKind::CpuOn(_) | EngineKind::CpuWith(_) => {}
             EngineKind::StandIn { .. } => return worker.execute(work),
             EngineKind::Cost(model) => {
                 let tokens = session.as_ref().map_or(0, |session| session.state().control.counted_tokens);

@@ -122,7 +122,7 @@ impl World {
         let refused = |error: &dyn std::fmt::Display| SetupError(error.to_string());
         let manifest = setup.sealed_manifest();
         let charter = Charter::new(manifest).map_err(|error| refused(&error))?;
-        let genesis = charter.genesis_state();
+        let genesis = setup.genesis(&charter).map_err(|error| refused(&error))?;
         let nominal = setup.peers.iter().find_map(|peer| match &peer.engine {
             EngineKind::Cost(CostModel { parameters, .. }) => Some(Nominal::new(*parameters, &charter)),
             _ => None,

@@ -5,12 +5,12 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 
-fn sim(folder: &Path, arguments: &[&str]) -> Output {
+pub(crate) fn sim(folder: &Path, arguments: &[&str]) -> Output {
     let program = env!("CARGO_BIN_EXE_driftless-sim");
     Command::new(program).args(arguments).current_dir(folder).output().expect("the program starts")
 }
 
-fn said(output: &Output) -> (Option<i32>, String, String) {
+pub(crate) fn said(output: &Output) -> (Option<i32>, String, String) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }

@@ -29,13 +29,16 @@ mod liars; // an equivocator
 mod masked; // sums of what nobody can read
 mod measurements; // durations, traces, lies about values, and what a summary says
 mod memory_faults;
+mod named_methods; // scenarios that use the presets of `new`
 mod nat; // who can be dialled, and who cannot
 mod network; // jitter, loss, partitions, slow links
 mod old_copies;
 mod one_byte; // batches of steps
 mod overlap; // rounds that hide an exchange
+mod own_data; // datasets, splits and pretrained models in scenarios
 mod pacing; // slow peers, overrun
 mod planned; // bytes that a plan foretells
 mod random_worlds; // what a seed makes up
 mod recorded; // a session computed again, and as a scenario
+mod sweeps; // tables, figures and shards
 mod textbook; // the paper's loop without a session

@@ -6,7 +6,8 @@
 //!   of steps), has no more tokens than its steps can contain, and on stream 0 uses each sample of the
 //!   member's leases at most once.
 //! - A contribution's weight is its claim, capped by its leases and by twice the slot's median. Exactly
-//!   that much is added to the session's tokens.
+//!   that much is added to the session's tokens. Sites that are weighted by their rows have that weight
+//!   instead, up to the manifest's cap.
 //! - If not all members are selected, those with fewer than 8 counted slots get at most a quarter of the
 //!   positions, or those that the others leave.
 //! - A block admits at most 16 members, and a session 4096. Each member leases at most one slot's
@@ -23,7 +24,7 @@ use std::sync::Arc;
 
 use driftless_protocol::agreed::block::{Block, Closing, Counted, Item};
 use driftless_protocol::agreed::charter::Charter;
-use driftless_protocol::agreed::manifest::{Held, Pacing};
+use driftless_protocol::agreed::manifest::{Held, Pacing, Weight};
 use driftless_protocol::agreed::membership::{ControlPage, Draw, Lease, Member};
 use driftless_protocol::agreed::transition::{Aggregation, Part};
 use driftless_protocol::basics::identity::PeerKey;
@@ -206,9 +207,13 @@ impl Influence {
             (Some(upper), _) => upper + sorted[middle - 1],
         };
         let decoupled = matches!(self.charter.manifest.pacing, Pacing::Decoupled { .. });
-        let weighed = claims.into_iter().map(|(key, claimed, steps)| {
+        let by_site = self.charter.manifest.data.houses().map(|sites| sites.weight);
+        let weighed = claims.into_iter().zip(&closing.counted).map(|((key, claimed, steps), counted)| {
             let tokens = claimed.min(cap);
             let weight = match self.charter.is_masked() {
+                _ if let Some(Weight::Rows { at_most }) = by_site => {
+                    counted.work.samples.len().min(at_most.into())
+                }
                 // No other peer could verify a weight that is applied under a mask.
                 true => 1,
                 false if decoupled => tokens * claimed / steps,

@@ -13,7 +13,7 @@ use super::{Scenario, ScenarioError};
 
 impl Scenario {
     /// The traces and the latency matrix that the scenario reads.
-    pub(crate) fn trace_files(&self) -> Vec<PathBuf> {
+    pub(super) fn trace_files(&self) -> Vec<PathBuf> {
         let traces = self.peers.iter().filter_map(|group| group.trace.as_ref());
         traces.chain(&self.network.latency_matrix).map(|path| self.path(path)).collect()
     }

@@ -1,0 +1,128 @@
+//! `driftless-sim sweep`: runs a scenario over a grid of values, and summarizes the runs.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `grid.rs` | the fields that vary, their combinations, and shards |
+//! | `settings.rs` | the effective settings of a run |
+//! | `runs.rs` | running, resuming and merging |
+//! | `tables.rs` | the CSV files and the standard output |
+//! | `groups.rs` | means and standard deviations over seeds |
+//! | `marks.rs` | the faults on the time axis |
+//! | `figure.rs`, `page.rs` | the SVG figures and the HTML report |
+
+mod figure;
+mod grid;
+mod groups;
+mod marks;
+mod page;
+mod runs;
+mod settings;
+mod tables;
+
+use std::path::{Path, PathBuf};
+
+use driftless_output::Inputs;
+
+use super::{CommandError, threads};
+use crate::report::{check_folder, write_file};
+use crate::scenario::{Scenario, ScenarioError};
+use grid::Grid;
+use runs::{Finished, Point};
+
+pub use grid::{Axis, Shard};
+
+/// Arguments of `sweep`.
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// The scenario file (see docs/scenarios.md)
+    pub scenario: PathBuf,
+    /// A field and its values; repeat the option for each field. It adds to the scenario's `sweep` table, or replaces
+    /// the values that the table has for this field
+    #[arg(long, value_name = "FIELD=VALUE,VALUE...")]
+    pub vary: Vec<Axis>,
+    /// Output folder for all runs [default: the scenario's name and "-sweep"]
+    #[arg(long, value_name = "FOLDER")]
+    pub out: Option<PathBuf>,
+    /// Number of runs in parallel [default: the number of CPU cores]
+    #[arg(long)]
+    pub threads: Option<usize>,
+    /// Run only the I-th of N parts of the sweep, where I is 1 to N, and write no report
+    #[arg(long, value_name = "I/N")]
+    pub shard: Option<Shard>,
+    /// Run nothing, but collect the runs from the output folders of the shards and write the report
+    #[arg(long, value_name = "FOLDER", num_args = 1.., conflicts_with = "shard")]
+    pub merge: Vec<PathBuf>,
+    /// Print one JSON object per line
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Runs every combination that has no result yet, and summarizes all of them.
+///
+/// # Errors
+/// The scenario or a field is invalid, or some runs failed.
+pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
+    let path = &arguments.scenario;
+    let text = Scenario::text(path).map_err(|error| CommandError::Usage(error.to_string()))?;
+    let stem = path.file_stem().map_or_else(|| "scenario".into(), |stem| stem.to_string_lossy());
+    let out = arguments.out.clone().unwrap_or_else(|| PathBuf::from(format!("{stem}-sweep")));
+    let wrong = |error: ScenarioError| {
+        let alone = || Scenario::parse(&text).and_then(|scenario| scenario.located_at(path).plan());
+        let is_in_file = arguments.vary.is_empty() || alone().is_err();
+        let kind = if is_in_file { CommandError::Failed } else { CommandError::Usage };
+        kind(format!("{}, {error}", path.display()))
+    };
+    let grid = Grid::new(&text, &arguments.vary).map_err(wrong)?;
+    if grid.axes.is_empty() {
+        let reason =
+            "nothing is varied: use --vary FIELD=VALUE,VALUE... or add a [sweep] table to the scenario";
+        return Err(CommandError::Usage(reason.into()));
+    }
+    // Every combination is checked before the first one runs.
+    let points = Point::all(&grid, arguments.shard, path, &out).map_err(wrong)?;
+    for point in &points {
+        check_folder(&point.folder, path, &point.text).map_err(CommandError::Failed)?;
+    }
+    let runs = match &arguments.merge[..] {
+        [] => runs::run_missing(points, &grid.axes, threads(arguments.threads)),
+        folders => runs::merge(points, folders),
+    };
+    let runs = runs.map_err(CommandError::Failed)?;
+    tables::print(&grid.axes, &runs, arguments.json);
+    let see = match arguments.shard {
+        Some(_) => {
+            eprintln!(
+                "when all shards are done, run this command with --merge and their folders instead of --shard"
+            );
+            "the error column"
+        }
+        None => {
+            write_report(&out, path, &grid.axes, &runs).map_err(CommandError::Failed)?;
+            "sweep.csv"
+        }
+    };
+    match runs.iter().filter(|run| run.has_failed()).count() {
+        0 => Ok(()),
+        failed => Err(CommandError::Failed(format!("{failed} of {} runs failed: see {see}", runs.len()))),
+    }
+}
+
+fn write_report(out: &Path, scenario: &Path, axes: &[Axis], runs: &[Finished]) -> Result<(), String> {
+    let read = runs.iter().flat_map(|run| run.point.scenario.input_files());
+    let inputs = Inputs::new(read.collect::<std::collections::BTreeSet<_>>()).and([scenario]);
+    let write = |name: &str, text: &str| write_file(&out.join(name), text, &inputs);
+    write("sweep.csv", &tables::runs_csv(axes, runs))?;
+    write("curves.csv", &tables::curves_csv(axes, runs))?;
+    let report = page::report(axes, runs)?;
+    for (name, svg) in &report.figures {
+        match svg {
+            Some(svg) => write(name, svg)?,
+            // The figure of an earlier sweep must not pass for one of this sweep.
+            None if inputs.check(&out.join(name)).is_ok() => drop(std::fs::remove_file(out.join(name))),
+            None => {}
+        }
+    }
+    write("index.html", &report.html)?;
+    eprintln!("wrote the report to {}", out.join("index.html").display());
+    Ok(())
+}

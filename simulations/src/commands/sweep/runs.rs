@@ -1,0 +1,223 @@
+//! Runs the points of a sweep in parallel, and finds the results of earlier runs and of other shards.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
+
+use driftless_output::Inputs;
+use serde_json::Value;
+
+use super::grid::{Axis, Grid, Shard, label};
+use super::marks::{Mark, marks};
+use super::settings::{Settings, fingerprint, settings};
+use crate::commands::living::simulate;
+use crate::report::{Run, write_file};
+use crate::scenario::{Scenario, ScenarioError};
+
+/// The file in a run's folder that is written last, and so marks the run as complete.
+const SETTINGS: &str = "settings.json";
+
+/// One combination of values.
+pub(super) struct Point {
+    /// The run's number, which also names its folder.
+    pub name: String,
+    pub values: Vec<String>,
+    pub text: String,
+    pub scenario: Scenario,
+    pub settings: Settings,
+    pub marks: Vec<Mark>,
+    pub folder: PathBuf,
+}
+
+/// A point with its result.
+pub(super) struct Finished {
+    pub point: Point,
+    pub summary: Value,
+}
+
+impl Finished {
+    pub(super) fn has_failed(&self) -> bool {
+        !self.summary["error"].is_null()
+    }
+
+    /// The validations of the run, in order of time.
+    pub(super) fn curve(&self) -> &[Value] {
+        self.summary["validation"].as_array().map_or(&[], Vec::as_slice)
+    }
+}
+
+impl Point {
+    /// The validated points of a grid, or of one shard of it, for the scenario in `file`.
+    pub(super) fn all(
+        grid: &Grid,
+        shard: Option<Shard>,
+        file: &Path,
+        out: &Path,
+    ) -> Result<Vec<Point>, ScenarioError> {
+        let mut fingerprints = BTreeMap::new();
+        let mut point = |run: usize, values: &[String]| {
+            let text = grid.text(values)?;
+            let scenario = Scenario::parse(&text)?.located_at(file);
+            let (plan, method) = scenario.plan_with_method()?;
+            let mut settings = settings(&Scenario::table(&text)?, &plan, method);
+            let inputs = scenario.input_files();
+            if !inputs.is_empty() {
+                let hash =
+                    fingerprints.entry(inputs).or_insert_with_key(|inputs| fingerprint(inputs)).clone();
+                let hash = hash.map_err(|reason| ScenarioError::Value { field: "data".into(), reason })?;
+                settings.insert("inputs_hash".into(), hash.into());
+            }
+            let (name, values) = (format!("{run:04}"), values.to_vec());
+            Ok(Point { folder: out.join(&name), name, values, text, scenario, settings, marks: marks(&plan) })
+        };
+        let named = |run: usize| {
+            let values = grid.values(run);
+            point(run, &values).map_err(|error: ScenarioError| {
+                ScenarioError::Toml(format!("with {}: {error}", label(grid.axes.iter().zip(&values))))
+            })
+        };
+        (0..grid.runs).filter(|run| shard.is_none_or(|shard| shard.contains(*run))).map(named).collect()
+    }
+
+    fn settings_text(&self) -> String {
+        format!("{:#}\n", Value::from_iter(self.settings.clone()))
+    }
+
+    /// The summary in `folder`, if that is a complete run of this scenario, with the same inputs and version.
+    fn result_in(&self, folder: &Path) -> Option<Value> {
+        let read = |name: &str| std::fs::read_to_string(folder.join(name)).ok();
+        let is_same = read("scenario.toml")? == self.text && read(SETTINGS)? == self.settings_text();
+        serde_json::from_str(&read("summary.json").filter(|_| is_same)?).ok()
+    }
+
+    /// Replaces the results in this point's folder with those that `write` puts there, and returns the summary.
+    fn replace(&self, write: impl FnOnce() -> Result<(), String>) -> Result<Value, String> {
+        let settings = self.folder.join(SETTINGS);
+        // If it is there and cannot be removed, it cannot be written either.
+        let _ = std::fs::remove_file(&settings);
+        write()?;
+        write_file(&settings, &self.settings_text(), &Inputs::default())?;
+        // Parsing may round a number, so all summaries take this way, whether they are fresh, resumed or merged.
+        let summary = self.result_in(&self.folder);
+        summary.ok_or_else(|| format!("{}: another process has changed the results", self.folder.display()))
+    }
+
+    /// Runs this point. A violated invariant is a result; a folder that cannot be written is an error.
+    fn run(&self) -> Result<Value, String> {
+        let Scenario { name, about, .. } = &self.scenario;
+        let plan = self.scenario.plan().map_err(|error| error.to_string())?;
+        let mut world = plan.world().map_err(|error| error.to_string())?;
+        let (summary, _) = simulate(&mut world, &self.scenario.timing(), &mut |_| {});
+        let run = Run {
+            name,
+            about,
+            scenario: &self.text,
+            regions: &plan.regions,
+            summary: &summary,
+            world: &world,
+        };
+        self.replace(|| run.write(&self.folder, false))
+    }
+
+    /// Copies the results of this point from another folder.
+    fn copy_from(&self, folder: &Path) -> Result<Value, String> {
+        let copy = || -> std::io::Result<()> {
+            std::fs::create_dir_all(&self.folder)?;
+            for entry in folder.read_dir()? {
+                let entry = entry?;
+                if entry.file_name() != SETTINGS && entry.file_type()?.is_file() {
+                    std::fs::copy(entry.path(), self.folder.join(entry.file_name()))?;
+                }
+            }
+            Ok(())
+        };
+        let failed =
+            |error| format!("cannot copy {} to {}: {error}", folder.display(), self.folder.display());
+        self.replace(|| copy().map_err(failed))
+    }
+}
+
+fn finished(points: Vec<Point>, summaries: Vec<Option<Value>>) -> Vec<Finished> {
+    points
+        .into_iter()
+        .zip(summaries)
+        .filter_map(|(point, summary)| Some(Finished { point, summary: summary? }))
+        .collect()
+}
+
+/// Runs the points that have no result yet.
+pub(super) fn run_missing(
+    points: Vec<Point>,
+    axes: &[Axis],
+    threads: usize,
+) -> Result<Vec<Finished>, String> {
+    let known: Vec<Option<Value>> = points.iter().map(|point| point.result_in(&point.folder)).collect();
+    let missing: Vec<usize> = (0..points.len()).filter(|index| known[*index].is_none()).collect();
+    if missing.len() < points.len() {
+        eprintln!("{} of {} runs are already complete", points.len() - missing.len(), points.len());
+    }
+    let (next, begun) = (AtomicUsize::new(0), Instant::now());
+    let results = Mutex::new((known, 0_usize, None));
+    let work = || {
+        while let Some(index) = missing.get(next.fetch_add(1, Ordering::Relaxed)) {
+            let result = points[*index].run();
+            let mut results = results.lock().unwrap_or_else(PoisonError::into_inner);
+            let (summaries, done, error) = &mut *results;
+            match result {
+                Ok(summary) => {
+                    *done += 1;
+                    let left = begun.elapsed().as_secs_f64() / *done as f64 * (missing.len() - *done) as f64;
+                    let values = label(axes.iter().zip(&points[*index].values));
+                    let outcome = if summary["error"].is_null() { "done" } else { "failed" };
+                    eprintln!("{values}: {outcome}; {done} of {} runs, {left:.0} s left", missing.len());
+                    summaries[*index] = Some(summary);
+                }
+                Err(text) => {
+                    error.get_or_insert(text);
+                    next.store(missing.len(), Ordering::Relaxed);
+                }
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        (0..threads.clamp(1, missing.len().max(1))).for_each(|_| drop(scope.spawn(work)));
+    });
+    let (summaries, _, error) = results.into_inner().unwrap_or_else(PoisonError::into_inner);
+    error.map_or_else(|| Ok(finished(points, summaries)), Err)
+}
+
+/// Collects the result of every point from the output folders of shards.
+pub(super) fn merge(points: Vec<Point>, folders: &[PathBuf]) -> Result<Vec<Finished>, String> {
+    if let Some(folder) = folders.iter().find(|folder| !folder.is_dir()) {
+        return Err(format!("--merge {}: there is no such folder", folder.display()));
+    }
+    let collect = |point: &Point| {
+        if let Some(summary) = point.result_in(&point.folder) {
+            return Ok(Some(summary));
+        }
+        let mut candidates = folders.iter().map(|folder| folder.join(&point.name));
+        candidates
+            .find(|folder| point.result_in(folder).is_some())
+            .map(|folder| point.copy_from(&folder))
+            .transpose()
+    };
+    let summaries = points.iter().map(collect).collect::<Result<Vec<_>, String>>()?;
+    let missing: Vec<&Point> = points
+        .iter()
+        .zip(&summaries)
+        .filter(|(_, summary)| summary.is_none())
+        .map(|(point, _)| point)
+        .collect();
+    match missing.first() {
+        None => Ok(finished(points, summaries)),
+        Some(first) => Err(format!(
+            "{} of {} runs, starting with {}, are missing or were made with another scenario, other input files or \
+             another version; run their shards, or leave out --merge to run them here",
+            missing.len(),
+            points.len(),
+            first.name
+        )),
+    }
+}

@@ -1,0 +1,105 @@
+//! A scenario's method by name, and the choices of `driftless new` and `driftless plan` among the methods.
+
+use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::basics::rate::Rate;
+use driftless_protocol::method::MethodName;
+use driftless_protocol::planner::{
+    ByRole, Circumstances, Limits, Line, Peers, Plan, Role, misfits, plan, recommend,
+};
+use driftless_protocol::session::WRITES_PER_DAY;
+use serde::Deserialize;
+
+use super::{ScenarioError, wrong};
+use crate::setup::{PeerSetup, Setup};
+
+/// The `method` of a scenario.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub(super) enum MethodChoice {
+    Named(MethodName),
+    /// The default of `driftless new`, or the method that it suggests if the default does not fit.
+    Auto,
+    /// The method that `driftless plan` recommends.
+    Recommended,
+}
+
+impl TryFrom<String> for MethodChoice {
+    type Error = String;
+
+    fn try_from(name: String) -> Result<MethodChoice, String> {
+        match name.as_str() {
+            "auto" => Ok(MethodChoice::Auto),
+            "recommended" => Ok(MethodChoice::Recommended),
+            _ => name.parse().map(MethodChoice::Named).map_err(|error| format!("{error}, auto, recommended")),
+        }
+    }
+}
+
+impl MethodChoice {
+    /// Chooses a method for these peers and links. `manifest` builds the session of a method at its nominal size.
+    pub(super) fn resolve(
+        self,
+        default: MethodName,
+        setup: &Setup,
+        manifest: impl Fn(MethodName) -> Result<Manifest, ScenarioError>,
+    ) -> Result<MethodName, ScenarioError> {
+        if let MethodChoice::Named(name) = self {
+            return Ok(name);
+        }
+        let usual = manifest(default)?;
+        let around = circumstances(setup, usual.training.budget_tokens);
+        let reasons = |manifest: &Manifest, plan: &Plan| misfits(manifest, &around, Limits::default(), plan);
+        let others = MethodName::general().filter(|name| *name != default && !name.is_fine_tuning());
+        let mut fitting = std::iter::once(default).chain(others).filter_map(|name| {
+            let manifest = manifest(name).ok()?;
+            let plan = plan(&manifest, &around);
+            reasons(&manifest, &plan).is_empty().then_some((name, plan))
+        });
+        let chosen = if self == MethodChoice::Auto {
+            fitting.next().map(|(name, _)| name)
+        } else {
+            let fitting: Vec<(MethodName, Plan)> = fitting.collect();
+            let named: Vec<_> = fitting.iter().map(|(name, plan)| (name.as_str(), plan)).collect();
+            recommend(&named).map(|advice| fitting[advice.index].0)
+        };
+        chosen.ok_or_else(|| {
+            let reasons: Vec<_> =
+                reasons(&usual, &plan(&usual, &around)).iter().map(ToString::to_string).collect();
+            let reasons = reasons.join("; ");
+            wrong("method", format!("no method fits these peers and links ({default}: {reasons}); name one"))
+        })
+    }
+}
+
+/// The peers as the planner sees them: each role with its slowest link, and all at the median speed.
+fn circumstances(setup: &Setup, tokens: u64) -> Circumstances {
+    let role_of = |peer: &PeerSetup| match (peer.seat, peer.options.contribute) {
+        _ if peer.options.stand == Some(true) && setup.elected => Role::Voter,
+        (true, _) => Role::Voter,
+        (false, true) => Role::Contributor,
+        (false, false) => Role::Follower,
+    };
+    let with_role = |role: Role| setup.peers.iter().filter(move |peer| role_of(peer) == role);
+    let slowest = |role: Role, limit: fn(&PeerSetup) -> Option<u64>| {
+        with_role(role).filter_map(limit).min().map_or(Rate::UNLIMITED, Rate::bytes_per_second)
+    };
+    let mut steps: Vec<_> =
+        setup.peers.iter().filter(|peer| peer.options.contribute).map(|peer| peer.step).collect();
+    steps.sort_unstable();
+    Circumstances {
+        peers: Peers {
+            contributors: steps.len() as u32,
+            voters: Peers::all_voting(with_role(Role::Voter).count() as u32).voters,
+            followers: with_role(Role::Follower).count() as u32,
+        },
+        lines: ByRole::new(|role| Line {
+            up: slowest(role, |peer| peer.access.up),
+            down: slowest(role, |peer| peer.access.down),
+        }),
+        latency: setup.link.latency,
+        steps_per_second: 1e6 / steps[steps.len() / 2].0 as f64,
+        threads: 1,
+        tokens,
+        writes_per_day: WRITES_PER_DAY,
+    }
+}
