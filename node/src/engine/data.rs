@@ -8,7 +8,7 @@ use driftless_compute::{Corpus, Data, DataError, Progress, Tokenizer};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_shapes::shape_of;
 
-pub use driftless_presets::tables::open as open_table;
+use driftless_presets::tables::open as open_table;
 
 /// Opens the dataset that a session trains on. Tokenized text is cached in `cache`.
 pub fn data_for(

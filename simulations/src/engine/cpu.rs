@@ -10,7 +10,7 @@ use driftless_compute::{
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{self, Training};
 use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Evaluation, Samples};
-use driftless_shapes::shape_of;
+use driftless_shapes::{shape_of, trained_shape_of};
 
 use super::task::{PeerTask, Weights};
 use crate::random::Random;
@@ -119,7 +119,8 @@ impl CpuEngine {
             manifest::Optimizer::Sgd => Optimizer::Sgd(Sgd { weight_decay, clip }),
         };
         let options = EngineOptions { threads, batch: batch as usize, optimizer };
-        let engine = ComputeEngine::new(shape_of(&charter.manifest.model), options).map_err(failure)?;
+        let engine =
+            ComputeEngine::new(trained_shape_of(&charter.manifest.model), options).map_err(failure)?;
         let trainer = Trainer::new(engine, data).map_err(other)?;
         let schedule = Schedule { peak: learning_rate, warm_up: warmup, floor: final_share };
         Ok(CpuEngine { trainer, schedule, own: 0, shard: None, validation: None })

@@ -104,9 +104,10 @@ impl Scenario {
         manifest.stop_at = None;
         if !self.sets("training", "budget_tokens") {
             let steps = setup.peers.iter().map(|peer| peer.possible_steps(self.limit));
-            // FedCompass counts the mean of the sites' tokens.
+            // FedCompass and sites with tables count the mean of the sites' tokens.
+            let counts_rounds = manifest.method.fedcompass().is_some() || manifest.data.houses().is_some();
             let sites = setup.peers.iter().filter(|peer| peer.options.contribute).count().max(1);
-            let steps = steps.sum::<f64>() / manifest.method.fedcompass().map_or(1.0, |_| sites as f64);
+            let steps = steps.sum::<f64>() / if counts_rounds { sites as f64 } else { 1.0 };
             let tokens = steps * f64::from(manifest.training.batch) * f64::from(manifest.model.context());
             manifest.training.budget_tokens = (tokens as u64).clamp(1, MAX_BUDGET);
         }

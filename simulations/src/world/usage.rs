@@ -39,10 +39,10 @@ impl World {
     /// The counted tokens, divided by those that all contributing peers could have computed by now.
     pub(crate) fn counted_share(&self) -> Option<f64> {
         let manifest = &self.charter.manifest;
-        let counted_steps = match manifest.method.fedcompass() {
-            // Its token count is the mean over the sites, not the sum.
-            Some(_) => self.contributions().map(f64::from).sum(),
-            None => {
+        let counted_steps = match self.charter.counts_rounds() {
+            // The token count is the mean over the sites, not the sum.
+            true => self.contributions().map(f64::from).sum::<f64>() / f64::from(manifest.method.streams()),
+            false => {
                 let tokens = self.certified().control.counted_tokens - self.genesis.control.counted_tokens;
                 tokens as f64 / (u64::from(manifest.training.batch) * self.charter.tokens_per_sample()) as f64
             }

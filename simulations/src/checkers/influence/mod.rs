@@ -80,7 +80,10 @@ impl Influence {
         for closing in block.closings() {
             let weights = self.closing(before, block, closing)?;
             if closing.slot.stream == 0 {
-                tokens += weights.iter().map(|(_, tokens, _)| tokens).sum::<u64>();
+                // A round of sites counts the mean of their tokens.
+                let sites =
+                    if self.charter.manifest.data.houses().is_some() { weights.len() as u64 } else { 1 };
+                tokens += weights.iter().map(|(_, tokens, _)| tokens / sites).sum::<u64>();
             }
             let parts = aggregations.iter().find(|aggregation| aggregation.slot == closing.slot);
             let parts = parts.map_or(&[][..], |aggregation| &aggregation.parts);
