@@ -121,7 +121,7 @@ mod tests {
             (Committee::Elected { founder: Default::default() }, Data::Private { max_tokens_per_slot: 1 });
         let manifest = Manifest { model, ..Manifest::preset("gpt:tiny").unwrap().manifest(committee, data) };
         assert_eq!(manifest.needed_rules(), 6);
-        assert_eq!(toml::from_str::<Manifest>(&manifest.to_toml().unwrap()).unwrap().model, model);
+        assert_eq!(toml::from_str::<Manifest>(&toml::to_string(&manifest).unwrap()).unwrap().model, model);
     }
 
     #[test]
