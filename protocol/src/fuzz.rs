@@ -79,8 +79,9 @@ pub fn codecs(data: &[u8]) {
         plain => ["f32", "e3m0", "stat2", "sign", "masked"][usize::from(plain - 7)].into(),
     };
     let Ok(codec) = name.parse::<Codec>() else { return };
-    let mut values: Vec<f32> =
-        (0..=u16::from_le_bytes([*low, *high]) % 5000).map(|at| f32::from(at % 13) / 8.0 - 0.7).collect();
+    // Most inputs are short, since long ones take far longer to encode.
+    let last = (u16::from_le_bytes([*low, *high]) % 5000) >> (kind / 12 % 12);
+    let mut values: Vec<f32> = (0..=last).map(|at| f32::from(at % 13) / 8.0 - 0.7).collect();
     let mut valid = Vec::new();
     codec.encode(&values, 1, &mut valid).expect("the values are finite");
     let raw = rest.iter().copied().chain(std::iter::repeat(0)).take(valid.len()).collect();
