@@ -1,6 +1,6 @@
 //! Reads the datasets of language models: documents, prompts with completions, and conversations.
 //!
-//! `files` selects the files of a folder. `objects`, `columns` and `arrow` read the records of a file as [`Json`], and
+//! `files` selects the files of a folder. `objects`, `columns` and `arrow` read the records of a file as `Json`, and
 //! `formats` decides what each record is.
 
 mod arrow;
