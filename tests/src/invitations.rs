@@ -106,6 +106,18 @@ fn revoke_reports_what_happened() {
     );
 }
 
+/// On loopback nobody relays, so the delegate's invitation holds no address of the voter.
+#[test]
+fn a_peer_invited_by_a_member_that_does_not_vote_finds_the_voter() {
+    let sites = Sites::new();
+    let _creator = sites.create();
+    sites.invite("delegate.txt", "--role invite --once");
+    let mut delegate = sites.join("delegate", "delegate.txt");
+    delegate.event("joined");
+    sites.keep("member.txt", &sites.run("delegate", "invite --json").object());
+    assert!(sites.join("member", "member.txt").event("joined")["height"].as_u64() > Some(1));
+}
+
 #[test]
 fn a_follower_uses_up_a_single_use_invitation_for_good() {
     let sites = Sites::new();

@@ -37,7 +37,9 @@ pub(super) struct Dialling {
 fn is_due(last: &mut BTreeMap<PeerKey, Instant>, peer: PeerKey, pause: Duration) -> bool {
     let now = Instant::now();
     last.retain(|_, at| now.duration_since(*at) < pause);
-    last.insert(peer, now).is_none()
+    let is_due = !last.contains_key(&peer);
+    last.entry(peer).or_insert(now);
+    is_due
 }
 
 impl Driver {
@@ -73,19 +75,18 @@ impl Driver {
     }
 }
 
-/// Lists the addresses of connected members for another member, voters first.
+/// Lists the addresses of connected members, voters first. A peer that is not a member gets only the voters', which it
+/// needs to become one.
 pub(super) fn introduce(
     neighbours: Vec<(PeerKey, Vec<Multiaddr>)>,
     members: &Members,
     asker: &PeerKey,
 ) -> Vec<Introduction> {
-    if !members.knows(asker) {
-        return Vec::new();
-    }
-    let (_, voters) = members.members_and_voters();
+    let (all, voters) = members.members_and_voters();
+    let shared = if all.contains(asker) { &all } else { &voters };
     let others = neighbours
         .into_iter()
-        .filter(|(peer, addresses)| peer != asker && members.knows(peer) && !addresses.is_empty());
+        .filter(|(peer, addresses)| peer != asker && shared.contains(peer) && !addresses.is_empty());
     let introduction = |(peer, addresses): (PeerKey, Vec<Multiaddr>)| Introduction {
         peer,
         addresses: to_share(addresses).iter().map(Multiaddr::to_string).collect(),
@@ -109,6 +110,14 @@ fn to_share(addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn asking_too_early_does_not_restart_the_pause() {
+        let (peer, before) = (PeerKey([1; 32]), Instant::now() - ASK_AGAIN / 2);
+        let mut last = BTreeMap::from([(peer, before)]);
+        assert!(!is_due(&mut last, peer, ASK_AGAIN));
+        assert!(is_due(&mut last, peer, ASK_AGAIN / 4));
+    }
 
     #[test]
     fn an_introduction_has_room_for_relayed_addresses() {
