@@ -163,10 +163,12 @@ impl Slots {
     fn link_deadline(&self, open: &OpenSlot) -> Option<Time> {
         let (allowance, turn) = (open.allowance.as_ref()?, open.first?);
         let (mut here, mut missing, mut ready) = (0, 0, turn);
-        for (key, steps) in
-            open.drawn.iter().zip(&allowance.steps).filter(|(key, _)| !open.late.contains(key))
-        {
-            match open.entries.get(key) {
+        // Both are sorted by key, and only selected members have entries. A lookup for each would dominate a voter's time
+        // in a large session.
+        let mut entries = open.entries.iter().peekable();
+        for (key, steps) in open.drawn.iter().zip(&allowance.steps) {
+            match entries.next_if(|(author, _)| *author == key).map(|(_, entry)| entry) {
+                _ if open.late.contains(key) => {}
                 Some(entry) if entry.is_settled() => {
                     here += 1;
                     ready = ready.max(entry.arrived.unwrap_or(turn));
