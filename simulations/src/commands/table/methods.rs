@@ -28,8 +28,7 @@ pub struct Arguments {
     /// Try every learning rate in the row's grid, not only the best known
     #[arg(long)]
     pub grid: bool,
-    /// Give every row the same tuning budget: its three learning rates, each with 0.7, 1 and 1.4 times its
-    /// outer learning rate
+    /// Try every row with 0.7, 1 and 1.4 times its outer learning rate
     #[arg(long)]
     pub tune: bool,
     /// Model to train
@@ -51,7 +50,7 @@ type Cell = (&'static Row, f32, f32);
 
 /// The cells that are run for a row.
 fn cells_of(row: &'static Row, arguments: &Arguments) -> Vec<Cell> {
-    let rates = if arguments.grid || arguments.tune { row.rates } else { &row.rates[..1] };
+    let rates = if arguments.grid { row.rates } else { &row.rates[..1] };
     let factors = if arguments.tune { outer_factors(row) } else { &[1.0] };
     rates.iter().flat_map(|rate| factors.iter().map(move |outer| (row, *rate, *outer))).collect()
 }
