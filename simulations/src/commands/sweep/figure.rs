@@ -4,6 +4,7 @@ use std::error::Error;
 use std::ops::Range;
 
 use plotters::coord::Shift;
+use plotters::coord::types::RangedCoordf64;
 use plotters::prelude::*;
 
 use super::groups::Spread;
@@ -35,6 +36,8 @@ const MARKERS: [&[(i32, i32)]; 5] = [
     &[(0, 8), (7, -5), (-7, -5)],
     &[(-6, -6), (6, -6), (-6, 6), (6, 6)],
 ];
+/// The most ticks on the vertical axis.
+const Y_TICKS: usize = 8;
 /// The most markers on one curve.
 const MAX_MARKERS: usize = 12;
 const FAULT: RGBColor = RGBColor(110, 110, 110);
@@ -112,12 +115,12 @@ impl Frame {
             let size = (2 * PANEL.0 / plot.title.chars().count() as u32).clamp(12, FONT.1);
             builder.caption(&plot.title, (FONT.0, size));
         }
-        // The ticks of a narrow range have more decimals.
-        let decimals = (1.0 - (self.y.end - self.y.start).log10().floor()).clamp(1.0, 9.0) as u32;
-        builder.margin(14).margin_right(24).x_label_area_size(72).y_label_area_size(80 + 14 * decimals);
+        let ticks = RangedCoordf64::from(self.y.clone()).key_points(Y_TICKS);
+        let digits = ticks.iter().map(|value| tick(value).len()).max().unwrap_or(0) as u32;
+        builder.margin(14).margin_right(24).x_label_area_size(72).y_label_area_size(52 + 15 * digits);
         let mut chart = builder.build_cartesian_2d(self.x.clone(), self.y.clone())?;
         let mut mesh = chart.configure_mesh();
-        mesh.x_desc(&self.x_label).y_desc(&self.y_label).label_style(FONT).x_labels(7).y_labels(8);
+        mesh.x_desc(&self.x_label).y_desc(&self.y_label).label_style(FONT).x_labels(7).y_labels(Y_TICKS);
         mesh.x_label_formatter(&tick).y_label_formatter(&tick);
         mesh.max_light_lines(0).bold_line_style(BLACK.mix(0.1)).axis_style(BLACK.stroke_width(2)).draw()?;
         let Range { start: bottom, end: top } = self.y;
