@@ -1,31 +1,57 @@
-//! Predicts how long a fine-tuning session takes, from the time of its first steps.
+//! Predicts from the time of the first steps how long fine-tuning takes, and whether a period fits its deadline.
 
 use std::time::Duration;
 
 use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::planner::ShortenedPeriod;
 
 use crate::text::duration;
 
-/// The work that a session has ahead.
+/// What can be said about a new session once its speed is known.
 #[derive(Debug)]
 pub(crate) struct Forecast {
+    manifest: Manifest,
+    work: Option<Work>,
+}
+
+impl Forecast {
+    pub(crate) fn new(manifest: &Manifest, peers: u32, is_fine_tuning: bool) -> Forecast {
+        Forecast { manifest: manifest.clone(), work: is_fine_tuning.then(|| Work::new(manifest, peers)) }
+    }
+
+    /// The notes for this measured speed.
+    pub(super) fn notes(&self, steps_per_second: f64) -> impl Iterator<Item = String> {
+        let step = Span((1e6 / steps_per_second) as u64);
+        let warning = ShortenedPeriod::of(&self.manifest, step).map(|shortened| {
+            format!(
+                "warning: at this peer's speed, {shortened}. Training continues; to get full periods, create the \
+                 session with a lower --period, or raise the deadline in a manifest file"
+            )
+        });
+        self.work.iter().map(move |work| work.text(steps_per_second)).chain(warning)
+    }
+}
+
+/// The work that a session has ahead.
+#[derive(Debug)]
+struct Work {
     steps: u64,
     /// Whether the session ends after these steps. Otherwise only its learning rate schedule does.
     ends: bool,
     peers: u32,
 }
 
-impl Forecast {
-    pub(crate) fn new(manifest: &Manifest, peers: u32) -> Forecast {
+impl Work {
+    fn new(manifest: &Manifest, peers: u32) -> Work {
         let tokens = manifest.stop_at.unwrap_or(manifest.training.budget_tokens);
         let left = tokens.saturating_sub(manifest.origin.progress().tokens);
         let per_step = u64::from(manifest.training.batch) * u64::from(manifest.model.context());
-        Forecast { steps: left.div_ceil(per_step.max(1)), ends: manifest.stop_at.is_some(), peers }
+        Work { steps: left.div_ceil(per_step.max(1)), ends: manifest.stop_at.is_some(), peers }
     }
 
-    /// The note for this measured speed.
-    pub(super) fn text(&self, steps_per_second: f64) -> String {
-        let Forecast { steps, ends, peers } = *self;
+    fn text(&self, steps_per_second: f64) -> String {
+        let Work { steps, ends, peers } = *self;
         let time = |peers: u32| {
             let seconds = (steps as f64 / steps_per_second / f64::from(peers)).ceil();
             duration(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
@@ -48,7 +74,7 @@ mod tests {
     #[test]
     fn the_duration_is_the_steps_times_their_time_shared_among_the_peers() {
         assert_eq!(
-            Forecast { steps: 300, ends: true, peers: 4 }.text(0.5),
+            Work { steps: 300, ends: true, peers: 4 }.text(0.5),
             "note: measured 2.000 seconds per step; the 300 steps of the session take about 10 min 00 s alone, or \
              2 min 30 s with 4 such peers"
         );

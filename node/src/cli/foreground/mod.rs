@@ -147,7 +147,7 @@ impl Foreground {
         self.output.line(&line, &self.progress);
     }
 
-    /// Predicts the session's duration once its speed is known.
+    /// Prints what follows from this peer's speed, once that is known.
     pub(super) fn forecast(&mut self, forecast: Forecast) {
         self.forecast = Some(forecast);
     }
@@ -262,7 +262,9 @@ impl Foreground {
             && let Report::Trained { steps_per_second, .. } = line.report
             && let Some(forecast) = self.forecast.take_if(|_| steps_per_second > 0.0)
         {
-            self.progress.suspended(|| self.output.note(&forecast.text(steps_per_second)));
+            for note in forecast.notes(steps_per_second) {
+                self.progress.suspended(|| self.output.note(&note));
+            }
         }
         match news {
             News::Line { line, quiet: false } => self.say(*line),

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use driftless_compute::huggingface::Imported;
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::manifest::{
@@ -84,6 +85,18 @@ fn build(
         }
     }
     super::table::refuse_options(options)?;
+    without_schema(imported, options, columns, signer, scratch, output)
+}
+
+/// A session of a language model, pretrained or not, or of a model that is given with all its sizes.
+fn without_schema(
+    imported: Option<Imported>,
+    options: &NewArguments,
+    columns: &[String],
+    signer: &Signer,
+    scratch: &Path,
+    output: Output,
+) -> Result<Founding, CommandError> {
     let beginning = options.from.as_deref().zip(imported);
     let mut beginning =
         beginning.map(|(from, model)| from::beginning(from, model, options, scratch, output)).transpose()?;

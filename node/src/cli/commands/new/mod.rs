@@ -225,9 +225,9 @@ pub(crate) async fn run(
     foreground.say(Line { session: Some(short(session)), ..Line::new(report) });
     foreground.warn_if_alone(&config);
     warn_of_seats(manifest, output);
-    if options.from.is_some() && manifest.model.is_of_texts() && manifest.method.one_byte().is_none() {
-        foreground.forecast(Forecast::new(manifest, options.peers));
-    }
+    let is_fine_tuning =
+        options.from.is_some() && manifest.model.is_of_texts() && manifest.method.one_byte().is_none();
+    foreground.forecast(Forecast::new(manifest, options.peers, is_fine_tuning));
     foreground.run(std::future::pending()).await
 }
 
