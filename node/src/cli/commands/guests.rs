@@ -62,7 +62,7 @@ pub enum RoleName {
     Invite,
 }
 
-/// Remove a member from a private session, or revoke an invitation to it.
+/// Remove a member from a closed session, or revoke an invitation to it.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless revoke 5b0e21aa ward\n  driftless revoke invitation.txt")]
 pub struct RevokeArguments {

@@ -115,7 +115,7 @@ pub struct NewArguments {
     #[arg(long, value_name = "MU", conflicts_with = "manifest")]
     pub proximal: Option<f32>,
     /// How the updates of a slot are aggregated: mean, radial-directional, median, or trimmed-mean-0.1 (drops
-    /// 10% at each end). The last two are Byzantine-robust and need named members. fedavg and fedcompass also
+    /// 10% at each end). The last two are Byzantine-robust and need named voters. fedavg and fedcompass also
     /// accept FedHyper's adaptive learning rates: fedhyper-g, -sl, -cl or -g-cl.
     #[arg(long = "aggregation", alias = "combine", value_name = "RULE", conflicts_with = "manifest")]
     pub combine: Option<Combine>,

@@ -26,7 +26,7 @@ const MOST_TIMES: u64 = 10;
 #[command(next_help_heading = "Tables")]
 pub struct TableArguments {
     /// The column to predict [default: a column called label, target, class, y, diagnosis or outcome,
-    /// otherwise the last one].
+    /// otherwise the last one if it holds classes].
     #[arg(long, value_name = "NAME")]
     pub label: Option<String>,
     /// Additional classes that occur at other sites but not in this table.
@@ -39,7 +39,7 @@ pub struct TableArguments {
     /// What to do with rows that have missing values.
     #[arg(long = "missing", alias = "gaps", value_enum, value_name = "ACTION")]
     pub gaps: Option<GapsName>,
-    /// Weight the loss so that all classes count equally, however frequent they are.
+    /// Oversample rare classes, up to twenty times, so that all classes count equally.
     #[arg(long)]
     pub balance: bool,
     /// Create a federated session: the training data stays on this machine, and each peer that joins brings
