@@ -2,7 +2,8 @@
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
+use driftless_sim::commands::table::Table;
 use driftless_sim::commands::{self, CommandError};
 
 /// A deterministic simulator for Driftless: runs the real protocol on simulated networks and disks, in
@@ -25,7 +26,12 @@ enum Command {
              --json, the last line is {\"event\":\"summary\",...}. The same seed and options always give \
              the same trace."
     )]
-    Run(commands::run::Arguments),
+    Run {
+        #[command(flatten)]
+        arguments: commands::run::Arguments,
+        #[command(flatten)]
+        extra: commands::run::ExtraOptions,
+    },
     /// Run a scenario with every combination of values for some of its fields
     #[command(after_help = "Examples:\n  driftless-sim sweep simulations/studies/methods-on-adsl.toml\n  \
          driftless-sim sweep simulations/scenarios/lan-lab.toml --vary method=muloco,co2 --vary \
@@ -33,7 +39,12 @@ enum Command {
          group of peers. Each run gets its own folder. sweep.csv has the results and settings of all runs, \
          and index.html the figures. An interrupted sweep resumes with the missing runs when you start it \
          again.")]
-    Sweep(commands::sweep::Arguments),
+    Sweep {
+        #[command(flatten)]
+        arguments: commands::sweep::Arguments,
+        #[command(flatten)]
+        extra: commands::sweep::ExtraOptions,
+    },
     /// Run random simulations until one violates an invariant, then shrink it
     #[command(
         after_help = "Example:\n  driftless-sim search --seeds 1000 --first-seed 5000\n\nEach seed generates a \
@@ -78,14 +89,28 @@ enum Command {
     ReplayFedcompass(commands::replay_fedcompass::Arguments),
     /// Reproduce a table from a paper and print it beside the published values
     #[command(subcommand)]
-    Table(commands::table::Table),
+    Table(Table),
+}
+
+/// Parses the command line. Also returns `--tune` of `table methods`, for which the public [`Table`] has no field.
+fn parse() -> (Arguments, bool) {
+    let help = "Try every row with 0.7, 1 and 1.4 times its outer learning rate";
+    let tune = Arg::new("tune").long("tune").action(ArgAction::SetTrue).help(help);
+    let add_tune = |table: clap::Command| table.mut_subcommand("methods", |methods| methods.arg(tune));
+    let matches = Arguments::command().mut_subcommand("table", add_tune).get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let methods = match matches.subcommand() {
+        Some(("table", table)) => table.subcommand_matches("methods"),
+        _ => None,
+    };
+    (arguments, methods.is_some_and(|methods| methods.get_flag("tune")))
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let (arguments, tune) = parse();
     let result = match &arguments.command {
-        Command::Run(arguments) => commands::run::run(arguments),
-        Command::Sweep(arguments) => commands::sweep::run(arguments),
+        Command::Run { arguments, extra } => commands::run::run_with(arguments, extra),
+        Command::Sweep { arguments, extra } => commands::sweep::run_with(arguments, extra),
         Command::Search(arguments) => commands::search::run(arguments),
         Command::Traces(arguments) => commands::traces::run(arguments),
         #[cfg(feature = "mutants")]
@@ -93,6 +118,7 @@ fn main() -> ExitCode {
         Command::Record(arguments) => commands::record::run(arguments),
         Command::Replay(arguments) => commands::replay::run(arguments),
         Command::ReplayFedcompass(arguments) => commands::replay_fedcompass::run(arguments),
+        Command::Table(Table::Methods(arguments)) => commands::table::methods::run_with(arguments, tune),
         Command::Table(table) => commands::table::run(table),
     };
     match result {

@@ -56,7 +56,7 @@ impl Timesheet {
 
     /// The share of all peers' time that was counted.
     #[must_use]
-    pub fn counted_share(&self) -> f64 {
+    pub(crate) fn counted_share(&self) -> f64 {
         self.counted / self.columns().iter().map(|(_, seconds)| seconds).sum::<f64>()
     }
 

@@ -90,13 +90,13 @@ impl Topology {
     }
 
     /// Sets the number of incoming connections that a voter accepts from now on.
-    pub fn set_limit(&mut self, limit: usize) {
+    pub(crate) fn set_limit(&mut self, limit: usize) {
         self.crowd.iter_mut().for_each(|crowd| crowd.limit = limit);
     }
 
     /// Takes or frees a voter's place for the connection between two peers. Returns the pairs that were refused
     /// before and have a place now.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         a: usize,
         b: usize,
@@ -129,13 +129,13 @@ impl Topology {
     }
 
     /// Whether no voter's limit keeps two peers apart.
-    pub fn admits(&self, a: usize, b: usize) -> bool {
+    pub(crate) fn admits(&self, a: usize, b: usize) -> bool {
         let Some(crowd) = &self.crowd else { return true };
         crowd.dialled(a, b).is_none_or(|(voter, peer)| crowd.incoming[&voter].accepted.contains(&peer))
     }
 
     /// The number of peers that wait for a place at one voter or more.
-    pub fn refused(&self) -> usize {
+    pub(crate) fn refused(&self) -> usize {
         let voters = self.crowd.iter().flat_map(|crowd| crowd.incoming.values());
         voters.flat_map(|voter| &voter.refused).collect::<BTreeSet<_>>().len()
     }

@@ -18,20 +18,22 @@ enum End {
     Duration,
     Limit,
     Violation,
+    /// The voters left, or finished the session before it reached its tokens.
+    Stopped,
 }
 
 /// Runs the simulation until its duration is over, or until the voters and every other peer that still can
-/// have finished. Returns the summary, also after a failure. `told` is called periodically.
+/// have finished. Returns the summary, also after a failure. `on_progress` is called periodically.
 pub(super) fn simulate(
     world: &mut World,
     timing: &Timing,
-    told: &mut dyn FnMut(&World),
+    on_progress: &mut dyn FnMut(&World),
 ) -> (Value, Result<(), CommandError>) {
     let (mut validator, mut curve) = (Validator::new(timing.windows), Vec::new());
     let mut end = if timing.ends_normally { End::Duration } else { End::Limit };
     let mut error = None;
     for stop in timing.validations() {
-        match advance(world, stop, told) {
+        match advance(world, stop, on_progress) {
             Ok(false) => {}
             Ok(true) => end = End::Tokens,
             Err(violation) => (end, error) = (End::Violation, Some(violation)),
@@ -52,7 +54,7 @@ pub(super) fn simulate(
 }
 
 /// Runs until `stop`. Returns whether the session ended before that.
-fn advance(world: &mut World, stop: Time, told: &mut dyn FnMut(&World)) -> Result<bool, String> {
+fn advance(world: &mut World, stop: Time, on_progress: &mut dyn FnMut(&World)) -> Result<bool, String> {
     let voters: Vec<usize> =
         (0..world.peers().len()).filter(|peer| world.peers()[*peer].setup.seat).collect();
     let mut count = 0_u64;
@@ -60,7 +62,7 @@ fn advance(world: &mut World, stop: Time, told: &mut dyn FnMut(&World)) -> Resul
         count += 1;
         // The callback may read the wall clock, which is slow.
         if count.is_multiple_of(256) {
-            told(world);
+            on_progress(world);
         }
         voters.iter().all(|voter| world.peers()[*voter].ending().is_some()) && world.is_over()
     });
@@ -89,6 +91,8 @@ fn summary(world: &World, timing: &Timing, end: End, curve: &[Validation], error
         let is_behind = peer.head().is_none_or(|(height, _)| height < control.height);
         peer.head() == Some((control.height, digest)) || is_behind && peer.ending() != Some(Ending::Complete)
     });
+    let is_early = world.charter().manifest.stop_at.is_none_or(|tokens| control.counted_tokens < tokens);
+    let end = if end == End::Tokens && is_early { End::Stopped } else { end };
     let seconds = world.now().0 as f64 / 1e6;
     let last = curve.last().filter(|last| last.seconds >= seconds);
     let reaches =

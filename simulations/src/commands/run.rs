@@ -49,12 +49,18 @@ pub struct Arguments {
     /// Time limit in virtual seconds [default: the scenario's, or 3600]
     #[arg(long, value_parser = seconds)]
     pub limit: Option<u64>,
-    /// End the run normally after this virtual time, such as 3h [default: the scenario's, or none]
-    #[arg(long, value_parser = seconds, conflicts_with = "limit")]
-    pub duration: Option<u64>,
     /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
+}
+
+/// Further options of `run`. [`Arguments`] cannot gain fields, because other programs build it with a literal.
+#[doc(hidden)]
+#[derive(Debug, Default, clap::Args)]
+pub struct ExtraOptions {
+    /// End the run normally after this virtual time, such as 3h [default: the scenario's, or none]
+    #[arg(long, value_parser = seconds, conflicts_with = "limit")]
+    duration: Option<u64>,
 }
 
 fn seconds(text: &str) -> Result<u64, String> {
@@ -87,16 +93,22 @@ struct Prepared {
 /// # Errors
 /// An invariant is violated, or some peers did not finish.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
+    run_with(arguments, &ExtraOptions::default())
+}
+
+/// Like [`run`], with further options.
+#[doc(hidden)]
+pub fn run_with(arguments: &Arguments, extra: &ExtraOptions) -> Result<(), CommandError> {
     let prepared = match &arguments.scenario {
-        Some(path) => read(arguments, path)?,
-        None => make(arguments)?,
+        Some(path) => read(arguments, extra, path)?,
+        None => make(arguments, extra)?,
     };
     let Prepared { plan, timing, .. } = &prepared;
     let mut world = plan.world().map_err(|error| CommandError::Usage(error.to_string()))?;
-    let (begun, mut told) = (Instant::now(), Instant::now());
+    let (begun, mut reported) = (Instant::now(), Instant::now());
     let (summary, over) = simulate(&mut world, timing, &mut |world| {
-        if told.elapsed() >= PROGRESS_INTERVAL {
-            told = Instant::now();
+        if reported.elapsed() >= PROGRESS_INTERVAL {
+            reported = Instant::now();
             eprintln!("{}", progress(world, timing, begun));
         }
     });
@@ -113,13 +125,13 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         run.write(out, arguments.plot.is_some()).map_err(CommandError::Failed)?;
         eprintln!("wrote the report to {}", out.join("report.html").display());
     }
-    tell(arguments, &world, &summary);
+    print_summary(arguments, &world, &summary);
     over
 }
 
 /// Reads a scenario and applies the options to its text, so that the output folder shows exactly what
 /// ran.
-fn read(arguments: &Arguments, path: &Path) -> Result<Prepared, CommandError> {
+fn read(arguments: &Arguments, extra: &ExtraOptions, path: &Path) -> Result<Prepared, CommandError> {
     let mut text = Scenario::text(path).map_err(|error| CommandError::Usage(error.to_string()))?;
     let wrong = |error: ScenarioError| CommandError::Failed(format!("{}, {error}", path.display()));
     let time = |value: Option<u64>| value.map(|seconds| format!("{seconds}s"));
@@ -128,7 +140,7 @@ fn read(arguments: &Arguments, path: &Path) -> Result<Prepared, CommandError> {
         ("seed", number(arguments.seed)),
         ("tokens", number(arguments.tokens)),
         ("limit", time(arguments.limit)),
-        ("duration", time(arguments.duration)),
+        ("duration", time(extra.duration)),
     ] {
         if let Some(value) = value {
             text = Scenario::vary(&text, field, &value).map_err(wrong)?;
@@ -153,7 +165,7 @@ fn read(arguments: &Arguments, path: &Path) -> Result<Prepared, CommandError> {
     })
 }
 
-fn make(arguments: &Arguments) -> Result<Prepared, CommandError> {
+fn make(arguments: &Arguments, extra: &ExtraOptions) -> Result<Prepared, CommandError> {
     if !(1..=16).contains(&arguments.peers) || arguments.loss > 1000 {
         return Err(CommandError::Usage("--peers must be 1 to 16, and --loss at most 1000".into()));
     }
@@ -172,7 +184,7 @@ fn make(arguments: &Arguments) -> Result<Prepared, CommandError> {
     Ok(Prepared {
         plan: Plan { setup, wishes: Vec::new(), regions: Vec::new() },
         timing: Timing::new(
-            arguments.duration.map(Span::seconds),
+            extra.duration.map(Span::seconds),
             Span::seconds(arguments.limit.unwrap_or(3600)),
         ),
         name: format!("{} peers, seed {seed}", arguments.peers),
@@ -193,7 +205,7 @@ fn progress(world: &World, timing: &Timing, begun: Instant) -> String {
     format!("{counted}{goal} tokens after {now:.0} virtual seconds{left}")
 }
 
-fn tell(arguments: &Arguments, world: &World, summary: &Value) {
+fn print_summary(arguments: &Arguments, world: &World, summary: &Value) {
     if arguments.json {
         return say!("{summary}");
     }

@@ -142,12 +142,12 @@ impl<T> Flows<T> {
     }
 
     /// The number of fetches that a peer serves or has queued.
-    pub fn downloads_from(&self, peer: usize) -> usize {
+    pub(crate) fn downloads_from(&self, peer: usize) -> usize {
         self.peers[peer].downloads.len()
     }
 
     /// Changes a peer's bandwidth, also for the transfers under way.
-    pub fn set_access(&mut self, now: Time, peer: usize, access: Access) {
+    pub(crate) fn set_access(&mut self, now: Time, peer: usize, access: Access) {
         self.access[peer] = access;
         self.rates.set_access(peer, access);
         // Any sender may now have a receiver that crawls.
@@ -183,7 +183,7 @@ impl<T> Flows<T> {
     }
 
     /// A peer's own fetches and pushes.
-    pub fn of(&self, owner: usize) -> impl Iterator<Item = &T> {
+    pub(crate) fn of(&self, owner: usize) -> impl Iterator<Item = &T> {
         self.peers[owner].owned.iter().filter_map(|key| self.values[key.index].as_ref())
     }
 

@@ -88,10 +88,11 @@ impl Scenario {
             _ => {}
         }
         self.links(&mut setup, &regions)?;
+        // The choice of a method depends on the bandwidth at the start, which a trace may set.
+        self.apply_traces(&mut setup)?;
         let method = self.configure(&mut setup)?;
         self.fit_budget(&mut setup);
         self.fit_deadline(&mut setup)?;
-        self.apply_traces(&mut setup)?;
         let mut wishes = Vec::new();
         let mut first = 0;
         for (index, group) in self.peers.iter().enumerate() {

@@ -126,8 +126,11 @@ const MUON: &[f32] = &[0.02, 0.04, 0.01];
 const TERN: &[f32] = &[0.017, 0.012, 0.025];
 const GAMMA: &[f32] = &[0.1, 0.05, 0.2];
 
-/// The rows.
-pub const ROWS: [Row; 24] = [
+/// The first twenty rows.
+pub const ROWS: [Row; 20] = *ALL_ROWS.first_chunk::<20>().unwrap();
+
+/// All rows. New ones go last, because the length of [`ROWS`] is part of its public type.
+pub(crate) const ALL_ROWS: [Row; 24] = [
     Row {
         name: "synchronous-adamw",
         kind: Kind::Synchronous { muon: false },
@@ -216,6 +219,20 @@ pub const ROWS: [Row; 24] = [
         reference: None,
     },
     Row { name: "muloco-h15-inner", kind: Kind::MuLoCoInner, rates: TERN, reference: None },
+    // The presets of a model whose own H is 30, such as gpt:small.
+    Row {
+        name: "tern-loco-h10",
+        kind: session(MethodName::TernLoCo, 10, None, false),
+        rates: TERN,
+        reference: None,
+    },
+    Row {
+        name: "tern-loco-thin-h30",
+        kind: session(MethodName::TernLoCoThin, 30, None, false),
+        rates: TERN,
+        reference: None,
+    },
+    // The baselines with TernLoCo's inner optimizer.
     Row {
         name: "sparse-loco-h15-muon",
         kind: session(MethodName::SparseLoCo, 15, None, false),
@@ -231,19 +248,6 @@ pub const ROWS: [Row; 24] = [
     Row {
         name: "co2-h15-muon",
         kind: varied(MethodName::Co2, 15, Variation::Muon),
-        rates: TERN,
-        reference: None,
-    },
-    // The presets of a model whose own H is 30, such as gpt:small.
-    Row {
-        name: "tern-loco-h10",
-        kind: session(MethodName::TernLoCo, 10, None, false),
-        rates: TERN,
-        reference: None,
-    },
-    Row {
-        name: "tern-loco-thin-h30",
-        kind: session(MethodName::TernLoCoThin, 30, None, false),
         rates: TERN,
         reference: None,
     },
@@ -335,7 +339,7 @@ mod tests {
     use super::*;
 
     fn manifest(name: &str) -> Manifest {
-        let row = ROWS.iter().find(|row| row.name == name).unwrap();
+        let row = ALL_ROWS.iter().find(|row| row.name == name).unwrap();
         row.setup(TOKENS, row.rates[0], 1).unwrap().sealed_manifest()
     }
 

@@ -90,6 +90,13 @@ fn a_run_ends_normally_at_its_duration_with_all_figures() {
 }
 
 #[test]
+fn a_run_that_its_voters_leave_did_not_end_by_tokens() {
+    let text = "name = 'x'\nduration = '5s'\n[[peers]]\ncount = 2\nrole = 'voter'\nstep = '100ms'\n";
+    assert_eq!(Run::of(&format!("{text}leave = '2s'")).summary["ended_by"], "stopped");
+    assert_eq!(Run::of(&format!("tokens = 100\n{text}")).summary["ended_by"], "tokens");
+}
+
+#[test]
 fn a_limit_is_an_error_that_keeps_the_figures() {
     let text = case("equal-time", &[("duration", "2min")]);
     let (ended, limited) = (Run::of(&text), Run::of(&text.replace("duration", "limit")));

@@ -119,6 +119,16 @@ fn auto_is_the_default_of_new_unless_that_does_not_fit() {
 }
 
 #[test]
+fn the_choice_of_a_method_knows_the_bandwidth_at_the_start_of_a_trace() {
+    let folder = tempfile::tempdir().unwrap();
+    let trace = folder.path().join("trace.csv");
+    std::fs::write(&trace, "time,up\n0,1Mbit\n").unwrap();
+    let with =
+        |link: (&str, &str)| manifest(TINY, &[link, ("peers.0.count", "12"), ("method", "recommended")]);
+    assert_eq!(with(("peers.0.trace", trace.to_str().unwrap())), with(("peers.0.up", "1Mbit")));
+}
+
+#[test]
 fn settings_that_would_have_no_effect_are_refused() {
     let cases: [(&[(&str, &str)], &str); 9] = [
         (&[("method", "diloco")], "use one of streaming-diloco"),

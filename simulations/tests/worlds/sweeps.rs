@@ -94,6 +94,19 @@ fn a_run_is_repeated_when_its_dataset_has_changed() {
 }
 
 #[test]
+fn a_sweep_warns_about_a_field_without_effect_and_about_results_older_than_the_program() {
+    let folder = study();
+    let options =
+        "--out s --vary method=muloco --vary period=4 --vary seed=1,2 --vary session.method.co2.beta=0.1,0.2";
+    let err = sweep(folder.path(), options, 0);
+    assert!(err.contains("all values of session.method.co2.beta gave the same results"), "{err}");
+    assert!(!err.contains("all values of seed") && !err.contains("older than"), "{err}");
+    let settings = std::fs::File::options().write(true).open(folder.path().join("s/0000/settings.json"));
+    settings.unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    assert!(sweep(folder.path(), options, 0).contains("older than this program"));
+}
+
+#[test]
 fn the_loss_of_a_cost_model_is_not_plotted() {
     let folder = study();
     let cost = STUDY.replace(

@@ -39,6 +39,10 @@ impl Axis {
         matches!(self.field.as_str(), "method" | "session.method")
     }
 
+    fn has_field_of(&self, other: &Axis) -> bool {
+        self.field == other.field || (self.is_method() && other.is_method())
+    }
+
     pub(super) fn is_seed(&self) -> bool {
         self.field == "seed"
     }
@@ -51,7 +55,7 @@ pub(super) fn label<'a>(pairs: impl Iterator<Item = (&'a Axis, &'a String)>) -> 
 
 /// One of several parts of a sweep, which takes every N-th run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Shard {
+pub(super) struct Shard {
     number: usize,
     count: usize,
 }
@@ -94,11 +98,12 @@ impl Grid {
             None => text.to_owned(),
         };
         axes.sort_by_key(|axis| (axis.is_seed(), axis.field.clone()));
-        let written = axes.len();
-        for axis in typed {
-            let is_same =
-                |other: &&mut Axis| other.field == axis.field || (other.is_method() && axis.is_method());
-            match axes[..written].iter_mut().find(is_same) {
+        for (at, axis) in typed.iter().enumerate() {
+            if typed[..at].iter().any(|other| other.has_field_of(axis)) {
+                let reason = "is varied twice; put all of its values into one --vary".into();
+                return Err(ScenarioError::Value { field: axis.field.clone(), reason });
+            }
+            match axes.iter_mut().find(|other| other.has_field_of(axis)) {
                 Some(replaced) => *replaced = axis.clone(),
                 None => axes.push(axis.clone()),
             }
@@ -160,5 +165,11 @@ mod tests {
         assert_eq!((grid.runs, fields), (12, vec!["session.max_lag", "split", "seed", "faults.0.peers"]));
         assert_eq!(grid.values(1), ["4", "iid", "7", "[2]"]);
         assert_eq!(grid.values(10), ["4", "{ classes = 2 }", "9", "[0,1]"]);
+    }
+
+    #[test]
+    fn a_field_cannot_be_varied_twice() {
+        let typed = ["method=co2", "session.method=muloco"].map(|axis| axis.parse::<Axis>().unwrap());
+        assert!(Grid::new("", &typed).is_err_and(|error| error.to_string().contains("varied twice")));
     }
 }

@@ -19,6 +19,7 @@ mod runs;
 mod settings;
 mod tables;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use driftless_output::Inputs;
@@ -26,10 +27,10 @@ use driftless_output::Inputs;
 use super::{CommandError, threads};
 use crate::report::{check_folder, write_file};
 use crate::scenario::{Scenario, ScenarioError};
-use grid::Grid;
+use grid::{Grid, Shard};
 use runs::{Finished, Point};
 
-pub use grid::{Axis, Shard};
+pub use grid::Axis;
 
 /// Arguments of `sweep`.
 #[derive(Debug, clap::Args)]
@@ -46,15 +47,21 @@ pub struct Arguments {
     /// Number of runs in parallel [default: the number of CPU cores]
     #[arg(long)]
     pub threads: Option<usize>,
-    /// Run only the I-th of N parts of the sweep, where I is 1 to N, and write no report
-    #[arg(long, value_name = "I/N")]
-    pub shard: Option<Shard>,
-    /// Run nothing, but collect the runs from the output folders of the shards and write the report
-    #[arg(long, value_name = "FOLDER", num_args = 1.., conflicts_with = "shard")]
-    pub merge: Vec<PathBuf>,
     /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
+}
+
+/// Further options of `sweep`. [`Arguments`] cannot gain fields, because other programs build it with a literal.
+#[doc(hidden)]
+#[derive(Debug, Default, clap::Args)]
+pub struct ExtraOptions {
+    /// Run only the I-th of N parts of the sweep, where I is 1 to N, and write no report
+    #[arg(long, value_name = "I/N")]
+    shard: Option<Shard>,
+    /// Run nothing, but collect the runs from the output folders of the shards and write the report
+    #[arg(long, value_name = "FOLDER", num_args = 1.., conflicts_with = "shard")]
+    merge: Vec<PathBuf>,
 }
 
 /// Runs every combination that has no result yet, and summarizes all of them.
@@ -62,6 +69,12 @@ pub struct Arguments {
 /// # Errors
 /// The scenario or a field is invalid, or some runs failed.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
+    run_with(arguments, &ExtraOptions::default())
+}
+
+/// Like [`run`], with further options.
+#[doc(hidden)]
+pub fn run_with(arguments: &Arguments, extra: &ExtraOptions) -> Result<(), CommandError> {
     let path = &arguments.scenario;
     let text = Scenario::text(path).map_err(|error| CommandError::Usage(error.to_string()))?;
     let stem = path.file_stem().map_or_else(|| "scenario".into(), |stem| stem.to_string_lossy());
@@ -79,17 +92,17 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         return Err(CommandError::Usage(reason.into()));
     }
     // Every combination is checked before the first one runs.
-    let points = Point::all(&grid, arguments.shard, path, &out).map_err(wrong)?;
+    let points = Point::all(&grid, extra.shard, path, &out).map_err(wrong)?;
     for point in &points {
         check_folder(&point.folder, path, &point.text).map_err(CommandError::Failed)?;
     }
-    let runs = match &arguments.merge[..] {
+    let runs = match &extra.merge[..] {
         [] => runs::run_missing(points, &grid.axes, threads(arguments.threads)),
         folders => runs::merge(points, folders),
     };
     let runs = runs.map_err(CommandError::Failed)?;
     tables::print(&grid.axes, &runs, arguments.json);
-    let see = match arguments.shard {
+    let see = match extra.shard {
         Some(_) => {
             eprintln!(
                 "when all shards are done, run this command with --merge and their folders instead of --shard"
@@ -97,6 +110,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
             "the error column"
         }
         None => {
+            warn_about_ineffective_axes(&grid.axes, &runs);
             write_report(&out, path, &grid.axes, &runs).map_err(CommandError::Failed)?;
             "sweep.csv"
         }
@@ -107,9 +121,26 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     }
 }
 
+/// Names the fields whose values all gave the same results, such as a hyperparameter of a method that did not run.
+fn warn_about_ineffective_axes(axes: &[Axis], runs: &[Finished]) {
+    for (at, axis) in axes.iter().enumerate().filter(|(_, axis)| axis.values.len() > 1) {
+        let mut first = BTreeMap::new();
+        let has_effect = runs.iter().any(|run| {
+            let others = (&run.point.values[..at], &run.point.values[at + 1..]);
+            **first.entry(others).or_insert(&run.summary) != run.summary
+        });
+        if !has_effect {
+            let field = &axis.field;
+            eprintln!(
+                "warning: all values of {field} gave the same results; check that it applies to these runs"
+            );
+        }
+    }
+}
+
 fn write_report(out: &Path, scenario: &Path, axes: &[Axis], runs: &[Finished]) -> Result<(), String> {
     let read = runs.iter().flat_map(|run| run.point.scenario.input_files());
-    let inputs = Inputs::new(read.collect::<std::collections::BTreeSet<_>>()).and([scenario]);
+    let inputs = Inputs::new(read.collect::<BTreeSet<_>>()).and([scenario]);
     let write = |name: &str, text: &str| write_file(&out.join(name), text, &inputs);
     write("sweep.csv", &tables::runs_csv(axes, runs))?;
     write("curves.csv", &tables::curves_csv(axes, runs))?;

@@ -92,6 +92,13 @@ impl Point {
         serde_json::from_str(&read("summary.json").filter(|_| is_same)?).ok()
     }
 
+    /// Whether this point's result was written before the running program was built or installed.
+    fn is_older_than_program(&self) -> bool {
+        let modified = |path: PathBuf| path.metadata().and_then(|metadata| metadata.modified()).ok();
+        let program = std::env::current_exe().ok().and_then(modified);
+        modified(self.folder.join(SETTINGS)).zip(program).is_some_and(|(result, program)| result < program)
+    }
+
     /// Replaces the results in this point's folder with those that `write` puts there, and returns the summary.
     fn replace(&self, write: impl FnOnce() -> Result<(), String>) -> Result<Value, String> {
         let settings = self.folder.join(SETTINGS);
@@ -157,6 +164,12 @@ pub(super) fn run_missing(
     let missing: Vec<usize> = (0..points.len()).filter(|index| known[*index].is_none()).collect();
     if missing.len() < points.len() {
         eprintln!("{} of {} runs are already complete", points.len() - missing.len(), points.len());
+    }
+    // A change to the code does not change the version.
+    if points.iter().zip(&known).any(|(point, known)| known.is_some() && point.is_older_than_program()) {
+        eprintln!(
+            "warning: some of them are older than this program; if its code has changed, delete the output folder"
+        );
     }
     let (next, begun) = (AtomicUsize::new(0), Instant::now());
     let results = Mutex::new((known, 0_usize, None));

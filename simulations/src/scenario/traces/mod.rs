@@ -11,12 +11,41 @@ use csv::{ReaderBuilder, StringRecord, Trim};
 
 use super::{Scenario, ScenarioError};
 
+/// The separators that spreadsheets write.
+const SEPARATORS: &str = ",;\t";
+
 impl Scenario {
     /// The traces and the latency matrix that the scenario reads.
     pub(super) fn trace_files(&self) -> Vec<PathBuf> {
         let traces = self.peers.iter().filter_map(|group| group.trace.as_ref());
         traces.chain(&self.network.latency_matrix).map(|path| self.path(path)).collect()
     }
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark. Other encodings keep their ASCII characters.
+fn decode(bytes: &[u8]) -> String {
+    let utf16 = |pairs: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units: Vec<u16> = pairs.as_chunks::<2>().0.iter().map(|pair| unit(*pair)).collect();
+        String::from_utf16_lossy(&units)
+    };
+    match bytes {
+        [0xff, 0xfe, pairs @ ..] => utf16(pairs, u16::from_le_bytes),
+        [0xfe, 0xff, pairs @ ..] => utf16(pairs, u16::from_be_bytes),
+        _ => String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned(),
+    }
+}
+
+/// Blanks comments, which a spreadsheet may have quoted, and rows of empty cells. Line numbers stay the same.
+fn without_comments(text: &str) -> String {
+    let mut kept = String::new();
+    for line in text.replace("\r\n", "\n").split(['\n', '\r']) {
+        let is_blank = line.chars().all(|character| character == ' ' || SEPARATORS.contains(character));
+        if !is_blank && !line.trim_start_matches('"').starts_with('#') {
+            kept.push_str(line);
+        }
+        kept.push('\n');
+    }
+    kept
 }
 
 /// A CSV file with a header. Lines that start with `#` are comments.
@@ -28,16 +57,18 @@ struct Table {
 
 impl Table {
     fn read(path: &Path) -> Result<Table, ScenarioError> {
-        let failed = |error: csv::Error| ScenarioError::File {
-            path: path.display().to_string(),
-            reason: error.to_string(),
-        };
+        let wrong = |reason: String| ScenarioError::File { path: path.display().to_string(), reason };
+        let failed = |error: csv::Error| wrong(error.to_string());
+        let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
+        let text = without_comments(&decode(&bytes));
+        let first = text.trim_start().lines().next().unwrap_or_default();
+        let separator = SEPARATORS.chars().find(|separator| first.contains(*separator)).unwrap_or(',');
         let mut reader =
-            ReaderBuilder::new().trim(Trim::All).comment(Some(b'#')).from_path(path).map_err(failed)?;
+            ReaderBuilder::new().trim(Trim::All).delimiter(separator as u8).from_reader(text.as_bytes());
         let header = reader.headers().map_err(failed)?.clone();
         let rows = reader.records().collect::<Result<_, _>>().map_err(failed)?;
         let table = Table { path: path.into(), header, rows };
-        let mut names = table.header.iter().enumerate();
+        let mut names = table.header.iter().enumerate().filter(|(_, name)| !name.is_empty());
         match names.find(|(at, name)| table.column(name) != Some(*at)) {
             Some((_, name)) => Err(table.wrong(format!("the column {name:?} appears twice"))),
             None if table.rows.is_empty() => Err(table.wrong("it has no rows below its header".into())),

@@ -81,12 +81,17 @@ impl Scenario {
 
 /// The rows of a trace for a group of `count` peers, in order of time.
 fn read(table: &Table, count: usize) -> Result<Vec<Change>, ScenarioError> {
-    if let Some(unknown) = table.header.iter().find(|name| !COLUMNS.contains(name)) {
+    // pandas writes its index as an unnamed first column, and spreadsheets add empty ones.
+    let is_unused = |at: usize| at == 0 || table.rows.iter().all(|row| row[at].is_empty());
+    let is_known = |at: usize, name: &str| COLUMNS.contains(&name) || (name.is_empty() && is_unused(at));
+    if let Some((_, unknown)) = table.header.iter().enumerate().find(|&(at, name)| !is_known(at, name)) {
         return Err(table.wrong(format!("unknown column {unknown:?}: use {}", COLUMNS.join(", "))));
     }
     let peer = |text: &str| {
         let reason = || format!("expected a number below the group's `count` of {count}, found {text:?}");
-        text.parse::<usize>().ok().filter(|peer| *peer < count).ok_or_else(reason)
+        // pandas writes a column with empty cells as floats.
+        let number = text.strip_suffix(".0").unwrap_or(text);
+        number.parse::<usize>().ok().filter(|peer| *peer < count).ok_or_else(reason)
     };
     let change = |row: usize| {
         let at = table.cell(row, "time", |text| quantity::span_in(Span::seconds(1), text))?;

@@ -22,7 +22,7 @@ const TRACE: &str = "trace = \"file.csv\"\n";
 const MATRIX: &str = "[network]\nlatency-matrix = \"file.csv\"\n";
 
 /// The plan of the groups with more fields, beside a CSV file.
-fn plan(fields: &str, csv: &str) -> Result<Plan, String> {
+fn plan(fields: &str, csv: impl AsRef<[u8]>) -> Result<Plan, String> {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("file.csv"), csv).unwrap();
     let scenario = Scenario::parse(&format!("{GROUPS}{fields}")).unwrap();
@@ -56,6 +56,23 @@ fn empty_cells_keep_their_values_and_a_row_without_a_peer_is_for_the_group() {
 }
 
 #[test]
+fn a_trace_is_read_as_spreadsheets_and_pandas_save_it() {
+    let unicode = "\u{feff}time\tpeer\tonline\r\n5\t1\t0\r\n".encode_utf16();
+    let unicode: Vec<u8> = unicode.flat_map(u16::to_le_bytes).collect();
+    let files: [&[u8]; 5] = [
+        b"\xef\xbb\xbf\"# Off, at night\",,,,\r\ntime,peer,online,,\r\n5,1,FALSE,,\r\n,,,,\r\n",
+        b"# Z\xfcrich, at night;;\r\ntime;peer;online\r\n5;1;0\r\n",
+        b"# At night\rtime,peer,online\r5,1,0",
+        b",time,peer,online\n0,5.0,1.0,0.0\n",
+        &unicode,
+    ];
+    for file in files {
+        let faults = plan(TRACE, file).unwrap().setup.faults;
+        assert_eq!(faults, [(at(5), Fault::Crash { peer: 2, outputs: 0, down: None })]);
+    }
+}
+
+#[test]
 fn a_latency_matrix_has_directions_and_between_overrides_it() {
     let csv = ",b,a,unused\na,70,,1\nb,5ms,0.09s,1\nunused,1,1,1\n";
     let latencies = |fields: &str| {
@@ -73,6 +90,7 @@ fn a_mistake_names_its_file_row_and_column() {
         (format!("{TRACE}trace-repeat = \"5s\""), format!("{TRACE}fails-every = \"1h\""));
     let cases = [
         (TRACE, "time,onlin\n0,1\n", "file.csv: unknown column \"onlin\""),
+        (TRACE, "time,\n0,1\n", "unknown column \"\""),
         (TRACE, "time,up,up\n0,,\n", "\"up\" appears twice"),
         (TRACE, "time,online\n", "no rows"),
         (TRACE, "time,online\n0,1\n5,maybe\n", "row 2 below the header, column \"online\": expected 1, 0"),
