@@ -12,6 +12,9 @@ use crate::content::Text;
 use crate::error::TableError;
 use crate::limits::{Budget, Limited, MAX_ROW_BYTES};
 
+/// Follows the last row. It is a comment, unless a quote is still open, which the parser would accept.
+const SENTINEL: &str = "\n\0\n";
+
 /// Reads a table whose first line names its columns. The separator is detected in that line, because the others are
 /// prose.
 pub(super) fn delimited(path: &Path, text: &Text, each: &mut EachRecord<'_>) -> Result<(), TableError> {
@@ -25,7 +28,8 @@ pub(super) fn delimited(path: &Path, text: &Text, each: &mut EachRecord<'_>) -> 
     let budget = Budget::record(MAX_ROW_BYTES);
     let mut reader = ReaderBuilder::new()
         .delimiter(separator.unwrap_or(usual))
-        .from_reader(Limited(text.decoded(path)?, &budget));
+        .comment(Some(0))
+        .from_reader(Limited(text.decoded(path)?.chain(SENTINEL.as_bytes()), &budget));
     let failed = |error: csv::Error| match error.kind() {
         ErrorKind::UnequalLengths { pos: Some(place), expected_len, len } => {
             let reason =
@@ -41,7 +45,11 @@ pub(super) fn delimited(path: &Path, text: &Text, each: &mut EachRecord<'_>) -> 
         let record =
             Json::object(names.iter().map(str::trim).zip(row.iter().map(|cell| Json::Text(cell.into()))));
         let line = row.position().map_or(0, csv::Position::line);
-        each(&record).map_err(|rejection| rejection.at(path, &format!("line {line}")))?;
+        let read = match row.as_slice().ends_with(SENTINEL) {
+            true => Err(Rejection::Content("a quote is never closed; check the row's quotes".into())),
+            false => each(&record),
+        };
+        read.map_err(|rejection| rejection.at(path, &format!("line {line}")))?;
     }
     Ok(())
 }

@@ -1,8 +1,10 @@
-//! Selects the files of a dataset's folder by the split names that Hugging Face uses.
+//! Selects the files of a dataset's folder by its dataset card, or else by the split names that Hugging Face uses.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::error::TableError;
+use super::card::Card;
+use crate::error::{TableError, some};
 
 /// The extensions of files with records.
 pub(super) const JSON: [&str; 3] = ["json", "jsonl", "ndjson"];
@@ -27,16 +29,25 @@ impl Split {
     /// its title is no split.
     #[must_use]
     pub fn named_by(path: &Path) -> Option<Split> {
-        let has_records = has_records(path);
         let text = path.to_string_lossy().to_lowercase();
-        let parts =
-            text.rsplit(|one: char| if has_records { !one.is_alphabetic() } else { "./\\".contains(one) });
-        parts.map(|part| part.split("-0").next().unwrap_or(part)).find_map(|word| match word {
+        if has_records(path) {
+            return Split::called(&text);
+        }
+        text.rsplit(['.', '/', '\\']).find_map(|part| Split::of_word(part.split("-0").next().unwrap_or(part)))
+    }
+
+    /// The last split among the words of a name, such as `train_sft`.
+    pub(super) fn called(name: &str) -> Option<Split> {
+        name.to_lowercase().rsplit(|one: char| !one.is_alphabetic()).find_map(Split::of_word)
+    }
+
+    fn of_word(word: &str) -> Option<Split> {
+        match word {
             "train" | "training" => Some(Split::Training),
             "validation" | "valid" | "val" | "dev" => Some(Split::Validation),
             "test" | "testing" | "eval" | "evaluation" => Some(Split::Test),
             _ => None,
-        })
+        }
     }
 }
 
@@ -53,17 +64,31 @@ impl Files {
     /// The file itself, or the files of a folder that are not hidden.
     ///
     /// # Errors
-    /// Fails if a folder cannot be read or has nothing to train on.
+    /// Fails if a folder cannot be read, has nothing to train on, or has a card that leaves a choice of what to train on.
     pub fn of(path: &Path) -> Result<Files, TableError> {
         if !path.is_dir() {
             return Ok(Files { read: vec![(path.to_owned(), Split::Training)], skipped: Vec::new() });
         }
         let all = list(path)?;
-        let named = |file: &Path| Split::named_by(file.strip_prefix(path).unwrap_or(file));
+        let card = card_of(path, &all)?;
+        let relative = |file: &Path| file.strip_prefix(path).unwrap_or(file).to_owned();
+        let declared = |file: &Path| card.split_of(&relative(file));
+        let follows_card = all.iter().any(|file| declared(file).is_some());
+        let named = |file: &Path| match declared(file) {
+            // What the card does not list is not read.
+            None if follows_card => Some(Split::Test),
+            None | Some("") => Split::named_by(&relative(file)),
+            Some(name) => Split::called(name),
+        };
         let has_training =
             all.iter().any(|file| !is_description(file) && named(file) == Some(Split::Training));
+        if card.lists_files() && !follows_card && !has_training {
+            let reason = "none of the data_files of its README.md were found; name the files to use instead";
+            return Err(TableError::file(path, reason));
+        }
         // In a folder of prose, a README is a document like the others.
-        let is_dataset = has_training || all.iter().any(|file| has_records(file) || is_card(file));
+        let is_dataset =
+            follows_card || has_training || all.iter().any(|file| has_records(file) || is_card(file));
         let mut files = Files::default();
         for file in all {
             match named(&file).or((!has_training).then_some(Split::Training)) {
@@ -74,6 +99,10 @@ impl Files {
                 _ => files.skipped.push(file),
             }
         }
+        let training = files.read.iter().filter(|(_, split)| *split == Split::Training);
+        let splits: BTreeSet<String> =
+            training.filter_map(|(file, _)| declared(file)).map(str::to_owned).collect();
+        refuse_several(path, "splits that could be trained on", &splits)?;
         match files.read.iter().any(|(_, split)| *split == Split::Training) {
             true => Ok(files),
             false => {
@@ -81,6 +110,28 @@ impl Files {
             }
         }
     }
+}
+
+/// The card among `all` the files of a folder. It must not have several configurations.
+fn card_of(folder: &Path, all: &[PathBuf]) -> Result<Card, TableError> {
+    let readme = all.iter().find(|file| file.parent() == Some(folder) && name(file) == "readme.md");
+    let Some(readme) = readme else { return Ok(Card::default()) };
+    let bytes = std::fs::read(readme).map_err(|error| TableError::io(readme, error))?;
+    let card = Card::parse(&String::from_utf8_lossy(&bytes));
+    refuse_several(folder, "configurations", &card.configs)?;
+    Ok(card)
+}
+
+fn refuse_several(folder: &Path, what: &str, names: &BTreeSet<String>) -> Result<(), TableError> {
+    if names.len() <= 1 {
+        return Ok(());
+    }
+    let names: Vec<String> = names.iter().cloned().collect();
+    let reason = format!(
+        "its README.md declares several {what} ({}); name the subfolder or the files of the one to use",
+        some(&names)
+    );
+    Err(TableError::file(folder, reason))
 }
 
 fn list(folder: &Path) -> Result<Vec<PathBuf>, TableError> {

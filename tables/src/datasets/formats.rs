@@ -42,8 +42,12 @@ pub(super) fn read(
             return Ok(());
         }
         Content::Document(text) => each(Example::Document { text, begins: true, ends: true })?,
-        Content::Completion(prompt, completion) => each(Example::Completion(prompt, completion))?,
+        Content::Completion(prompt, completion) => {
+            contents.empty_answers += u64::from(completion.is_empty());
+            each(Example::Completion(prompt, completion))?;
+        }
         Content::Messages(messages) => {
+            contents.empty_answers += u64::from(messages.iter().any(is_empty_answer));
             each(Example::Conversation(&record.conversation(messages).map_err(Rejection::Content)?))?;
         }
         Content::Records(records) => records.iter().zip(1_u64..).try_for_each(|(record, number)| {
@@ -188,7 +192,9 @@ impl<'a> Record<'a> {
     /// An instruction with an optional input, after any earlier turns in `history`.
     fn instruction(&mut self, answer: &'a str) -> Result<Content<'a>, String> {
         let mut messages = Vec::new();
-        for turn in list(self.take("history")).unwrap_or_default() {
+        let history = self.take("history");
+        let turns = if history.is_empty() { Some(Vec::new()) } else { list(history) };
+        for turn in turns.ok_or("history is not a list of pairs in JSON")? {
             let Json::List(turn) = turn else { return Err("history is not a list of pairs".into()) };
             let [Json::Text(question), Json::Text(answer)] = &turn[..] else {
                 return Err("history is not a list of pairs".into());
@@ -239,6 +245,14 @@ fn list(value: &Json) -> Option<Vec<Json>> {
         Json::Text(text) if text.starts_with('[') => serde_json::from_str(text).ok(),
         _ => None,
     }
+}
+
+/// Whether it is an assistant's message with neither text nor a tool call.
+fn is_empty_answer(message: &Json) -> bool {
+    let role = message.get("role").or(message.get("from"));
+    let parts = ["content", "value", "tool_calls", "function_call"];
+    matches!(role, Some(Json::Text(role)) if role == "assistant" || role == "gpt")
+        && parts.iter().filter_map(|name| message.get(name)).all(Json::is_empty)
 }
 
 fn is_chat(items: &[Json]) -> bool {

@@ -1,9 +1,10 @@
 //! Reads the datasets of language models: documents, prompts with completions, and conversations.
 //!
-//! `files` selects the files of a folder. `objects`, `columns` and `arrow` read the records of a file as `Json`, and
-//! `formats` decides what each record is.
+//! `files` selects the files of a folder, with the help of its `card`. `objects`, `columns` and `arrow` read the records
+//! of a file as `Json`, and `formats` decides what each record is.
 
 mod arrow;
+mod card;
 mod columns;
 mod files;
 mod formats;
@@ -52,7 +53,7 @@ pub enum Rejection {
 }
 
 /// Receives the examples of a file.
-pub type Each<'a> = dyn FnMut(Example<'_>) -> Result<(), Rejection> + 'a;
+type Each<'a> = dyn FnMut(Example<'_>) -> Result<(), Rejection> + 'a;
 /// Receives the records of a file.
 type EachRecord<'a> = dyn FnMut(&Json) -> Result<(), Rejection> + 'a;
 
@@ -73,6 +74,8 @@ pub struct Contents {
     pub formats: BTreeMap<String, u64>,
     /// The records that were skipped because their text is empty.
     pub empty: u64,
+    /// The records that are used although an answer or the completion is empty.
+    pub empty_answers: u64,
     /// The columns that have values but were not read.
     pub unused: BTreeSet<String>,
 }

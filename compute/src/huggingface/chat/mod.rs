@@ -59,6 +59,8 @@ pub enum Omission {
     Reasoning,
     /// A tool call.
     ToolCall,
+    /// The definitions of the tools.
+    Tools,
 }
 
 impl ChatTemplate {

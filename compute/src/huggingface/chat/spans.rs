@@ -217,19 +217,37 @@ impl Search<'_> {
             } else if reasoning.is_some_and(|reasoning| !self.text.contains(reasoning.trim())) {
                 omitted.push(Omission::Reasoning);
             }
-            if field(message, "tool_calls").is_some() && !self.writes_calls(at) {
+            // `function_call` is the older form in OpenAI's datasets.
+            let is_omitted = |name: &str| {
+                field(message, name).is_some_and(|calls| calls.is_true()) && !self.writes_field(at, name)
+            };
+            if is_omitted("tool_calls") || is_omitted("function_call") {
                 omitted.push(Omission::ToolCall);
             }
+        }
+        if self.omits_tools() {
+            omitted.push(Omission::Tools);
         }
         omitted.sort_unstable();
         omitted.dedup();
         omitted
     }
 
-    /// Whether the text depends on the tool calls of message `at`.
-    fn writes_calls(&self, at: usize) -> bool {
+    /// Whether the conversation defines tools, but has the same text without them.
+    fn omits_tools(&self) -> bool {
+        let mut variables = self.conversation.variables.clone();
+        variables.retain(|(name, value)| name.as_str() != Some("tools") || !value.is_true());
+        variables.len() < self.conversation.variables.len()
+            && self
+                .template
+                .render(&self.conversation.messages, &variables, false)
+                .is_ok_and(|text| text == self.text)
+    }
+
+    /// Whether the text depends on this field of message `at`.
+    fn writes_field(&self, at: usize, name: &str) -> bool {
         let mut messages = self.conversation.messages.clone();
-        messages[at] = with(&messages[at], "tool_calls", Vec::<Value>::new());
+        messages[at] = with(&messages[at], name, Vec::<Value>::new());
         !self
             .template
             .render(&messages, &self.conversation.variables, false)

@@ -134,6 +134,12 @@ impl Summary {
         if self.contents.empty > 0 {
             lines.push(format!("note: records with an empty text are skipped ({})", self.contents.empty));
         }
+        if self.contents.empty_answers > 0 {
+            lines.push(format!(
+                "warning: records with an empty answer are trained on ({}); remove them unless that is intended",
+                self.contents.empty_answers
+            ));
+        }
         let is_held_out = |path: &&PathBuf| {
             let split = path.file_name().and_then(|name| Split::named_by(Path::new(name)));
             path.is_file() && split.is_some_and(|split| split != Split::Training)
@@ -147,6 +153,7 @@ impl Summary {
                 Omission::Message => "a message",
                 Omission::Reasoning => "reasoning",
                 Omission::ToolCall => "tool calls",
+                Omission::Tools => "the tool definitions",
             };
             lines.push(format!(
                 "warning: the model's chat template leaves {what} out of {count} of the {} conversations",

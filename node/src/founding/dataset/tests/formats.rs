@@ -67,6 +67,8 @@ fn no_syntax_is_learned() {
         ),
         ("a.json", "[{\"role\": \"user\", \"content\": \"a\"}]", "a single message"),
         ("a.csv", "id,text\n1,a\n2,b,c\n", "line 3: the row has 3 cells"),
+        ("a.csv", "id,text\n1,\"a\n2,b\n", "line 2: a quote is never closed"),
+        ("a.csv", "instruction,output,history\nQ,A,\"[('P', 'O')]\"\n", "line 2: history is not a list"),
         ("a.csv", "messages\n\"[{'role': 'user'}]\"\n", "line 2: messages looks like a list"),
     ] {
         let refused = model.refuses(name, content);
@@ -152,6 +154,43 @@ fn a_folder_gives_its_training_and_validation_splits() {
         model.write(&format!("prose/{name}"), name);
     }
     assert_eq!(model.read(&model.folder.path().join("prose"), &[], 64).unwrap().0.len(), 3);
+}
+
+#[test]
+fn a_dataset_card_decides_the_splits_and_several_configurations_are_refused() {
+    let model = Model::chatml();
+    for name in ["data/a-0", "data/b-0", "c", "unlisted"] {
+        model.write(&format!("set/{name}.jsonl"), json!({ "text": name }));
+    }
+    let read = |configs: &str| {
+        model.write("set/README.md", format!("---\nconfigs:\n{configs}license: mit\n---\n# Card\n"));
+        model.read(&model.folder.path().join("set"), &[], 64)
+    };
+    let config = "- config_name: main\n  data_files:\n  - split: train\n    path: data/*\n  - path:\n    \
+                  - \"data/b-[0-9].jsonl\"\n    split: test\n  - split: validation\n    path: c.jsonl\n";
+    let (samples, notes) = read(config).unwrap();
+    assert_eq!(samples, ["[[c$]]", "[[data/a-0$]]"]);
+    assert!(notes.contains("c.jsonl (1)") && notes.contains("unlisted.jsonl"), "{notes}");
+    assert_eq!(read("- config_name: main\n  data_files: c.jsonl\n").unwrap().0, ["[[c$]]"]);
+    for (configs, reason) in [
+        (format!("{config}- config_name: other\n"), "several configurations (main, other)"),
+        (config.replace("validation", "train_gen"), "trained on (train, train_gen)"),
+        ("- config_name: main\n  data_files: gone.jsonl\n".to_owned(), "none of the data_files"),
+    ] {
+        let refused = read(&configs).unwrap_err();
+        assert!(refused.contains(reason), "{refused}");
+    }
+}
+
+#[test]
+fn empty_answers_are_counted() {
+    let records = [
+        json!({ "prompt": "P", "completion": null }),
+        json!({ "instruction": "Q", "output": "" }),
+        chat(json!(["Q", "A"])),
+    ];
+    let (samples, notes) = Model::chatml().learns("a.json", json!(records));
+    assert!(samples.len() == 3 && notes.contains("an empty answer are trained on (2)"), "{notes}");
 }
 
 #[test]

@@ -68,6 +68,17 @@ fn a_tool_call_is_learned_and_its_result_is_not() {
 }
 
 #[test]
+fn ignored_tool_definitions_and_function_calls_are_reported() {
+    let call = json!({ "role": "assistant", "content": "Wait.", "function_call": { "name": "f" } });
+    let mut record = chat(json!(["Q", call]));
+    record["tools"] = json!([{ "name": "f" }]);
+    let (_, notes) = Model::chatml().learns("a.jsonl", &record);
+    assert!(notes.contains("leaves tool calls out") && notes.contains("tool definitions out"), "{notes}");
+    let (_, notes) = Model::new(CALLS).learns("a.jsonl", &record);
+    assert!(!notes.contains("tool definitions"), "{notes}");
+}
+
+#[test]
 fn a_turn_with_another_end_token_does_not_run_into_the_next_message() {
     let template = r"{% for m in messages %}<|im_start|>{{ m.role }}:{{ m.content }}{{ '<|eot_id|>' if m.tool_calls else '<|im_end|>' }}{% endfor %}";
     let call = json!({ "role": "assistant", "content": "f()", "tool_calls": [{ "name": "f" }] });
