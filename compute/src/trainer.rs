@@ -10,7 +10,8 @@ use thiserror::Error;
 /// The results of some training steps.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct TrainReport {
-    /// The mean loss of each step, before it: nats per predicted token or row, regularizer included.
+    /// The mean loss of each step, before it: nats per predicted token or row, regularizer included. A step whose
+    /// tokens are all masked has no loss, and repeats that of the latest step that had one, or else of the next.
     pub losses: Vec<f32>,
     /// The L2 norm of each step's gradient, before clipping.
     pub gradient_norms: Vec<f32>,
@@ -54,6 +55,8 @@ pub struct Trainer {
     engine: Engine,
     data: Data,
     sample_buffer: Gathered,
+    /// The loss of the latest step that had a token to learn.
+    last_loss: Option<f32>,
 }
 
 impl Trainer {
@@ -64,7 +67,7 @@ impl Trainer {
     pub fn new(engine: impl Into<Engine>, data: impl Into<Data>) -> Result<Trainer, TrainError> {
         let (engine, data) = (engine.into(), data.into());
         data.check(engine.shape())?;
-        Ok(Trainer { engine, sample_buffer: data.sample_buffer(), data })
+        Ok(Trainer { engine, sample_buffer: data.sample_buffer(), data, last_loss: None })
     }
 
     /// Takes one step per learning rate, each on the next batch of `positions`.
@@ -79,9 +82,11 @@ impl Trainer {
             return Err(TrainError::SampleCount { steps, batch, expected, got: positions.len() });
         }
         let mut reports = Vec::with_capacity(steps);
+        let mut has_loss = Vec::with_capacity(steps);
         let mut failed = None;
         for (step, (positions, rate)) in positions.chunks_exact(batch).zip(learning_rates).enumerate() {
             self.data.gather(positions, &mut self.sample_buffer);
+            has_loss.push(self.sample_buffer.batch().learned(self.engine.shape()) > 0);
             let begun = match &mut self.engine {
                 Engine::Cpu(engine) => {
                     engine.step(self.sample_buffer.batch(), *rate).map(|report| reports.push(report))
@@ -103,8 +108,9 @@ impl Trainer {
         if let Some((step, error)) = failed {
             return Err(TrainError::Step { step, error });
         }
-        let (losses, gradient_norms) =
+        let (mut losses, gradient_norms): (Vec<f32>, Vec<f32>) =
             reports.iter().map(|report| (report.loss, report.gradient_norm)).unzip();
+        fill_missing_losses(&mut losses, &has_loss, &mut self.last_loss);
         Ok(TrainReport { losses, gradient_norms })
     }
 
@@ -208,5 +214,33 @@ impl Trainer {
     /// Mutable access to the engine.
     pub fn engine_mut(&mut self) -> &mut Engine {
         &mut self.engine
+    }
+}
+
+/// Replaces the zeros of steps without a loss, which would lower every mean that they are part of. They remain only if
+/// no step has had a loss yet.
+fn fill_missing_losses(losses: &mut [f32], has_loss: &[bool], last: &mut Option<f32>) {
+    let first = losses.iter().zip(has_loss).find(|(_, has_loss)| **has_loss).map(|(loss, _)| *loss);
+    for (loss, has_loss) in losses.iter_mut().zip(has_loss) {
+        if *has_loss {
+            *last = Some(*loss);
+        } else {
+            *loss = last.or(first).unwrap_or(*loss);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_without_a_learned_token_does_not_report_a_loss_of_zero() {
+        let (mut losses, mut last) = ([0.0, 3.0, 0.0, 2.0], None);
+        fill_missing_losses(&mut losses, &[false, true, false, true], &mut last);
+        assert_eq!(losses, [3.0, 3.0, 3.0, 2.0]);
+        let mut later = [0.0];
+        fill_missing_losses(&mut later, &[false], &mut last);
+        assert_eq!(later, [2.0]);
     }
 }

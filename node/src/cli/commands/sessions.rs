@@ -249,6 +249,8 @@ fn status_text(object: &Map<String, Value>) -> String {
     };
     let goal =
         object.get("stop_at").and_then(Value::as_u64).map_or(String::new(), |goal| format!(" of {goal}"));
+    // There is no loss before the first step that has a token to learn.
+    let loss = if number("loss") > 0.0 { format!("loss {:.3}, ", number("loss")) } else { String::new() };
     let digest = text("digest");
     let mut lines = vec![format!("{}  {}", text("name"), text("session"))];
     lines.extend(state_lines(object, role));
@@ -257,9 +259,8 @@ fn status_text(object: &Map<String, Value>) -> String {
         format!("  tokens   {}{goal}", text("tokens")),
         format!("  members  {}, {} connected", text("members"), text("connected")),
         format!(
-            "  training step {}, loss {:.3}, {:.1} steps/s, {:.0} tokens/s",
+            "  training step {}, {loss}{:.1} steps/s, {:.0} tokens/s",
             text("step"),
-            number("loss"),
             number("steps_per_second"),
             number("tokens_per_second")
         ),

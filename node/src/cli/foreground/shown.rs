@@ -76,7 +76,9 @@ fn state(status: &SessionStatus, stop_at: Option<u64>) -> Result<String, &Wait> 
 
 /// The progress line.
 pub(super) fn summary_of(status: &SessionStatus, stop_at: Option<u64>) -> String {
-    let loss = status.loss.map_or(String::new(), |loss| format!("loss {loss:.3}, "));
+    // The loss is 0 until a step has had a token to learn.
+    let loss =
+        status.loss.filter(|loss| *loss > 0.0).map_or(String::new(), |loss| format!("loss {loss:.3}, "));
     format!(
         "{loss}{:.1} steps/s, {:.0} tokens/s, height {}, {} peers, {} sent, {} received, {}",
         status.steps_per_second,
