@@ -21,9 +21,11 @@ pub use companions::Companions;
 pub use config::family_name;
 pub use error::HuggingFaceError;
 pub use export::{ExportOptions, Precision, export, export_in_files, export_with};
+#[doc(hidden)]
 pub use format::unsupported_format;
 pub use import::{Imported, import, load_weights, read_shape, save_weights};
 pub use peft::{export_adapters, export_adapters_and_rows};
+#[doc(hidden)]
 pub use vocabulary::find_tokenizer;
 
 /// Names of the files of a folder.

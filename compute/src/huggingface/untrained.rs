@@ -68,6 +68,7 @@ impl Imported {
     ///
     /// # Errors
     /// Fails if the tokenizer's file cannot be read.
+    #[doc(hidden)]
     pub fn untrained_tokens(
         &self,
         tokenizer: &Path,

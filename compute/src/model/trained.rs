@@ -65,7 +65,7 @@ impl TrainedShape {
     ///
     /// # Errors
     /// [`ShapeError`] names the first number that is wrong.
-    pub fn check(&self) -> Result<(), ShapeError> {
+    pub(crate) fn check(&self) -> Result<(), ShapeError> {
         self.shape.check()?;
         let (vocabulary, mut end) = (self.shape.text().map_or(0, |text| text.vocabulary), 0);
         for range in &self.tokens {

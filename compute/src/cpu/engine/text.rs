@@ -29,7 +29,7 @@ pub(super) struct TextPasses {
 
 /// The model description that every pass reads.
 struct Model {
-    family: Laid,
+    family: FamilyLayout,
     /// C
     width: usize,
     adapters: Option<(Adapters, Vec<BlockAdapters>)>,
@@ -37,13 +37,13 @@ struct Model {
 }
 
 /// A model's shape and tensor offsets.
-enum Laid {
+enum FamilyLayout {
     Gpt(GptShape, Layout),
     Decoder(DecoderShape, DecoderLayout, Rotary),
 }
 
 /// A model with its parameter values.
-enum Valued<'a> {
+enum BoundModel<'a> {
     Gpt(cpu::Model<'a>),
     Decoder(Decoder<'a>),
 }
@@ -52,10 +52,10 @@ impl TextPasses {
     /// For passes over at most `rows` positions.
     pub(super) fn new(shape: &LanguageShape, token_rows: Option<TokenLayout>, rows: usize) -> TextPasses {
         let family = match shape.family {
-            Family::Gpt(shape) => Laid::Gpt(shape, shape.table().1),
+            Family::Gpt(shape) => FamilyLayout::Gpt(shape, shape.table().1),
             Family::Decoder(decoder) => {
                 let rotary = Rotary::new(&decoder.rope, decoder.head_width, shape.window);
-                Laid::Decoder(decoder, decoder.table().1, rotary)
+                FamilyLayout::Decoder(decoder, decoder.table().1, rotary)
             }
         };
         let adapters = shape.adapters.map(|adapters| (adapters, shape.adapter_blocks()));
@@ -89,8 +89,8 @@ impl TextPasses {
     ) -> f64 {
         self.read(tokens);
         let TextPasses { model, activations, tokens, ends, targets, .. } = self;
-        let (rows, valued) = (Rows::new(ends), model.with(values));
-        valued.forward(tokens, rows, Keep::Everything, activations);
+        let (rows, bound) = (Rows::new(ends), model.with(values));
+        bound.forward(tokens, rows, Keep::Everything, activations);
         let mut trained = match &model.token_rows {
             Some(layout) => Some(gradients.of(&layout.head)),
             None => gradients.of_matrix(model.head_range()),
@@ -98,9 +98,9 @@ impl TextPasses {
         let nats =
             activations.head_gradient(model.head(values), targets, rows, scale, trained.as_deref_mut());
         drop(trained);
-        match valued {
-            Valued::Gpt(model) => cpu::backward(model, rows, activations, gradients),
-            Valued::Decoder(model) => decoder::backward(model, rows, activations, gradients),
+        match bound {
+            BoundModel::Gpt(model) => cpu::backward(model, rows, activations, gradients),
+            BoundModel::Decoder(model) => decoder::backward(model, rows, activations, gradients),
         }
         embedded.copy_from_slice(&activations.running[..embedded.len()]);
         nats
@@ -116,8 +116,10 @@ impl TextPasses {
         let Model { family, width, token_rows, .. } = &self.model;
         let (table, head, positions) = match (token_rows, family) {
             (Some(layout), _) => (&layout.embedding, &layout.head, 0..0),
-            (None, Laid::Gpt(_, layout)) => (&layout.tokens, &layout.tokens, layout.positions.clone()),
-            (None, Laid::Decoder(_, layout, _)) => (&layout.tokens, &layout.head, 0..0),
+            (None, FamilyLayout::Gpt(_, layout)) => {
+                (&layout.tokens, &layout.tokens, layout.positions.clone())
+            }
+            (None, FamilyLayout::Decoder(_, layout, _)) => (&layout.tokens, &layout.head, 0..0),
         };
         if head != table {
             gradients[table.clone()].fill(0.0);
@@ -187,7 +189,7 @@ impl TextPasses {
 }
 
 impl Model {
-    fn with<'a>(&'a self, values: Values<'a>) -> Valued<'a> {
+    fn with<'a>(&'a self, values: Values<'a>) -> BoundModel<'a> {
         let adapted = self.adapters.as_ref().map(|(adapters, blocks)| Adapted {
             blocks,
             values: values.adapters,
@@ -196,9 +198,11 @@ impl Model {
             embedding: self.added(values, |layout| &layout.embedding),
         });
         match &self.family {
-            Laid::Gpt(shape, layout) => Valued::Gpt(cpu::Model { shape, layout, values, adapted }),
-            Laid::Decoder(shape, layout, rotary) => {
-                Valued::Decoder(Decoder { shape, layout, rotary, values, adapted })
+            FamilyLayout::Gpt(shape, layout) => {
+                BoundModel::Gpt(cpu::Model { shape, layout, values, adapted })
+            }
+            FamilyLayout::Decoder(shape, layout, rotary) => {
+                BoundModel::Decoder(Decoder { shape, layout, rotary, values, adapted })
             }
         }
     }
@@ -216,8 +220,8 @@ impl Model {
     /// Where the head's weights (V, C) lie.
     fn head_range(&self) -> &Range<usize> {
         match &self.family {
-            Laid::Gpt(_, layout) => &layout.tokens,
-            Laid::Decoder(_, layout, _) => &layout.head,
+            FamilyLayout::Gpt(_, layout) => &layout.tokens,
+            FamilyLayout::Decoder(_, layout, _) => &layout.head,
         }
     }
 
@@ -230,11 +234,11 @@ impl Model {
     }
 }
 
-impl Valued<'_> {
+impl BoundModel<'_> {
     fn forward(&self, tokens: &[u32], rows: Rows, keep: Keep, activations: &mut Activations) {
         match *self {
-            Valued::Gpt(model) => cpu::forward(model, tokens, rows, keep, activations),
-            Valued::Decoder(model) => decoder::forward(model, tokens, rows, keep, activations),
+            BoundModel::Gpt(model) => cpu::forward(model, tokens, rows, keep, activations),
+            BoundModel::Decoder(model) => decoder::forward(model, tokens, rows, keep, activations),
         }
     }
 }
