@@ -1,8 +1,10 @@
-//! Reads the configurations and splits that a Hugging Face dataset card declares in its YAML header. Only YAML's block
-//! style is understood, which is what the Hub writes.
+//! Reads the configurations and splits that a Hugging Face dataset card declares in its YAML header.
 
 use std::collections::BTreeSet;
 use std::path::Path;
+
+use glob::{MatchOptions, Pattern};
+use serde::Deserialize;
 
 use super::Split;
 
@@ -11,51 +13,76 @@ use super::Split;
 pub(super) struct Card {
     /// The names of its configurations.
     pub(super) configs: BTreeSet<String>,
-    data_files: Vec<DataFiles>,
+    /// Each pattern of its `data_files` with the name of its split, which is empty if it has none.
+    data_files: Vec<(String, Pattern)>,
 }
 
-/// An entry of `data_files`.
-#[derive(Debug, Default)]
-struct DataFiles {
-    /// It is empty if the entry names no split.
-    split: String,
-    patterns: Vec<String>,
+/// The part of the header that matters here.
+#[derive(Deserialize)]
+struct Header {
+    configs: Option<Vec<Config>>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Config {
+    /// Older cards list only names.
+    Name(String),
+    Described {
+        config_name: String,
+        data_files: Option<OneOrMany<DataFiles>>,
+    },
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum DataFiles {
+    Path(String),
+    OfSplit { split: String, path: OneOrMany<String> },
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum OneOrMany<T> {
+    Many(Vec<T>),
+    One(T),
+}
+
+impl<T> OneOrMany<T> {
+    fn into_vec(self) -> Vec<T> {
+        match self {
+            OneOrMany::Many(many) => many,
+            OneOrMany::One(one) => vec![one],
+        }
+    }
 }
 
 impl Card {
-    /// The header of a README. One without a header declares nothing.
-    pub(super) fn parse(readme: &str) -> Card {
+    /// The header of a README. One that has no header, or no `configs` in it, declares nothing.
+    pub(super) fn parse(readme: &str) -> Result<Card, Box<dyn std::error::Error>> {
         let mut card = Card::default();
-        let Some(rest) = readme.trim_start_matches('\u{feff}').strip_prefix("---") else { return card };
-        // The last key at the top level, and the last at any level.
-        let (mut section, mut key) = ("", "");
-        for line in rest.lines().take_while(|line| line.trim_end() != "---") {
-            let line = line.split(" #").next().unwrap_or(line);
-            if line.trim().is_empty() || line.starts_with('#') {
-                continue;
-            }
-            let item = line.trim_start().strip_prefix("- ");
-            let mut value = item.unwrap_or(line).trim();
-            if let Some((name, after)) = value.split_once(':') {
-                (key, value) = (name, after);
-                if !line.starts_with([' ', '-']) {
-                    section = key;
+        let rest = readme.trim_start_matches('\u{feff}').strip_prefix("---").unwrap_or_default();
+        let header: Vec<&str> = rest.lines().take_while(|line| line.trim_end() != "---").collect();
+        if !header.iter().any(|line| line.starts_with("configs:")) {
+            return Ok(card);
+        }
+        for config in serde_norway::from_str::<Header>(&header.join("\n"))?.configs.unwrap_or_default() {
+            let (name, data_files) = match config {
+                Config::Name(name) => (name, None),
+                Config::Described { config_name, data_files } => (config_name, data_files),
+            };
+            card.configs.insert(name);
+            for entry in data_files.into_iter().flat_map(OneOrMany::into_vec) {
+                let (split, paths) = match entry {
+                    DataFiles::Path(path) => (String::new(), vec![path]),
+                    DataFiles::OfSplit { split, path } => (split, path.into_vec()),
+                };
+                for path in paths {
+                    card.data_files.push((split.clone(), Pattern::new(path.trim_start_matches("./"))?));
                 }
-                let begins_entry = key == "data_files" || (item.is_some() && matches!(key, "split" | "path"));
-                if section == "configs" && begins_entry {
-                    card.data_files.push(DataFiles::default());
-                }
-            }
-            let values = value.split(',').map(|value| value.trim_matches([' ', '"', '\'', '[', ']']));
-            let values = values.filter(|value| !value.is_empty()).map(str::to_owned);
-            match (section, key, card.data_files.last_mut()) {
-                (_, "configs" | "config_name", _) => card.configs.extend(values),
-                ("configs", "split", Some(entry)) => entry.split = values.collect(),
-                ("configs", "path" | "data_files", Some(entry)) => entry.patterns.extend(values),
-                _ => {}
             }
         }
-        card
+        Ok(card)
     }
 
     /// Whether it has `data_files`.
@@ -66,27 +93,10 @@ impl Card {
     /// The name of the split that lists a file, whose path is relative to the folder. If several do, a training split
     /// comes last, so that held-out data is never trained on.
     pub(super) fn split_of(&self, file: &Path) -> Option<&str> {
-        let file = file.to_string_lossy();
-        let lists = |entry: &&DataFiles| entry.patterns.iter().any(|pattern| is_match(pattern, &file));
-        let splits = self.data_files.iter().filter(lists).map(|entry| entry.split.as_str());
-        splits.min_by_key(|name| Split::called(name) == Some(Split::Training))
+        let options = MatchOptions { require_literal_separator: true, ..MatchOptions::new() };
+        let listing = self.data_files.iter().filter(|(_, pattern)| pattern.matches_path_with(file, options));
+        listing
+            .map(|(split, _)| split.as_str())
+            .min_by_key(|name| Split::called(name) == Some(Split::Training))
     }
-}
-
-/// Whether a path matches a glob pattern. `?` and character classes are treated like `*`.
-fn is_match(pattern: &str, path: &str) -> bool {
-    let pattern = pattern.trim_start_matches("./");
-    if !pattern.contains("**") && pattern.matches('/').count() != path.matches('/').count() {
-        return false;
-    }
-    let pattern = pattern.replace("**/", "*");
-    let literals: Vec<&str> =
-        pattern.split(['*', '?', '[']).map(|piece| piece.rsplit(']').next().unwrap_or(piece)).collect();
-    let [first, middle @ .., last] = &literals[..] else { return pattern == path };
-    let Some(mut rest) = path.strip_prefix(*first) else { return false };
-    for literal in middle {
-        let Some((_, after)) = rest.split_once(*literal) else { return false };
-        rest = after;
-    }
-    rest.ends_with(*last)
 }

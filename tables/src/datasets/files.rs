@@ -117,7 +117,12 @@ fn card_of(folder: &Path, all: &[PathBuf]) -> Result<Card, TableError> {
     let readme = all.iter().find(|file| file.parent() == Some(folder) && name(file) == "readme.md");
     let Some(readme) = readme else { return Ok(Card::default()) };
     let bytes = std::fs::read(readme).map_err(|error| TableError::io(readme, error))?;
-    let card = Card::parse(&String::from_utf8_lossy(&bytes));
+    let card = Card::parse(&String::from_utf8_lossy(&bytes)).map_err(|error| {
+        TableError::file(
+            readme,
+            format!("cannot read its `configs` ({error}); name the files to use instead"),
+        )
+    })?;
     refuse_several(folder, "configurations", &card.configs)?;
     Ok(card)
 }

@@ -172,7 +172,10 @@ fn a_dataset_card_decides_the_splits_and_several_configurations_are_refused() {
     assert_eq!(samples, ["[[c$]]", "[[data/a-0$]]"]);
     assert!(notes.contains("c.jsonl (1)") && notes.contains("unlisted.jsonl"), "{notes}");
     assert_eq!(read("- config_name: main\n  data_files: c.jsonl\n").unwrap().0, ["[[c$]]"]);
+    let in_flow_style = "- { config_name: main, data_files: [{ split: train, path: [c.jsonl] }] }\n";
+    assert_eq!(read(in_flow_style).unwrap().0, ["[[c$]]"]);
     for (configs, reason) in [
+        ("- config_name: [\n".to_owned(), "cannot read its `configs`"),
         (format!("{config}- config_name: other\n"), "several configurations (main, other)"),
         (config.replace("validation", "train_gen"), "trained on (train, train_gen)"),
         ("- config_name: main\n  data_files: gone.jsonl\n".to_owned(), "none of the data_files"),
