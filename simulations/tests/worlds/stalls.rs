@@ -172,6 +172,12 @@ fn world_2995_ends_in_time() {
     assert_eq!(try_out(&Draw::new(2_995)), Ok(()));
 }
 
+/// The slow member of this simulation mirrors updates, and its retry begins while a slot that skips it is still open.
+#[test]
+fn a_retry_does_not_delay_an_older_slot() {
+    assert_eq!(try_out(&Draw::new(1_159)), Ok(()));
+}
+
 #[test]
 fn a_member_that_was_offline_gets_the_final_model_from_a_peer_that_keeps_serving() {
     let mut setup = session(3, false);

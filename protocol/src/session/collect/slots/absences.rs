@@ -71,9 +71,10 @@ impl Slots {
         self.stragglers.keys().copied().collect()
     }
 
-    /// The stragglers that should not be asked for blobs while others have them.
+    /// The stragglers that should not be asked for blobs while others have them. One whose retry has begun stays among
+    /// them while an older slot still skips it, or the retry would delay that slot too.
     pub(crate) fn slow_sources(&self) -> BTreeSet<PeerKey> {
-        self.stragglers.unreliable().copied().collect()
+        self.stragglers.unreliable().chain(self.open.values().flat_map(|open| &open.late)).copied().collect()
     }
 
     /// Whether a peer caused a timeout and has not kept up with the chain since, which ends at `head`.
