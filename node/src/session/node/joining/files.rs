@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::limits;
 use driftless_protocol::agreed::manifest::DataFile;
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
@@ -14,6 +15,7 @@ use tokio::time::{Instant, Interval};
 use super::JoinProgress;
 use crate::bandwidth::Caps;
 use crate::blobs::{BlobStore, DataPlane, FetchError, Hooks, Source, SourceError, Welcome};
+use crate::control::RequestError;
 use crate::session::driver;
 use crate::session::node::{FoundingFiles, Neighbourhood, Node, NodeError};
 
@@ -112,7 +114,7 @@ impl Node {
     /// Exchanges data plane addresses with a peer through a hello.
     async fn source(&self, session: Hash, peer: PeerKey, own: &[String]) -> Result<Source, String> {
         let question = Message::Hello { data: own.to_vec(), known: false }.to_bytes();
-        let reply = self.inner.control.request(session, peer, question).await;
+        let reply = ask_until_delivered(|| self.inner.control.request(session, peer, question.clone())).await;
         let reply = reply.map_err(|error| error.to_string())?;
         let Ok(Message::Hello { data, .. }) = Message::from_reply_bytes(&reply) else {
             return Err("the peer did not send its data plane address".into());
@@ -121,6 +123,21 @@ impl Node {
         let seen = self.inner.router.seen(&peer);
         Ok(driver::source(peer, seen, &advertised, &Neighbourhood::new(&self.inner.control, seen)))
     }
+}
+
+/// Repeats a request whose connection closed. A joiner dials every address of its invitation, and all connections but
+/// one are closed soon after, possibly with a request on them.
+async fn ask_until_delivered<F>(mut request: impl FnMut() -> F) -> Result<Vec<u8>, RequestError>
+where
+    F: Future<Output = Result<Vec<u8>, RequestError>>,
+{
+    for _ in 0..limits::ADDRESSES {
+        match request().await {
+            Err(RequestError::ConnectionClosed) => {}
+            reply => return reply,
+        }
+    }
+    Err(RequestError::ConnectionClosed)
 }
 
 /// Awaits a future, reporting progress at every tick.
@@ -145,5 +162,24 @@ fn not_fetched(name: &str, error: &FetchError) -> NodeError {
             NodeError::OutOfReach { what: name.to_owned() }
         }
         other => NodeError::Fetch { what: name.to_owned(), reason: other.to_string() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_request_that_lost_its_connection_is_repeated_and_not_for_ever() {
+        let ask = |replies: Vec<Result<Vec<u8>, RequestError>>| {
+            let mut replies = replies.into_iter();
+            ask_until_delivered(move || std::future::ready(replies.next().unwrap()))
+        };
+        let closed = || Err(RequestError::ConnectionClosed);
+        assert_eq!(ask(vec![closed(), closed(), Ok(vec![7])]).await.unwrap(), [7]);
+        let gone = ask(vec![closed(), Err(RequestError::NotConnected)]).await;
+        assert!(matches!(gone, Err(RequestError::NotConnected)));
+        let endless = ask((0..limits::ADDRESSES).map(|_| closed()).collect()).await;
+        assert!(matches!(endless, Err(RequestError::ConnectionClosed)));
     }
 }
