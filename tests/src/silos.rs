@@ -173,12 +173,10 @@ fn a_demo_shows_what_became_of_each_silo() {
     assert_eq!(summary["replicas_identical"], true);
     let silos: Vec<&Value> = summary["peers"].as_array().unwrap().iter().map(|peer| &peer["silo"]).collect();
     assert_eq!(silos.len(), 5);
-    // The fastest did the most steps, and all delivered.
     let of = |name: &str| -> Vec<u64> { silos.iter().map(|silo| silo[name].as_u64().unwrap()).collect() };
-    assert!(
-        of("updates").iter().all(|updates| *updates > 0) && of("steps")[0] > 2 * of("steps")[4],
-        "{silos:?}"
-    );
+    assert!(of("updates").iter().all(|updates| *updates > 0), "{silos:?}");
+    // The last site is held to 40 ms a step. On a busy machine the others may be just as slow.
+    assert!(silos[4]["trained"].as_f64().unwrap() > 0.03 * of("steps")[4] as f64, "{silos:?}");
     let reported = run(["history", "--csv", "--dir", text(&dir.join("peer-2"))]).done();
     let mut counted: BTreeMap<&str, u64> = BTreeMap::new();
     for line in reported.lines().skip(1) {
