@@ -293,6 +293,9 @@ pub(crate) fn apply(
         transition::continues(parent, block).and_then(|()| transition::check(charter, parent, &block.items));
     let plan = checked.map_err(|reason| OfflineError::Invalid { height, reason })?;
     let job = CandidateJob::new(0, charter.clone(), state.clone(), plan);
+    // Where the contributions were kept, this also checks the voters' mean.
+    let has_all = block.blobs().all(|root| folder.blobs().join(root.to_string()).is_file());
+    let job = if has_all { job } else { job.applying_result(block) };
     let mut read =
         |root: &Hash| read_contribution(folder, charter, root).ok_or_else(|| "not here".to_string());
     let next = match job.run(&mut read) {
@@ -314,10 +317,11 @@ pub(crate) fn genesis(folder: &SessionFolder, charter: &Charter) -> Result<State
     Ok(genesis_state(charter, read).map_err(Box::new)?)
 }
 
-/// A contribution, if it is here whole.
+/// A contribution or a piece of a result, if it is here whole.
 pub(crate) fn read_contribution(folder: &SessionFolder, charter: &Charter, root: &Hash) -> Option<Vec<u8>> {
     let longest = charter.lengths.iter().max().copied().unwrap_or(0);
-    read_blob(&folder.blobs(), root, charter.manifest.method.blob_bytes(longest))
+    let piece = charter.manifest.combine.encoding().map_or(0, |encoding| encoding.piece_bytes(longest));
+    read_blob(&folder.blobs(), root, charter.manifest.method.blob_bytes(longest).max(piece))
 }
 
 /// Reads a blob of at most `most` bytes, checking its hash.

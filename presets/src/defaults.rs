@@ -1,9 +1,9 @@
 //! The settings of a new session that follow from its other settings.
 
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::{Admission, DeadlineBounds, Manifest, TABLE_RULES};
+use driftless_protocol::agreed::manifest::{Admission, DeadlineBounds, Manifest, STRICT_RULES, TABLE_RULES};
 use driftless_protocol::method::codec::Codec;
-use driftless_protocol::method::{Clip, Method, MethodName};
+use driftless_protocol::method::{Clip, Combine, EncodedMean, Method, MethodName};
 use driftless_protocol::model::Model;
 
 use crate::presets::Overrides;
@@ -32,9 +32,10 @@ pub fn deadline_for(method: Option<MethodName>, usual: DeadlineBounds) -> Deadli
 }
 
 /// The manifest's rules version. Sessions meant only for members need the rules that close them to
-/// non-members.
+/// non-members, and open sessions those that screen contributions.
 pub fn rules_for(manifest: &Manifest) -> u32 {
     match manifest.data.is_private() || manifest.is_for_members() {
+        _ if manifest.averages_unknown_members() => STRICT_RULES,
         true => manifest.needed_rules().max(TABLE_RULES),
         false => manifest.needed_rules(),
     }
@@ -47,4 +48,14 @@ pub fn clip_for(committee: &Committee, admission: Admission, method: &Method) ->
     let masked = method.codec() == Some(Codec::Masked);
     let clipped = method.one_byte().is_none() && method.fedcompass().is_none() && !masked;
     (untrusted && clipped).then_some(Clip { factor: 2.0 })
+}
+
+/// The manifest's aggregation, with fewer pieces if its results are small. Each piece costs messages and a disk write.
+pub fn combine_for(manifest: &Manifest) -> Combine {
+    const SMALLEST_PIECE: u64 = 32 << 10;
+    let Combine::EncodedMean(encoding) = manifest.combine else { return manifest.combine };
+    let values = manifest.model.parameters() / u64::from(manifest.method.fragments().max(1));
+    let pieces =
+        (encoding.codec.encoded_len(values as usize) / SMALLEST_PIECE).min(encoding.pieces.into()).max(1);
+    Combine::EncodedMean(EncodedMean { pieces: pieces as u8, ..encoding })
 }

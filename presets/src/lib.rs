@@ -7,6 +7,7 @@ pub mod defaults;
 mod error;
 pub mod parameters;
 pub mod presets;
+pub mod sizing;
 pub mod step_size;
 pub mod tables;
 pub mod tuning;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::block::{Announcement, Closing};
-use driftless_protocol::agreed::state::State;
-use driftless_protocol::agreed::transition::{CandidateError, CandidateJob};
+
+use driftless_protocol::agreed::transition::{CandidateError, CandidateJob, Computed};
 use driftless_protocol::basics::identity::{Domain, PeerKey, Scope, Signed};
 use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::session::contribute::worker::Work;
@@ -300,23 +300,28 @@ impl World {
 
     /// Computes a candidate state. The result is shared by all peers that have the inputs and no
     /// hardware fault.
-    pub(crate) fn compute(&mut self, peer: usize, job: CandidateJob) -> Result<State, CandidateError> {
+    pub(crate) fn compute(&mut self, peer: usize, job: CandidateJob) -> Result<Computed, CandidateError> {
         let Peer { disk, odd, miscomputes, .. } = &self.peers[peer];
-        let name = job.name();
+        let (name, stream) = (job.name(), job.stream());
         let known = self.candidates.iter().find(|(known, _)| *known == name && !odd);
-        if let Some((_, state)) = known
+        if let Some((_, computed)) = known
             && job.blobs().iter().all(|root| disk.blob(root).is_some())
         {
-            return Ok(state.clone());
+            let mut computed = computed.clone();
+            computed.sample = job.read_sample(&mut |root| read(disk, root));
+            return Ok(computed);
         }
-        let mut result = job.run(&mut |root| read(disk, root));
+        let mut result = job.compute(&mut |root| read(disk, root));
         match &mut result {
-            Ok(state) if *miscomputes => state.control.counted_tokens += 1,
-            Ok(state) if !odd => {
-                self.candidates.push_back((name, state.clone()));
+            Ok(computed) if *miscomputes => computed.state.control.counted_tokens += 1,
+            Ok(computed) if !odd => {
+                self.candidates.push_back((name, computed.clone()));
                 self.candidates.drain(..self.candidates.len().saturating_sub(CANDIDATES));
             }
             _ => {}
+        }
+        if let (Ok(computed), Some(nominal), Some(stream)) = (&result, &mut self.nominal, stream) {
+            nominal.note_pieces(stream, computed.roots());
         }
         result
     }

@@ -61,7 +61,10 @@ pub(crate) fn progress_parameters(setup: &Setup, charter: &Charter, nominal: Opt
     let links = setup.special.iter().map(|(.., link)| link).chain([&setup.link]);
     let latency = links.clone().map(|link| link.latency + link.jitter).max().unwrap_or(Span::ZERO);
     let method = &charter.manifest.method;
-    let lengths = charter.lengths.iter().map(|values| method.blob_bytes(*values));
+    let result = |values| {
+        charter.manifest.combine.encoding().map_or(0, |it| it.piece_bytes(values) * u64::from(it.pieces))
+    };
+    let lengths = charter.lengths.iter().flat_map(|values| [method.blob_bytes(*values), result(*values)]);
     let one: u64 = lengths.map(|length| nominal.map_or(length, |nominal| nominal.length(length))).sum();
     let peers = setup.peers.len() as u64;
     // A path carries one peer's contributions. An access link carries those of all peers, or one peer's

@@ -2,9 +2,11 @@
 //!
 //! In a small simulation all peers are connected to each other. In a large one, a peer is connected to
 //! the voters, as the protocol requires, and to six others, like gossipsub's mesh in `node`. These are
-//! its neighbours on three random rings through all peers, so the sparse mesh is always connected.
+//! its neighbours on three random rings through all peers, so the sparse mesh is always connected. If some
+//! peers only follow, three more rings connect the members, which look for each other in `node` too.
 //!
-//! A voter accepts as many incoming connections as the node does, in the order of their arrival. Peers that
+//! A voter accepts as many incoming connections as the node does, and a quarter as many from followers,
+//! in the order of their arrival. Peers that
 //! dial at the same time arrive in another random order at each voter, and a refused peer waits for a place. A
 //! voter is assumed to have dialled the other voters and its six neighbours itself.
 
@@ -32,8 +34,9 @@ struct Crowd {
     mesh: Vec<BTreeSet<usize>>,
     /// Who is connected to whom.
     links: Vec<BTreeSet<usize>>,
-    /// By voter.
-    incoming: BTreeMap<usize, Incoming>,
+    /// By voter, and by whether the places are for followers.
+    incoming: BTreeMap<(usize, bool), Incoming>,
+    followers: Vec<bool>,
     limit: usize,
 }
 
@@ -49,7 +52,7 @@ struct Incoming {
 impl Crowd {
     /// The voter and the peer that dials it, if the connection between two counts against a limit.
     fn dialled(&self, a: usize, b: usize) -> Option<(usize, usize)> {
-        match [a, b].map(|peer| self.incoming.contains_key(&peer)) {
+        match [a, b].map(|peer| self.incoming.contains_key(&(peer, false))) {
             _ if self.mesh[a].contains(&b) => None,
             [true, false] => Some((a, b)),
             [false, true] => Some((b, a)),
@@ -60,16 +63,18 @@ impl Crowd {
 
 impl Topology {
     /// The connections of peers of whom some have seats.
-    pub fn new(seed: u64, seats: &[bool]) -> Topology {
+    pub fn new(seed: u64, seats: &[bool], followers: &[bool]) -> Topology {
         let count = seats.len();
         if count <= CROWD {
             return Topology { count, crowd: None };
         }
         let mut random = Random::new(seed, "topology");
         let mut mesh = vec![BTreeSet::new(); count];
-        for _ in 0..RINGS {
-            let ring = random.order(count);
-            for (a, b) in ring.iter().zip(ring.iter().cycle().skip(1)) {
+        let rings = if followers.contains(&true) { 2 * RINGS } else { RINGS };
+        for number in 0..rings {
+            let mut ring = random.order(count);
+            ring.retain(|peer| number < RINGS || !followers[*peer]);
+            for (a, b) in ring.iter().zip(ring.iter().cycle().skip(1)).filter(|(a, b)| a != b) {
                 mesh[*a].insert(*b);
                 mesh[*b].insert(*a);
             }
@@ -83,10 +88,16 @@ impl Topology {
         let incoming = |voter: &usize| {
             let mut order = random.order(count);
             order.retain(|peer| !seats[*peer] && !mesh[*voter].contains(peer));
-            (*voter, Incoming { order, ..Incoming::default() })
+            [false, true].map(|kind| {
+                let order = order.iter().copied().filter(|peer| followers[*peer] == kind).collect();
+                ((*voter, kind), Incoming { order, ..Incoming::default() })
+            })
         };
-        let incoming = voters.iter().map(incoming).collect();
-        Topology { count, crowd: Some(Crowd { mesh, links, incoming, limit: INCOMING_CONNECTIONS as usize }) }
+        let (incoming, followers) = (voters.iter().flat_map(incoming).collect(), followers.to_vec());
+        Topology {
+            count,
+            crowd: Some(Crowd { mesh, links, incoming, followers, limit: INCOMING_CONNECTIONS as usize }),
+        }
     }
 
     /// Sets the number of incoming connections that a voter accepts from now on.
@@ -105,7 +116,9 @@ impl Topology {
         let mut admitted = Vec::new();
         let Some(crowd) = &mut self.crowd else { return admitted };
         let Some((voter, peer)) = crowd.dialled(a, b) else { return admitted };
-        let Some(Incoming { order, accepted, refused }) = crowd.incoming.get_mut(&voter) else {
+        let kind = crowd.followers[peer];
+        let limit = if kind { crowd.limit / 4 } else { crowd.limit };
+        let Some(Incoming { order, accepted, refused }) = crowd.incoming.get_mut(&(voter, kind)) else {
             return admitted;
         };
         refused.remove(&peer);
@@ -115,7 +128,7 @@ impl Topology {
             return admitted;
         }
         for &next in order.iter() {
-            if accepted.len() >= crowd.limit {
+            if accepted.len() >= limit {
                 break;
             }
             if reach(voter, next) && accepted.insert(next) && refused.remove(&next) {
@@ -131,7 +144,14 @@ impl Topology {
     /// Whether no voter's limit keeps two peers apart.
     pub(crate) fn admits(&self, a: usize, b: usize) -> bool {
         let Some(crowd) = &self.crowd else { return true };
-        crowd.dialled(a, b).is_none_or(|(voter, peer)| crowd.incoming[&voter].accepted.contains(&peer))
+        crowd.dialled(a, b).is_none_or(|(voter, peer)| {
+            crowd.incoming[&(voter, crowd.followers[peer])].accepted.contains(&peer)
+        })
+    }
+
+    /// Whether a peer of a large simulation only follows.
+    pub(crate) fn is_follower_in_crowd(&self, peer: usize) -> bool {
+        self.crowd.as_ref().is_some_and(|crowd| crowd.followers[peer])
     }
 
     /// The number of peers that wait for a place at one voter or more.
@@ -161,7 +181,7 @@ mod tests {
 
     #[test]
     fn few_all_know_each_other() {
-        let topology = Topology::new(1, &[true, false, false]);
+        let topology = Topology::new(1, &[true, false, false], &[false; 3]);
         assert_eq!(topology.neighbours(1), [0, 2]);
         assert!(topology.mesh(1).is_none());
     }
@@ -169,7 +189,7 @@ mod tests {
     #[test]
     fn a_full_voter_refuses_later_peers_until_a_place_is_free() {
         let seats: Vec<bool> = (0..250).map(|peer| peer == 0).collect();
-        let mut topology = Topology::new(7, &seats);
+        let mut topology = Topology::new(7, &seats, &vec![false; seats.len()]);
         let neighbours = topology.mesh(0).unwrap().clone();
         let dialling: Vec<usize> = (1..250).filter(|peer| !neighbours.contains(peer)).collect();
         assert!((1..250).all(|peer| topology.update(peer, 0, |_, other| other <= peer).is_empty()));
@@ -186,7 +206,7 @@ mod tests {
     #[test]
     fn peers_that_start_together_are_refused_by_different_voters() {
         let seats: Vec<bool> = (0..256).map(|peer| peer < 16).collect();
-        let mut topology = Topology::new(7, &seats);
+        let mut topology = Topology::new(7, &seats, &vec![false; seats.len()]);
         for (voter, peer) in (16..256).flat_map(|peer| (0..16).map(move |voter| (voter, peer))) {
             assert!(topology.update(peer, voter, |_, _| true).is_empty());
         }
@@ -199,7 +219,7 @@ mod tests {
     #[test]
     fn a_large_mesh_is_connected_through_six_each_and_all_know_the_voters() {
         let seats: Vec<bool> = (0..500).map(|peer| peer < 16).collect();
-        let topology = Topology::new(7, &seats);
+        let topology = Topology::new(7, &seats, &vec![false; seats.len()]);
         let mesh = |peer| topology.mesh(peer).unwrap();
         let (mut reached, mut next) = (BTreeSet::from([3]), vec![3]);
         while let Some(peer) = next.pop() {

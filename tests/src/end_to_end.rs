@@ -53,6 +53,7 @@ mod demo_faults;
 mod devices;
 mod documents;
 mod elected;
+mod encoded_mean; // crowds, and the planner's defaults
 mod fine_tuning;
 mod foreign_formats;
 mod fuzz_targets;

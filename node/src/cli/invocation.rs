@@ -6,10 +6,12 @@
 
 use std::process::ExitCode;
 
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser};
 
 use super::Arguments;
 use super::commands::ColumnArgument;
+use super::commands::new::expected::Expected;
 use super::commands::run::ResumeFlags;
 use super::commands::sample::SampleFlags;
 use super::settings::{self, ConfigError, NetworkArguments, ProxyArguments, ProxySetting, SettingsWithProxy};
@@ -31,6 +33,7 @@ pub(crate) struct ExtraOptions {
     pub folder_moved: bool,
     pub columns: Vec<String>,
     pub ignore_eos: bool,
+    pub expected: Expected,
 }
 
 impl Invocation {
@@ -43,7 +46,9 @@ impl Invocation {
 impl ExtraOptions {
     fn add_to(command: Command) -> Command {
         match command.get_name() {
-            "new" => ProxyArguments::augment_args(ColumnArgument::augment_args(command)),
+            "new" => {
+                Expected::augment_args(ProxyArguments::augment_args(ColumnArgument::augment_args(command)))
+            }
             "join" => TermsArguments::augment_args(ProxyArguments::augment_args(
                 ColumnArgument::augment_args(command),
             )),
@@ -63,6 +68,10 @@ impl ExtraOptions {
             extra.proxy = ProxyArguments::from_arg_matches(matches)?.proxy;
         }
         match command {
+            "new" => {
+                extra.expected = Expected::from_arg_matches(matches)?;
+                extra.expected.has_peers = matches.value_source("peers") == Some(ValueSource::CommandLine);
+            }
             "join" => extra.terms = TermsArguments::from_arg_matches(matches)?,
             "run" | "serve" => extra.folder_moved = ResumeFlags::from_arg_matches(matches)?.folder_moved,
             "sample" => extra.ignore_eos = SampleFlags::from_arg_matches(matches)?.ignore_eos,

@@ -62,7 +62,12 @@ impl<E: Engine> Gate<E> {
                 .shares_metrics()
                 .then_some(Logged::Metrics { loss: Some(*loss), accuracy: *accuracy }),
             // These results stay on this machine.
-            WorkDone::Trained(_) | WorkDone::Applied | WorkDone::Saved(_) | WorkDone::Failed(_) => None,
+            // Spot checks are made only on a shared dataset.
+            WorkDone::SpotChecked(_)
+            | WorkDone::Trained(_)
+            | WorkDone::Applied
+            | WorkDone::Saved(_)
+            | WorkDone::Failed(_) => None,
         };
         let Some(entry) = entry else { return done };
         match self.log(&entry, is_wanted) {

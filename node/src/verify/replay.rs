@@ -61,7 +61,8 @@ fn begin(
     let mut incomplete = 0;
     for read in whole_blocks(folder, charter) {
         let block = &read.block.block;
-        let missing = block.blobs().any(|root| !folder.blobs().join(root.to_string()).is_file());
+        let missing =
+            block.needed_blobs().iter().any(|root| !folder.blobs().join(root.to_string()).is_file());
         if missing || (read.after_gap && block.height > 1) {
             incomplete = block.height;
         }
@@ -104,7 +105,7 @@ fn begin(
 /// The first blob of a block that is missing or damaged.
 fn unreadable(folder: &SessionFolder, charter: &Charter, block: &Block) -> Option<Problem> {
     let damaged = |root: &Hash| offline::read_contribution(folder, charter, root).is_none();
-    let root = block.blobs().find(damaged)?;
+    let root = block.needed_blobs().into_iter().chain(block.blobs()).find(damaged)?;
     let reason = "the state cannot be computed: this contribution is missing or damaged";
     Some(Problem::at(&folder.blobs().join(root.to_string()), reason).of_height(block.height).of_root(root))
 }

@@ -216,6 +216,18 @@ impl Charter {
         self.is_masked() && self.manifest.rules >= STRICT_RULES
     }
 
+    /// Whether contributions are clipped by chunk, and members that fail the voters' spot checks are banned.
+    pub(crate) fn screens_contributions(&self) -> bool {
+        self.manifest.rules >= STRICT_RULES && self.manifest.averages_unknown_members()
+    }
+
+    /// The length of each piece of a stream's results, and of all its pieces; zeros if the mean is not encoded.
+    pub(crate) fn result_bytes(&self, stream: u16) -> (u64, u64) {
+        let values = self.lengths[usize::from(stream)];
+        let encoding = self.manifest.combine.encoding();
+        encoding.map_or((0, 0), |encoding| (encoding.piece_bytes(values), encoding.bytes(values)))
+    }
+
     /// The key whose invitation a joiner needs; `None` in an open session.
     pub fn token_issuer(&self) -> Option<PeerKey> {
         match self.manifest.admission {

@@ -16,6 +16,8 @@ pub const REPLY: usize = 8 << 20;
 pub const BLOCKS_PER_REPLY: usize = 64;
 /// Contributions counted in one closing.
 pub const COUNTED: usize = 256;
+/// Contributions that one block can name: each takes at least 96 bytes.
+pub(crate) const BLOBS: usize = BLOCK / 96;
 /// Joins in one block.
 pub const JOINS: usize = 16;
 /// Items in one block.
@@ -102,4 +104,9 @@ pub(crate) fn check_payload(what: &'static str, payload: &Payload) -> Result<(),
         }
         _ => Ok(()),
     }
+}
+
+/// The copies of each blob that a committee of this many seats hands to the swarm.
+pub(crate) fn seeded_copies(seats: usize) -> usize {
+    seats.clamp(2, 4)
 }

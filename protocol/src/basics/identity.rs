@@ -153,6 +153,8 @@ pub enum Domain {
     Circle = 20,
     /// A site's public key for one round of secure aggregation.
     RoundKey = 21,
+    /// The outcome of a voter's spot check.
+    Finding = 22,
 }
 
 /// Which session, and which generation of its committee, a statement belongs to.

@@ -54,6 +54,8 @@ pub enum Mutant {
     ShowsOutEarly,
     /// Snapshots and checkpoints ignore the daily write budget.
     WritesAlways,
+    /// Voters step with the exact mean instead of the result that they encode.
+    StepsWithExactMean,
 }
 
 #[cfg(feature = "mutants")]
@@ -67,7 +69,7 @@ mod living {
 
     impl Mutant {
         /// All of them.
-        pub const ALL: [Mutant; 22] = [
+        pub const ALL: [Mutant; 23] = [
             Mutant::HalfDecides,
             Mutant::VotesBeforeFsync,
             Mutant::SkipsLock,
@@ -90,6 +92,7 @@ mod living {
             Mutant::DrawsNewcomers,
             Mutant::ShowsOutEarly,
             Mutant::WritesAlways,
+            Mutant::StepsWithExactMean,
         ];
 
         /// Enables this mutant in every session of the process, or disables all of them.

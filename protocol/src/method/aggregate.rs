@@ -20,7 +20,7 @@ use super::robust::{self, Combine};
 
 /// Updates with a smaller norm are treated as having no direction: their squares underflow in f32, so
 /// the computed norm is too small and dividing by it would inflate them.
-const SHORTEST: f32 = 1.0e-12;
+pub(crate) const SHORTEST: f32 = 1.0e-12;
 
 /// Norms are clipped to `factor` times their lower median.
 #[derive(Clone, Copy, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
@@ -102,14 +102,14 @@ pub fn aggregate(
         return Ok(Aggregate { norms: Vec::new(), weights: Vec::new() });
     }
     let norms = norms(rules.codec, contributions, out.len())?;
-    let shares = shares(contributions)?;
+    let shares = shares(contributions.iter().map(|one| one.tokens))?;
     let clips = clips(rules.clip, contributions.iter().map(|one| one.missed.min(rules.max_lag)), &norms);
     let weights: Vec<f32> = match rules.combine {
         Combine::Median | Combine::TrimmedMean { .. } => {
             robust::combine(rules.combine, rules.codec, contributions, &clips, out);
             return Ok(Aggregate { norms, weights: clips });
         }
-        Combine::Mean | Combine::FedHyper(_) => {
+        Combine::Mean | Combine::EncodedMean(_) | Combine::FedHyper(_) => {
             shares.iter().zip(&clips).map(|(share, clip)| share * clip).collect()
         }
         // Normalize each update; one of zero length has no direction.
@@ -151,15 +151,16 @@ fn norms(
     contributions.iter().enumerate().map(norm).collect()
 }
 
-fn shares(contributions: &[Contribution]) -> Result<Vec<f32>, (usize, MethodError)> {
+/// Each weight as a fraction of their sum.
+pub(super) fn shares(weights: impl Iterator<Item = u64> + Clone) -> Result<Vec<f32>, (usize, MethodError)> {
     let mut total = 0u64;
-    for (index, one) in contributions.iter().enumerate() {
-        total = total.checked_add(one.tokens).ok_or((index, MethodError::Tokens))?;
+    for (index, weight) in weights.clone().enumerate() {
+        total = total.checked_add(weight).ok_or((index, MethodError::Tokens))?;
     }
     if total == 0 {
         return Err((0, MethodError::Tokens));
     }
-    Ok(contributions.iter().map(|one| one.tokens as f32 / total as f32).collect())
+    Ok(weights.map(|weight| weight as f32 / total as f32).collect())
 }
 
 /// The clipping factor of each norm. `wider` raises each threshold by that many medians.

@@ -5,9 +5,11 @@
 //! order: no fused multiply-add and nothing transcendental, so that all machines agree.
 
 pub mod aggregate;
+pub(crate) mod chunk_clip;
 pub mod co2;
 pub mod codec;
 pub mod ef21;
+mod encoded_mean;
 pub mod error_feedback;
 pub mod fedcompass;
 pub mod fedhyper;
@@ -32,6 +34,7 @@ use codec::Codec;
 pub use aggregate::{Aggregate, Clip, Contribution, MethodError, Rules};
 pub use co2::{Co2, Unstable};
 pub use ef21::Ef21;
+pub use encoded_mean::EncodedMean;
 pub use error_feedback::Residual;
 pub use fedcompass::FedCompass;
 pub use name::{MethodName, UnknownMethod};
@@ -147,6 +150,17 @@ impl Method {
         match self {
             Method::OneByte(method) => Some(method),
             _ => None,
+        }
+    }
+
+    /// The codec, if a slot averages parameter differences that voters can read.
+    #[doc(hidden)]
+    pub fn averaged_codec(&self) -> Option<Codec> {
+        match self {
+            Method::StreamingDiLoCo(_) | Method::SparseLoCo(_) | Method::TernLoCo(_) | Method::Co2(_) => {
+                self.codec().filter(|codec| *codec != Codec::Masked)
+            }
+            Method::Ef21(_) | Method::OneByte(_) | Method::FedCompass(_) => None,
         }
     }
 

@@ -14,9 +14,9 @@ use std::str::FromStr;
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use super::Contribution;
 use super::codec::Codec;
 use super::fedhyper::Follows;
+use super::{Contribution, EncodedMean};
 
 /// The aggregation rule for a slot's contributions.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Encode, Decode, Serialize, Deserialize)]
@@ -39,6 +39,8 @@ pub enum Combine {
     /// The mean, with FedHyper's adaptive learning rates.
     #[serde(rename = "fedhyper")]
     FedHyper(Follows),
+    /// The mean, which the voters encode so that other peers download it in place of the contributions (rules 6).
+    EncodedMean(EncodedMean),
 }
 
 /// The names of FedHyper's variants.
@@ -52,7 +54,8 @@ const FOLLOWS: [(&str, Follows); 4] = [
 /// An unknown name of a [`Combine`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "unknown aggregation rule {found:?}: use mean, radial-directional, median, trimmed-mean-FRACTION \
+    "unknown aggregation rule {found:?}: use mean, encoded-mean, encoded-mean-CODEC, radial-directional, \
+     median, trimmed-mean-FRACTION \
      (such as trimmed-mean-0.1), or fedhyper-g, -sl, -cl or -g-cl"
 )]
 pub struct UnknownCombine {
@@ -63,10 +66,11 @@ impl Combine {
     /// The largest fraction that may be trimmed at each end.
     pub const MAX_TRIM: f32 = 0.49;
 
-    /// Whether the share that is trimmed leaves something.
+    /// Whether its parameters are within their bounds.
     pub fn is_possible(self) -> bool {
         match self {
             Combine::TrimmedMean { trim } => (0.0..=Combine::MAX_TRIM).contains(&trim),
+            Combine::EncodedMean(encoding) => encoding.is_possible(),
             Combine::Mean | Combine::Median | Combine::RadialDirectional | Combine::FedHyper(_) => true,
         }
     }
@@ -79,12 +83,22 @@ impl Combine {
         }
     }
 
+    /// How the voters encode the mean, if they do.
+    pub fn encoding(self) -> Option<EncodedMean> {
+        match self {
+            Combine::EncodedMean(encoding) => Some(encoding),
+            _ => None,
+        }
+    }
+
     /// Reduces one coordinate's sorted values.
     fn reduce(self, sorted: &[f32]) -> f32 {
         let count = sorted.len();
         match self {
             Combine::Median => 0.5 * (sorted[(count - 1) / 2] + sorted[count / 2]),
-            Combine::Mean | Combine::RadialDirectional | Combine::FedHyper(_) => sum(sorted) / count as f32,
+            Combine::Mean | Combine::EncodedMean(_) | Combine::RadialDirectional | Combine::FedHyper(_) => {
+                sum(sorted) / count as f32
+            }
             Combine::TrimmedMean { trim } => {
                 let out = (trim * count as f32) as usize;
                 sum(&sorted[out..count - out]) / (count - 2 * out) as f32
@@ -101,6 +115,7 @@ impl fmt::Display for Combine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Combine::Mean => f.write_str("mean"),
+            Combine::EncodedMean(EncodedMean { codec, .. }) => write!(f, "encoded-mean-{codec}"),
             Combine::Median => f.write_str("median"),
             Combine::RadialDirectional => f.write_str("radial-directional"),
             Combine::TrimmedMean { trim } => write!(f, "trimmed-mean-{trim}"),
@@ -119,6 +134,11 @@ impl FromStr for Combine {
         let unknown = || UnknownCombine { found: text.to_owned() };
         let combine = match (text, text.strip_prefix("trimmed-mean-")) {
             ("mean", _) => Combine::Mean,
+            ("encoded-mean", _) => Combine::EncodedMean(EncodedMean::default()),
+            _ if let Some(codec) = text.strip_prefix("encoded-mean-") => Combine::EncodedMean(EncodedMean {
+                codec: codec.parse().map_err(|_| unknown())?,
+                ..EncodedMean::default()
+            }),
             ("median", _) => Combine::Median,
             ("radial-directional", _) => Combine::RadialDirectional,
             (_, Some(share)) => Combine::TrimmedMean { trim: share.parse().map_err(|_| unknown())? },

@@ -21,6 +21,9 @@ use crate::session::message::Message;
 /// (`session/contribute/outgoing.rs` waits half of the last slot's duration, but at least a second.)
 pub(super) const RESENT_AFTER: f64 = 1.0;
 
+/// The neighbours to which gossipsub forwards a block.
+const GOSSIP_MESH: u32 = 6;
+
 /// Bytes of the messages of one slot.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct SlotMessages {
@@ -28,6 +31,8 @@ pub(super) struct SlotMessages {
     proposal: f64,
     vote: f64,
     block: f64,
+    /// How many more times each peer sends and receives the block.
+    duplicates: f64,
     presence: f64,
     drawn: f64,
     steps: Option<Steps>,
@@ -53,7 +58,9 @@ pub(super) fn messages(manifest: &Manifest, peers: &Peers, selected: u32) -> Slo
     let elected = matches!(manifest.committee, Committee::Elected { .. });
     let present = if elected { peers.voters.saturating_sub(1) } else { 0 };
     let (payload, work) = contribution(manifest);
-    let block = block(&payload, &work, selected as usize, present as usize);
+    let mut block = block(&payload, &work, selected as usize, present as usize);
+    let encoding = manifest.combine.encoding();
+    block.items.extend(encoding.map(|encoding| Item::Result(vec![HASH; encoding.pieces.into()])));
     // Not fewer than a quorum: a proposer that hears more has more of them.
     let quorum = manifest.committee.quorum_rule().needed(peers.voters as usize);
     let precommits = (0..quorum).map(|seat| (seat as u8, SIGNATURE)).collect();
@@ -75,6 +82,8 @@ pub(super) fn messages(manifest: &Manifest, peers: &Peers, selected: u32) -> Slo
         } else {
             0.0
         },
+        // Next to one result, and in a large session, the copies that gossip makes are not negligible.
+        duplicates: encoding.map_or(0.0, |_| f64::from(peers.count().saturating_sub(2).min(GOSSIP_MESH - 1))),
         drawn: f64::from(selected),
         steps: manifest.method.one_byte().map(|method| steps(method, selected)),
     }
@@ -111,7 +120,11 @@ impl SlotMessages {
             },
             Role::Follower => MessageBytes { sent: 0.0, received: self.block },
         };
-        ByRole::new(message_bytes)
+        ByRole::new(|role| {
+            let (MessageBytes { sent, received }, gossip) =
+                (message_bytes(role), self.duplicates * self.block);
+            MessageBytes { sent: sent + gossip, received: received + gossip }
+        })
     }
 
     /// A block with its certificate, as the chain holds it.

@@ -7,7 +7,10 @@
 //! average.
 
 use super::{ByRole, Peers, Role};
+use crate::agreed::limits::seeded_copies;
 
+/// How much longer a swarm takes than one with all uplinks full, fitted to simulations of 32 to 256 peers.
+const SWARM_SLACK: f64 = 1.3;
 /// Peers that hold a blob before it is announced.
 const COPIES: f64 = 2.0;
 
@@ -28,6 +31,8 @@ pub(super) struct Deliveries {
     pub per_peer: ByRole<Delivered>,
     /// Whether voters have to fetch anything that was not pushed to them.
     pub voters_fetch: bool,
+    /// With an encoded mean: how many times its transfer time a result takes to reach all peers.
+    pub swarm: Option<f64>,
 }
 
 /// The average role of the mirrors in delivering one blob.
@@ -101,6 +106,7 @@ pub(super) fn deliveries(peers: &Peers, selected: u32) -> Deliveries {
     Deliveries {
         per_peer: ByRole::new(delivered),
         voters_fetch: mean(|author| author.from_voters + author.from_others) > 1e-9,
+        swarm: None,
     }
 }
 
@@ -119,7 +125,36 @@ pub(super) fn deliveries_beside_lists(peers: &Peers, selected: u32) -> Deliverie
         },
         Role::Follower => Delivered { received: f64::from(selected), ..Delivered::default() },
     };
-    Deliveries { per_peer: ByRole::new(delivered), voters_fetch: false }
+    Deliveries { per_peer: ByRole::new(delivered), voters_fetch: false, swarm: None }
+}
+
+/// The deliveries with an encoded mean, whose `pieces` pieces are together `result` times as long as a contribution.
+/// Authors serve all voters, voters hand out a few copies of the result, and the other peers pass it on
+/// (`session/follow/swarm.rs`).
+pub(super) fn deliveries_of_results(peers: &Peers, selected: u32, result: f64, pieces: u8) -> Deliveries {
+    let [contributors, voters, selected] = [peers.contributors, peers.voters, selected].map(f64::from);
+    let (share, others) = (selected / contributors, peers.count() - peers.voters);
+    let copies = others.min(seeded_copies(peers.voters as usize) as u32);
+    let passed_on = result * (1.0 - f64::from(copies) / f64::from(others.max(1)));
+    let delivered = |role: Role| match role {
+        Role::Voter => Delivered {
+            sent: share * (voters - 1.0) + result * f64::from(copies) / voters,
+            received: selected - share,
+            sent_first: share * (voters - 1.0),
+            pushed: 0.0,
+        },
+        Role::Contributor => Delivered {
+            sent: share * voters + passed_on,
+            received: result,
+            sent_first: share * voters,
+            pushed: 0.0,
+        },
+        Role::Follower => Delivered { sent: passed_on, received: result, ..Delivered::default() },
+    };
+    // The copies of a piece double in the time of one piece.
+    let doublings = (others / copies.max(1)).checked_ilog2().unwrap_or(0);
+    let swarm = SWARM_SLACK * (1.0 + f64::from(doublings) / f64::from(pieces));
+    Deliveries { per_peer: ByRole::new(delivered), voters_fetch: voters > COPIES, swarm: Some(swarm) }
 }
 
 #[cfg(test)]

@@ -55,7 +55,11 @@ pub(super) fn disk(
     let contributions = blobs.iter().sum::<u64>() as f64 / blobs.len() as f64 * f64::from(selected);
     // A height for every slot.
     let height = pace.period / blobs.len() as f64;
-    let a_day = contributions * DAY / height;
+    let (kept_per_slot, written) = match super::result_bytes(manifest) {
+        0.0 => (contributions, contributions),
+        result => (result, result + if role == Role::Voter { contributions } else { 0.0 }),
+    };
+    let a_day = written * DAY / height;
     let budget = around.writes_per_day as f64;
     let share = (budget - a_day).clamp(budget / 5.0, budget * 0.6) / 3.0;
     let apart = (f64::from(manifest.snapshot_every) * height).max(snapshot / share * DAY);
@@ -65,7 +69,7 @@ pub(super) fn disk(
     let residual = if method.feedback().is_some() { 4 } else { 0 };
     Disk {
         snapshots: (snapshot * (kept + 1.0)) as u64,
-        blobs: (contributions * heights) as u64,
+        blobs: (kept_per_slot * heights + written - kept_per_slot) as u64,
         chain: (control::messages(manifest, &around.peers, selected).block() * slots) as u64,
         checkpoints: match role {
             _ if method.one_byte().is_some() => 0,

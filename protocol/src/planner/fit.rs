@@ -123,9 +123,12 @@ pub fn misfits(manifest: &Manifest, around: &Circumstances, limits: Limits, plan
     // The first contribution of a member may be much longer than the next ones.
     let fragments = manifest.layout().fragments.into_iter().map(|fragment| fragment.len as usize);
     let blob = fragments.map(|values| manifest.method.blob_bytes(values)).max().unwrap_or(0);
-    let bytes = (f64::from(plan.drawn.saturating_sub(1)) * blob as f64 * pace::WIRE) as u64;
+    // With an encoded mean, a contributor sends a copy to each voter and passes on one result.
+    let drawn = if manifest.combine.encoding().is_some() { around.peers.voters + 1 } else { plan.drawn };
+    let bytes = ((f64::from(drawn.saturating_sub(1)) * blob as f64 + super::result_bytes(manifest))
+        * pace::WIRE) as u64;
     if bytes / slowest.max(1) > longest {
-        found.push(Misfit::Slot { bytes, drawn: plan.drawn, blob, slowest, longest });
+        found.push(Misfit::Slot { bytes, drawn, blob, slowest, longest });
     }
     found
 }

@@ -209,6 +209,11 @@ impl Plan {
         self.blobs.iter().copied().max().unwrap_or(0)
     }
 
+    /// The fraction of all contributors' compute that is counted.
+    pub fn counted_share(&self, peers: &Peers) -> f64 {
+        self.pace.utilization * f64::from(self.drawn) / f64::from(peers.contributors)
+    }
+
     /// Bytes that a peer of a role sends and receives until the tokens are counted, on the wire.
     pub fn total(&self, role: Role) -> (f64, f64) {
         let bytes = &self.roles.of(role).bytes;
@@ -230,16 +235,22 @@ pub fn plan(manifest: &Manifest, around: &Circumstances) -> Plan {
     let selected = contributors.min(u32::from(manifest.max_contributors));
     let mean = blobs.iter().sum::<u64>() as f64 / blobs.len() as f64;
 
-    let deliveries = match manifest.method.one_byte() {
-        Some(_) => deliveries::deliveries_beside_lists(&around.peers, selected),
-        None => deliveries::deliveries(&around.peers, selected),
+    let result = result_bytes(manifest);
+    let deliveries = match (manifest.method.one_byte(), manifest.combine.encoding()) {
+        (Some(_), _) => deliveries::deliveries_beside_lists(&around.peers, selected),
+        (_, Some(encoding)) => {
+            deliveries::deliveries_of_results(&around.peers, selected, result / mean, encoding.pieces)
+        }
+        _ => deliveries::deliveries(&around.peers, selected),
     };
     let messages = control::messages(manifest, &around.peers, selected);
     let once =
         pace::pace(manifest, around, steps, &blobs, &deliveries, &messages.bytes(&around.peers, false));
     let again = once.exchange > control::RESENT_AFTER;
     let messages = messages.bytes(&around.peers, again);
-    let steps = stretched(manifest, steps, once.exchange * around.steps_per_second);
+    let cycle = pace::cycle(around, &blobs, &deliveries, &messages).max(once.exchange);
+    let steps =
+        stretched(manifest, steps, once.exchange * around.steps_per_second, cycle * around.steps_per_second);
     let tokens = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
     let round = f64::from(steps) * tokens * f64::from(selected);
     let slots = around.tokens as f64 / round * blobs.len() as f64;
@@ -252,11 +263,25 @@ pub fn plan(manifest: &Manifest, around: &Circumstances) -> Plan {
             control_sent: message_bytes.sent,
             control_received: message_bytes.received,
         };
-        let memory = memory(manifest, selected, around.threads);
+        let is_averaging = role == Role::Voter || result == 0.0;
+        let memory = memory(
+            manifest,
+            if is_averaging { selected } else { (result / mean).ceil() as u32 },
+            around.threads,
+        );
         let disk = disk::disk(manifest, around, role, slots, &pace, selected, &blobs);
         Needs { bytes, memory, disk }
     });
     Plan { parameters: manifest.model.parameters(), steps, blobs, drawn: selected, roles, pace, slots }
+}
+
+/// The mean length of a slot's result; zero if the mean is not encoded.
+fn result_bytes(manifest: &Manifest) -> f64 {
+    let (Some(encoding), fragments) = (manifest.combine.encoding(), manifest.layout().fragments) else {
+        return 0.0;
+    };
+    fragments.iter().map(|fragment| encoding.bytes(fragment.len as usize) as f64).sum::<f64>()
+        / fragments.len() as f64
 }
 
 /// Inner steps between two contributions of a peer of this speed to a stream.
@@ -270,11 +295,10 @@ fn steps(manifest: &Manifest, per_second: f64) -> u32 {
     }
 }
 
-/// If peers keep training during an exchange, a period stretches to the exchange's duration, as long as
-/// the leases cover two periods.
-fn stretched(manifest: &Manifest, steps: u32, exchange: f64) -> u32 {
-    match manifest.method.trains_on() {
-        true => (exchange.ceil() as u32).clamp(steps, steps * manifest.method.leased_slots() / 2),
-        false => steps,
-    }
+/// If peers keep training during an exchange, a period stretches to the `cycle` of all streams' exchanges, as long as the
+/// leases cover two periods. They need not cover the steps from a certificate to the next contribution twice. Both
+/// durations are in steps.
+fn stretched(manifest: &Manifest, steps: u32, exchange: f64, cycle: f64) -> u32 {
+    let leased = steps * manifest.method.leased_slots() + steps.saturating_sub(exchange as u32);
+    if manifest.method.trains_on() { (cycle.ceil() as u32).clamp(steps, leased / 2) } else { steps }
 }

@@ -85,6 +85,16 @@ fn covered(method: &Method, steps: u32) -> u64 {
     allowed.max(u64::from(steps) * u64::from(method.window().saturating_sub(1)))
 }
 
+/// The time that the links need for one exchange of every stream.
+pub(super) fn cycle(
+    around: &Circumstances,
+    blobs: &[u64],
+    deliveries: &Deliveries,
+    message_bytes: &ByRole<MessageBytes>,
+) -> f64 {
+    blobs.iter().map(|blob| exchange(around, *blob as f64 * ON_A_LINE, deliveries, message_bytes).line).sum()
+}
+
 /// Plans the times of a session whose contributors take `steps` between contributions to a stream.
 pub(super) fn pace(
     manifest: &Manifest,
@@ -178,7 +188,7 @@ fn exchange(
         let down = if role == Role::Contributor { one.received - one.pushed } else { 0.0 };
         through((one.sent - one.sent_first) * blob, line.up).max(through(down * blob, line.down))
     });
-    let transfer = (first + if others { second } else { 0.0 }).max(line);
+    let transfer = (first + if others { second * deliveries.swarm.unwrap_or(1.0) } else { 0.0 }).max(line);
     let mut ways = 0.0;
     if peers.count() > 1 {
         ways += PUSH_AND_ANNOUNCE;
@@ -186,7 +196,9 @@ fn exchange(
         ways += if peers.voters > 1 { VOTES } else { 0.0 };
         ways += if others { BLOCK + FETCH } else { 0.0 };
     }
-    Exchange { line, transfer, whole: transfer + ways * around.latency.0 as f64 / 1e6 }
+    let whole = transfer + ways * around.latency.0 as f64 / 1e6;
+    // A peer pushes its next contribution only once it has the result, so the two halves do not overlap.
+    Exchange { line: if deliveries.swarm.is_some() { whole } else { line }, transfer, whole }
 }
 
 /// A contribution whose certificate is awaited.

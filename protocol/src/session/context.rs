@@ -32,8 +32,6 @@ pub(super) const MAX_PENDING: usize = 256;
 /// The most proposals that wait to be checked: one for each attempt whose proposal consensus keeps.
 pub(super) const MAX_CHECKING: usize = 32;
 
-/// A lower bound on the bytes that one contribution takes in a block.
-const SMALLEST_COUNTED: usize = 96;
 /// Outputs of one call beside fetches: records, statements and events.
 const FEW: usize = 1024;
 
@@ -267,6 +265,23 @@ impl Context {
         self.voters().iter().filter(|key| **key != self.me && self.connected.contains(key)).copied().collect()
     }
 
+    /// A pseudorandom number for a key and a topic. It differs between peers, so that they make different choices.
+    pub fn rank(&self, key: &PeerKey, topic: &Hash) -> Hash {
+        Hash::of([self.me.0, key.0, topic.0].as_flattened())
+    }
+
+    /// Puts keys into the order of their ranks.
+    pub fn shuffle(&self, keys: &mut [PeerKey], topic: &Hash) {
+        keys.sort_by_cached_key(|key| self.rank(key, topic));
+    }
+
+    /// The other voters that can be reached, in the order of their ranks.
+    pub fn shuffled_voters(&self, topic: &Hash) -> Vec<PeerKey> {
+        let mut voters = self.other_voters();
+        self.shuffle(&mut voters, topic);
+        voters
+    }
+
     /// The silent voters, if the others do not form a quorum.
     pub fn absence(&self, now: Time) -> Option<Absence> {
         let voters = self.voters();
@@ -332,7 +347,7 @@ impl Context {
 
     /// Blobs that may be asked for at one time.
     pub fn fetched_at_most(&self) -> usize {
-        let of_blocks = (MAX_CHECKING + 1) * (limits::BLOCK / SMALLEST_COUNTED);
+        let of_blocks = (MAX_CHECKING + 1) * limits::BLOBS;
         self.announced_at_most() + self.charter.shape().most_pages() + of_blocks
     }
 }

@@ -8,7 +8,7 @@ use super::machines::worker::{Work, WorkDone};
 use super::message::{Message, SnapshotOffer};
 use crate::agreed::block::{Announcement, CertifiedBlock, Height, Reset, Slot};
 use crate::agreed::state::{Page, State};
-use crate::agreed::transition::{CandidateError, CandidateJob};
+use crate::agreed::transition::{CandidateError, CandidateJob, Computed};
 use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::time::Span;
 
@@ -64,6 +64,15 @@ pub enum Input {
     /// Revokes a member, or an invitation by its ticket's key. Only a peer that may invite to a closed
     /// session can do this.
     Revoke(PeerKey),
+    /// Like `Candidate`, with the outcome of [`CandidateJob::compute`]. Voters of a session with an encoded mean or
+    /// spot checks need it.
+    #[doc(hidden)]
+    Computed {
+        /// The job's id.
+        id: u64,
+        /// What it produced.
+        result: Result<Computed, CandidateError>,
+    },
 }
 
 /// What the peer's user may ask for.

@@ -41,6 +41,20 @@ impl Ground<'_> {
         self.state.control.drawn(ordinal, self.head, maximum)
     }
 
+    /// How many contributions a peer could send in the time that an exchange among `selected` members takes.
+    pub(super) fn transfers(&self, slot: Slot, selected: usize) -> u64 {
+        /// A result reaches all peers in about this many times its transfer time.
+        const SWARM: u64 = 3;
+        let values = self.charter.lengths[usize::from(slot.stream)];
+        match self.charter.result_bytes(slot.stream) {
+            (_, 0) => selected.saturating_sub(1) as u64,
+            (_, result) => {
+                let contribution = self.charter.manifest.method.usual_bytes(values).max(1);
+                self.state.control.seats.len() as u64 + (SWARM * result).div_ceil(contribution)
+            }
+        }
+    }
+
     /// How many times as long as usual a contribution to a slot may be: a member's first may have another encoding.
     pub(super) fn longest(&self, slot: Slot, selected: &[PeerKey]) -> u64 {
         let is_new = |member: &Member| member.counted == 0 && selected.binary_search(&member.key).is_ok();

@@ -14,11 +14,11 @@
 //!
 //! | part | job | inputs and messages |
 //! |---|---|---|
-//! | [`collect`] | tracks open slots, fetches blobs, decides when to stop waiting | `Announce`, `RoundKey`, `Unmask`, `DropOut`, `BlobStored`, `BlobFailed` |
+//! | [`collect`] | tracks open slots, fetches blobs, decides when to stop waiting | `Announce`, `RoundKey`, `Unmask`, `DropOut`, `Finding`, `BlobStored`, `BlobFailed` |
 //! | [`contribute`] | trains, encodes, pushes and announces | `WorkDone`, `Pushed`, `HeldOut` |
 //! | [`one_byte`] | sequences and follows batches of steps | `Samples`, `List` |
 //! | [`decide`] | proposes, checks and votes | `Propose`, `Vote`, `Candidate`, `Join`, `Leave`, `Stand`, `Presence`, `Revoke`, `Reset` |
-//! | [`follow`] | applies blocks, catches up, keeps snapshots | `Block`, `Blocks`, `Head`, `Snapshot`, `Assembled`, `Circle` |
+//! | [`follow`] | applies blocks, catches up, keeps snapshots | `Block`, `Blocks`, `Head`, `Snapshot`, `Assembled`, `Circle`, `Pieces` |
 //! | `participation` | joins, stands for election, leaves, ends | `Command` |
 //! | `restart` | replays the disk, finds out what the key signed, repairs the state | `Statements`, `GetStatements`, `StateDamaged`, `Reloaded` |
 //!
@@ -58,6 +58,7 @@ use std::sync::Arc;
 
 use crate::agreed::charter::Charter;
 use crate::agreed::state::State;
+use crate::agreed::transition::Computed;
 use crate::basics::identity::{PeerKey, Signer};
 use crate::basics::time::Time;
 use collect::Collect;
@@ -179,6 +180,7 @@ impl Session {
             Input::BlobStored(root) => {
                 self.follow.page_stored(&mut self.cx, &root);
                 self.collect.blob_stored(now, &self.cx, root);
+                self.follow.swarm.stored(now, &mut self.cx, &mut self.collect.blobs, &root);
             }
             Input::BlobFailed(root) => {
                 self.collect.blobs.failed(now, &root);
@@ -190,7 +192,14 @@ impl Session {
                 self.announce_own(now, ready);
             }
             Input::WorkDone(done) => self.engine_answered(now, done),
-            Input::Candidate { id, result } => self.candidate_done(now, id, result),
+            Input::Candidate { id, result } => {
+                self.candidate_done(
+                    now,
+                    id,
+                    result.map(|state| Computed { state, sample: None, pieces: Vec::new() }),
+                );
+            }
+            Input::Computed { id, result } => self.candidate_done(now, id, result),
             Input::Assembled(result) => self.assembled(now, result),
             Input::StateDamaged(what) => self.state_is_wrong(self.cx.height() + 1, &what),
             Input::Reloaded(result) => self.reloaded(now, result),
@@ -208,6 +217,7 @@ impl Session {
     fn matters(&self, input: &Input) -> bool {
         match input {
             Input::BlobStored(root) => self.cx.is_voter() || self.follow.may_advance_with(root),
+            Input::Message { message: Message::Pieces { .. }, .. } => false,
             Input::Message { from, message: Message::Head { height } } => {
                 let news = *height > self.cx.height() || self.cx.state.control.seats.contains(from);
                 news || self.cx.is_complete() || self.participation.ending.is_some()
@@ -245,6 +255,7 @@ impl Session {
             join,
             stand,
             spread,
+            follow.swarm.timeout(),
             follow.catch_up.next_timeout(),
             participation.ending_timeout(cx, self.done_at),
             contribute.outgoing.next_push(),
@@ -269,7 +280,9 @@ impl Session {
         if self.participation.is_over() {
             return;
         }
-        self.collect.slots.set_push_time(self.contribute.outgoing.push_time(now));
+        let push_time = self.contribute.outgoing.push_time(now);
+        self.collect.slots.set_push_time(push_time);
+        self.participation.push_time = push_time;
         loop {
             let height = self.cx.height();
             self.apply_next(now);
@@ -326,6 +339,14 @@ impl Session {
             Message::Unmask(shares) => collect.masked.shares_received(cx, shares),
             Message::DropOut { slot } => collect.dropout_received(cx, from, slot),
             Message::HeldOut(statement) => contribute.metrics.received(cx, &statement),
+            Message::Finding(finding) => {
+                if let Some(evidence) = collect.finding_received(cx, from, finding) {
+                    decide.pending.keep_evidence(cx, evidence);
+                }
+            }
+            Message::Pieces { height, missing } => {
+                follow.swarm.received(now, cx, &mut collect.blobs, from, (height, missing))
+            }
             Message::Circle(statement) => follow.ciphers.circle_received(cx, statement),
             Message::Head { height } => {
                 collect.slots.came(&from);

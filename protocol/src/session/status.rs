@@ -119,7 +119,8 @@ impl Session {
 
     /// The priorities of contributions that this peer knows of, its own included.
     pub fn priorities(&self) -> Priorities {
-        self.collect.priorities(&self.cx, self.contribute.outgoing.blobs())
+        self.collect
+            .priorities(&self.cx, self.contribute.outgoing.blobs().chain(self.follow.awaited_pieces()))
     }
 
     /// Reports the size and bound of every collection. This is cheap, since it only reads lengths.

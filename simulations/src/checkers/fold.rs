@@ -62,7 +62,14 @@ impl Fold {
             transition::check(&self.charter, parent, &block.items).map_err(|error| error.to_string())?;
         let aggregations = plan.aggregations.clone();
         let job = CandidateJob::new(0, self.charter.clone(), self.state.clone(), plan);
-        let state = job.run(read).map_err(|error| error.to_string())?;
+        let computed = job.clone().compute(read).map_err(|error| error.to_string())?;
+        if computed.roots() != block.result() {
+            return Err("the block's result is not the encoded mean of its contributions".into());
+        }
+        let state = match block.result() {
+            [] => computed.state,
+            _ => job.applying_result(block).run(read).map_err(|error| error.to_string())?,
+        };
         if state.digest() != block.digest {
             return Err(format!(
                 "replaying the chain gives digest {}, not {}",

@@ -114,6 +114,7 @@ pub(super) fn accused(evidence: &Evidence) -> PeerKey {
         Evidence::Votes(pair) => pair[0].by,
         Evidence::Proposals(pair) => pair[0].by,
         Evidence::Revoked(statement) => statement.content.key,
+        Evidence::FailedChecks(findings) => findings[0].content.member,
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Evaluation, Samples};
 
@@ -59,6 +60,9 @@ impl LossCurve {
 pub struct Nominal {
     /// Contributions and pages, which have lengths of their own kind.
     known: BTreeMap<u64, u64>,
+    /// The length of a piece of each stream's results, and of the pieces that were made so far.
+    piece_lengths: Vec<u64>,
+    pieces: BTreeMap<Hash, u64>,
     parameters: u64,
     stand_in: u64,
 }
@@ -69,10 +73,19 @@ impl Nominal {
     #[must_use]
     pub fn new(parameters: u64, charter: &Charter) -> Nominal {
         let stand_in = charter.lengths.iter().map(|length| *length as u64).sum::<u64>().max(1);
-        let mut nominal = Nominal { known: BTreeMap::new(), parameters, stand_in };
+        let mut nominal = Nominal {
+            known: BTreeMap::new(),
+            piece_lengths: Vec::new(),
+            pieces: BTreeMap::new(),
+            parameters,
+            stand_in,
+        };
         let method = &charter.manifest.method;
         for length in &charter.lengths {
             let values = nominal.scaled(*length as u64);
+            nominal.piece_lengths.extend(
+                charter.manifest.combine.encoding().map(|encoding| encoding.piece_bytes(values as usize)),
+            );
             nominal.known.insert(4 * *length as u64, 4 * values);
             nominal.known.insert(method.usual_bytes(*length), method.usual_bytes(values as usize));
         }
@@ -83,6 +96,16 @@ impl Nominal {
     #[must_use]
     pub fn length(&self, length: u64) -> u64 {
         self.known.get(&length).copied().unwrap_or_else(|| self.scaled(length))
+    }
+
+    /// Remembers the pieces of a result, whose stand-ins may be as long as another kind of blob.
+    pub(crate) fn note_pieces(&mut self, stream: u16, roots: Vec<Hash>) {
+        self.pieces.extend(roots.into_iter().map(|root| (root, self.piece_lengths[usize::from(stream)])));
+    }
+
+    /// The nominal length of a blob.
+    pub(crate) fn length_of(&self, root: &Hash, length: u64) -> u64 {
+        self.pieces.get(root).copied().unwrap_or_else(|| self.length(length))
     }
 
     /// The rate at which the stand-in's bytes take as long as the nominal ones at this rate.

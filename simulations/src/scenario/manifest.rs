@@ -2,6 +2,7 @@
 
 use driftless_presets::defaults::{MOST_TOKENS, clip_for, deadline_for, method_for, rules_for};
 use driftless_presets::presets::Overrides;
+use driftless_presets::sizing::{Open, Sizing};
 use driftless_presets::{TermsError, step_size, tuning};
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{Data, DeadlineBounds, Manifest, Preset, text};
@@ -11,7 +12,7 @@ use driftless_protocol::model::Model;
 use super::method::MethodChoice;
 use super::task::Loaded;
 use super::{Scenario, ScenarioError, wrong};
-use crate::setup::Setup;
+use crate::setup::{Lie, Setup};
 
 /// What the manifests of all methods have in common.
 struct Draft<'a> {
@@ -22,6 +23,8 @@ struct Draft<'a> {
     /// The model's default hyperparameters. For a cost model, its model is a GPT of the nominal size.
     preset: Preset,
     contributors: u32,
+    /// Whether any peer lies about its updates.
+    has_liars: bool,
 }
 
 impl Scenario {
@@ -38,9 +41,17 @@ impl Scenario {
         let draft = Draft::new(self, task.as_ref(), setup)?;
         let (model, is_private) = (draft.preset.model, draft.is_private());
         let default = method_for(&model, &draft.overrides(None)?, self.from.is_some(), is_private);
-        let nominal = |name| Ok(Manifest { model, ..draft.manifest(Some(name))? });
-        let name = self.method_choice()?.map(|choice| choice.resolve(default, setup, nominal)).transpose()?;
-        setup.manifest = draft.manifest(name)?;
+        let nominal = |name| Ok(Manifest { model, ..draft.manifest(Some(name), None)? });
+        let is_free = !self.session.get("method").is_some_and(toml::Value::is_table) && self.from.is_none();
+        let open = Open {
+            method: is_free && self.codec.is_none() && !is_private && model.is_of_texts(),
+            period: is_free && self.period.is_none(),
+            aggregation: self.aggregation.is_none() && !self.session.contains_key("combine"),
+        };
+        let chosen =
+            self.method_choice()?.map(|choice| choice.resolve(default, open, setup, nominal)).transpose()?;
+        let (name, sizing) = chosen.unzip();
+        setup.manifest = draft.manifest(name, sizing.flatten())?;
         if let Some(task) = &task {
             task.list_pages(&mut setup.manifest)?;
             task.assign(&mut setup.peers, self.split, self.seed)?;
@@ -93,7 +104,8 @@ impl<'a> Draft<'a> {
             (preset.model, preset.method) = (model, method);
         }
         let contributors = setup.peers.iter().filter(|peer| peer.options.contribute).count() as u32;
-        Ok(Draft { scenario, task, base, preset, contributors })
+        let has_liars = setup.peers.iter().any(|peer| matches!(peer.lie, Some(Lie::Values(_))));
+        Ok(Draft { scenario, task, base, preset, contributors, has_liars })
     }
 
     fn is_private(&self) -> bool {
@@ -135,7 +147,7 @@ impl<'a> Draft<'a> {
     }
 
     /// The valid manifest for a method, or for the model's default method.
-    fn manifest(&self, name: Option<MethodName>) -> Result<Manifest, ScenarioError> {
+    fn manifest(&self, name: Option<MethodName>, sizing: Option<Sizing>) -> Result<Manifest, ScenarioError> {
         if let Some(name) = name.filter(|name| name.is_for_silos() && !self.is_private()) {
             let reason = format!("{name} needs peers with their own data; add a `split`, such as \"iid\"");
             return Err(wrong("method", reason));
@@ -155,17 +167,24 @@ impl<'a> Draft<'a> {
         // The budget is the scenario's, whatever the method's preset has.
         manifest.training.budget_tokens = self.base.training.budget_tokens;
         manifest.combine = requested.combine.unwrap_or(manifest.combine);
+        if let Some(sizing) = sizing {
+            manifest = sizing.apply(manifest);
+        }
         let mut manifest = self.with_session(&manifest, name)?;
         refuse_conflicts(&requested, &manifest)?;
         let is_open = |key: &str| !self.scenario.session.contains_key(key);
-        if is_open("rules") {
-            manifest.rules = if name.is_some() { rules_for(&manifest) } else { manifest.needed_rules() };
-        }
+
         if name.is_some() && is_open("max_lag") {
             manifest.max_lag = manifest.usual_max_lag();
         }
         if name.is_some() && is_open("clip") {
             manifest.clip = clip_for(&manifest.committee, manifest.admission, &manifest.method);
+        }
+        if is_open("rules") {
+            // Simulated peers need no invitations, but only liars make the session one of strangers.
+            let trusted = Manifest { clip: manifest.clip.filter(|_| self.has_liars), ..manifest.clone() };
+            manifest.rules =
+                if name.is_some() || self.has_liars { rules_for(&trusted) } else { manifest.needed_rules() };
         }
         manifest.check().map_err(|error| wrong("session", error.to_string()))?;
         Ok(manifest)

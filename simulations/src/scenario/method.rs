@@ -1,5 +1,6 @@
 //! A scenario's method by name, and the choices of `driftless new` and `driftless plan` among the methods.
 
+use driftless_presets::sizing::{self, Open, Sizing};
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::rate::Rate;
 use driftless_protocol::method::MethodName;
@@ -17,7 +18,7 @@ use crate::setup::{PeerSetup, Setup};
 #[serde(try_from = "String")]
 pub(super) enum MethodChoice {
     Named(MethodName),
-    /// The default of `driftless new`, or the method that it suggests if the default does not fit.
+    /// What `driftless new` chooses for these peers and links.
     Auto,
     /// The method that `driftless plan` recommends.
     Recommended,
@@ -36,33 +37,34 @@ impl TryFrom<String> for MethodChoice {
 }
 
 impl MethodChoice {
-    /// Chooses a method for these peers and links. `manifest` builds the session of a method at its nominal size.
+    /// Chooses a method for these peers and links, and with `auto` also the other `open` settings. `manifest` builds the
+    /// session of a method at its nominal size.
     pub(super) fn resolve(
         self,
         default: MethodName,
+        open: Open,
         setup: &Setup,
         manifest: impl Fn(MethodName) -> Result<Manifest, ScenarioError>,
-    ) -> Result<MethodName, ScenarioError> {
+    ) -> Result<(MethodName, Option<Sizing>), ScenarioError> {
         if let MethodChoice::Named(name) = self {
-            return Ok(name);
+            return Ok((name, None));
         }
         let usual = manifest(default)?;
         let around = circumstances(setup, usual.training.budget_tokens);
+        if self == MethodChoice::Auto {
+            let sizing = sizing::choose(default, open, &around, |name| manifest(name).ok());
+            return Ok((sizing.map_or(default, |sizing| sizing.method), sizing));
+        }
         let reasons = |manifest: &Manifest, plan: &Plan| misfits(manifest, &around, Limits::default(), plan);
         let others = MethodName::general().filter(|name| *name != default && !name.is_fine_tuning());
-        let mut fitting = std::iter::once(default).chain(others).filter_map(|name| {
+        let fitting = std::iter::once(default).chain(others).filter_map(|name| {
             let manifest = manifest(name).ok()?;
             let plan = plan(&manifest, &around);
             reasons(&manifest, &plan).is_empty().then_some((name, plan))
         });
-        let chosen = if self == MethodChoice::Auto {
-            fitting.next().map(|(name, _)| name)
-        } else {
-            let fitting: Vec<(MethodName, Plan)> = fitting.collect();
-            let named: Vec<_> = fitting.iter().map(|(name, plan)| (name.as_str(), plan)).collect();
-            recommend(&named).map(|advice| fitting[advice.index].0)
-        };
-        chosen.ok_or_else(|| {
+        let fitting: Vec<(MethodName, Plan)> = fitting.collect();
+        let named: Vec<_> = fitting.iter().map(|(name, plan)| (name.as_str(), plan)).collect();
+        recommend(&named).map(|advice| (fitting[advice.index].0, None)).ok_or_else(|| {
             let reasons: Vec<_> =
                 reasons(&usual, &plan(&usual, &around)).iter().map(ToString::to_string).collect();
             let reasons = reasons.join("; ");

@@ -158,6 +158,9 @@ struct NetworkForm {
     /// Incoming connections that a voter accepts, if not as many as in the node.
     #[serde(default)]
     connection_limit: Option<usize>,
+    /// Whether blobs get only the share of each link that headers and retransmissions leave on real links.
+    #[serde(default)]
+    overhead: bool,
 }
 
 impl Default for NetworkForm {
@@ -171,6 +174,7 @@ impl Default for NetworkForm {
             between: Vec::new(),
             latency_matrix: None,
             connection_limit: None,
+            overhead: false,
         }
     }
 }

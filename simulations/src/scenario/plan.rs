@@ -3,6 +3,7 @@
 use driftless_protocol::agreed::committee::QuorumRule;
 use driftless_protocol::basics::time::Time;
 use driftless_protocol::method::MethodName;
+use driftless_protocol::planner::ON_A_LINE;
 
 use super::{CommitteeForm, MAX_LIMIT, MAX_PEERS, QuorumForm, Scenario, ScenarioError, per_mille, wrong};
 use crate::engine::EngineKind;
@@ -93,6 +94,9 @@ impl Scenario {
         let method = self.configure(&mut setup)?;
         self.fit_budget(&mut setup);
         self.fit_deadline(&mut setup)?;
+        if self.network.overhead {
+            deduct_overhead(&mut setup);
+        }
         let mut wishes = Vec::new();
         let mut first = 0;
         for (index, group) in self.peers.iter().enumerate() {
@@ -159,5 +163,18 @@ impl Scenario {
             }
         }
         Ok(())
+    }
+}
+
+/// Lowers all bandwidths to what the planner expects real links to carry.
+fn deduct_overhead(setup: &mut Setup) {
+    let later = setup.faults.iter_mut().filter_map(|(_, fault)| match fault {
+        Fault::Bandwidth { access, .. } => Some(access),
+        _ => None,
+    });
+    for access in setup.peers.iter_mut().map(|peer| &mut peer.access).chain(later) {
+        for rate in [&mut access.up, &mut access.down].into_iter().flatten() {
+            *rate = (*rate as f64 / ON_A_LINE).ceil() as u64;
+        }
     }
 }

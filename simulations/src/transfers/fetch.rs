@@ -32,7 +32,10 @@ impl World {
             return self
                 .schedule(self.now + NO_SOURCE, Scheduled::Input { peer, life, input: Box::new(input) });
         };
-        self.transfer(Transfer { from, to: peer, life, root, push: None }, self.nominal_length(length));
+        self.transfer(
+            Transfer { from, to: peer, life, root, push: None },
+            self.nominal_length(&root, length),
+        );
         if self.is_slow(from)
             && sources.iter().filter_map(|key| self.index(key)).any(|other| !self.is_slow(other))
         {

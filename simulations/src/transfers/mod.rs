@@ -115,7 +115,10 @@ impl World {
         let Transfer { from, to, life, root, .. } = transfer;
         self.transfers.coming.insert((to, life, root));
         if self.transfers.flows.are_limited(from, to) {
-            let (turn, offered) = (self.priority(from, &root), transfer.push.map(|_| self.now));
+            // As in `node`, members are served first.
+            let turn =
+                if self.topology.is_follower_in_crowd(to) { u64::MAX } else { self.priority(from, &root) };
+            let offered = transfer.push.map(|_| self.now);
             let route = Route { from, to, path: self.network.path(from, to), turn, offered };
             let carried = Carried { transfer, began: self.now, length };
             self.transfers.flows.begin(self.now, route, length, carried);
@@ -156,7 +159,7 @@ impl World {
     ) -> Result<(), Violation> {
         let life = self.peers[peer].life;
         let length = self.peers[peer].disk.blob(&root).map_or(0, |bytes| bytes.len() as u64);
-        let length = self.nominal_length(length);
+        let length = self.nominal_length(&root, length);
         let left = to.iter().filter_map(|key| self.index(key)).collect();
         let (held, running, began, patient_until) = (Vec::new(), BTreeSet::new(), self.now, None);
         let push =
@@ -322,7 +325,7 @@ impl World {
         let fits = self.peers[to].full.is_none();
         match source.disk.blob(&root).filter(|_| there && fits) {
             Some(bytes) => {
-                let length = self.nominal_length(bytes.len() as u64);
+                let length = self.nominal_length(&root, bytes.len() as u64);
                 self.peers[from].traffic.blobs_sent += length;
                 self.peers[to].traffic.blobs_received += length;
                 *self.peers[to].blobs_from.entry(from).or_default() += length;

@@ -44,7 +44,7 @@ impl World {
             Scheduled::Compute { peer, life, job } if self.lives(peer, life) => {
                 let id = job.id;
                 let result = self.compute(peer, *job);
-                self.input(peer, Input::Candidate { id, result })
+                self.input(peer, Input::Computed { id, result })
             }
             Scheduled::Assemble { peer, life, job } if self.lives(peer, life) => {
                 let disk = &self.peers[peer].disk;

@@ -20,6 +20,7 @@ use driftless_protocol::agreed::block::{CertifiedBlock, Height, Slot};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::agreed::state::State;
+use driftless_protocol::agreed::transition::Computed;
 use driftless_protocol::basics::identity::PeerKey;
 use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::basics::verified;
@@ -95,12 +96,12 @@ pub struct World {
     /// After this long peers notice that they do not reach each other any more.
     pub(crate) detection: Span,
     /// Lengths of blobs, if the model is a nominal one.
-    nominal: Option<Nominal>,
+    pub(crate) nominal: Option<Nominal>,
     pub(crate) decided: Vec<Decided>,
     /// Certified blocks as the disks share them.
     blocks: BTreeMap<Height, Vec<Arc<CertifiedBlock>>>,
     /// The latest candidate states by the names of their jobs.
-    pub(crate) candidates: VecDeque<(Hash, State)>,
+    pub(crate) candidates: VecDeque<(Hash, Computed)>,
     /// Validation losses by the digests of what was evaluated.
     evaluated: BTreeMap<Vec<Hash>, Evaluation>,
     pub(crate) checkers: Checkers,
@@ -148,6 +149,8 @@ impl World {
         let liars = setup.peers.iter().zip(&signers).filter(|(peer, _)| peer.lie.is_some());
         let liars = liars.map(|(_, signer)| signer.key()).collect();
         let seats: Vec<bool> = setup.peers.iter().map(|peer| peer.seat).collect();
+        let followers: Vec<bool> =
+            setup.peers.iter().map(|peer| !peer.seat && !peer.options.contribute).collect();
         let index = signers.iter().enumerate().map(|(index, signer)| (signer.key(), index)).collect();
         let peers = signers.into_iter().zip(setup.peers);
         let mut world = World {
@@ -159,7 +162,7 @@ impl World {
             genesis,
             peers: peers.map(|(signer, peer)| Peer::new(peer, signer)).collect(),
             index,
-            topology: Topology::new(setup.seed, &seats),
+            topology: Topology::new(setup.seed, &seats, &followers),
             gossip: Gossip::default(),
             network,
             transfers: Transfers::new(access),
@@ -227,8 +230,8 @@ impl World {
     }
 
     /// What a blob of this length would have in the nominal model.
-    pub(crate) fn nominal_length(&self, length: u64) -> u64 {
-        self.nominal.as_ref().map_or(length, |nominal| nominal.length(length))
+    pub(crate) fn nominal_length(&self, root: &Hash, length: u64) -> u64 {
+        self.nominal.as_ref().map_or(length, |nominal| nominal.length_of(root, length))
     }
 
     /// The one copy of a certified block that all disks share.

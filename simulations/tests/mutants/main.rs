@@ -5,7 +5,7 @@ use driftless_protocol::basics::mutant::Mutant;
 use driftless_sim::search::{Draw, quietly, shrink, try_out};
 
 /// For each mutant, a seed that detects it and the checker that does.
-const CAUGHT: [(Mutant, u64, &str); 22] = [
+const CAUGHT: [(Mutant, u64, &str); 23] = [
     (Mutant::HalfDecides, 3, "quorum"),
     (Mutant::VotesBeforeFsync, 7, "signed once"),
     (Mutant::SkipsLock, 7, "innocent"),
@@ -22,12 +22,13 @@ const CAUGHT: [(Mutant, u64, &str); 22] = [
     (Mutant::BelievesCertificates, 322, "quorum"),
     (Mutant::SaysOnce, 3, "progress"),
     (Mutant::ConvictsVoters, 0, "progress"),
-    (Mutant::SeatsAnybody, 25, "seats"),
+    (Mutant::SeatsAnybody, 29, "seats"),
     (Mutant::HoardsAnnouncements, 0, "bounds"),
     (Mutant::WeighsClaims, 9, "influence"),
     (Mutant::DrawsNewcomers, 3, "influence"),
     (Mutant::ShowsOutEarly, 2, "members"),
     (Mutant::WritesAlways, 5, "caps"),
+    (Mutant::StepsWithExactMean, 9, "fold"),
 ];
 
 /// A single test, because a process has only one enabled mutant at a time.

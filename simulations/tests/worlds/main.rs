@@ -2,6 +2,7 @@
 //! checkers.
 
 mod scenarios;
+mod spot_checks; // dishonest contributors in open sessions
 mod stalls; // members that do not deliver
 #[allow(unreachable_pub)]
 mod support;
@@ -18,6 +19,7 @@ mod digits; // CO2 and error feedback
 mod dishonest_coordinator; // attacks on secure aggregation
 mod ef21; // and what is known of every member's gradient
 mod elections;
+mod encoded_mean; // voters aggregate, and a swarm spreads the result
 mod endings; // stop_at
 mod engines; // losses that are not finite, the product's engine
 mod federated; // FedCompass: no slots, a coordinator

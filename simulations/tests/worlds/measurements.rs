@@ -178,10 +178,13 @@ fn a_period_that_outlasts_the_deadline_is_refused_or_the_deadline_follows_it() {
 #[test]
 fn a_voter_accepts_as_many_connections_as_the_node() {
     let text = "name = 'x'\nduration = '1s'\n[[peers]]\nrole = 'voter'\nstep = '1s'\n\
-                [[peers]]\ncount = 209\nrole = 'follower'\nstep = '1s'\n[network]\n";
+                [[peers]]\ncount = 209\nrole = 'contributor'\nstep = '1s'\n[network]\n";
     // Its four to six neighbours in the mesh do not count.
     assert!((11.0..=13.0).contains(&Run::of(text).number("/refused_peers")));
     assert_eq!(Run::of(&format!("{text}connection-limit = 209")).number("/refused_peers"), 0.0);
+    // Followers have a quarter as many places.
+    let refused = Run::of(&text.replace("contributor", "follower")).number("/refused_peers");
+    assert!((155.0..=157.0).contains(&refused), "{refused}");
 }
 
 #[test]

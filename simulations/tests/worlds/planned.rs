@@ -314,3 +314,20 @@ fn who_was_late_once_is_not_late_again() {
     }
     assert!(late.is_empty(), "{late:.1?}");
 }
+
+#[test]
+fn the_blobs_of_an_encoded_mean_are_as_planned() {
+    let peers = Peers { contributors: 16, voters: 4, followers: 0 };
+    let mut setup = setup(MethodName::TernLoCo, peers);
+    setup.manifest.combine = "encoded-mean".parse().unwrap();
+    setup.manifest.rules = setup.manifest.needed_rules();
+    let (plan, measured) = (planned(&setup, peers), measured(setup, peers));
+    for role in [Role::Voter, Role::Contributor] {
+        let (planned, measured) = (plan.roles.of(role).bytes, measured.of(role));
+        for ratio in
+            [measured.blobs_sent / planned.blobs_sent, measured.blobs_received / planned.blobs_received]
+        {
+            assert!((ratio - 1.0).abs() < 2.0 * ALLOWED, "{role:?}: {measured:?}, planned {planned:?}");
+        }
+    }
+}

@@ -1,4 +1,4 @@
-//! Creates the keys, manifest and folders of a test session whose peers all vote, using the product's own
+//! Creates the keys, manifest and folders of a test session using the product's own
 //! code.
 //!
 //! Each folder holds an invitation that names the other peers, so that `driftless run` dials them.
@@ -49,8 +49,19 @@ pub struct Session {
     pub folders: Vec<Folder>,
 }
 
-/// Creates a session in `dir`, whose peers listen at `homes`.
+/// Creates a session in `dir`, whose peers listen at `homes` and all vote.
 pub fn found(wanted: &Wanted, dir: &Path, homes: &[SocketAddr]) -> Result<Session, Failure> {
+    found_with(wanted, dir, homes, homes.len(), Combine::Mean)
+}
+
+/// The same with another aggregation, where only the first peers vote. The others know only the voters' addresses.
+pub fn found_with(
+    wanted: &Wanted,
+    dir: &Path,
+    homes: &[SocketAddr],
+    voters: usize,
+    combine: Combine,
+) -> Result<Session, Failure> {
     let folders: Vec<Folder> = (0..homes.len())
         .map(|peer| Folder::create(dir.join(format!("peer-{peer}"))).map_err(Failure::setup))
         .collect::<Result<_, _>>()?;
@@ -59,7 +70,7 @@ pub fn found(wanted: &Wanted, dir: &Path, homes: &[SocketAddr]) -> Result<Sessio
         .enumerate()
         .map(|(peer, folder)| identity(wanted.seed, peer, folder))
         .collect::<Result<_, _>>()?;
-    let founding = manifest(wanted, &signers)?;
+    let founding = manifest_with(wanted, &signers[..voters], combine)?;
     let manifest = &founding.manifest;
     let charter = Charter::new(manifest.manifest().clone()).map_err(Failure::setup)?;
     for (peer, folder) in folders.iter().enumerate() {
@@ -88,6 +99,10 @@ fn identity(seed: u64, peer: usize, folder: &Folder) -> Result<Signer, Failure> 
 
 /// The manifest; its seed is derived from the run's seed.
 pub fn manifest(wanted: &Wanted, signers: &[Signer]) -> Result<Founding, Failure> {
+    manifest_with(wanted, signers, Combine::Mean)
+}
+
+fn manifest_with(wanted: &Wanted, signers: &[Signer], combine: Combine) -> Result<Founding, Failure> {
     let creator = signers.first().ok_or_else(|| Failure::setup("a session has peers"))?;
     let mut keys: Vec<_> = signers.iter().map(Signer::key).collect();
     keys.sort_unstable();
@@ -100,7 +115,7 @@ pub fn manifest(wanted: &Wanted, signers: &[Signer]) -> Result<Founding, Failure
         parameters: None,
         committee: Committee::Named { keys, quorum: QuorumRule::TwoThirds },
         admission: Admission::Invitation { issuer: creator.key() },
-        combine: Combine::Mean,
+        combine,
         stop_at: None,
         deadline: wanted.deadline,
     };
@@ -122,7 +137,7 @@ fn invitation(
     let creator = signers.first().ok_or_else(|| Failure::setup("a session has peers"))?;
     // Not all addresses may fit. Each peer lists those after it, so that one of any two knows the other.
     let turn = signers.iter().zip(homes).enumerate().cycle().skip(peer + 1);
-    let others = turn.take(signers.len() - 1);
+    let others = turn.take(signers.len() - 1).filter(|(index, _)| *index < charter.founding_seats().len());
     let address = |(_, (signer, home)): (usize, (&Signer, &SocketAddr))| {
         let id = peer_of(&signer.key()).ok_or_else(|| Failure::setup("a key is not a valid peer id"))?;
         let (ip, port) = (home.ip(), home.port());

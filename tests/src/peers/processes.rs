@@ -101,6 +101,13 @@ impl Processes {
         &self.peers[peer].part
     }
 
+    /// All events that a peer has reported.
+    pub fn said(&self, peer: usize) -> Result<Vec<driftless::cli::report::Line>, Failure> {
+        let path = self.part(peer).records.with_extension("said");
+        let text = std::fs::read_to_string(&path).map_err(Failure::system(path.display().to_string()))?;
+        text.lines().map(|line| serde_json::from_str(line).map_err(Failure::setup)).collect()
+    }
+
     /// The time between two blocks, lately.
     pub fn pace(&self) -> Duration {
         let (Some(first), Some(last)) = (self.pace.front(), self.pace.back()) else {

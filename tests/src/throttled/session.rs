@@ -1,7 +1,5 @@
 //! Runs one session on throttled links for a number of periods.
 
-use std::fs::File;
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -50,7 +48,7 @@ pub fn run(args: &Arguments, name: MethodName, period: Option<u32>, path: &Path)
     let carried = (0..peers).map(|peer| network.carried(peer)).collect::<Result<_, _>>()?;
     let all = processes.all_peers();
     processes.end(&all, libc::SIGINT)?;
-    let said = (0..peers).map(|peer| read(&records(path, peer))).collect::<Result<_, _>>()?;
+    let said = (0..peers).map(|peer| processes.said(peer)).collect::<Result<_, _>>()?;
     Ok(Session { manifest, said, carried })
 }
 
@@ -114,12 +112,4 @@ fn wanted(args: &Arguments, name: MethodName, period: Option<u32>, path: &Path) 
 
 fn records(path: &Path, peer: usize) -> PathBuf {
     path.join(format!("peer-{peer}"))
-}
-
-/// Reads all events of a peer.
-fn read(records: &Path) -> Result<Vec<Line>, Failure> {
-    let path = records.with_extension("said");
-    let error = || Failure::system(path.display().to_string());
-    let lines = BufReader::new(File::open(&path).map_err(error())?).lines();
-    lines.map(|line| serde_json::from_str(&line.map_err(error())?).map_err(Failure::setup)).collect()
 }

@@ -5,10 +5,11 @@ use std::path::Path;
 
 use clap::Args;
 use driftless_protocol::PeerKey;
-use driftless_protocol::agreed::block::{Block, Counted, Evidence, Item, Merged, Payload};
+use driftless_protocol::agreed::block::{Block, Counted, Evidence, Finding, Item, Merged, Payload};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::agreed::transition::Part;
+use driftless_protocol::basics::identity::Signed;
 use serde::Serialize;
 
 use super::StateArgument;
@@ -54,12 +55,24 @@ struct Row {
     joined: Vec<String>,
     left: Vec<String>,
     convicted: Vec<String>,
+    /// The spot checks for which one of them was banned.
+    failed_checks: Vec<FailedCheck>,
     /// Revoked members and invitations.
     revoked: Vec<String>,
     /// Members that were removed for inactivity.
     removed: Vec<String>,
     members: Option<usize>,
     tokens: Option<u64>,
+}
+
+/// A voter's finding against a member.
+#[derive(Debug, Serialize)]
+struct FailedCheck {
+    member: String,
+    voter: String,
+    stream: u16,
+    slot: u32,
+    reason: String,
 }
 
 /// One slot.
@@ -167,11 +180,25 @@ fn row_of(followed: &Followed, charter: &Charter) -> Row {
         joined,
         left,
         convicted,
+        failed_checks: failed_checks(block),
         revoked,
         removed,
         members: after.map(|control| control.members.len()),
         tokens: after.map(|control| control.counted_tokens),
     }
+}
+
+fn failed_checks(block: &Block) -> Vec<FailedCheck> {
+    let findings = block.items.iter().flat_map(|item| match item {
+        Item::Convict(Evidence::FailedChecks(findings)) => &findings[..],
+        _ => &[],
+    });
+    let check = |finding: &Signed<Finding>| {
+        let Finding { member, slot, defect } = finding.content;
+        let (member, voter, reason) = (member.to_string(), finding.by.to_string(), defect?.to_string());
+        Some(FailedCheck { member, voter, stream: slot.stream, slot: slot.ordinal, reason })
+    };
+    findings.filter_map(check).collect()
 }
 
 /// The updates that a coordinator merged, presented as a slot.
@@ -255,6 +282,14 @@ fn write_text(out: &mut impl Write, row: &Row, details: bool) -> std::io::Result
         ("silent", &row.removed),
     ] {
         what.extend(keys.iter().map(|key| format!("{verb} {}", &key[..8])));
+    }
+    if let Some(last) = row.failed_checks.last() {
+        what.push(format!(
+            "{} failed {} spot checks: {}",
+            &last.member[..8],
+            row.failed_checks.len(),
+            last.reason
+        ));
     }
     let what = if what.is_empty() { "nothing".into() } else { what.join("; ") };
     let (block, digest) = (&row.block[..8], &row.digest[..8]);

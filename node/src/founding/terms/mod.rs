@@ -8,6 +8,7 @@ pub(crate) use files::{list_data_as, list_file, list_files};
 use std::path::PathBuf;
 
 use driftless_compute::sequences::is_token_file;
+use driftless_presets::defaults::combine_for;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{
@@ -105,7 +106,12 @@ pub fn found_with(
         ..terms.preset.clone().manifest(terms.committee.clone(), data)
     };
     refuse_open_median(&manifest)?;
-    let manifest = Manifest { rules: rules_for(&manifest), max_lag: manifest.usual_max_lag(), ..manifest };
+    let manifest = Manifest {
+        rules: rules_for(&manifest),
+        max_lag: manifest.usual_max_lag(),
+        combine: combine_for(&manifest),
+        ..manifest
+    };
     let (data, tokenizer) = (terms.data.clone(), terms.tokenizer.clone());
     let files = FoundingFiles { data, tokenizer, ..files };
     complete(manifest, terms.parameters.as_deref(), files, creator)

@@ -170,8 +170,8 @@ impl Driver {
         tokio::task::spawn_blocking(move || {
             let id = job.id;
             let mut read = |root: &Hash| reader.blob(root).map_err(|error| error.to_string());
-            let result = job.run(&mut read);
-            let _ = answers.blocking_send(Input::Candidate { id, result });
+            let result = job.compute(&mut read);
+            let _ = answers.blocking_send(Input::Computed { id, result });
         });
     }
 }

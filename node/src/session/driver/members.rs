@@ -22,6 +22,8 @@ pub(crate) struct Members {
     streams: usize,
     /// Maximum number of contributors selected per slot.
     contributors: usize,
+    /// Whether peers without a seat download results from each other.
+    has_swarm: bool,
     /// Only a closed session checks invitations; any other is open to every peer.
     admissions: Option<Arc<Admissions>>,
     inner: Mutex<Inner>,
@@ -64,6 +66,7 @@ impl Members {
             lengths,
             streams: charter.lengths.len(),
             contributors,
+            has_swarm: charter.manifest.combine.encoding().is_some(),
             admissions,
             inner: Mutex::new(inner),
         }
@@ -98,6 +101,11 @@ impl Members {
     /// Whether this peer may receive the session's messages and blobs.
     pub fn hears(&self, peer: &PeerKey) -> bool {
         self.admissions.as_ref().is_none_or(|admissions| self.knows(peer) || admissions.includes(peer))
+    }
+
+    /// Whether peers without a seat, followers included, download results from each other.
+    pub fn has_swarm(&self) -> bool {
+        self.has_swarm
     }
 
     /// Whether non-members are refused.
@@ -187,6 +195,7 @@ mod tests {
         let inner = Inner { known: known(state), selected, ..Inner::default() };
         Members {
             admissions: None,
+            has_swarm: false,
             lengths: [100, 40].into(),
             streams: 2,
             contributors,

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::limits;
 use driftless_protocol::session::event::{Command, Input};
 use driftless_protocol::session::message::{Introduction, Message};
+use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 use tokio::time::Instant;
 
@@ -75,24 +75,31 @@ impl Driver {
     }
 }
 
-/// Lists the addresses of connected members, voters first. A peer that is not a member gets only the voters', which it
-/// needs to become one.
+/// Lists the addresses of connected members: the voters, then a sample that differs from asker to asker. A peer that is
+/// not a member gets only the voters', which it needs to become one. If results spread through a swarm it needs neighbours
+/// too, and gets any peer that `is_in_session`.
 pub(super) fn introduce(
     neighbours: Vec<(PeerKey, Vec<Multiaddr>)>,
     members: &Members,
     asker: &PeerKey,
+    is_in_session: impl Fn(&PeerKey) -> bool,
 ) -> Vec<Introduction> {
     let (all, voters) = members.members_and_voters();
-    let shared = if all.contains(asker) { &all } else { &voters };
+    let is_shared = |peer: &PeerKey| match all.contains(asker) {
+        true => all.contains(peer),
+        false => voters.contains(peer) || members.has_swarm() && is_in_session(peer) && members.hears(peer),
+    };
     let others = neighbours
         .into_iter()
-        .filter(|(peer, addresses)| peer != asker && shared.contains(peer) && !addresses.is_empty());
+        .filter(|(peer, addresses)| peer != asker && is_shared(peer) && !addresses.is_empty());
     let introduction = |(peer, addresses): (PeerKey, Vec<Multiaddr>)| Introduction {
         peer,
         addresses: to_share(addresses).iter().map(Multiaddr::to_string).collect(),
     };
     let mut introductions: Vec<Introduction> = others.map(introduction).collect();
-    introductions.sort_by_key(|one| (!voters.contains(&one.peer), one.peer));
+    introductions.sort_by_cached_key(|one| {
+        (!voters.contains(&one.peer), Hash::of([asker.0, one.peer.0].as_flattened()))
+    });
     introductions.truncate(limits::PEERS);
     introductions
 }

@@ -29,7 +29,9 @@ impl Driver {
         }
         let (reader, manifest) = (self.parts.reader.clone(), self.parts.manifest.clone());
         if question == Message::GetPeers {
-            let peers = introduce((self.parts.neighbours)(), &self.parts.members, &from);
+            let peers = introduce((self.parts.neighbours)(), &self.parts.members, &from, |peer| {
+                self.addresses.has_greeted(peer)
+            });
             reply.send(Message::Peers(peers).to_bytes());
             return;
         }

@@ -5,9 +5,11 @@
 //! `transition/`.
 
 mod certificate;
+mod finding;
 mod roster;
 
 pub use certificate::{Certificate, CertifiedBlock, Proposal, Step, Vote};
+pub use finding::{Defect, Finding};
 #[doc(hidden)]
 pub use roster::{Roster, RoundKey};
 
@@ -150,7 +152,8 @@ pub struct Reset {
     pub seats: Vec<PeerKey>,
 }
 
-/// The reason to ban a key: two conflicting statements that it signed (equivocation), or a revocation.
+/// The reason to ban a key: two conflicting statements that it signed (equivocation), a revocation, or failed
+/// spot checks.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Evidence {
     /// Two announcements for one slot.
@@ -161,6 +164,8 @@ pub enum Evidence {
     Proposals(Box<[Signed<Proposal>; 2]>),
     /// A revocation. In a closed session, an issuer of invitations may remove a member without evidence.
     Revoked(Signed<Revocation>),
+    /// The findings of a majority of the voters against one member of an open session (rules 6).
+    FailedChecks(Vec<Signed<Finding>>),
 }
 
 /// An issuer's revocation of a member or of an unused invitation.
@@ -248,6 +253,8 @@ pub enum Item {
     Unmask(Vec<Signed<Unmasking>>),
     /// The sites of the open round of secure aggregation, and their round keys (rules 6).
     Roster(Roster),
+    /// The pieces of the encoded mean of the block's closing (rules 6).
+    Result(Vec<Hash>),
 }
 
 /// One step of the chain.
@@ -318,7 +325,26 @@ impl Block {
         let arrived = self.arrivals().map(|arrival| &arrival.update.content.payload);
         let gathered = self.gathered().into_iter().flat_map(|closing| &closing.counted);
         let gathered = gathered.map(|counted| &counted.payload);
-        self.counted().chain(arrived).chain(gathered).filter_map(|payload| Some(payload.blob()?.0))
+        let updates =
+            self.counted().chain(arrived).chain(gathered).filter_map(|payload| Some(payload.blob()?.0));
+        updates.chain(self.result().iter().copied())
+    }
+
+    /// The pieces of its encoded mean; none if peers apply the contributions themselves.
+    pub fn result(&self) -> &[Hash] {
+        let pieces = self.items.iter().find_map(|item| match item {
+            Item::Result(pieces) => Some(&pieces[..]),
+            _ => None,
+        });
+        pieces.unwrap_or_default()
+    }
+
+    /// The blobs that a peer keeps in order to apply it again: its result, or all that it names if it has none.
+    pub fn needed_blobs(&self) -> Vec<Hash> {
+        match self.result() {
+            [] => self.blobs().collect(),
+            pieces => pieces.to_vec(),
+        }
     }
 
     /// The masked contributions that are to be summed.

@@ -20,7 +20,7 @@ use crate::basics::mutant::Mutant;
 /// filled.
 const FEWEST: usize = 4;
 /// The number of counted slots that a candidate needs.
-const CANDIDATE_SLOTS: u32 = 64;
+pub(crate) const CANDIDATE_SLOTS: u32 = 64;
 /// The number of its last 64 selected slots in which a candidate must have been counted: 90%.
 const CANDIDATE_RECENT: u32 = 58;
 

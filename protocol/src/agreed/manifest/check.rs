@@ -122,18 +122,20 @@ impl Manifest {
         let allowed = match oldest {
             RULES => {
                 "4 for this configuration; 5 and 6 are for sessions with private data or for members only, and 6 also for \
-                 language models"
+                 language models and for open sessions with a clip"
             }
-            STRICT_RULES => "6 when token rows are trained beside LoRA adapters",
+            STRICT_RULES => "6 with an encoded mean, or when token rows are trained beside LoRA adapters",
             _ => {
                 "5 with a table schema, fedcompass, secure aggregation, tern-loco or its codec, or a model that \
-                 brings its own settings; 6 is for language models, and for sessions with private data or for members only"
+                 brings its own settings; 6 is for language models, open sessions with a clip, and sessions with private data or \
+                 for members only"
             }
         };
         let closed = self.rules > oldest && (self.data.is_private() || self.is_for_members());
         // A dataset may be stored as tokens, which only these rules know. The manifest does not say what its files hold.
-        let tokenized = self.rules == STRICT_RULES && self.model.is_of_texts();
-        need(self.rules == oldest || closed || tokenized, "rules", self.rules, allowed)
+        let strict =
+            self.rules == STRICT_RULES && (self.model.is_of_texts() || self.averages_unknown_members());
+        need(self.rules == oldest || closed || strict, "rules", self.rules, allowed)
     }
 
     fn check_model_and_method(&self) -> Result<(), ManifestError> {
@@ -268,6 +270,17 @@ impl Manifest {
                 "training.optimizer",
                 "something else",
                 "sgd with a fedhyper rule that adapts the learning rate at every step",
+            );
+        }
+        if self.combine.encoding().is_some() {
+            let allowed = "an encoded mean of 1 to 32 pieces, in a valid codec other than masked";
+            need(self.combine.is_possible(), "combine", self.combine, allowed)?;
+            let averages = self.method.averaged_codec().is_some();
+            return need(
+                averages,
+                "combine",
+                self.combine,
+                "mean, because this method does not average updates in slots",
             );
         }
         if matches!(self.combine, Combine::Mean | Combine::RadialDirectional) {

@@ -50,8 +50,8 @@ pub use signed::SignedManifest;
 pub const RULES: u32 = 4;
 /// The next version of the rules. [`Manifest::needed_rules`] lists the features that require it.
 pub const TABLE_RULES: u32 = 5;
-/// [`TABLE_RULES`] with stricter checks against dishonest members. New sessions with secure aggregation use these rules,
-/// and any session with private data or for members only may use them.
+/// [`TABLE_RULES`] with the encoded mean and stricter checks against dishonest members. New open sessions and those with
+/// secure aggregation use these rules, and any session with private data or for members only may use them.
 pub const STRICT_RULES: u32 = 6;
 
 /// The configuration of a session.
@@ -332,7 +332,7 @@ impl Manifest {
 
     /// The lowest rules under which this configuration is valid.
     fn oldest_rules(&self) -> u32 {
-        if matches!(self.model, Model::TokenRows(_)) {
+        if matches!(self.model, Model::TokenRows(_)) || self.combine.encoding().is_some() {
             return STRICT_RULES;
         }
         let described = self.data.schema().is_some() || matches!(self.model, Model::Dense(_));
@@ -351,6 +351,17 @@ impl Manifest {
     pub fn is_for_members(&self) -> bool {
         let elected = matches!(self.committee, Committee::Elected { .. });
         self.admission != Admission::Open && (self.data.is_private() || !elected)
+    }
+
+    /// Whether any key may contribute to a clipped mean. Under [`STRICT_RULES`], contributions to such a session are
+    /// clipped by chunk and spot-checked.
+    #[doc(hidden)]
+    pub fn averages_unknown_members(&self) -> bool {
+        let is_mean = matches!(self.combine, Combine::Mean | Combine::EncodedMean(_));
+        self.admission == Admission::Open
+            && self.clip.is_some()
+            && is_mean
+            && self.method.averaged_codec().is_some()
     }
 
     /// How contributions in a codec are aggregated.

@@ -1,6 +1,8 @@
 //! The expensive half of a state transition: decodes the blobs, aggregates them and takes the outer
 //! step.
 
+mod averaging;
+
 use std::sync::Arc;
 
 use super::{Aggregation, Federated, Part, Plan, blob_root};
@@ -26,13 +28,31 @@ pub struct CandidateJob {
     state: State,
     plan: Plan,
     audits: Arc<[Audit]>,
+    /// The pieces to apply in place of the contributions.
+    result: Vec<Hash>,
+    /// A blob to return for a spot check.
+    sample: Option<Hash>,
+}
+
+/// Returns a blob's bytes by its root.
+type Read<'a> = &'a mut dyn FnMut(&Hash) -> Result<Vec<u8>, String>;
+
+/// All that a [`CandidateJob`] produces.
+#[derive(Debug, Clone)]
+pub struct Computed {
+    /// The state after the block.
+    pub state: State,
+    /// The contribution that the session wants to spot-check.
+    pub sample: Option<Vec<u8>>,
+    /// The result's pieces with their roots, if the job encoded a mean.
+    pub(crate) pieces: Vec<(Hash, Vec<u8>)>,
 }
 
 /// Why a candidate state could not be computed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CandidateError {
     /// A blob could not be read.
-    #[error("cannot read blob {root} of member {member}: {reason}")]
+    #[error("cannot read blob {root}: {reason}")]
     Missing {
         /// Whose blob.
         member: PeerKey,
@@ -91,7 +111,7 @@ pub enum CandidateError {
 impl CandidateJob {
     /// Prepares the job.
     pub fn new(id: u64, charter: Arc<Charter>, state: State, plan: Plan) -> CandidateJob {
-        CandidateJob { id, charter, state, plan, audits: Arc::default() }
+        CandidateJob { id, charter, state, plan, audits: Arc::default(), result: Vec::new(), sample: None }
     }
 
     /// Makes the job fail if a contribution contradicts one of these audits.
@@ -102,6 +122,9 @@ impl CandidateJob {
 
     /// The blobs it reads.
     pub fn blobs(&self) -> Vec<Hash> {
+        if !self.result.is_empty() {
+            return self.result.clone();
+        }
         let parts = self.plan.aggregations.iter().flat_map(|aggregation| &aggregation.parts);
         let parts = parts.map(|part| &part.payload);
         let arrived = self.plan.federated.arrived.iter().map(|(.., payload)| payload);
@@ -122,7 +145,7 @@ impl CandidateJob {
                 hasher.update(&wire::encode(&(&part.payload, part.weight, part.missed)));
             }
         }
-        hasher.update(&wire::encode(&self.plan.federated.merged));
+        hasher.update(&wire::encode(&(&self.plan.federated.merged, &self.result)));
         for Audit { member, step, listed, found } in self.audits.iter() {
             let bytes = wire::encode(&(step, listed, &found.bytes, found.noise.to_bits()));
             hasher.update(&member.0).update(&bytes);
@@ -134,20 +157,26 @@ impl CandidateJob {
     ///
     /// Contributions are added in member-key order; the arithmetic is plain f32 (no fused
     /// multiply-add, no transcendental), so every machine gets the same bits.
-    pub fn run(
-        mut self,
-        read: &mut dyn FnMut(&Hash) -> Result<Vec<u8>, String>,
-    ) -> Result<State, CandidateError> {
+    pub fn run(self, read: Read<'_>) -> Result<State, CandidateError> {
+        self.compute(read).map(|computed| computed.state)
+    }
+
+    /// Like [`run`](Self::run), with what a voter needs besides the state.
+    #[doc(hidden)]
+    pub fn compute(mut self, read: Read<'_>) -> Result<Computed, CandidateError> {
         if !crate::method::float_environment_is_standard() {
             return Err(CandidateError::FloatEnvironment);
         }
+        let (sample, mut pieces) = (self.read_sample(read), Vec::new());
         for aggregation in self.plan.aggregations.clone().iter() {
-            self.outer_step(aggregation, read)?;
+            pieces.extend(
+                self.outer_step(aggregation, read)?.into_iter().map(|piece| (Hash::of(&piece), piece)),
+            );
         }
         self.merge(read)?;
         self.state.control = self.plan.control;
         self.state.forget_estimates();
-        Ok(self.state)
+        Ok(Computed { state: self.state, sample, pieces })
     }
 
     /// Detects a flipped bit in memory before it is used. A sole voter would otherwise certify the
@@ -175,64 +204,71 @@ impl CandidateJob {
         Ok(())
     }
 
+    /// Closes one slot. Returns the pieces of its result, if it encodes one.
     fn outer_step(
         &mut self,
         aggregation: &Aggregation,
-        read: &mut dyn FnMut(&Hash) -> Result<Vec<u8>, String>,
-    ) -> Result<(), CandidateError> {
+        read: Read<'_>,
+    ) -> Result<Vec<Vec<u8>>, CandidateError> {
         let slot = aggregation.slot;
         let fragment = usize::from(slot.stream);
-        let payloads = aggregation.parts.iter().map(|part| payload_bytes(part.member, &part.payload, read));
-        let payloads = payloads.collect::<Result<Vec<_>, _>>()?;
-        let contribution = |(part, bytes): (&Part, Vec<u8>)| Contribution {
-            bytes,
-            tokens: part.weight.max(1),
-            missed: u32::from(part.missed),
-        };
-        let contributions: Vec<_> = aggregation.parts.iter().zip(payloads).map(contribution).collect();
         self.check_pages(fragment)?;
         let mut arrays: Vec<Vec<f32>> =
             self.state.arrays.iter().map(|array| array[fragment].to_vec()).collect();
-        let charter = self.charter.clone();
-        let manifest = &charter.manifest;
-        let stepped = match &manifest.method {
-            Method::OneByte(method) => {
-                let logs = self.logs(method, aggregation, &contributions)?;
-                let opening = self.charter.opening(&self.state, slot, aggregation.drawn);
-                method.replay(&mut arrays[0], &opening, &logs);
-                Ok(())
-            }
-            Method::Ef21(method) => self.descend(method, aggregation, &contributions, &mut arrays),
-            Method::StreamingDiLoCo(StreamingDiLoCo { codec: Codec::Masked, .. }) => {
-                sum(aggregation, &contributions, &mut arrays, &manifest.method)
-            }
-            Method::StreamingDiLoCo(StreamingDiLoCo { codec, .. })
-            | Method::SparseLoCo(SparseLoCo { codec, .. })
-            | Method::TernLoCo(TernLoCo { codec, .. })
-            | Method::Co2(Co2 { codec, .. }) => {
-                manifest.method.outer_step(&mut arrays, &contributions, manifest.aggregation(*codec))
-            }
-            Method::FedCompass(_) => unreachable!("sessions of this method have no slots"),
+        let pieces = match self.charter.manifest.combine.encoding().filter(|_| !self.result.is_empty()) {
+            Some(encoding) => self.apply_result(encoding, slot, &mut arrays, read).map(|()| Vec::new())?,
+            None => self.apply_contributions(aggregation, &mut arrays, read)?,
         };
-        stepped.map_err(|(index, reason)| {
-            let member = aggregation.parts[index].member;
-            CandidateError::Contribution { member, slot, reason }
-        })?;
         if arrays.iter().flatten().any(|value| !value.is_finite()) {
             return Err(CandidateError::NotFinite(slot));
         }
         for (array, values) in self.state.arrays.iter_mut().zip(arrays) {
             array[fragment] = Array::new(&values);
         }
-        Ok(())
+        Ok(pieces)
+    }
+
+    fn apply_contributions(
+        &mut self,
+        aggregation: &Aggregation,
+        arrays: &mut [Vec<f32>],
+        read: Read<'_>,
+    ) -> Result<Vec<Vec<u8>>, CandidateError> {
+        let slot = aggregation.slot;
+        let contribution = |part: &Part| {
+            let bytes = payload_bytes(part.member, &part.payload, read)?;
+            Ok(Contribution { bytes, tokens: part.weight.max(1), missed: u32::from(part.missed) })
+        };
+        let contributions = aggregation.parts.iter().map(contribution).collect::<Result<Vec<_>, _>>()?;
+        let (charter, mut pieces) = (self.charter.clone(), Vec::new());
+        let stepped = match &charter.manifest.method {
+            Method::OneByte(method) => {
+                let logs = self.logs(method, aggregation, &contributions)?;
+                let opening = self.charter.opening(&self.state, slot, aggregation.drawn);
+                method.replay(&mut arrays[0], &opening, &logs);
+                Ok(())
+            }
+            Method::Ef21(method) => self.descend(method, aggregation, &contributions, arrays),
+            method @ Method::StreamingDiLoCo(StreamingDiLoCo { codec: Codec::Masked, .. }) => {
+                sum(aggregation, &contributions, arrays, method)
+            }
+            Method::StreamingDiLoCo(StreamingDiLoCo { codec, .. })
+            | Method::SparseLoCo(SparseLoCo { codec, .. })
+            | Method::TernLoCo(TernLoCo { codec, .. })
+            | Method::Co2(Co2 { codec, .. }) => {
+                self.average(*codec, aggregation, &contributions, arrays).map(|encoded| pieces = encoded)
+            }
+            Method::FedCompass(_) => unreachable!("sessions of this method have no slots"),
+        };
+        stepped.map(|()| pieces).map_err(|(index, reason)| {
+            let member = aggregation.parts[index].member;
+            CandidateError::Contribution { member, slot, reason }
+        })
     }
 
     /// Applies the updates of a FedCompass session one after another. An unusable update is rejected
     /// when it arrives.
-    fn merge(
-        &mut self,
-        read: &mut dyn FnMut(&Hash) -> Result<Vec<u8>, String>,
-    ) -> Result<(), CandidateError> {
+    fn merge(&mut self, read: Read<'_>) -> Result<(), CandidateError> {
         let Federated { arrived, merged, .. } = &*self.plan.federated;
         let Some(codec) =
             self.charter.manifest.method.codec().filter(|_| !arrived.is_empty() || !merged.is_empty())
@@ -345,11 +381,7 @@ fn sum(
     Ok(())
 }
 
-fn payload_bytes(
-    member: PeerKey,
-    payload: &Payload,
-    read: &mut dyn FnMut(&Hash) -> Result<Vec<u8>, String>,
-) -> Result<Vec<u8>, CandidateError> {
+fn payload_bytes(member: PeerKey, payload: &Payload, read: Read<'_>) -> Result<Vec<u8>, CandidateError> {
     match payload {
         Payload::Inline(bytes) => Ok(bytes.clone()),
         Payload::Blob { root, .. } | Payload::Masked { root, .. } => {

@@ -9,12 +9,15 @@ mod candidate;
 #[allow(unreachable_pub)]
 mod contributions;
 mod federated;
+pub(crate) mod findings;
 mod invitations;
 #[allow(unreachable_pub)]
 pub(crate) mod masked;
 mod statements;
 
 pub use super::plan::{Aggregation, Federated, Part, Plan};
+#[doc(hidden)]
+pub use candidate::Computed;
 pub use candidate::{CandidateError, CandidateJob};
 pub use contributions::blob_root;
 pub(crate) use contributions::check_counted;
@@ -45,8 +48,8 @@ pub enum Invalid {
         /// The height that would.
         expected: u64,
     },
-    /// Items are not in the order reset, close or arrive, join, leave, convict, stand, roll, merge, seats, or one
-    /// comes twice of which there is one.
+    /// Items are not in the order reset, close or arrive, join, leave, convict, stand, roll, merge, result, seats,
+    /// or one comes twice of which there is one.
     #[error("item {0} is out of order")]
     ItemOrder(usize),
     /// The slot is not the next of its stream.
@@ -101,17 +104,25 @@ pub struct Parent<'a> {
 /// Checks `items` of a block on `parent` and plans its application.
 pub fn check(charter: &Charter, parent: Parent<'_>, items: &[Item]) -> Result<Plan, Invalid> {
     let plan = plan_on(charter, parent, items)?;
-    names_results(&parent.state.control, &plan, items).map(|()| plan)
+    names_results(charter, &parent.state.control, &plan, items).map(|()| plan)
 }
 
 /// Plans the application of a new block, and appends its consequences to `items`: merged updates and
-/// changed seats.
+/// changed seats. A result is known only once it is computed, and [`name_result`] adds it then.
 pub(crate) fn compose(charter: &Charter, parent: Parent<'_>, items: &mut Vec<Item>) -> Result<Plan, Invalid> {
     let plan = plan_on(charter, parent, items)?;
     let merged = &plan.federated.merged;
     items.extend((!merged.is_empty()).then(|| Item::Merge(merged.clone())));
     items.extend(seating(&parent.state.control, &plan.control).map(Item::Seats));
     Ok(plan)
+}
+
+/// Adds the pieces of a result, if there are any, to the items of a new block.
+pub(crate) fn name_result(items: &mut Vec<Item>, pieces: Vec<Hash>) {
+    if !pieces.is_empty() {
+        let result = Item::Result(pieces);
+        items.insert(items.partition_point(|item| item_order(item) < item_order(&result)), result);
+    }
 }
 
 fn plan_on(charter: &Charter, parent: Parent<'_>, items: &[Item]) -> Result<Plan, Invalid> {
@@ -147,14 +158,29 @@ fn seating(before: &ControlPage, after: &ControlPage) -> Option<Seating> {
 }
 
 /// Checks that the consequences that a block lists are the actual ones.
-fn names_results(before: &ControlPage, plan: &Plan, items: &[Item]) -> Result<(), Invalid> {
-    let (mut seats, mut merged) = (None, &[][..]);
+fn names_results(
+    charter: &Charter,
+    before: &ControlPage,
+    plan: &Plan,
+    items: &[Item],
+) -> Result<(), Invalid> {
+    let (mut seats, mut merged, mut pieces) = (None, &[][..], None);
     for item in items {
         match item {
             Item::Seats(seating) => seats = Some(seating),
             Item::Merge(named) => merged = named,
+            Item::Result(roots) => pieces = Some(roots.len()),
             _ => {}
         }
+    }
+    let has_mean = plan.aggregations.iter().any(|aggregation| !aggregation.parts.is_empty());
+    if pieces
+        != charter.manifest.combine.encoding().filter(|_| has_mean).map(|encoding| encoding.pieces.into())
+    {
+        return Err(Invalid::Statement {
+            item: items.len(),
+            reason: "the block does not name the pieces of its result",
+        });
     }
     if merged != plan.federated.merged {
         return Err(Invalid::Merged);
@@ -175,7 +201,7 @@ pub fn follow(
 ) -> Result<Plan, Invalid> {
     continues_page(control, parent, block)?;
     let plan = plan(charter, control, parent, &block.items, &|_| None)?;
-    names_results(control, &plan, &block.items).map(|()| plan)
+    names_results(charter, control, &plan, &block.items).map(|()| plan)
 }
 
 /// `base` gives the digest of the outer pages that the next slot of a stream is taken against, if they are
@@ -196,6 +222,7 @@ fn plan(
     control.height += 1;
     let (mut aggregations, mut federated) = (Vec::new(), Federated::default());
     check_order(items)?;
+    check_closings(charter, items)?;
     masked::check_turn(charter, before, items)?;
     let ground = Ground { charter, control: before, parent, base, scope };
     let mut masks = None;
@@ -225,7 +252,7 @@ fn plan(
             }
             Item::Clock(at) => pass(charter, &mut control, *at, &mut federated).map_err(statement)?,
             // These are compared with the result at the end.
-            Item::Seats(_) | Item::Merge(_) => {}
+            Item::Seats(_) | Item::Merge(_) | Item::Result(_) => {}
         }
     }
     federated::end(charter, &mut control, &mut federated);
@@ -251,6 +278,7 @@ fn check_order(items: &[Item]) -> Result<(), Invalid> {
                 | Item::Roster(_)
                 | Item::Gather(_)
                 | Item::Unmask(_)
+                | Item::Result(_)
         );
         let alone = matches!(pair[0], Item::Reset(_) | Item::Roster(_) | Item::Gather(_))
             && !matches!(pair[1], Item::Seats(_));
@@ -259,6 +287,15 @@ fn check_order(items: &[Item]) -> Result<(), Invalid> {
         }
     }
     Ok(())
+}
+
+/// A block has one result, so with an encoded mean it closes one slot.
+fn check_closings(charter: &Charter, items: &[Item]) -> Result<(), Invalid> {
+    let second = items.iter().enumerate().filter(|(_, item)| matches!(item, Item::Close(_))).nth(1);
+    match second.filter(|_| charter.manifest.combine.encoding().is_some()) {
+        Some((index, _)) => Err(Invalid::ItemOrder(index)),
+        None => Ok(()),
+    }
 }
 
 /// Whether `block` continues the chain after `parent`.
@@ -286,6 +323,7 @@ fn item_order(item: &Item) -> (u8, u16) {
         Item::Stand(_) => (5, 0),
         Item::Roll(_) => (6, 0),
         Item::Merge(_) => (7, 0),
+        Item::Result(_) => (7, 1),
         Item::Seats(_) => (8, 0),
     }
 }

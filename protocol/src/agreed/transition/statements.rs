@@ -1,6 +1,7 @@
 //! Validates and applies the signed statements in a block: joins, leaves, bans, candidacies, roll calls
 //! and resets.
 
+use super::findings::failing_member;
 use super::invitations::{check_guest, forget_role, may_stand, note_grant, revoked};
 use crate::agreed::block::{Evidence, Grant, Height, Join, Leave, Presence, Reset, Role, Roll, Stand};
 use crate::agreed::charter::Charter;
@@ -115,6 +116,8 @@ pub(crate) fn check_evidence(
     let (key, known) = match evidence {
         // The key may be an invitation's, or belong to a peer that has not joined yet.
         Evidence::Revoked(statement) => (revoked(charter, control, statement)?, true),
+        // The member may have been removed meanwhile for the slots that left it out.
+        Evidence::FailedChecks(findings) => (failing_member(charter, scope, control, findings)?, true),
         _ => {
             let key = guilty(scope, evidence).ok_or("the evidence does not show conflicting signatures")?;
             (key, control.has_part(&key))
@@ -260,8 +263,8 @@ pub(crate) fn guilty(scope: Scope, evidence: &Evidence) -> Option<PeerKey> {
         Evidence::Proposals(pair) => contradiction(scope, Domain::Proposal, pair, |a, b| {
             (a.height, a.attempt) == (b.height, b.attempt)
         }),
-        // A revocation is not a proof.
-        Evidence::Revoked(_) => None,
+        // These are statements of other peers, not proofs.
+        Evidence::Revoked(_) | Evidence::FailedChecks(_) => None,
     }
 }
 

@@ -122,7 +122,7 @@ impl CodecError {
 }
 
 /// The largest magnitude, or something that is not finite if any value is.
-fn largest_magnitude(block: &[f32]) -> f32 {
+pub(super) fn largest_magnitude(block: &[f32]) -> f32 {
     // The bit patterns of magnitudes sort like their values, and NaN comes after infinity.
     let bits = block.iter().fold(0, |largest: u32, value| largest.max(value.to_bits() & 0x7fff_ffff));
     f32::from_bits(bits)
@@ -269,6 +269,17 @@ impl Codec {
             left -= decoded.len();
         }
         Ok(())
+    }
+
+    /// Visits the values that a checked payload sends, with their indices, in ascending order.
+    pub(crate) fn for_each_value(&self, bytes: &[u8], values: usize, mut visit: impl FnMut(usize, f32)) {
+        let Some(dense) = self.dense() else { return self.for_each_kept(bytes, values, visit) };
+        let mut buffer = [0.0; statistical::CHUNK];
+        for (bytes, start) in bytes.chunks(dense.bytes).zip((0..values).step_by(dense.values)) {
+            let decoded = &mut buffer[..dense.values.min(values - start)];
+            self.decode_chunk(bytes, decoded);
+            (start..).zip(decoded).for_each(|(at, value)| visit(at, *value));
+        }
     }
 
     /// Whether every value is sent.

@@ -61,7 +61,8 @@ pub(super) fn encode_chunk(chunk: &[f32], out: &mut Vec<u8>) {
     for (sum, count) in sums.iter().zip(counts) {
         let mean = if count == 0 { 0.0 } else { sum / f64::from(count) };
         let limit = f64::from(f16::MAX);
-        out.extend_from_slice(&f16::from_f64(mean.clamp(-limit, limit)).to_le_bytes());
+        // `from_f64` rounds twice on some CPUs, and voters must all encode a result to the same bytes.
+        out.extend_from_slice(&f16::from_f64_const(mean.clamp(-limit, limit)).to_le_bytes());
     }
     for [a, b, c, d] in codes[..chunk.len().next_multiple_of(4)].as_chunks::<4>().0 {
         out.push(a | b << 2 | c << 4 | d << 6);

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::agreed::block::Block;
+use crate::agreed::block::{Block, Payload};
 use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::time::{Span, Time};
 use crate::session::context::Context;
@@ -95,6 +95,12 @@ impl Blobs {
         missing.collect()
     }
 
+    /// The pieces of a block's result that are missing, with their sources.
+    pub fn missing_pieces(&self, cx: &Context, block: &Block) -> Vec<(Hash, u64, Vec<PeerKey>)> {
+        let missing = needed_blobs(cx, block).into_iter().filter(|(root, _)| !self.holds(root));
+        missing.map(|(root, length)| (root, length, cx.shuffled_voters(&root))).collect()
+    }
+
     fn is_at_hand(&self, root: &Hash) -> bool {
         self.held.contains(root) || self.fetching.contains_key(root)
     }
@@ -135,6 +141,17 @@ impl Blobs {
         if self.fetching.get(root).is_some_and(|again| again.is_some_and(|again| again <= now)) {
             self.fetching.remove(root);
         }
+    }
+}
+
+/// The pieces of a valid block's result, or its contributions if it has none, with their lengths.
+pub(in crate::session) fn needed_blobs(cx: &Context, block: &Block) -> Vec<(Hash, u64)> {
+    match block.closings().next().filter(|_| !block.result().is_empty()) {
+        Some(closing) => {
+            let (length, _) = cx.charter.result_bytes(closing.slot.stream);
+            block.result().iter().map(|root| (*root, length)).collect()
+        }
+        None => block.counted().filter_map(Payload::blob).collect(),
     }
 }
 

@@ -22,10 +22,12 @@ impl Collect {
         let (drawn, seats) = (cx.ground().drawn(cx.state.control.closed[0]), &cx.state.control.seats);
         let is_prompt =
             |key: &PeerKey| *key == cx.me || cx.connected.contains(key) && !self.slots.is_always_late(key);
+        // Other members never need a contribution to an encoded mean.
+        let only_voters = cx.charter.manifest.combine.encoding().is_some();
         let has_prompt_voter = seats.iter().any(is_prompt);
         let wanted = |key: &&PeerKey| match seats.contains(key) {
             true => is_prompt(key) || !has_prompt_voter,
-            false => drawn.contains(key) && is_prompt(key),
+            false => drawn.contains(key) && is_prompt(key) && !only_voters,
         };
         let mut circle: Vec<PeerKey> = cx.connected.iter().chain([&cx.me]).filter(wanted).copied().collect();
         circle.sort_unstable();
@@ -38,6 +40,12 @@ impl Collect {
     /// voters without a copy, the first after the author asks the author, the next ones ask its mirrors,
     /// and so on. This balances the load whichever mirror finished first.
     pub fn holders(&self, cx: &Context, author: PeerKey, mirrors: &[PeerKey]) -> Vec<PeerKey> {
+        if cx.charter.manifest.combine.encoding().is_some() {
+            // If each author serves all voters, no link carries more as the session grows.
+            let mut mirrors = mirrors.to_vec();
+            cx.shuffle(&mut mirrors, &cx.head);
+            return [vec![author], mirrors].concat();
+        }
         let circle = self.circle_after(cx, &author);
         // Those without a seat do not ask yet.
         let mut asking = circle.iter().skip(COPIES).filter(|key| cx.state.control.seats.contains(key));

@@ -4,26 +4,30 @@
 pub(super) mod blobs;
 pub(super) mod coordinating;
 pub mod deadlines;
+mod findings;
 pub mod grace;
 mod listed;
 pub(super) mod masked;
 mod mirrors;
 pub(super) mod priorities;
 pub mod slots;
+pub(super) mod spot_checks;
 
 use std::collections::BTreeSet;
 
 use super::context::Context;
-use super::event::Record;
+use super::event::{Output, Record};
 use super::machines::batch::Batch;
-use crate::agreed::block::{Announcement, Evidence, Slot};
+use crate::agreed::block::{Announcement, Block, Evidence, Slot};
 use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::time::Time;
 use blobs::{Blobs, FETCH_AGAIN};
 use coordinating::Coordinating;
+use findings::Findings;
 use masked::MaskedRound;
 use slots::{Slots, Verdict};
+use spot_checks::SpotChecks;
 
 /// This peer's view of all members' contributions.
 pub(super) struct Collect {
@@ -31,6 +35,8 @@ pub(super) struct Collect {
     pub blobs: Blobs,
     pub coordinating: Coordinating,
     pub masked: MaskedRound,
+    pub spot_checks: SpotChecks,
+    findings: Findings,
     /// The contributions counted by the last block that closed a slot.
     counted: Vec<(Slot, Hash)>,
 }
@@ -42,6 +48,8 @@ impl Collect {
             blobs: Blobs::default(),
             coordinating: Coordinating::default(),
             masked: MaskedRound::default(),
+            spot_checks: SpotChecks::new(cx.head_at),
+            findings: Findings::default(),
             counted: Vec::new(),
         }
     }
@@ -51,6 +59,8 @@ impl Collect {
         let early = self.slots.refresh(now, cx.ground());
         self.blobs.slow = self.slots.slow_sources();
         self.begin_masked_height(now, cx);
+        self.spot_checks.forget_stale(cx);
+        self.findings.forget_stale(cx);
         early
     }
 
@@ -77,6 +87,9 @@ impl Collect {
                     if self.blobs.held.contains(&root) {
                         self.slots.blob_stored(now, &root);
                     }
+                }
+                if self.findings.leaves_out(cx, &announcement.by) {
+                    self.slots.leave_out(&announcement.by);
                 }
                 Ok(true)
             }
@@ -105,6 +118,21 @@ impl Collect {
     pub fn store(&mut self, cx: &mut Context, root: Hash, bytes: Vec<u8>) {
         cx.persist(Record::Blob { root, bytes });
         self.hold(cx, root);
+    }
+
+    /// Deletes the contributions that a block's result stands for, unless the history is kept or they are `needed`.
+    pub fn forget_averaged(&mut self, cx: &mut Context, block: &Block, needed: &BTreeSet<Hash>) {
+        if block.result().is_empty() || cx.options.keep_history {
+            return;
+        }
+        let roots = block.counted().filter_map(|payload| Some(payload.blob()?.0));
+        let roots: Vec<Hash> = roots.filter(|root| !needed.contains(root)).collect();
+        for root in &roots {
+            self.blobs.forget(root);
+        }
+        if !roots.is_empty() {
+            cx.outputs.push_back(Output::Forget(roots));
+        }
     }
 
     /// Records that a blob is in the store. If the entry is evicted, a later fetch is answered by the
@@ -139,5 +167,7 @@ impl Collect {
         self.slots.holdings(&cx.charter, to);
         self.coordinating.holdings(to);
         self.masked.holdings(to);
+        self.spot_checks.holdings(to);
+        self.findings.holdings(to);
     }
 }

@@ -52,12 +52,13 @@ impl Collect {
         Priorities::new(self.counted.iter().copied().map(due), open.map(due).collect())
     }
 
-    /// Remembers the contributions of the last block that closed a slot.
+    /// Remembers the contributions, or the result, of the last block that closed a slot.
     pub fn keep_counted(&mut self, block: &Block) {
         if block.closings().next().is_some() {
             let counted = block.closings().flat_map(|closing| {
-                let blobs = closing.counted.iter().filter_map(|counted| counted.payload.blob());
-                blobs.map(|(root, _)| (closing.slot, root))
+                let blobs = closing.counted.iter().filter_map(|counted| Some(counted.payload.blob()?.0));
+                let blobs = blobs.filter(|_| block.result().is_empty()).chain(block.result().iter().copied());
+                blobs.map(|root| (closing.slot, root))
             });
             self.counted = counted.collect();
         }

@@ -7,10 +7,11 @@ use super::training::{Next, SavedTraining, Training};
 use super::worker::{EngineFailure, Evaluation, Work, WorkDone};
 use crate::agreed::block::{Block, Height, Slot, Work as ClaimedWork};
 use crate::basics::identity::PeerKey;
-use crate::basics::time::Time;
+use crate::basics::time::{Span, Time};
 use crate::basics::wire;
 use crate::method::one_byte::Measurement;
 use crate::session::collect::slots::Slots;
+use crate::session::collect::spot_checks::Check;
 use crate::session::context::Context;
 use crate::session::event::{Checkpoint, Event, Output, Record, Waiting};
 use crate::session::machines::catch_up::CatchUp;
@@ -42,6 +43,7 @@ enum Order {
     Evaluate,
     /// With the slot of the batch.
     Measure(Slot),
+    SpotCheck(Check),
 }
 
 /// A result of the engine that other parts need.
@@ -50,6 +52,8 @@ pub(in crate::session) enum Product {
     Update { slot: Slot, work: ClaimedWork, bytes: Vec<u8> },
     /// A step's one-byte samples: this peer's own, or another member's recomputed for an audit.
     Samples { slot: Slot, step: u32, member: PeerKey, found: Measurement },
+    /// A spot check has ended after this long, with a score unless the engine failed.
+    Score { check: Check, took: Span, score: Option<f32> },
 }
 
 /// The engine's current command, and its pending tasks besides training.
@@ -62,6 +66,8 @@ pub(in crate::session) struct Orders {
     restore: Option<Vec<u8>>,
     /// The validation loss is wanted.
     evaluate: bool,
+    /// A spot check that waits for the engine.
+    pub check: Option<(Check, Work)>,
     pub evaluated: bool,
     pub saved: bool,
 }
@@ -135,6 +141,12 @@ impl Contribute {
         let ending = cx.is_complete() || stopping;
         if let Some((order, work)) = self.upkeep(cx, ending) {
             self.orders.order(now, cx, order, work);
+            return false;
+        }
+        if let Some((check, work)) =
+            self.orders.check.take_if(|_| !ending && self.training.halted().is_none())
+        {
+            self.orders.order(now, cx, Order::SpotCheck(check), work);
             return false;
         }
         !ending && self.train(now, cx, readiness, catch_up)
@@ -250,6 +262,13 @@ impl Contribute {
             (Order::Save(height, saved), WorkDone::Saved(engine)) => {
                 self.orders.checkpoint(now, cx, height, saved, engine)
             }
+            (Order::SpotCheck(check), done) => {
+                let score = if let WorkDone::SpotChecked(score) = done { Some(score) } else { None };
+                if let WorkDone::Failed(failure) = done {
+                    self.engine_failed(cx, stopping, Order::SpotCheck(check.clone()), failure);
+                }
+                return Some(Product::Score { check, took: now.since(since), score });
+            }
             (order, WorkDone::Failed(failure)) => self.engine_failed(cx, stopping, order, failure),
             _ => {}
         }
@@ -271,6 +290,7 @@ impl Contribute {
                 cx.warn(format!("cannot compute the validation loss: {failure}"));
             }
             _ if matches!(failure, EngineFailure::Lost(_)) => {}
+            Order::SpotCheck(_) => cx.warn(format!("skipping a spot check: {failure}")),
             Order::Train | Order::Encode { .. } | Order::Change | Order::Measure(_) => {
                 stop_training(cx, &mut self.training, &failure);
             }

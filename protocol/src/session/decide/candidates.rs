@@ -10,7 +10,9 @@ use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::Hash;
 use crate::basics::time::Time;
 use crate::method::one_byte::Audit;
+use crate::session::collect::Collect;
 use crate::session::collect::slots::Slots;
+use crate::session::collect::spot_checks::Check;
 use crate::session::context::{Context, MAX_CHECKING};
 use crate::session::event::Output;
 use crate::session::machines::batch::Batch;
@@ -25,8 +27,8 @@ pub(in crate::session) enum Purpose {
     Propose { height: Height, attempt: Attempt, items: Vec<Item> },
     /// To vote on a proposal.
     Check(Proposed),
-    /// To apply a certified block.
-    Apply(CertifiedBlock),
+    /// To apply a certified block, from its contributions or from its result.
+    Apply { certified: CertifiedBlock, from_result: bool },
 }
 
 /// A proposal that is being validated.
@@ -43,6 +45,8 @@ pub(in crate::session) struct Proposed {
 pub(in crate::session) struct Candidates {
     next_id: u64,
     running: Option<(u64, Purpose)>,
+    /// The spot check whose blob the running job returns.
+    pub check: Option<Check>,
     /// States whose digest matched, by block hash.
     ready: BTreeMap<Hash, State>,
     /// Proposals waiting for their blobs or their turn.
@@ -68,7 +72,7 @@ impl Candidates {
     }
 
     pub fn is_applying(&self) -> bool {
-        matches!(self.running, Some((_, Purpose::Apply(_))))
+        matches!(self.running, Some((_, Purpose::Apply { .. })))
     }
 
     /// Queues a proposal for validation. Returns the one that is evicted for it, if any.
@@ -109,14 +113,20 @@ impl Candidates {
         now: Time,
         cx: &mut Context,
         open_batch: Option<&Batch>,
-        slots: &Slots,
+        collect: &Collect,
         purpose: Purpose,
         plan: Plan,
     ) {
         let id = self.next_id;
         self.next_id += 1;
-        let audits = audits(now, cx, open_batch, slots, &purpose, &plan);
+        let audits = audits(now, cx, open_batch, &collect.slots, &purpose, &plan);
+        self.check = plan.aggregations.first().and_then(|closed| collect.choose_check(now, cx, closed.slot));
         let job = CandidateJob::new(id, cx.charter.clone(), cx.state.clone(), plan).with_audits(audits);
+        let job = job.with_sample(self.check.as_ref().map(|check| check.root));
+        let job = match &purpose {
+            Purpose::Apply { certified, from_result: true } => job.applying_result(&certified.block),
+            _ => job,
+        };
         self.running = Some((id, purpose));
         cx.outputs.push_back(Output::Evaluate(job));
     }
@@ -141,7 +151,7 @@ fn audits(
 ) -> Arc<[Audit]> {
     let Some(batch) = open_batch else { return Arc::default() };
     let doubted = match purpose {
-        Purpose::Apply(_) => false,
+        Purpose::Apply { .. } => false,
         Purpose::Propose { .. } => true,
         Purpose::Check(_) => slots.may_object(now, cx.ground(), batch.slot),
     };

@@ -6,6 +6,7 @@ use super::candidates::{Proposed, Purpose};
 use crate::agreed::block::Block;
 use crate::agreed::state::State;
 use crate::agreed::transition::CandidateError;
+use crate::basics::identity::Hash;
 use crate::basics::mutant::Mutant;
 use crate::basics::time::Time;
 use crate::session::collect::Collect;
@@ -76,7 +77,7 @@ impl Decide {
             return Some(proposed);
         }
         let plan = proposed.plan.clone();
-        self.candidates.evaluate(now, cx, open_batch, &collect.slots, Purpose::Check(proposed), plan);
+        self.candidates.evaluate(now, cx, open_batch, collect, Purpose::Check(proposed), plan);
         None
     }
 
@@ -87,17 +88,19 @@ impl Decide {
         cx: &mut Context,
         proposed: Proposed,
         result: Result<State, CandidateError>,
+        pieces: &[Hash],
     ) {
         let (hash, height) = (proposed.block.hash(), proposed.block.height);
         match result {
             Ok(state) => {
                 self.voting.took(now, proposed.since);
-                let valid = state.digest() == proposed.block.digest || Mutant::BelievesProposers.lives();
+                let agrees = state.digest() == proposed.block.digest && pieces == proposed.block.result();
+                let valid = agrees || Mutant::BelievesProposers.lives();
                 if valid {
                     self.candidates.keep(hash, state);
                 } else {
                     cx.warn(format!(
-                        "the digest proposed for height {height} differs from this peer's: voting nil"
+                        "the digest or result proposed for height {height} differs from this peer's: voting nil"
                     ));
                 }
                 self.voting.consensus.validity(now, hash, valid);

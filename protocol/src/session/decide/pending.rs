@@ -95,14 +95,21 @@ impl Pending {
     }
 
     pub fn keep_evidence(&mut self, cx: &mut Context, evidence: Evidence) {
-        if self.evidence.len() >= MAX_PENDING || self.evidence.contains(&evidence) {
+        let is_known = |known: &Evidence| match (known, &evidence) {
+            (Evidence::FailedChecks(known), Evidence::FailedChecks(new)) => known
+                .first()
+                .zip(new.first())
+                .is_some_and(|(known, new)| known.content.member == new.content.member),
+            _ => *known == evidence,
+        };
+        if self.evidence.len() >= MAX_PENDING || self.evidence.iter().any(is_known) {
             return;
         }
         let control = &cx.state.control;
         let Ok(key) = transition::check_evidence(&cx.charter, cx.scope(), control, &evidence) else {
             return;
         };
-        if !matches!(evidence, Evidence::Revoked(_)) {
+        if !matches!(evidence, Evidence::Revoked(_) | Evidence::FailedChecks(_)) {
             cx.warn(format!("{} equivocated: it signed two conflicting messages", key.short()));
         }
         self.evidence.push(evidence);

@@ -49,7 +49,7 @@ impl Decide {
                         now,
                         cx,
                         open_batch,
-                        &collect.slots,
+                        collect,
                         Purpose::Propose { height, attempt, items },
                         plan,
                     );
@@ -97,7 +97,7 @@ fn trim(closing: &mut Closing, most: usize) {
 
 /// As many of the items as a block holds, closings first: what is left over goes into the next.
 fn within_limits(closings: impl Iterator<Item = Item>, statements: Vec<Item>) -> Vec<Item> {
-    /// What a block holds beside its items, generously.
+    /// What a block holds beside these items, generously: its header, its result and new seats.
     const REST: usize = 2048;
     let mut left = limits::BLOCK - REST;
     let mut items = Vec::new();
@@ -106,7 +106,7 @@ fn within_limits(closings: impl Iterator<Item = Item>, statements: Vec<Item>) ->
             trim(closing, left);
         }
         let length = wire::encode(&item).len();
-        if length <= left && items.len() < limits::ITEMS {
+        if length <= left && items.len() + 2 < limits::ITEMS {
             left -= length;
             items.push(item);
         }

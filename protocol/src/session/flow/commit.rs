@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::agreed::block::CertifiedBlock;
+use crate::agreed::block::{Block, CertifiedBlock};
 use crate::agreed::election::Sitting;
 use crate::agreed::state::State;
 use crate::basics::identity::Hash;
@@ -58,7 +58,7 @@ impl Session {
         self.contribute.applied(now, &self.cx, &block, &counted);
         self.collect.keep_counted(&block);
         self.decide.pending.forget_stale(&mut self.cx);
-        self.cancel_transfers();
+        self.cancel_transfers(&block);
         report(&mut self.cx, &block, was_member);
         if !durable {
             self.contribute.masks.applied(&mut self.cx, &block);
@@ -68,6 +68,9 @@ impl Session {
         }
         if let Some(turn) = turn {
             self.follow.spreading.spread(now, &mut self.cx, turn, certified);
+        }
+        if !durable {
+            self.follow.swarm.offer(&mut self.cx, &self.collect, &block);
         }
         if self.cx.state.control.generation != generation {
             self.renew_signatures(now);
@@ -199,9 +202,14 @@ impl Session {
         roots
     }
 
-    /// Gives up fetches and pushes that the new head made useless.
-    fn cancel_transfers(&mut self) {
+    /// Gives up the fetches, pushes and contributions that the new head made useless.
+    fn cancel_transfers(&mut self, block: &Block) {
         let needed = self.needed_blobs();
+        // The closed slot is still among the open ones, and an equal blob may be on its way to another.
+        let open = self.collect.slots.blobs().chain(self.contribute.outgoing.blobs());
+        let later = open.filter(|(slot, _)| block.closings().all(|closing| closing.slot != *slot));
+        let later = later.map(|(_, root)| root).collect();
+        self.collect.forget_averaged(&mut self.cx, block, &later);
         let mut given_up = self.collect.blobs.keep(&needed, |root| self.follow.catch_up.wants_page(root));
         given_up.extend(self.contribute.outgoing.take_dropped());
         if !given_up.is_empty() {

@@ -2,8 +2,8 @@
 
 use crate::agreed::block::Announcement;
 use crate::agreed::state::State;
-use crate::agreed::transition::CandidateError;
-use crate::basics::identity::{PeerKey, Signed};
+use crate::agreed::transition::{self, CandidateError, Computed};
+use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::time::Time;
 use crate::session::Session;
 use crate::session::contribute::orders::Product;
@@ -20,6 +20,8 @@ impl Session {
     /// Advances the batch of steps and keeps the engine busy.
     pub(in crate::session) fn work(&mut self, now: Time) {
         let Session { cx, contribute, collect, follow, restart, stepping, participation, .. } = self;
+        collect.spot_checks.is_enabled =
+            cx.is_voter() && cx.options.contribute && !contribute.training.is_paused();
         stepping.make_progress(now, cx, &mut contribute.training, &mut collect.slots);
         if contribute.drive_engine(
             now,
@@ -55,7 +57,7 @@ impl Session {
     }
 
     pub(in crate::session) fn engine_answered(&mut self, now: Time, done: WorkDone) {
-        let Session { cx, contribute, collect, restart, stepping, participation, .. } = self;
+        let Session { cx, contribute, collect, decide, restart, stepping, participation, .. } = self;
         match contribute.work_done(now, cx, participation.is_stopping(), &mut collect.slots, done) {
             Some(Product::Update { slot, work, bytes }) => {
                 let ready = contribute.encoded(now, cx, restart.readiness(), collect, (slot, work), bytes);
@@ -66,6 +68,11 @@ impl Session {
             }
             Some(Product::Samples { slot, step, member, found }) => {
                 audited(&mut contribute.training, slot, step, member, found)
+            }
+            Some(Product::Score { check, took, score }) => {
+                if let Some(evidence) = collect.end_check(now, cx, &check, took, score) {
+                    decide.pending.keep_evidence(cx, evidence);
+                }
             }
             None => {}
         }
@@ -175,9 +182,11 @@ impl Session {
         &mut self,
         now: Time,
         id: u64,
-        result: Result<State, CandidateError>,
+        result: Result<Computed, CandidateError>,
     ) {
         let Some(purpose) = self.decide.candidates.finished(id) else { return };
+        let pieces = result.as_ref().map(Computed::roots).unwrap_or_default();
+        let result = result.map(|computed| self.take_by_products(&purpose, &pieces, computed));
         match (&purpose, &result) {
             (_, Err(CandidateError::Missing { root, reason, .. })) => {
                 self.collect.blob_lost(now, &mut self.cx, *root, reason)
@@ -193,15 +202,33 @@ impl Session {
             _ => {}
         }
         match (purpose, result) {
-            (Purpose::Propose { height, attempt, items }, Ok(state)) => {
+            (Purpose::Propose { height, attempt, mut items }, Ok(state)) => {
+                transition::name_result(&mut items, pieces);
                 self.decide.proposal_ready(now, &self.cx, height, attempt, items, state);
             }
-            (Purpose::Propose { .. }, Err(_)) | (Purpose::Apply(_), Err(CandidateError::Missing { .. })) => {}
+            (Purpose::Propose { .. }, Err(_))
+            | (Purpose::Apply { .. }, Err(CandidateError::Missing { .. })) => {}
             (Purpose::Check(proposed), result) => {
-                self.decide.proposal_checked(now, &mut self.cx, proposed, result)
+                self.decide.proposal_checked(now, &mut self.cx, proposed, result, &pieces)
             }
-            (Purpose::Apply(certified), result) => self.conclude(now, compare_digests(certified, result)),
+            (Purpose::Apply { certified, .. }, result) => {
+                self.conclude(now, compare_digests(certified, result))
+            }
         }
+    }
+
+    /// Stores a job's result and queues its spot check. The pieces are durable before this voter votes, so a quorum can
+    /// serve every certified result.
+    fn take_by_products(&mut self, purpose: &Purpose, roots: &[Hash], computed: Computed) -> State {
+        let Session { cx, contribute, collect, decide, .. } = self;
+        if !matches!(purpose, Purpose::Check(proposed) if proposed.block.result() != roots) {
+            computed.pieces.into_iter().for_each(|(root, bytes)| collect.store(cx, root, bytes));
+        }
+        if let Some((check, update)) = decide.candidates.check.take().zip(computed.sample) {
+            let work = collect.spot_checks.begin(cx, &check, update);
+            contribute.orders.check = Some((check, work));
+        }
+        computed.state
     }
 
     /// A contribution turned out not to be usable: propose without it.

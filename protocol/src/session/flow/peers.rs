@@ -31,6 +31,7 @@ impl Session {
             collect.slots.went(peer);
         }
         follow.catch_up.forget(&peer);
+        follow.swarm.forget(&peer);
         restart.will_not_answer(&peer);
     }
 
@@ -40,6 +41,7 @@ impl Session {
         self.follow.catch_up.will_not_answer(&peer);
         self.collect.slots.began_anew(peer);
         self.collect.masked.forget_key(&peer);
+        self.follow.swarm.forget(&peer);
         if self.cx.connected.contains(&peer) {
             self.introduce(peer);
         }

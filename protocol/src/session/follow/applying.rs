@@ -2,7 +2,7 @@
 //! digest with the certified one.
 
 use super::Follow;
-use crate::agreed::block::{CertifiedBlock, Height};
+use crate::agreed::block::{CertifiedBlock, Height, Slot};
 use crate::agreed::state::State;
 use crate::agreed::transition::{CandidateError, Plan};
 use crate::basics::identity::Hash;
@@ -51,6 +51,15 @@ impl Follow {
     /// The state on which the next block was to be applied is not the head any more.
     pub fn give_up(&mut self) {
         self.applying = None;
+        self.swarm.give_up();
+    }
+
+    /// The pieces of the next block's result, with their slot.
+    pub fn awaited_pieces(&self) -> impl Iterator<Item = (Slot, Hash)> {
+        let block = self.applying.as_ref().map(|applying| &applying.certified.block);
+        let slots =
+            block.into_iter().flat_map(|block| block.closings().map(move |closing| (closing.slot, block)));
+        slots.flat_map(|(slot, block)| block.result().iter().map(move |root| (slot, *root)))
     }
 
     /// Whether this blob may have been the last one missing.
@@ -90,7 +99,9 @@ impl Follow {
             self.applying = self.next_certified(cx, source).map(Applying::new);
         }
         let Applying { certified, hash, plan, lacks } = self.applying.as_mut()?;
-        if lacks.is_some_and(|root| collect.blobs.is_on_its_way(&root)) {
+        if self.swarm.is_waiting(now, &collect.blobs)
+            || lacks.is_some_and(|root| collect.blobs.is_on_its_way(&root))
+        {
             return None;
         }
         if let Some(state) = candidates.take(hash) {
@@ -114,19 +125,20 @@ impl Follow {
             },
         };
         collect.take_listed(cx, open_batch, block);
-        let missing = collect.blobs.missing_blobs(cx, block);
-        if let Some((root, ..)) = missing.first() {
+        let mut missing = collect.blobs.missing_blobs(cx, block);
+        // A voter that has all contributions computes the result instead of downloading it.
+        let from_result = !missing.is_empty() && !block.result().is_empty();
+        if from_result {
+            missing = collect.blobs.missing_pieces(cx, block);
+        }
+        let Some((root, ..)) = missing.first() else {
+            let purpose = Purpose::Apply { certified: certified.clone(), from_result };
+            candidates.evaluate(now, cx, open_batch, collect, purpose, plan.clone());
+            return None;
+        };
+        if matches!(source, Source::Disk(_)) || !self.swarm.begin(now, cx, &mut collect.blobs, block) {
             *lacks = Some(*root);
             collect.blobs.fetch_all(now, cx, missing);
-        } else {
-            candidates.evaluate(
-                now,
-                cx,
-                open_batch,
-                &collect.slots,
-                Purpose::Apply(certified.clone()),
-                plan.clone(),
-            );
         }
         None
     }
@@ -134,6 +146,7 @@ impl Follow {
     /// Handles a failed fetch. If the next block needs the blob, a snapshot may have to replace it.
     pub fn blob_failed(&mut self, cx: &Context, root: Hash) {
         self.catch_up.page_failed(&root);
+        self.swarm.failed(&root);
         let names = |applying: &Applying| applying.certified.block.blobs().any(|named| named == root);
         if self.applying.as_ref().is_some_and(names) {
             self.catch_up.blob_failed(cx.height(), cx.charter.manifest.snapshot_every);

@@ -1,5 +1,5 @@
 //! Follows the chain: `blocks` and `offers` get it from other peers, `applying` computes its states,
-//! `snapshots` stores them, and `spreading` gossips new blocks.
+//! `snapshots` stores them, `spreading` gossips new blocks, and `swarm` spreads their blobs.
 
 pub(super) mod applying;
 mod blocks;
@@ -8,6 +8,7 @@ mod offers;
 pub(super) mod report;
 pub(super) mod snapshots;
 mod spreading;
+mod swarm;
 
 pub use super::machines::{cadence, catch_up, writes};
 
@@ -19,6 +20,7 @@ use catch_up::CatchUp;
 use ciphers::Ciphers;
 use snapshots::Snapshots;
 use spreading::Spreading;
+use swarm::Swarm;
 
 /// This peer's state for following the chain.
 pub(super) struct Follow {
@@ -27,6 +29,7 @@ pub(super) struct Follow {
     applying: Option<Applying>,
     pub snapshots: Snapshots,
     pub spreading: Spreading,
+    pub swarm: Swarm,
     pub ciphers: Ciphers,
     pub next_beacon: Time,
     /// The position of the next neighbour to get a beacon.
@@ -40,6 +43,7 @@ impl Follow {
             applying: None,
             snapshots: Snapshots::default(),
             spreading: Spreading::default(),
+            swarm: Swarm::default(),
             ciphers: Ciphers::new(&cx.charter),
             next_beacon: cx.head_at,
             beacon_turn: 0,
@@ -48,6 +52,7 @@ impl Follow {
 
     pub fn holdings(&self, cx: &Context, to: Tell<'_>) {
         self.snapshots.holdings(to);
+        self.swarm.holdings(to);
         self.catch_up.holdings(cx.charter.shape().most_pages(), to);
     }
 }

@@ -12,6 +12,9 @@ use crate::session::context::Context;
 use crate::session::event::{Event, Output, Record};
 use crate::session::message::SnapshotOffer;
 
+/// A peer with this many neighbours besides the voters downloads a snapshot from them.
+const ENOUGH_SOURCES: usize = 6;
+
 impl Follow {
     pub fn snapshot_received(
         &mut self,
@@ -99,10 +102,16 @@ impl Follow {
     /// Each page is first requested from a different peer, to spread the load.
     fn fetch_page(&self, cx: &mut Context, blobs: &mut Blobs, root: Hash) {
         let Some((index, length)) = self.catch_up.page_place(&root) else { return };
-        let mut sources: Vec<PeerKey> = cx.connected.iter().copied().collect();
-        let first = index % sources.len().max(1);
-        sources.rotate_left(first);
-        blobs.fetch(cx, root, length, sources);
+        let (mut voters, mut others): (Vec<PeerKey>, Vec<PeerKey>) =
+            cx.connected.iter().partition(|key| cx.voters().contains(key));
+        // A few neighbours alone would be slower than they and the voters together.
+        if others.len() < ENOUGH_SOURCES {
+            others = std::mem::take(&mut voters).into_iter().chain(others).collect();
+            others.sort_unstable();
+        }
+        let first = index % others.len().max(1);
+        others.rotate_left(first);
+        blobs.fetch(cx, root, length, [others, voters].concat());
     }
 
     /// Pages that failed are asked for again.

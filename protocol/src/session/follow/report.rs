@@ -1,6 +1,6 @@
 //! Emits the events and warnings with which a block is reported to the user.
 
-use crate::agreed::block::{Block, Evidence, Item, Payload, Slot};
+use crate::agreed::block::{Block, Evidence, Finding, Item, Payload, Slot};
 use crate::session::context::Context;
 use crate::session::event::Event;
 
@@ -21,6 +21,17 @@ pub(in crate::session) fn report(cx: &mut Context, block: &Block, was_member: bo
         last: cx.is_complete(),
     });
     for item in &block.items {
+        if let Item::Convict(Evidence::FailedChecks(findings)) = item
+            && let Some(Finding { member, defect: Some(defect), .. }) =
+                findings.last().map(|finding| &finding.content)
+        {
+            let who = if *member == cx.me { "this peer".into() } else { member.short() };
+            cx.warn(format!(
+                "{who} was banned at height {} after {} failed spot checks: {defect}",
+                block.height,
+                findings.len()
+            ));
+        }
         if let Item::Convict(Evidence::Revoked(statement)) = item {
             cx.event(Event::Revoked { key: statement.content.key, height: block.height });
         }

@@ -11,6 +11,7 @@ use crate::agreed::block::{CertifiedBlock, Height};
 use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::Hash;
 use crate::basics::time::{Span, Time};
+use crate::session::collect::blobs::needed_blobs;
 use crate::session::context::{Context, page_bytes};
 use crate::session::event::{Output, Record, Snapshot};
 
@@ -56,7 +57,10 @@ impl Snapshots {
     /// A block was applied: what it counted was written, and a snapshot may be due.
     pub fn is_due(&mut self, now: Time, cx: &mut Context, certified: &CertifiedBlock) -> bool {
         let height = certified.block.height;
-        cx.writes.contributed(now, counted_bytes(&certified.block));
+        let block = &certified.block;
+        let needed: u64 = needed_blobs(cx, block).iter().map(|(_, length)| length).sum();
+        let averaged = if cx.is_voter() && !block.result().is_empty() { counted_bytes(block) } else { 0 };
+        cx.writes.contributed(now, needed + averaged);
         if let Some(bytes) = cx.writes.excess(now) {
             let (day, budget) = (bytes / 1_000_000_000, cx.options.writes_per_day / 1_000_000_000);
             cx.warn(format!(
@@ -66,7 +70,7 @@ impl Snapshots {
                  (H)"
             ));
         }
-        self.counted.insert(height, certified.block.blobs().collect());
+        self.counted.insert(height, block.needed_blobs());
         let every = u64::from(cx.charter.manifest.snapshot_every);
         let occasion = height.is_multiple_of(every);
         cx.is_complete() || (occasion && cx.writes.snapshots.is_due_at(now, height / every))

@@ -6,8 +6,8 @@ mod tests;
 use bincode::{Decode, Encode};
 
 use crate::agreed::block::{
-    Admittance, Announcement, Block, CertifiedBlock, Height, HeldOut, Join, Leave, Presence, Proposal, Reset,
-    Revocation, RoundKey, Slot, Stand, Unmasking, Vote,
+    Admittance, Announcement, Block, CertifiedBlock, Finding, Height, HeldOut, Join, Leave, Presence,
+    Proposal, Reset, Revocation, RoundKey, Slot, Stand, Unmasking, Vote,
 };
 use crate::agreed::circle::Circle;
 use crate::agreed::committee::MAX_SEATS;
@@ -137,6 +137,15 @@ pub enum Message {
         /// The peer that used it.
         guest: PeerKey,
     },
+    /// Which blobs of a block the sender cannot serve. Neighbours exchange these to download from each other.
+    Pieces {
+        /// The block's height.
+        height: Height,
+        /// Their positions among the pieces of its result, or among its contributions if it has none.
+        missing: Vec<u16>,
+    },
+    /// The outcome of a voter's spot check, for the other voters (rules 6).
+    Finding(Signed<Finding>),
 }
 
 /// Where a peer listens on the control plane, as another one knows it.
@@ -235,6 +244,7 @@ impl Message {
             Message::Samples { bytes, .. } | Message::List { bytes, .. } if bytes.len() > limits::SAMPLES => {
                 out("samples")
             }
+            Message::Pieces { missing, .. } if missing.len() > limits::BLOBS => out("pieces"),
             Message::Unmask(statement) if !is_possible(statement) => out("parts of masks"),
             Message::Reset(reset) if reset.content.seats.len() > MAX_SEATS => out("seats"),
             Message::Statements(statements) => check_statements(what, statements),

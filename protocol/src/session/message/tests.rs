@@ -1,5 +1,6 @@
 //! Tests of the messages' golden bytes, and of rejected input.
 
+use crate::agreed::block::{Defect, Finding};
 use proptest::prelude::*;
 
 use super::{BlockReply, Introduction, Message, SnapshotOffer, Statements};
@@ -187,6 +188,17 @@ fn golden_bytes_of_federated_items() {
     assert_eq!(Message::Circle(circle).to_bytes(), golden);
     let redeemed = Message::Redeemed { ticket: PeerKey([4; 32]), guest: PeerKey([8; 32]) };
     assert_eq!(redeemed.to_bytes(), [&[32][..], &[4; 32], &[8; 32]].concat());
+    assert_eq!(Message::Pieces { height: 9, missing: vec![0, 300] }.to_bytes(), [33, 9, 2, 0, 251, 44, 1]);
+    assert_eq!(encode(&Item::Result(vec![Hash([6; 32])])), [&[14, 1][..], &[6; 32]].concat());
+    let content = Finding {
+        member: PeerKey([4; 32]),
+        slot: Slot { stream: 1, ordinal: 2 },
+        defect: Some(Defect::RaisesLoss),
+    };
+    let finding = Signed { by: PeerKey([8; 32]), content, signature: Signature([7; 64]) };
+    let found = [&[8; 32][..], &[4; 32], &[1, 2, 1, 2], &[7; 64]].concat();
+    assert_eq!(Message::Finding(finding.clone()).to_bytes(), [&[34][..], &found].concat());
+    assert_eq!(encode(&Evidence::FailedChecks(vec![finding])), [&[4, 1][..], &found].concat());
     let merged =
         Merged { member: PeerKey([8; 32]), number: 2, base: 6, steps: 15, rate: 0.5_f32.to_bits(), payload };
     let golden = [&[10, 1][..], &[8; 32], &[2, 6, 15, 252, 0, 0, 0, 63, 1, 2, 7, 8]].concat();

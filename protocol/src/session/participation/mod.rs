@@ -8,6 +8,7 @@ use super::machines::catch_up::CatchUp;
 use super::message::Message;
 use super::readiness::Readiness;
 use crate::agreed::block::{Height, Join, Leave, Role, Stand};
+use crate::agreed::election::CANDIDATE_SLOTS;
 use crate::agreed::transition;
 use crate::basics::identity::Domain;
 use crate::basics::time::{Span, Time};
@@ -19,6 +20,11 @@ const JOIN_AGAIN: Span = Span::seconds(2);
 /// The interval at which a candidacy that is not in a block yet is resent.
 const STAND_AGAIN: Span = Span::seconds(5);
 
+/// With an encoded mean, a candidate waits this many more slots for each halving of its bandwidth, ...
+const SLOTS_PER_DOUBLING: u32 = 4;
+/// ... from this many doublings of the session's minimum down.
+const DOUBLINGS: u32 = 6;
+
 /// What this peer asked for, and how it ends.
 #[derive(Default)]
 pub(super) struct Participation {
@@ -29,6 +35,8 @@ pub(super) struct Participation {
     pub keeps_serving: bool,
     /// While this peer does not train: the height at which it last told the voters so.
     pub paused_at: Option<Height>,
+    /// How long this peer's pushes take.
+    pub push_time: Span,
 }
 
 impl Participation {
@@ -104,7 +112,21 @@ impl Participation {
         let member = cx.state.control.member(&cx.me)?;
         let may = readiness.may_sign() && self.ending.is_none() && readiness.knows_itself();
         let may = may && (!stands || transition::may_stand(&cx.charter, &cx.state.control, &cx.me));
-        (cx.is_elected() && member.stands != stands && may).then_some(stands)
+        let is_due = || !stands || member.counted >= self.slots_before_standing(cx);
+        (cx.is_elected() && member.stands != stands && may && is_due()).then_some(stands)
+    }
+
+    /// Voters that encode the mean download all contributions, so members with fast links should get the seats. Each
+    /// stands the later, the slower it has measured its pushes. No peer has to believe another's bandwidth for that.
+    fn slots_before_standing(&self, cx: &Context) -> u32 {
+        let manifest = &cx.charter.manifest;
+        if manifest.combine.encoding().is_none() {
+            return 0;
+        }
+        let bytes = manifest.method.usual_bytes(cx.charter.lengths[0]).saturating_mul(1_000_000);
+        let doublings =
+            (bytes / self.push_time.0.max(1) / manifest.slowest_link).checked_ilog2().unwrap_or(0);
+        CANDIDATE_SLOTS + SLOTS_PER_DOUBLING * DOUBLINGS.saturating_sub(doublings)
     }
 
     /// When this peer next repeats a request to join, to leave or for a seat.

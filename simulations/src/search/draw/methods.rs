@@ -4,8 +4,11 @@ use driftless_protocol::agreed::manifest::Pacing;
 use driftless_protocol::method::codec::{Codec, Ternary, TopK};
 use driftless_protocol::method::one_byte::{Directions, Estimator};
 use driftless_protocol::method::{
-    Co2, Combine, Ef21, Method, OneByte, SparseLoCo, StreamingDiLoCo, TernLoCo,
+    Co2, Combine, Ef21, EncodedMean, Method, OneByte, SparseLoCo, StreamingDiLoCo, TernLoCo,
 };
+
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::session::Options;
 
 use crate::random::Random;
 use crate::setup::{Lie, PeerSetup, Setup};
@@ -88,5 +91,24 @@ pub(super) fn batches_of_steps(setup: &mut Setup) {
         peer.lie = Some(Lie::Invents);
         // The Byzantine peer is removed and rejoins repeatedly, which takes two heights each time.
         setup.manifest.stop_at = setup.manifest.stop_at.map(|tokens| tokens / 2);
+    }
+}
+
+/// Voters may encode the mean. Such a session gets more peers without a seat, for its swarm.
+pub(super) fn encoded_mean(setup: &mut Setup) {
+    let mut random = Random::new(setup.seed, "encoded mean");
+    let manifest = &mut setup.manifest;
+    let averages =
+        !matches!(manifest.method, Method::Ef21(_) | Method::OneByte(_)) && manifest.combine == Combine::Mean;
+    if !random.chance(300) || !averages {
+        return;
+    }
+    let codec = [Codec::Statistical, Codec::E3M0, Codec::Uniform { bits: 4 }][random.below(3) as usize];
+    manifest.combine = Combine::EncodedMean(EncodedMean { codec, pieces: 1 + random.below(8) as u8 });
+    manifest.rules = manifest.needed_rules();
+    for _ in 0..random.below(4) {
+        let peer = if random.chance(700) { PeerSetup::contributor() } else { PeerSetup::follower() };
+        let options = Options { keep_history: random.chance(300), ..peer.options };
+        setup.peers.push(PeerSetup { step: Span::millis(50 + random.below(200)), options, ..peer });
     }
 }

@@ -16,7 +16,7 @@ use crate::flows::Access;
 use crate::network::{Link, Reach};
 use crate::random::Random;
 use crate::setup::{Lie, PeerSetup, Setup};
-use methods::{batches_of_steps, gradients, method, training_on};
+use methods::{batches_of_steps, encoded_mean, gradients, method, training_on};
 use stragglers::straggler;
 
 /// Faults happen before this moment.
@@ -62,6 +62,7 @@ impl Draw {
         gradients(&mut draw.setup);
         batches_of_steps(&mut draw.setup);
         training_on(&mut draw.setup);
+        encoded_mean(&mut draw.setup);
         draw
     }
 

@@ -6,7 +6,7 @@ use driftless_compute::huggingface::Imported;
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::manifest::{
-    Admission, Data, DeadlineBounds, Held, Manifest, ManifestError, Pacing, Preset,
+    Admission, Data, DeadlineBounds, Held, Manifest, ManifestError, Pacing, Preset, SignedManifest,
 };
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::{Method, MethodName};
@@ -16,6 +16,7 @@ use driftless_tables::TableError;
 use super::from::{self, Beginning, Source};
 use super::{NewArguments, PacingName, data};
 use crate::cli::error::CommandError;
+use crate::cli::invocation::ExtraOptions;
 use crate::cli::output::Output;
 use crate::founding::FoundingFiles;
 use crate::founding::terms::{self, Founding, Overrides, Terms};
@@ -26,25 +27,27 @@ use crate::store::Folder;
 /// The manifest and the files that the options ask for. Text that has to be converted is written to `scratch`.
 pub(super) fn founding(
     options: &NewArguments,
-    columns: &[String],
+    extra: &ExtraOptions,
     folder: &Folder,
     signer: &Signer,
     scratch: &Path,
     output: Output,
 ) -> Result<Founding, CommandError> {
-    let founding = build(options, columns, folder, signer, scratch, output)?;
+    let founding = build(options, extra, folder, signer, scratch, output)?;
     super::disclosure::check(options, founding.manifest.manifest(), output)?;
+    extra.expected.report(founding.manifest.manifest(), options.peers, output);
     Ok(founding)
 }
 
 fn build(
     options: &NewArguments,
-    columns: &[String],
+    extra: &ExtraOptions,
     folder: &Folder,
     signer: &Signer,
     scratch: &Path,
     output: Output,
 ) -> Result<Founding, CommandError> {
+    let columns = &extra.columns[..];
     if let Some(path) = &options.manifest {
         data::refuse_columns(columns)?;
         return super::manifest_file::create(path, options, signer, scratch, output);
@@ -85,18 +88,19 @@ fn build(
         }
     }
     super::table::refuse_options(options)?;
-    without_schema(imported, options, columns, signer, scratch, output)
+    without_schema(imported, options, extra, signer, scratch, output)
 }
 
 /// A session of a language model, pretrained or not, or of a model that is given with all its sizes.
 fn without_schema(
     imported: Option<Imported>,
     options: &NewArguments,
-    columns: &[String],
+    extra: &ExtraOptions,
     signer: &Signer,
     scratch: &Path,
     output: Output,
 ) -> Result<Founding, CommandError> {
+    let columns = &extra.columns[..];
     let beginning = options.from.as_deref().zip(imported);
     let mut beginning =
         beginning.map(|(from, model)| from::beginning(from, model, options, scratch, output)).transpose()?;
@@ -111,8 +115,16 @@ fn without_schema(
             .map_err(|error| CommandError::Usage(error.to_string()))?,
     };
     let is_tuned = beginning.is_some();
-    let requested = Overrides { method: Some(method(options, &preset.model)), ..overrides(options) };
-    let mut preset = if is_tuned { tuning::apply(requested, preset)? } else { requested.apply(preset)? };
+    let with = |method, period| {
+        let requested = Overrides { method: Some(method), period, ..overrides(options) };
+        if is_tuned { tuning::apply(requested, preset.clone()) } else { requested.apply(preset.clone()) }
+    };
+    let (default, voters) = (method(options, &preset.model), committee(&options.committee, signer.key())?);
+    let sizing = extra.expected.choose(options, default, &voters, |method| with(method, options.period).ok());
+    let mut preset = match sizing {
+        Some(sizing) => with(sizing.method, Some(sizing.period))?,
+        None => with(default, options.period)?,
+    };
     if let (None, Method::Ef21(_)) = (options.gamma, &preset.method)
         && let Some(gamma) = step_size::of_data(&preset, &options.data).map_err(terms::TermsError::from)?
     {
@@ -134,7 +146,14 @@ fn without_schema(
         refuse_epochs(options)?;
         data::refuse_columns(columns)?;
     }
-    with_data(terms, files, is_tuned, has_prompts, options, signer, output)
+    let Founding { manifest, files } =
+        with_data(terms, files, is_tuned, has_prompts, options, signer, output)?;
+    let Some(mut sizing) = sizing else { return Ok(Founding { manifest, files }) };
+    // Fine-tuning has shortened the period by now. The genesis state depends on none of the other settings.
+    sizing.period = manifest.manifest().method.period();
+    let manifest = SignedManifest::seal(sizing.apply(manifest.manifest().clone()), signer)
+        .map_err(terms::TermsError::from)?;
+    Ok(Founding { manifest, files })
 }
 
 /// Counts the samples of the prepared dataset, plans the session's length from them, and signs the manifest.

@@ -2,6 +2,7 @@
 
 mod data;
 mod disclosure;
+pub(crate) mod expected;
 pub(super) mod founding;
 pub(super) mod from;
 mod manifest_file;
@@ -114,7 +115,8 @@ pub struct NewArguments {
     /// model (fedavg and fedcompass only).
     #[arg(long, value_name = "MU", conflicts_with = "manifest")]
     pub proximal: Option<f32>,
-    /// How the updates of a slot are aggregated: mean, radial-directional, median, or trimmed-mean-0.1 (drops
+    /// How the updates of a slot are aggregated: mean, encoded-mean or encoded-mean-CODEC (the voters compress the
+    /// mean, and the other peers download only that), radial-directional, median, or trimmed-mean-0.1 (drops
     /// 10% at each end). The last two are Byzantine-robust and need named voters. fedavg and fedcompass also
     /// accept FedHyper's adaptive learning rates: fedhyper-g, -sl, -cl or -g-cl.
     #[arg(long = "aggregation", alias = "combine", value_name = "RULE", conflicts_with = "manifest")]
@@ -159,8 +161,9 @@ pub struct NewArguments {
     /// Differential privacy options.
     #[command(flatten)]
     pub privacy: PrivacyArguments,
-    /// The expected number of training peers, used to check that this machine and the slowest allowed link
-    /// are sufficient.
+    /// The expected number of training peers. It is used to check that this machine and the slowest allowed link are
+    /// sufficient. For a language model, giving it or the expected links also lets the planner choose the method, period
+    /// and aggregation that you leave open.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub peers: u32,
     /// Create the session even if it exceeds the estimated memory or bandwidth, or its outer optimizer may
@@ -190,7 +193,7 @@ pub(crate) async fn run(
         let folder = Folder::create(&config.node.dir)?;
         let signer = identity::own(&folder)?;
         let scratch = scratch_in(&folder)?;
-        let founding = founding(options, &extra.columns, &folder, &signer, scratch.path(), output)?;
+        let founding = founding(options, extra, &folder, &signer, scratch.path(), output)?;
         check_stability(options, founding.manifest.manifest(), output)?;
         let text = founding.manifest.manifest().to_toml().map_err(terms::TermsError::from)?;
         output.result(&serde_json::json!({ "manifest": text }), || text.clone());
@@ -199,8 +202,7 @@ pub(crate) async fn run(
     let mut foreground = Foreground::start(&config, proxy, output).await?;
     let signer = foreground.node().signer().clone();
     let scratch = scratch_in(foreground.node().folder())?;
-    let founding =
-        founding(options, &extra.columns, foreground.node().folder(), &signer, scratch.path(), output)?;
+    let founding = founding(options, extra, foreground.node().folder(), &signer, scratch.path(), output)?;
     check_stability(options, founding.manifest.manifest(), output)?;
     check_name(foreground.node().folder(), founding.manifest.manifest())?;
     plan::check(founding.manifest.manifest(), options, &config, output)?;

@@ -3,12 +3,14 @@
 mod shown;
 
 use clap::Args;
+use driftless_presets::sizing::{self, Open};
 use driftless_protocol::agreed::committee::{Committee, MAX_SEATS};
 use driftless_protocol::agreed::manifest::{Data, Manifest};
 use driftless_protocol::basics::identity::PeerKey;
 use driftless_protocol::basics::quantity;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
+use driftless_protocol::model::Model;
 use driftless_protocol::planner::{
     Advice, ByRole, Circumstances, Limits, Line, Nearest, Peers, Plan, Role, ShortenedPeriod, misfits,
     nearest, plan, recommend,
@@ -28,7 +30,7 @@ use crate::privacy::Terms;
 use shown::{object, text};
 
 /// Default latency between peers, in milliseconds.
-const LATENCY: u64 = 25;
+pub(super) const LATENCY: u64 = 25;
 
 /// Estimate the traffic, time, memory and disk space of a session, for each method and role.
 ///
@@ -106,6 +108,12 @@ fn latency(text: &str) -> Result<u64, String> {
     }
 }
 
+/// Parses a training speed.
+pub(super) fn steps_per_second(text: &str) -> Result<f64, String> {
+    let steps = text.parse().ok().filter(|steps| (1e-6..=1e6).contains(steps));
+    steps.ok_or_else(|| "the steps per second must be between 0.000001 and 1000000".into())
+}
+
 /// The estimate for one method.
 struct Planned {
     name: MethodName,
@@ -121,13 +129,24 @@ pub(crate) fn run(options: &PlanArguments, output: Output) -> Result<(), Command
         [] => MethodName::general().collect(),
         chosen => chosen.to_vec(),
     };
-    let manifests = names.into_iter().map(|name| Ok((name, manifest(options, name)?)));
-    let manifests = manifests.collect::<Result<Vec<_>, CommandError>>()?;
+    let (mut manifests, mut impossible) = (Vec::new(), Vec::new());
+    for name in names {
+        match manifest(options, name) {
+            Ok(manifest) => manifests.push((name, manifest)),
+            Err(error) => impossible.push((name, error)),
+        }
+    }
+    if manifests.is_empty() {
+        return Err(impossible.remove(0).1);
+    }
     let around = circumstances(options, manifests[0].1.training.budget_tokens)?;
     let limits = Limits { memory: options.memory, disk: options.disk };
     let planned: Vec<Planned> = manifests
         .into_iter()
         .map(|(name, manifest)| {
+            let only_aggregation = Open { method: false, period: false, aggregation: true };
+            let manifest = sized(name, only_aggregation, &around, |_| Some(manifest.clone()))
+                .map_or(manifest, |(_, sized)| sized);
             let plan = plan(&manifest, &around);
             let misfits = misfits(&manifest, &around, limits, &plan);
             let misfits = misfits.iter().map(ToString::to_string).collect();
@@ -136,6 +155,9 @@ pub(crate) fn run(options: &PlanArguments, output: Output) -> Result<(), Command
         .collect();
     planned.iter().for_each(|planned| output.object(&object(planned, &around)));
     output.text(&text(options, &planned, &around));
+    for (name, error) in impossible {
+        output.note(&format!("note: {name} cannot be used: {error}"));
+    }
     let step = Span((1e6 / around.steps_per_second) as u64);
     for Planned { name, manifest, .. } in &planned {
         if let Some(shortened) = ShortenedPeriod::of(manifest, step) {
@@ -147,6 +169,9 @@ pub(crate) fn run(options: &PlanArguments, output: Output) -> Result<(), Command
     }
     if let Some(noise) = options.dp {
         print_privacy(noise, output)?;
+    }
+    if options.method.is_empty() {
+        print_default(options, &around, output);
     }
     let fitting: Vec<&Planned> = planned.iter().filter(|planned| planned.misfits.is_empty()).collect();
     let named: Vec<(&str, &Plan)> =
@@ -160,6 +185,34 @@ pub(crate) fn run(options: &PlanArguments, output: Output) -> Result<(), Command
         }
         None => Err(CommandError::Failed(refusal(&planned[0], &around, limits))),
     }
+}
+
+/// The method and manifest that `new` chooses, except for the deadline and the minimum bandwidth.
+fn sized(
+    default: MethodName,
+    open: Open,
+    around: &Circumstances,
+    draft: impl Fn(MethodName) -> Option<Manifest>,
+) -> Option<(MethodName, Manifest)> {
+    let sizing = sizing::choose(default, open, around, &draft)?;
+    let usual = draft(sizing.method)?;
+    let (deadline, slowest_link) = (usual.deadline, usual.slowest_link);
+    Some((sizing.method, Manifest { deadline, slowest_link, ..sizing.apply(usual) }))
+}
+
+/// Prints what `new` chooses for these peers and links.
+fn print_default(options: &PlanArguments, around: &Circumstances, output: Output) {
+    let Some(model) = Model::named(&options.model).ok().filter(Model::is_of_texts) else { return };
+    let open = Open { method: true, period: options.period.is_none(), aggregation: true };
+    let draft = |name| manifest(options, name).ok();
+    let Some((name, manifest)) = sized(MethodName::best_for(&model), open, around, draft) else { return };
+    output.text(&format!(
+        "For these peers and links, `driftless new` chooses {name} with period {} and aggregation {}, which counts {:.0}% of \
+         their compute.",
+        manifest.method.period(),
+        manifest.combine,
+        100.0 * plan(&manifest, around).counted_share(&around.peers)
+    ));
 }
 
 /// Prints epsilon after 10, 100 and 1000 updates with this noise multiplier.
@@ -184,14 +237,10 @@ pub(crate) fn check(
     output: Output,
 ) -> Result<(), CommandError> {
     let contributors = options.peers;
-    let voters = match &manifest.committee {
-        Committee::Elected { .. } => Peers::all_voting(contributors).voters,
-        Committee::Named { keys, .. } => (keys.len() as u32).min(contributors),
-        Committee::Steward { .. } => 1,
-    };
+
     let own = Line { up: config.caps.up, down: config.caps.down };
     let around = Circumstances {
-        peers: Peers { contributors, voters, followers: 0 },
+        peers: super::new::expected::peers(&manifest.committee, contributors),
         // This peer is a voter. The other peers' bandwidth is unknown.
         lines: ByRole::new(|role| if role == Role::Voter { own } else { Line::default() }),
         latency: Span::millis(LATENCY),

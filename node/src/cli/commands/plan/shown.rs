@@ -47,6 +47,8 @@ pub(super) fn object(planned: &Planned, around: &Circumstances) -> Value {
         "drawn": plan.drawn, "tokens": around.tokens, "slots": plan.slots,
         "exchange_seconds": pace.exchange, "transfer_seconds": pace.transfer, "covered_seconds": pace.covered,
         "period_seconds": pace.period, "utilization": pace.utilization,
+        "counted_share": plan.counted_share(&around.peers),
+        "aggregation": manifest.combine.to_string(),
         "tokens_per_second": pace.tokens_per_second, "seconds": pace.seconds,
         "measured_loss": measured_loss(name.as_str()), "roles": roles(around).map(role).collect::<Value>(),
         "fits": misfits.is_empty(), "misfits": misfits,
@@ -73,11 +75,11 @@ pub(super) fn text(options: &PlanArguments, planned: &[Planned], around: &Circum
         ),
         String::new(),
         format!(
-            "{:<18}{:>5}{:>9}{:>11}{:>14}{:>14}{:>9}{:>14}{:>7}",
-            "method", "H", "streams", "update", "exchange", "overlap", "util.", "time", "loss"
+            "{:<18}{:>5}{:>9}{:>11}{:>9}{:>14}{:>14}{:>9}{:>14}{:>7}",
+            "method", "H", "streams", "update", "mean", "exchange", "overlap", "counted", "time", "loss"
         ),
     ];
-    lines.extend(planned.iter().map(row));
+    lines.extend(planned.iter().map(|planned| row(planned, &around.peers)));
     lines.push(String::new());
     lines.push(format!(
         "{:<18}{:<12}{:>12}{:>12}{:>11}{:>11}{:>11}{:>11}{:>10}{:>10}",
@@ -111,19 +113,20 @@ pub(super) fn text(options: &PlanArguments, planned: &[Planned], around: &Circum
     lines.join("\n").trim_end().to_owned() + "\n"
 }
 
-fn row(planned: &Planned) -> String {
-    let Planned { name, plan, .. } = planned;
+fn row(planned: &Planned, peers: &Peers) -> String {
+    let Planned { name, manifest, plan, .. } = planned;
     let pace = &plan.pace;
     let loss = measured_loss(name.as_str()).map_or("-".into(), |loss| format!("{loss:.2}"));
     format!(
-        "{:<18}{:>5}{:>9}{:>11}{:>14}{:>14}{:>8.1}%{:>14}{loss:>7}",
+        "{:<18}{:>5}{:>9}{:>11}{:>9}{:>14}{:>14}{:>8.1}%{:>14}{loss:>7}",
         name.as_str(),
         plan.steps,
         plan.blobs.len(),
         bytes(plan.largest_blob()),
+        if manifest.combine.encoding().is_some() { "encoded" } else { "exact" },
         seconds(pace.exchange),
         seconds(pace.covered),
-        100.0 * pace.utilization,
+        100.0 * plan.counted_share(peers),
         long(pace.seconds),
     )
 }

@@ -1,7 +1,7 @@
 //! Peer exchange: finds further members through those already connected.
 //!
 //! A new member knows only the peers in its invitation, which may leave. It therefore asks members for
-//! addresses until it is connected to eight members and to all voters, since votes travel directly between
+//! addresses until it is connected to all voters and to eight other members, since votes travel directly between
 //! voters. Known members are redialled at their last address. While none is connected, the invitation's
 //! addresses are tried again.
 
@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use driftless_protocol::agreed::limits;
 use driftless_protocol::session::message::{Introduction, Message};
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
@@ -61,16 +62,33 @@ impl PeerExchange {
                 continue;
             }
             tries = 0;
-            let missing = self.missing(&connected);
-            if missing.is_empty() {
-                continue;
-            }
-            let member = members[turn % members.len()];
-            for introduction in self.ask(member).await {
-                if missing.contains(&introduction.peer) {
-                    self.meet(&introduction, member);
-                }
-            }
+            self.look_for_more(members[turn % members.len()], &connected).await;
+        }
+    }
+
+    /// Asks a member for the voters that are not connected, and for other neighbours if there are too few.
+    async fn look_for_more(&self, member: PeerKey, connected: &[PeerKey]) {
+        let (members, voters) = self.members.members_and_voters();
+        // Members rely on members only.
+        let takes_any = self.members.has_swarm() && !members.contains(&self.own);
+        let is_neighbour = |peer: &PeerKey| !voters.contains(peer) && (takes_any || members.contains(peer));
+        let is_new = |peer: &PeerKey| *peer != self.own && !connected.contains(peer);
+        let has_enough = connected.iter().filter(|peer| is_neighbour(peer)).count() >= ENOUGH;
+        if !(if has_enough { &voters } else { &members }).iter().any(is_new) {
+            return;
+        }
+        let introductions = self.ask(member).await;
+        let new = || introductions.iter().filter(|introduction| is_new(&introduction.peer));
+        let wanted = match has_enough {
+            true => 0,
+            false if self.members.has_swarm() || members.len() > limits::PEERS => ENOUGH,
+            // In a small session, peers fetch each contribution from its author.
+            false => limits::PEERS,
+        };
+        let neighbours = new().filter(|introduction| is_neighbour(&introduction.peer)).take(wanted);
+        for introduction in new().filter(|introduction| voters.contains(&introduction.peer)).chain(neighbours)
+        {
+            self.meet(introduction, member);
         }
     }
 
@@ -95,14 +113,6 @@ impl PeerExchange {
         });
     }
 
-    /// Voters that are not connected, and all members if too few are.
-    fn missing(&self, connected: &[PeerKey]) -> BTreeSet<PeerKey> {
-        let (members, voters) = self.members.members_and_voters();
-        let here = connected.iter().filter(|peer| members.contains(*peer)).count();
-        let wanted = if here < ENOUGH { members } else { voters };
-        wanted.into_iter().filter(|peer| *peer != self.own && !connected.contains(peer)).collect()
-    }
-
     async fn ask(&self, member: PeerKey) -> Vec<Introduction> {
         let reply = self.control.request(self.session, member, Message::GetPeers.to_bytes()).await;
         match reply.ok().and_then(|bytes| Message::from_reply_bytes(&bytes).ok()) {
@@ -115,7 +125,10 @@ impl PeerExchange {
         let parsed = introduction.addresses.iter().filter_map(|text| text.parse::<Multiaddr>().ok());
         let near = Neighbourhood::new(&self.control, self.router.seen(&by));
         let addresses = near.of(parsed.take(ADDRESSES).collect());
-        if !addresses.is_empty() {
+        if !self.members.knows(&introduction.peer) {
+            // Nothing tells when a follower has left for good, so it is not redialled.
+            addresses.into_iter().for_each(|address| self.control.dial(address, Some(introduction.peer)));
+        } else if !addresses.is_empty() {
             self.control.keep(introduction.peer, addresses);
         }
     }

@@ -24,6 +24,10 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// Peers that the session's files are fetched from at most.
 const SOURCES: usize = 8;
+/// Above this many bytes, a joiner looks for more sources than its invitation names, ...
+const SHARED_FROM: u64 = 16 << 20;
+/// ... and waits this long for them at most.
+const MEETING: Duration = Duration::from_secs(2);
 
 impl Node {
     /// Files by their roots from the session's peers, or from the user's own copies.
@@ -68,8 +72,11 @@ impl Node {
         let (plane, _events) = DataPlane::start(socket, self.inner.seed, store, caps, hooks)?;
         plane.tunnel_through(&self.inner.control, Some(session));
         let own = self.data_addresses(&plane)();
-        let mut sources = self.sources(session, peer, &own).await?;
         let all = wanted.iter().map(|file| file.length).sum();
+        if all > SHARED_FROM {
+            let _ = tokio::time::timeout(MEETING, self.meet_more_sources(session, peer)).await;
+        }
+        let mut sources = self.sources(session, peer, &own).await?;
         let mut before = 0;
         let mut last = None;
         let mut tick = tokio::time::interval_at(Instant::now() + REPORT_EVERY, REPORT_EVERY);
@@ -93,9 +100,31 @@ impl Node {
                 sources = now;
             }
             before += length;
+            // A model is many small pages, and each comes from one source.
+            sources.rotate_left(1);
         }
         plane.close().await;
         Ok(())
+    }
+
+    /// Connects to some of the peers that `first` introduces. It lists the voters first, and they are taken last.
+    async fn meet_more_sources(&self, session: Hash, first: PeerKey) {
+        let control = &self.inner.control;
+        let reply = control.request(session, first, Message::GetPeers.to_bytes()).await;
+        let Some(Message::Peers(peers)) = reply.ok().and_then(|bytes| Message::from_reply_bytes(&bytes).ok())
+        else {
+            return;
+        };
+        let peers = &peers[peers.len().saturating_sub(SOURCES - 1)..];
+        let near = Neighbourhood::new(control, self.inner.router.seen(&first));
+        for introduction in peers {
+            let addresses =
+                near.of(introduction.addresses.iter().filter_map(|text| text.parse().ok()).collect());
+            addresses.into_iter().for_each(|address| control.dial(address, Some(introduction.peer)));
+        }
+        let mut connected = self.inner.router.connected();
+        let _ =
+            connected.wait_for(|connected| peers.iter().all(|one| connected.contains_key(&one.peer))).await;
     }
 
     /// The session's connected peers, starting with the one that sent the manifest.

@@ -138,6 +138,19 @@ impl Slots {
         }
     }
 
+    /// The same for a member's contributions to all open slots.
+    pub(crate) fn leave_out(&mut self, member: &PeerKey) {
+        for entry in self.open.values_mut().filter_map(|open| open.entries.get_mut(member)) {
+            entry.rejected = Some("its author failed spot checks".into());
+        }
+    }
+
+    /// The contributions to an open slot whose blobs are here, including those that this voter would not propose.
+    pub(crate) fn held(&self, slot: Slot) -> impl Iterator<Item = &Signed<Announcement>> {
+        let entries = self.open.get(&slot).into_iter().flat_map(|open| open.entries.values());
+        entries.filter(|entry| entry.held).map(|entry| &entry.announcement)
+    }
+
     /// The same for every contribution to a slot.
     pub fn reject_all(&mut self, slot: Slot, reason: &str) {
         for entry in self.open.get_mut(&slot).into_iter().flat_map(|open| open.entries.values_mut()) {

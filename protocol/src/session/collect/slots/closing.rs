@@ -40,7 +40,7 @@ impl LinkAllowance {
         }
         let steps = |key| steps_time(ground, ground.state.control.member(key)?.speed);
         let blob = manifest.method.usual_bytes(ground.charter.lengths[usize::from(slot.stream)]);
-        let bytes = blob.saturating_mul(longest * (drawn.len().saturating_sub(1) + COPIES) as u64);
+        let bytes = blob.saturating_mul(longest * (ground.transfers(slot, drawn.len()) + COPIES as u64));
         Some(LinkAllowance {
             steps: drawn.iter().map(|key| steps(key).map(|time| time + Span(time.0 / 8))).collect(),
             transfers: Span(bytes.saturating_mul(1_000_000) / manifest.slowest_link.max(1)),
@@ -92,7 +92,19 @@ impl Slots {
     /// late ones with what is here.
     pub fn closable(&self, now: Time, ground: Ground<'_>) -> Vec<Closing> {
         let closing = |(slot, open): (&Slot, &OpenSlot)| Closing { slot: *slot, counted: open.proposable() };
-        self.ready(now, ground).map(closing).collect()
+        let ready = self.ready(now, ground);
+        match ground.charter.manifest.combine.encoding() {
+            None => ready.map(closing).collect(),
+            // A block has one result.
+            Some(_) => {
+                let schedule = ground.charter.manifest.method.schedule();
+                ready
+                    .min_by_key(|(slot, _)| schedule.due(slot.stream, slot.ordinal))
+                    .map(closing)
+                    .into_iter()
+                    .collect()
+            }
+        }
     }
 
     fn ready<'a>(
@@ -186,7 +198,7 @@ impl Slots {
         }
         // No member is expected to have a faster link than this voter. One slow mirror can delay a push by `patience`.
         let pushes = Span(self.push_time.0.saturating_sub(patience(Span::ZERO).0));
-        let own = Span(pushes.times((open.drawn.len() + 1) as u64).times(open.longest).0 / COPIES as u64);
+        let own = Span(pushes.times(open.transfers + COPIES as u64).times(open.longest).0 / COPIES as u64);
         let latencies = Span(self.minimum.0 / 4);
         let delivered = ready + allowance.transfers.max(own) + latencies;
         (missing > 0 && here >= missing).then(|| delivered.max(turn + self.minimum))
@@ -214,8 +226,7 @@ impl Slots {
     /// The time until all peers hold all blobs: each sends its own to all others, no faster than to the
     /// first.
     fn exchange_time(&self, open: &OpenSlot) -> Span {
-        let others = open.drawn.len().saturating_sub(1).max(COPIES);
-        Span(self.push_time.times(others as u64).times(open.longest).0 / COPIES as u64)
+        Span(self.push_time.times(open.transfers.max(COPIES as u64)).times(open.longest).0 / COPIES as u64)
     }
 
     /// The time that the selected members still need when a slot's turn comes: the steps since the

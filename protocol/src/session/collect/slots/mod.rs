@@ -63,6 +63,8 @@ struct OpenSlot {
     drawn: Vec<PeerKey>,
     /// How many times as long as usual a contribution may be.
     longest: u64,
+    /// The exchange takes as long as sending this many contributions.
+    transfers: u64,
     entries: BTreeMap<PeerKey, Entry>,
     /// Members that disconnected before or while it was open. They are not waited for, though they may
     /// return in time.
@@ -210,6 +212,7 @@ impl Slots {
                     first: None,
                     drawn: Vec::new(),
                     longest: 1,
+                    transfers: 0,
                     entries: BTreeMap::new(),
                     excused: self.gone.union(&self.behind).copied().collect(),
                     refused: BTreeSet::new(),
@@ -227,6 +230,7 @@ impl Slots {
                 open.disputed.retain(|key, _| drawn.binary_search(key).is_ok());
                 open.refused.clear();
                 open.longest = ground.longest(slot, &drawn);
+                open.transfers = ground.transfers(slot, drawn.len());
                 open.allowance = LinkAllowance::of(ground, slot, &drawn, open.longest);
                 open.drawn = drawn;
                 open.skip(self.stragglers.skipped(&open.drawn));

@@ -8,6 +8,7 @@ mod engine;
 #[allow(unreachable_pub)]
 mod gradients;
 mod speculation;
+mod spot_check;
 #[allow(unreachable_pub)]
 mod steps;
 mod work;
@@ -155,6 +156,9 @@ impl<E: Engine> Worker<E> {
                 self.measure(&opening, step, member, &samples)
             }
             Work::Evaluate { outer } => self.evaluate(&outer),
+            Work::SpotCheck { fragment, outer, update, samples } => {
+                self.spot_check(fragment, &outer, &update, &samples)
+            }
             Work::Save => Ok(WorkDone::Saved(self.save()?)),
             Work::Restore(bytes) => self.restore(&bytes),
         }

@@ -95,6 +95,17 @@ pub enum Work {
     Save,
     /// Restore what `Save` returned.
     Restore(Vec<u8>),
+    /// Score another member's update by its effect on the loss; theta is untouched.
+    SpotCheck {
+        /// The fragment.
+        fragment: usize,
+        /// The outer parameters that the update is relative to.
+        outer: Array,
+        /// The encoded update.
+        update: Vec<u8>,
+        /// One batch.
+        samples: Samples,
+    },
 }
 
 /// The result of a command.
@@ -126,4 +137,6 @@ pub enum WorkDone {
     Saved(Vec<u8>),
     /// It failed; theta is as it was, or as after the last good step.
     Failed(EngineFailure),
+    /// `SpotCheck`: the score, or NaN if the update is all zeros.
+    SpotChecked(f32),
 }

@@ -16,7 +16,7 @@ use crate::agreed::manifest::{
     Scale, Schema, TABLE_RULES, Target, Weight,
 };
 use crate::agreed::membership::ControlPage;
-use crate::agreed::transition::{CandidateJob, Parent, compose, follow, item_order};
+use crate::agreed::transition::{CandidateJob, Computed, Parent, compose, follow, item_order, name_result};
 use crate::basics::identity::{Hash, Signer};
 use crate::basics::time::Span;
 use crate::basics::wire;
@@ -88,10 +88,17 @@ fn accepted_items(manifest: Manifest, seed: u8, signers: &[Signer]) -> BTreeSet<
             continue;
         };
         block.generation = plan.control.generation;
+        let job = CandidateJob::new(0, charter.clone(), state.clone(), plan.clone());
+        let computed = job.compute(&mut |root| generator.blob(root));
+        match &computed {
+            Ok(computed) => name_result(&mut block.items, computed.roots()),
+            // No voter proposes a block without its result.
+            Err(_) if charter.manifest.combine.encoding().is_some() => continue,
+            Err(_) => {}
+        }
         assert_eq!(*follow(&charter, &state.control, head, &block).unwrap().control, *plan.control);
         assert_eq!(ControlPage::from_bytes(&plan.control.to_bytes()).as_ref(), Ok(&*plan.control));
-        let job = CandidateJob::new(0, charter.clone(), state, plan);
-        if let Ok(state) = job.run(&mut |root| generator.blob(root)) {
+        if let Ok(Computed { state, .. }) = computed {
             accepted.extend(block.items.iter().map(|item: &Item| wire::encode(item)[0]));
             (generator.state, generator.head) = (state, block.hash());
         }
@@ -176,6 +183,12 @@ fn no_well_signed_block_panics_with_tables_or_any_way_of_combining() {
         Manifest { pacing, clip: Some(Clip { factor: 2.0 }), ..fedavg.clone() },
         Manifest { combine: fedhyper, ..table(MethodName::FedCompass) },
         masked,
+        Manifest {
+            combine: "encoded-mean".parse().unwrap(),
+            rules: STRICT_RULES,
+            clip: Some(Clip { factor: 2.0 }),
+            ..fedavg.clone()
+        },
     ]);
     for (seed, manifest) in (0..).zip(manifests) {
         println!("seed {seed}");

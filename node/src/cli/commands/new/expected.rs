@@ -1,0 +1,142 @@
+//! The peers that the creator of a session expects, and the settings that the planner chooses for them.
+
+use clap::Args;
+use driftless_presets::sizing::{self, Open, Sizing};
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::{Data, Manifest, Preset};
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::method::MethodName;
+use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Role, plan};
+use driftless_protocol::session::WRITES_PER_DAY;
+
+use super::NewArguments;
+use crate::bandwidth::Rate;
+use crate::cli::commands::plan::{LATENCY, steps_per_second};
+use crate::cli::output::Output;
+use crate::founding::terms::MOST_TOKENS;
+
+/// A home link, in bytes per second up and down: 20 and 100 Mbit/s.
+const HOME: [u64; 2] = [2_500_000, 12_500_000];
+/// Without --steps-per-second, a peer is taken to compute this many operations per second, like a good GPU, ...
+const FLOPS: f64 = 25e12;
+/// ... but to take at most this many steps.
+const MOST_STEPS: f64 = 10.0;
+/// Below this share of counted compute, `new` warns.
+const LOW_SHARE: f64 = 0.7;
+
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct Expected {
+    /// The expected upload bandwidth of each peer [default: 20Mbit].
+    #[arg(long, value_name = "RATE", conflicts_with = "manifest")]
+    peer_up: Option<Rate>,
+    /// The expected download bandwidth of each peer [default: 100Mbit].
+    #[arg(long, value_name = "RATE", conflicts_with = "manifest")]
+    peer_down: Option<Rate>,
+    /// The expected upload bandwidth of each voter [default: the value of --peer-up].
+    #[arg(long, value_name = "RATE", conflicts_with = "manifest")]
+    voter_up: Option<Rate>,
+    /// The expected download bandwidth of each voter [default: the value of --peer-down].
+    #[arg(long, value_name = "RATE", conflicts_with = "manifest")]
+    voter_down: Option<Rate>,
+    /// The expected training steps per second of each peer, which `bench` measures [default: those of a GPU with 25
+    /// TFLOP/s, at most 10].
+    #[arg(long, value_name = "STEPS", value_parser = steps_per_second, conflicts_with = "manifest")]
+    steps_per_second: Option<f64>,
+    /// Whether the command line has --peers.
+    #[arg(skip)]
+    pub has_peers: bool,
+}
+
+impl Expected {
+    /// Whether the creator has said anything about its peers. If not, the presets apply as they are.
+    fn is_given(&self) -> bool {
+        let links = [self.peer_up, self.peer_down, self.voter_up, self.voter_down];
+        self.has_peers || self.steps_per_second.is_some() || links.iter().any(Option::is_some)
+    }
+
+    fn circumstances(&self, manifest: &Manifest, contributors: u32) -> Circumstances {
+        let [up, down] = HOME.map(Rate::bytes_per_second);
+        let peer = Line { up: self.peer_up.unwrap_or(up), down: self.peer_down.unwrap_or(down) };
+        let voter = Line { up: self.voter_up.unwrap_or(peer.up), down: self.voter_down.unwrap_or(peer.down) };
+        let tokens = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
+        // With LoRA the frozen weights take the time.
+        let parameters =
+            manifest.model.language().map_or(manifest.model.parameters(), |model| model.family.parameters());
+        let usual_speed = (FLOPS / (6.0 * parameters as f64 * tokens)).min(MOST_STEPS);
+        Circumstances {
+            peers: peers(&manifest.committee, contributors),
+            lines: ByRole::new(|role| if role == Role::Voter { voter } else { peer }),
+            latency: Span::millis(LATENCY),
+            steps_per_second: self.steps_per_second.unwrap_or(usual_speed),
+            threads: 1,
+            tokens: manifest.training.budget_tokens,
+            writes_per_day: WRITES_PER_DAY,
+        }
+    }
+
+    /// Chooses the settings that the options leave open. `preset` gives the hyperparameters of a method.
+    pub(super) fn choose(
+        &self,
+        options: &NewArguments,
+        default: MethodName,
+        committee: &Committee,
+        preset: impl Fn(MethodName) -> Option<Preset>,
+    ) -> Option<Sizing> {
+        let draft = |name| {
+            // The dataset does not affect the choice.
+            let manifest =
+                preset(name)?.manifest(committee.clone(), Data::Private { max_tokens_per_slot: MOST_TOKENS });
+            Some(Manifest {
+                name: options.name.clone(),
+                combine: options.combine.unwrap_or_default(),
+                ..manifest
+            })
+        };
+        let usual = draft(default).filter(|usual| self.is_given() && usual.model.is_of_texts())?;
+        // Fine-tuning and the federated methods have periods of their own, and noise rules out error feedback.
+        let is_free = options.from.is_none() && !options.table.private && options.privacy.terms().is_none();
+        let open = Open {
+            method: is_free && options.method.is_none() && options.codec.is_none(),
+            period: is_free && options.period.is_none(),
+            aggregation: options.combine.is_none(),
+        };
+        sizing::choose(default, open, &self.circumstances(&usual, options.peers), draft)
+    }
+
+    /// Says what share of the expected peers' compute will be counted, and warns if it is low.
+    pub(super) fn report(&self, manifest: &Manifest, contributors: u32, output: Output) {
+        if !self.is_given() || manifest.method.fedcompass().is_some() {
+            return;
+        }
+        let around = self.circumstances(manifest, contributors);
+        let (plan, Line { up, down }) = (plan(manifest, &around), around.lines.contributor);
+        let share = plan.counted_share(&around.peers);
+        output.note(&format!(
+            "plan: with {contributors} peers at {up} up, {down} down and {:.2} steps per second, about {:.0}% of their compute \
+             is counted (codec {}, period {}, aggregation {}, up to {} contributors per slot)",
+            around.steps_per_second,
+            100.0 * share,
+            manifest.method.encoding(),
+            manifest.method.period(),
+            manifest.combine,
+            manifest.max_contributors,
+        ));
+        if share < LOW_SHARE {
+            output.note(&format!(
+                "warning: these {contributors} peers would do the work of {:.1}. Faster links (--peer-up, --voter-down), a \
+                 larger --batch, a longer --period or a smaller model would help; `driftless plan` compares the methods",
+                share * f64::from(contributors)
+            ));
+        }
+    }
+}
+
+/// The peers of a session with this committee once it has grown.
+pub(in crate::cli::commands) fn peers(committee: &Committee, contributors: u32) -> Peers {
+    let voters = match committee {
+        Committee::Elected { .. } => Peers::all_voting(contributors).voters,
+        Committee::Named { keys, .. } => (keys.len() as u32).min(contributors),
+        Committee::Steward { .. } => 1,
+    };
+    Peers { contributors, voters, followers: 0 }
+}

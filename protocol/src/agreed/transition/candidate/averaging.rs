@@ -1,0 +1,97 @@
+//! The outer step of the methods that average parameter differences, from the contributions or from their encoded mean.
+
+use super::{CandidateError, CandidateJob, Computed, Read};
+use crate::agreed::block::{Block, Slot};
+use crate::agreed::plan::Aggregation;
+use crate::basics::identity::{Hash, PeerKey};
+use crate::basics::mutant::Mutant;
+use crate::method::codec::Codec;
+use crate::method::{Contribution, EncodedMean, MethodError, aggregate, chunk_clip};
+
+impl CandidateJob {
+    /// Makes the job apply the block's result, if it has one, instead of reading its contributions.
+    #[must_use]
+    pub fn applying_result(self, block: &Block) -> CandidateJob {
+        CandidateJob { result: block.result().to_vec(), ..self }
+    }
+
+    /// The stream whose mean the job encodes or applies.
+    #[doc(hidden)]
+    pub fn stream(&self) -> Option<u16> {
+        self.plan.aggregations.first().map(|aggregation| aggregation.slot.stream)
+    }
+
+    /// Makes the job also return this blob, for a spot check.
+    pub(crate) fn with_sample(self, sample: Option<Hash>) -> CandidateJob {
+        CandidateJob { sample, ..self }
+    }
+
+    /// Reads the blob that the job returns for a spot check. A check is skipped if its blob is gone.
+    #[doc(hidden)]
+    pub fn read_sample(&self, read: Read<'_>) -> Option<Vec<u8>> {
+        read(&self.sample?).ok()
+    }
+
+    /// Moves the arrays by the result that the block names.
+    pub(super) fn apply_result(
+        &self,
+        encoding: EncodedMean,
+        slot: Slot,
+        arrays: &mut [Vec<f32>],
+        read: Read<'_>,
+    ) -> Result<(), CandidateError> {
+        // A result has no author.
+        let member = PeerKey::default();
+        let piece = |root: &Hash| {
+            read(root).map_err(|reason| CandidateError::Missing { member, root: *root, reason })
+        };
+        let pieces = self.result.iter().map(piece).collect::<Result<Vec<_>, _>>()?;
+        let mean = encoding.decode(&pieces, arrays[0].len());
+        let mean =
+            mean.map_err(|error| CandidateError::Contribution { member, slot, reason: error.into() })?;
+        self.charter.manifest.method.step(arrays, Some(&mean));
+        Ok(())
+    }
+
+    /// Moves the arrays by the contributions. Returns the pieces of the result, if the session encodes the mean.
+    pub(super) fn average(
+        &self,
+        codec: Codec,
+        aggregation: &Aggregation,
+        contributions: &[Contribution],
+        arrays: &mut [Vec<f32>],
+    ) -> Result<Vec<Vec<u8>>, (usize, MethodError)> {
+        let (manifest, values) = (&self.charter.manifest, arrays[0].len());
+        let (method, rules) = (&manifest.method, manifest.aggregation(codec));
+        let (chunks, encoding) =
+            (manifest.clip.filter(|_| self.charter.screens_contributions()), manifest.combine.encoding());
+        if contributions.is_empty() || chunks.is_none() && encoding.is_none() {
+            return method.outer_step(arrays, contributions, rules).map(|()| Vec::new());
+        }
+        let mean = match chunks {
+            Some(clip) => chunk_clip::mean(codec, clip.factor, contributions, values)?,
+            None => {
+                let mut mean = vec![0.0; values];
+                aggregate::aggregate(rules, contributions, &mut mean).map(|_| mean)?
+            }
+        };
+        let Some(encoding) = encoding else {
+            method.step(arrays, Some(&mean));
+            return Ok(Vec::new());
+        };
+        let exact = Mutant::StepsWithExactMean.lives().then(|| mean.clone());
+        let seed = u64::from(aggregation.slot.ordinal) << 16 | u64::from(aggregation.slot.stream);
+        // The mean of finite updates is finite, so neither step fails.
+        let pieces = encoding.encode(mean, seed).map_err(|error| (0, error.into()))?;
+        let decoded = encoding.decode(&pieces, values).map_err(|error| (0, error.into()))?;
+        method.step(arrays, Some(&exact.unwrap_or(decoded)));
+        Ok(pieces)
+    }
+}
+
+impl Computed {
+    /// The names of the result's pieces.
+    pub fn roots(&self) -> Vec<Hash> {
+        self.pieces.iter().map(|(root, _)| *root).collect()
+    }
+}

@@ -1,0 +1,74 @@
+//! The voters' findings against members, as far as this voter has received them.
+//!
+//! A member is left out of proposals once it has failed checks in two periods, by so many voters that one is honest. It is
+//! still checked, so it is either cleared or banned.
+
+use std::collections::BTreeMap;
+
+use crate::agreed::block::{Evidence, Finding};
+use crate::agreed::committee::MAX_SEATS;
+use crate::agreed::limits;
+use crate::agreed::transition::findings::{FAILED_CHECKS, check_finding, extent};
+use crate::basics::holdings::{Tell, report_size};
+use crate::basics::identity::{PeerKey, Signed};
+use crate::session::context::Context;
+
+/// The most members that one voter can accuse at a time.
+const ACCUSED: usize = limits::COUNTED;
+
+/// By voter and member, the latest checks that the member has failed since it last passed one.
+#[derive(Debug, Default)]
+pub(in crate::session) struct Findings(BTreeMap<PeerKey, BTreeMap<PeerKey, Vec<Signed<Finding>>>>);
+
+impl Findings {
+    /// Records a finding, if it is valid.
+    pub(super) fn keep(&mut self, cx: &Context, finding: Signed<Finding>) {
+        if check_finding(&cx.charter, cx.scope(), &cx.state.control, &finding).is_err() {
+            return;
+        }
+        let (accused, member) = (self.0.entry(finding.by).or_default(), finding.content.member);
+        if finding.content.defect.is_none() {
+            accused.remove(&member);
+        } else if accused.len() < ACCUSED || accused.contains_key(&member) {
+            let failed = accused.entry(member).or_default();
+            failed.retain(|earlier| earlier.content.slot != finding.content.slot);
+            failed.push(finding);
+            failed.drain(..failed.len().saturating_sub(FAILED_CHECKS));
+        }
+    }
+
+    /// Drops the findings that have expired, and those against banned keys.
+    pub(super) fn forget_stale(&mut self, cx: &Context) {
+        let control = &cx.state.control;
+        self.0.retain(|_, accused| {
+            accused.retain(|member, failed| {
+                failed.retain(|finding| check_finding(&cx.charter, cx.scope(), control, finding).is_ok());
+                !failed.is_empty() && control.convicted.binary_search(member).is_err()
+            });
+            !accused.is_empty()
+        });
+    }
+
+    pub(super) fn against(&self, member: &PeerKey) -> impl Iterator<Item = &Signed<Finding>> {
+        self.0.values().filter_map(move |accused| accused.get(member)).flatten()
+    }
+
+    /// The members that a voter accuses.
+    pub(super) fn accused_by(&self, voter: &PeerKey) -> Vec<PeerKey> {
+        self.0.get(voter).into_iter().flat_map(BTreeMap::keys).copied().collect()
+    }
+
+    pub(super) fn leaves_out(&self, cx: &Context, member: &PeerKey) -> bool {
+        let (voters, periods) = extent(self.against(member));
+        voters > cx.voters().len().saturating_sub(1) / 3 && periods >= 2
+    }
+
+    /// All findings against a member, which may be enough to ban it.
+    pub(super) fn evidence(&self, member: &PeerKey) -> Evidence {
+        Evidence::FailedChecks(self.against(member).cloned().collect())
+    }
+
+    pub(super) fn holdings(&self, to: Tell<'_>) {
+        report_size(to, "accusations", self.0.values().map(BTreeMap::len).sum(), MAX_SEATS * ACCUSED);
+    }
+}

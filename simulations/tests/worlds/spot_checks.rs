@@ -1,0 +1,67 @@
+//! Tests of open sessions with dishonest contributors, on a small GPT that really trains.
+
+use driftless_protocol::agreed::block::{Defect, Evidence, Item};
+use driftless_sim::World;
+use driftless_sim::scenario::Scenario;
+
+use crate::support::{report, until};
+
+/// Honest voters, followed by contributors with these lies.
+fn session(voters: usize, lies: &[&str]) -> World {
+    let mut text = format!(
+        "name = 'open'\nmodel = 'gpt:1-2-32-32'\nbatch = 4\ntokens = 200_000\nmethod = 'tern-loco'\nperiod = 10\n\
+         session.rules = 6\n[[peers]]\ncount = {voters}\nrole = 'voter'\nstep = '1s'\n"
+    );
+    text.extend(
+        lies.iter().map(|lie| format!("[[peers]]\nrole = 'contributor'\nstep = '1s'\nlie = '{lie}'\n")),
+    );
+    Scenario::parse(&text).unwrap().plan().unwrap().world().unwrap()
+}
+
+/// The last defect that the chain gives as the reason for a peer's ban.
+fn reason(world: &World, peer: usize) -> Option<Defect> {
+    let items = world.peers()[0].disk().blocks().values().flat_map(|certified| &certified.block.items);
+    let findings = items.flat_map(|item| match item {
+        Item::Convict(Evidence::FailedChecks(findings)) => &findings[..],
+        _ => &[],
+    });
+    findings.rev().find(|finding| finding.content.member == world.peers()[peer].key)?.content.defect
+}
+
+fn run_for(world: &mut World, slots: u32, bans: usize) {
+    let is_over = |world: &World| {
+        world.certified().control.closed[0] >= slots || world.certified().control.convicted.len() >= bans
+    };
+    assert!(until(world, 3_600_000, is_over), "{}", report(world));
+}
+
+/// The simulator's own checker fails if an honest peer is banned.
+#[test]
+fn liars_are_banned_within_twenty_slots_and_the_chain_says_why() {
+    let mut world = session(5, &["zeros", "noise", "flipped"]);
+    run_for(&mut world, 20, 3);
+    let height = world.certified().control.height;
+    assert!(until(&mut world, 3_600_000, |world| world.peers()[0].disk().blocks().contains_key(&height)));
+    assert_eq!(
+        [5, 6, 7].map(|peer| reason(&world, peer)),
+        [Defect::Zeros, Defect::NoEffect, Defect::RaisesLoss].map(Some)
+    );
+}
+
+#[test]
+fn a_creator_bans_a_majority_of_zeros_long_before_it_could_earn_seats() {
+    let mut world = session(1, &["zeros"; 3]);
+    run_for(&mut world, 40, 3);
+    assert_eq!(world.certified().control.convicted.len(), 3, "{}", report(&world));
+}
+
+#[test]
+fn honest_members_are_always_counted_and_checks_take_a_twentieth_of_the_time() {
+    let mut world = session(4, &[]);
+    run_for(&mut world, 30, 1);
+    assert!(
+        world.decided().iter().flat_map(|decided| &decided.closed).all(|(_, counted)| counted.len() == 4)
+    );
+    let trained = world.peers()[0].trained().0 as f64 / world.now().0 as f64;
+    assert!((0.945..0.97).contains(&trained), "{trained}");
+}

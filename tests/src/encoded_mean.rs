@@ -1,0 +1,61 @@
+//! Sessions whose voters encode the mean: a short run of `driftless-crowd`, and the choices of `new` and `plan`.
+
+use std::process::Command;
+
+use driftless_tests::peers::program::{self, Outcome, folder_with_text, run, text};
+
+#[test]
+fn seven_peers_on_test_hosts_survive_a_killed_voter_and_replay() {
+    let mut crowd = Command::new(env!("CARGO_BIN_EXE_driftless-crowd"));
+    // Allow any traffic, since the machine is busy with other tests.
+    crowd
+        .args(["--peers", "7", "--slots", "2", "--model", "gpt:2-2-64-32", "--allowed", "100", "--program"])
+        .arg(program::path());
+    let outcome = Outcome::of(&mut crowd);
+    if outcome.stderr.contains("needs root") {
+        return eprintln!("skipped: {}", outcome.stderr);
+    }
+    assert!(outcome.done().contains("verify --replay passes"));
+}
+
+#[test]
+fn new_chooses_for_the_expected_peers_and_says_what_is_counted() {
+    let (folder, data) = folder_with_text();
+    let new = ["new", "plays", "--dir", text(folder.path()), "--data", text(&data), "--print-manifest"];
+    let with = |more: &str| run(new.into_iter().chain(more.split_whitespace()));
+
+    let few = with("--peers 4").done();
+    assert!(few.contains("combine = \"mean\"") && few.contains("rules = 5"), "{few}");
+    let crowd = with("--peers 200");
+    assert!(
+        crowd.stderr.contains("of their compute is counted") && !crowd.stderr.contains("warning"),
+        "{crowd:?}"
+    );
+    let crowd = crowd.done();
+    for phrase in ["[combine.encoded-mean]", "rules = 6", "max_contributors = 200"] {
+        assert!(crowd.contains(phrase), "{phrase}: {crowd}");
+    }
+    // What the creator has chosen stays.
+    let fixed = with("--peers 200 --method muloco --period 15 --aggregation mean");
+    assert!(fixed.stderr.contains("warning: these 200 peers would do the work of"), "{fixed:?}");
+    let fixed = fixed.done();
+    assert!(fixed.contains("period = 15") && fixed.contains("combine = \"mean\""), "{fixed}");
+
+    assert!(with("--open").done().contains("rules = 6"));
+    with("--method ef21 --aggregation encoded-mean").refused(1, &["does not average updates"]);
+    with("--steps-per-second 0").refused(2, &["--steps-per-second"]);
+}
+
+#[test]
+fn a_method_that_cannot_be_used_hides_no_other() {
+    // EF21 would keep 256 gradient estimates of a billion parameters.
+    let outcome =
+        run("plan --model gpt:20-16-2048-1024 --steps-per-second 0.5 --peers 256 --voter-down 1Gbit"
+            .split(' '));
+    assert!(outcome.stderr.contains("ef21 cannot be used"), "{outcome:?}");
+    let said = outcome.done();
+    assert!(
+        said.contains("chooses tern-loco-thin") && said.contains("aggregation encoded-mean-stat2"),
+        "{said}"
+    );
+}
