@@ -2,9 +2,9 @@
 //!
 //! A check measures how much an update lowers the loss on a batch that its author claims to have trained on
 //! (`machines/worker/spot_check.rs`). Members that a voter has accused come first, then newcomers.
-//! After several failures in a row a
-//! voter checks its own update. If that fails too, the check says nothing in this session at this time, and the voter
-//! withdraws its findings.
+//!
+//! Honest scores fall as training slows down. While the updates that pass do so narrowly, a low score is no failure. After
+//! several failures in a row a voter checks its own update, and if that fails too, it withdraws its findings.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +22,8 @@ use crate::session::message::Message;
 const TIME_PARTS: u64 = 20;
 /// The score that an update needs, in standard deviations of an update with random signs.
 const PASSING_SCORE: f32 = 2.0;
+/// If the updates that pass usually score less than this, too many honest ones miss the passing score by chance.
+const CLEAR_SCORE: f32 = 4.0;
 /// Smaller contributions have too few values for a reliable score.
 const FEWEST_BYTES: u64 = 512;
 /// After this many failures in a row, a voter checks its own update.
@@ -44,6 +46,8 @@ pub(in crate::session) struct SpotChecks {
     /// The number of the last check of each member.
     checked: BTreeMap<PeerKey, u64>,
     failures_in_a_row: u32,
+    /// A running mean of the scores that passed and of this voter's own.
+    usual_score: Option<f32>,
 }
 
 /// A contribution that was chosen for a check.
@@ -85,7 +89,8 @@ impl SpotChecks {
 impl Collect {
     /// The contribution to a closing slot that this voter checks, if it has time for one.
     pub(in crate::session) fn choose_check(&self, now: Time, cx: &Context, slot: Slot) -> Option<Check> {
-        let SpotChecks { free_at, is_enabled, done, routine, checked, failures_in_a_row } = &self.spot_checks;
+        let SpotChecks { free_at, is_enabled, done, routine, checked, failures_in_a_row, .. } =
+            &self.spot_checks;
         if !is_enabled || now < (*free_at)? || !are_meaningful(cx, slot) {
             return None;
         }
@@ -128,10 +133,15 @@ impl Collect {
         let state = &mut self.spot_checks;
         let is_first = state.done + 1 < FIRST_CHECKS && score.is_some();
         state.free_at = Some(if is_first { now } else { now + took.times(TIME_PARTS - 1) });
-        let defect = match score? {
+        let score = score?;
+        if score >= PASSING_SCORE || (check.member == cx.me && score.is_finite()) {
+            state.usual_score = Some(state.usual_score.map_or(score, |usual| (usual + score) / 2.0));
+        }
+        let is_clear = state.usual_score.is_none_or(|usual| usual >= CLEAR_SCORE);
+        let defect = match score {
             score if score.is_nan() => Some(Defect::Zeros),
             score if score <= -PASSING_SCORE => Some(Defect::RaisesLoss),
-            score => (score < PASSING_SCORE).then_some(Defect::NoEffect),
+            score => (score < PASSING_SCORE && is_clear).then_some(Defect::NoEffect),
         };
         state.done += 1;
         state.routine += usize::from(check.is_routine);
@@ -140,7 +150,7 @@ impl Collect {
             if defect.is_some() { state.failures_in_a_row.saturating_add(1) } else { 0 };
         let accused = self.findings.accused_by(&cx.me);
         let (members, defect) = match (check.member == cx.me, defect) {
-            (true, Some(_)) => (accused, None),
+            (true, _) if score.is_nan() || score < PASSING_SCORE => (accused, None),
             (false, _) if defect.is_some() || accused.contains(&check.member) => (vec![check.member], defect),
             _ => return None,
         };

@@ -237,7 +237,6 @@ pub(crate) fn check(
     output: Output,
 ) -> Result<(), CommandError> {
     let contributors = options.peers;
-
     let own = Line { up: config.caps.up, down: config.caps.down };
     let around = Circumstances {
         peers: super::new::expected::peers(&manifest.committee, contributors),
