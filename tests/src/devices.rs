@@ -5,21 +5,22 @@ use driftless_tests::peers::program::{Running, folder_with_text, run, text};
 
 #[test]
 fn two_cpus_and_two_gpus_hold_the_same_bits_at_every_height() {
-    // Long enough for drivers that first translate shaders while all cores are busy.
-    mixed("--model gpt:2-2-32-16 --method streaming-diloco --period 5 --tokens 61440");
+    mixed("gpt:2-2-32-16", "--method streaming-diloco --period 5 --tokens 61440");
 }
 
 /// With SPSA, GPUs generate the perturbations themselves.
 #[test]
 fn one_byte_per_sample_leads_cpus_and_gpus_to_the_same_bits() {
-    mixed("--model gpt:1-1-8-8 --method spsa --period 8 --tokens 15360");
+    mixed("gpt:1-1-8-8", "--method spsa --period 8 --tokens 15360");
 }
 
 /// Runs a demo whose second and fourth peers train on a GPU.
-fn mixed(session: &str) {
+fn mixed(model: &str, session: &str) {
+    // Fill the driver's shader cache. Otherwise the CPU peers can finish while the others still compile.
+    run(["bench", "--device", "gpu", "--model", model, "--seconds", "1"]).done();
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("D");
-    let argv = ["demo", "--device", "gpu", "--dir", text(&dir), "--data", text(&data)];
+    let argv = ["demo", "--device", "gpu", "--model", model, "--dir", text(&dir), "--data", text(&data)];
     let mut demo = Running::start(argv.into_iter().chain(session.split_whitespace()));
     assert_eq!(demo.wait(), Some(0));
     let summary = demo.said.last().unwrap();
