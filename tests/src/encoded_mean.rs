@@ -42,7 +42,7 @@ fn new_chooses_for_the_expected_peers_and_says_what_is_counted() {
     assert!(fixed.contains("period = 15") && fixed.contains("combine = \"mean\""), "{fixed}");
 
     assert!(with("--open").done().contains("rules = 6"));
-    with("--method ef21 --aggregation encoded-mean").refused(1, &["does not average updates"]);
+    with("--method ef21 --aggregation encoded-mean").refused(2, &["must be mean with ef21"]);
     with("--steps-per-second 0").refused(2, &["--steps-per-second"]);
 }
 

@@ -55,14 +55,14 @@ struct Row {
     joined: Vec<String>,
     left: Vec<String>,
     convicted: Vec<String>,
-    /// The spot checks for which one of them was banned.
-    failed_checks: Vec<FailedCheck>,
     /// Revoked members and invitations.
     revoked: Vec<String>,
     /// Members that were removed for inactivity.
     removed: Vec<String>,
     members: Option<usize>,
     tokens: Option<u64>,
+    /// The spot checks for which a member was banned.
+    failed_checks: Vec<FailedCheck>,
 }
 
 /// A voter's finding against a member.
