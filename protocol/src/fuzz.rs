@@ -19,7 +19,9 @@ pub fn messages(data: &[u8]) {
         assert_eq!(message.to_bytes(), data);
     }
     if let Ok(page) = ControlPage::from_bytes(data) {
-        assert_eq!(ControlPage::from_bytes(&page.to_bytes()), Ok(page));
+        // The bytes are compared, since a page with a NaN does not equal itself.
+        let bytes = page.to_bytes();
+        assert_eq!(ControlPage::from_bytes(&bytes).map(|page| page.to_bytes()), Ok(bytes));
     }
 }
 
@@ -123,5 +125,35 @@ mod tests {
                 target(&bytes[..usize::from(seed % 16)]);
             }
         }
+    }
+
+    #[test]
+    fn a_control_page_with_a_nan_keeps_its_bytes() {
+        let mut bytes = [0; 90];
+        for (at, byte) in [
+            (5, 1),
+            (12, 1),
+            (14, 251),
+            (15, 1),
+            (16, 16),
+            (20, 3),
+            (21, 7),
+            (37, 8),
+            (42, 1),
+            (46, 5),
+            (49, 255),
+            (50, 255),
+            (51, 4),
+            (52, 255),
+            (53, 255),
+            (73, 2),
+            (77, 16),
+            (80, 1),
+            (81, 8),
+        ] {
+            bytes[at] = byte;
+        }
+        assert!(format!("{:?}", ControlPage::from_bytes(&bytes)).contains("expected: NaN"));
+        messages(&bytes);
     }
 }
