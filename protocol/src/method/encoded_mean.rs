@@ -33,7 +33,7 @@ pub struct EncodedMean {
 
 impl Default for EncodedMean {
     fn default() -> EncodedMean {
-        EncodedMean { codec: Codec::Statistical, pieces: 8 }
+        EncodedMean { codec: Codec::Statistical, pieces: 16 }
     }
 }
 
