@@ -57,6 +57,8 @@ pub use checkpoint::CheckpointError;
 pub use cpu::{CpuEngine, SHARDS, merged};
 #[doc(hidden)]
 pub use data::sequences;
+#[doc(hidden)]
+pub use data::shuffled_index;
 pub use data::{
     CHATS, Corpus, Data, DataError, Evaluation, Example, IdxError, LineError, MAX_TOKENIZER_BYTES, Mismatch,
     Progress, Scaling, Split, Table, TableError, TableOptions, Tokenizer, evaluate, with_labels,

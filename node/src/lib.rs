@@ -11,7 +11,14 @@
 //! | [`store`] | crash-safe storage |
 //! | [`offline`], [`verify`] | read and verify a session's folder without running it |
 //!
-//! # Example
+//! # Training with your own engine
+//!
+//! [`Node`](session::node::Node) is the entry point. It runs a session with the built-in engine (`open`), with any
+//! [`Engine`](driftless_protocol::session::contribute::worker::Engine) (`open_with`), or with none (`follow`).
+//!
+#![doc = concat!("```\n", include_str!("../examples/own_engine.rs"), "```")]
+//!
+//! # Running a command
 //!
 //! Run a command in this process. This one estimates what a session would cost:
 //!

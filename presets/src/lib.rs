@@ -5,6 +5,7 @@
 
 pub mod defaults;
 mod error;
+pub mod external;
 pub mod parameters;
 pub mod presets;
 pub mod sizing;

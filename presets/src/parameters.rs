@@ -5,6 +5,7 @@ use std::ops::Range;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::model::layout::LayoutError;
+use driftless_protocol::model::{ExternalShape, Model};
 use driftless_shapes::trained_shape_of;
 
 /// Each fragment as ranges of the engine's flat buffer.
@@ -12,6 +13,10 @@ type Fragments = Vec<Vec<Range<usize>>>;
 
 /// The fragments, and the buffer's length.
 fn ranges(charter: &Charter) -> Result<(Fragments, usize), LayoutError> {
+    if let Model::External(shape) = charter.manifest.model {
+        let length = shape.parameters as usize;
+        return Ok((charter.layout.locate(&[(ExternalShape::TENSOR, 0, length)])?, length));
+    }
     let tensors = trained_shape_of(&charter.manifest.model).tensors();
     let length = tensors.iter().map(|tensor| tensor.range().end).max().unwrap_or(0);
     let tensors: Vec<(&str, usize, usize)> =

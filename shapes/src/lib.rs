@@ -30,7 +30,8 @@ pub fn trained_shape_of(model: &Model) -> TrainedShape {
 }
 
 /// Converts a manifest's model to the engine's shape. Token rows that are trained beside LoRA adapters are not part
-/// of it; [`trained_shape_of`] includes them.
+/// of it; [`trained_shape_of`] includes them. An external model has no such shape, and gets an empty one that
+/// [`Shape::check`] refuses.
 #[must_use]
 pub fn shape_of(model: &Model) -> Shape {
     match *model {
@@ -67,6 +68,7 @@ pub fn shape_of(model: &Model) -> Shape {
             layers: usize::from(shape.layers),
             classes: shape.outputs as usize,
         }),
+        Model::External(_) => Shape::Logistic(LogisticShape { inputs: 0, regularization: 0.0 }),
         Model::Logistic(shape) => Shape::Logistic(LogisticShape {
             inputs: shape.inputs as usize,
             regularization: shape.regularization,

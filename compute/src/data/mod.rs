@@ -22,6 +22,7 @@ mod validation;
 pub use chats::CHATS;
 pub use corpus::Corpus;
 pub use error::DataError;
+pub use order::shuffled_index;
 pub(crate) use samples::Gathered;
 pub use samples::{Data, Example, Mismatch};
 pub use table::{IdxError, LineError, Scaling, Split, Table, TableError, TableOptions, with_labels};

@@ -49,6 +49,14 @@ impl Epoch {
     }
 }
 
+/// The index of the sample at `position` in the shuffled order of a dataset of `samples` samples. Positions count through all
+/// epochs.
+#[doc(hidden)]
+#[must_use]
+pub fn shuffled_index(seed: [u8; 32], samples: u64, position: u64) -> u64 {
+    Epoch::new(seed, position / samples, samples, 1).sample(position % samples)
+}
+
 /// SplitMix64's finaliser (Steele, Lea and Flood 2014): every bit depends on every bit.
 fn mix(mut z: u64) -> u64 {
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -19,6 +19,8 @@ pub use chat::ChatTemplate;
 pub use chat::{Omission, Rendered};
 pub use companions::Companions;
 pub use config::family_name;
+#[doc(hidden)]
+pub use config::to_json as config_json;
 pub use error::HuggingFaceError;
 pub use export::{ExportOptions, Precision, export, export_in_files, export_with};
 #[doc(hidden)]

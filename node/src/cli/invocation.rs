@@ -11,7 +11,10 @@ use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser};
 
 use super::Arguments;
 use super::commands::ColumnArgument;
+use super::commands::guests::GroupFlag;
+use super::commands::join::ScriptFlag;
 use super::commands::new::expected::Expected;
+use super::commands::new::external::ExternalArguments;
 use super::commands::run::ResumeFlags;
 use super::commands::sample::SampleFlags;
 use super::settings::{self, ConfigError, NetworkArguments, ProxyArguments, ProxySetting, SettingsWithProxy};
@@ -34,6 +37,10 @@ pub(crate) struct ExtraOptions {
     pub columns: Vec<String>,
     pub ignore_eos: bool,
     pub expected: Expected,
+    pub external: ExternalArguments,
+    pub script: bool,
+    pub session: Option<String>,
+    pub group_size: Option<u16>,
 }
 
 impl Invocation {
@@ -47,12 +54,14 @@ impl ExtraOptions {
     fn add_to(command: Command) -> Command {
         match command.get_name() {
             "new" => {
-                Expected::augment_args(ProxyArguments::augment_args(ColumnArgument::augment_args(command)))
+                let command = ProxyArguments::augment_args(ColumnArgument::augment_args(command));
+                ExternalArguments::augment_args(Expected::augment_args(command))
             }
-            "join" => TermsArguments::augment_args(ProxyArguments::augment_args(
+            "join" => TermsArguments::augment_args(ProxyArguments::augment_args(ScriptFlag::augment_args(
                 ColumnArgument::augment_args(command),
-            )),
+            ))),
             "run" | "serve" => ResumeFlags::augment_args(ProxyArguments::augment_args(command)),
+            "invite" => GroupFlag::augment_args(command),
             "eval" => ColumnArgument::augment_args(command),
             "sample" => SampleFlags::augment_args(command),
             _ => command,
@@ -69,11 +78,19 @@ impl ExtraOptions {
         }
         match command {
             "new" => {
+                extra.external = ExternalArguments::from_arg_matches(matches)?;
                 extra.expected = Expected::from_arg_matches(matches)?;
                 extra.expected.has_peers = matches.value_source("peers") == Some(ValueSource::CommandLine);
             }
-            "join" => extra.terms = TermsArguments::from_arg_matches(matches)?,
-            "run" | "serve" => extra.folder_moved = ResumeFlags::from_arg_matches(matches)?.folder_moved,
+            "join" => {
+                extra.terms = TermsArguments::from_arg_matches(matches)?;
+                extra.script = ScriptFlag::from_arg_matches(matches)?.script;
+            }
+            "run" | "serve" => {
+                let ResumeFlags { session, folder_moved } = ResumeFlags::from_arg_matches(matches)?;
+                (extra.session, extra.folder_moved) = (session, folder_moved);
+            }
+            "invite" => extra.group_size = GroupFlag::from_arg_matches(matches)?.group_size,
             "sample" => extra.ignore_eos = SampleFlags::from_arg_matches(matches)?.ignore_eos,
             _ => {}
         }

@@ -1,11 +1,11 @@
 //! The local control socket: a Unix socket in the data folder through which commands reach a running node.
 //!
 //! A request is one JSON line, such as `{"v":1,"command":"status"}`, optionally with `"session"`, `"yes"`,
-//! `"seats"`, `"guest"` and `"key"`. The reply is one JSON object per line, and the last has `"done":true`. A
-//! failure is `{"error":...,"done":true}`.
+//! `"seats"`, `"guest"`, `"group"` and `"key"`. The reply is one JSON object per line, and the last has `"done":true`. A
+//! failure is `{"error":...,"done":true}`. After `attach` succeeds, the connection belongs to `engine::script`.
 
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -53,6 +53,10 @@ pub enum Verb {
     Invite,
     /// Revoke a membership or an invitation.
     Revoke,
+    /// Save a checkpoint and end, without leaving.
+    Stop,
+    /// Use this connection for a training script.
+    Attach,
 }
 
 /// A request as it is serialized.
@@ -77,12 +81,24 @@ pub struct Question {
     /// The peer key or ticket key to revoke.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<PeerKey>,
+    /// The group size that an invitation grants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) group: Option<u16>,
 }
 
 impl Question {
     /// A request for one session, or for all.
     pub fn new(command: Verb, session: Option<String>) -> Question {
-        Question { v: VERSION, command, session, yes: false, seats: Vec::new(), guest: None, key: None }
+        Question {
+            v: VERSION,
+            command,
+            session,
+            yes: false,
+            seats: Vec::new(),
+            guest: None,
+            key: None,
+            group: None,
+        }
     }
 
     /// Sets the `--yes` confirmation.
@@ -100,6 +116,11 @@ impl Question {
         Question { guest, ..self }
     }
 
+    /// Sets the group size of an invitation.
+    pub(crate) fn for_group(self, group: Option<u16>) -> Question {
+        Question { group, ..self }
+    }
+
     /// Sets the key to revoke.
     pub fn revoking(self, key: PeerKey) -> Question {
         Question { key: Some(key), ..self }
@@ -111,6 +132,8 @@ impl Question {
 pub struct Request {
     /// The request.
     pub question: Question,
+    /// With `attach`: the client's connection.
+    pub(crate) stream: Option<std::os::unix::net::UnixStream>,
     answer: oneshot::Sender<Result<Vec<Value>, String>>,
 }
 
@@ -232,12 +255,20 @@ async fn serve(stream: UnixStream, requests: &mpsc::Sender<Request>) -> io::Resu
         Err(reason) => Err(reason),
         Ok(question) => {
             let (answer, answered) = oneshot::channel();
-            let request = Request { question, answer };
+            let attaches = question.command == Verb::Attach;
+            let stream =
+                attaches.then(|| writer.as_ref().as_fd().try_clone_to_owned()).transpose()?.map(Into::into);
             let stopping = || "the node is stopping".to_string();
-            match requests.send(request).await {
+            let result = match requests.send(Request { question, stream, answer }).await {
                 Ok(()) => answered.await.unwrap_or_else(|_| Err(stopping())),
                 Err(_) => Err(stopping()),
+            };
+            if attaches && result.is_ok() {
+                // Dropping the writer would shut the connection down.
+                writer.forget();
+                return Ok(());
             }
+            result
         }
     };
     writer.write_all(reply_text(result).as_bytes()).await?;

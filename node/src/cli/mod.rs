@@ -105,6 +105,12 @@ pub enum Command {
     /// Members that were offline at the end of a session can then fetch the final model with `driftless run`.
     #[command(after_help = "Example: driftless serve")]
     Serve(RunArguments),
+    /// Stop running sessions, as Ctrl-C does, and wait until they have ended. `driftless run` resumes them.
+    #[command(after_help = "Example: driftless stop")]
+    Stop(SessionArgument),
+    /// List the sessions in the data folder.
+    #[command(after_help = "Example: driftless list")]
+    List,
     /// Show the status of the running sessions.
     #[command(after_help = "Example: driftless status --json")]
     Status(SessionArgument),
@@ -205,6 +211,8 @@ async fn dispatch(arguments: Arguments, extra: &ExtraOptions, output: Output) ->
         Command::Join(options) => join::run(options, extra, dir()?, output).await,
         Command::Run(options) => commands::run::run(options, extra, dir()?, output).await,
         Command::Serve(options) => commands::run::serve(options, extra, dir()?, output).await,
+        Command::Stop(which) => commands::stop::run(&dir()?, which, output).await,
+        Command::List => commands::list::run(&dir()?, output),
         Command::Status(which) => sessions::status(&dir()?, which, output).await,
         Command::Reset(options) => sessions::reset(&dir()?, options, output).await,
         Command::Pause(which) => sessions::send_request(&dir()?, about(Verb::Pause, which), output).await,
@@ -214,7 +222,7 @@ async fn dispatch(arguments: Arguments, extra: &ExtraOptions, output: Output) ->
         }
         Command::Finish(end) => sessions::end(&dir()?, Verb::Finish, end, output).await,
         Command::Leave(end) => sessions::leave(&dir()?, end, output).await,
-        Command::Invite(options) => guests::invite(&dir()?, options, output).await,
+        Command::Invite(options) => guests::invite(&dir()?, options, extra.group_size, output).await,
         Command::Revoke(options) => guests::revoke(&dir()?, options, output).await,
         Command::Invitations(which) => commands::invitations::run(which, &dir()?, output),
         Command::Verify(options) => verify::run(options, &dir()?, output),

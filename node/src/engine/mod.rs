@@ -9,6 +9,8 @@ pub mod predictor;
 pub mod quality;
 #[doc(hidden)]
 pub mod quality_page;
+pub(crate) mod script;
+pub(crate) mod tensor_table;
 #[doc(hidden)]
 pub mod thread;
 mod worker;
@@ -100,7 +102,9 @@ pub struct TrainerEngine {
 /// # Errors
 /// The model exceeds the engine's limits or the machine's memory.
 pub fn check_size(manifest: &Manifest) -> Result<(), EngineSetupError> {
-    shape_of(&manifest.model).check()?;
+    if !manifest.model.is_external() {
+        shape_of(&manifest.model).check()?;
+    }
     // Count only resident memory. Transient buffers can be swapped out or may not overlap; `new` warns about
     // those.
     let needed = planner::memory(manifest, 1, 1).held();
@@ -113,6 +117,10 @@ pub fn check_size(manifest: &Manifest) -> Result<(), EngineSetupError> {
 /// The memory available to this process in bytes, on systems that report it as Linux does.
 pub fn total_memory() -> Option<u64> {
     memory::total()
+}
+
+fn schedule_of(training: &manifest::Training) -> Schedule {
+    Schedule { peak: training.learning_rate, warm_up: training.warmup, floor: training.final_share }
 }
 
 impl TrainerEngine {
@@ -139,13 +147,11 @@ impl TrainerEngine {
         };
         let options = EngineOptions { threads: compute.threads, batch: training.batch as usize, optimizer };
         let engine = compute.engine_for(trained_shape_of(&charter.manifest.model), options)?;
-        let schedule =
-            Schedule { peak: training.learning_rate, warm_up: training.warmup, floor: training.final_share };
         Ok(TrainerEngine {
             trainer: Trainer::new(engine, data)?,
             compute: compute.clone(),
             gpu_lost: false,
-            schedule,
+            schedule: schedule_of(training),
             own: 0,
             watched: Vec::new(),
             base: None,

@@ -159,6 +159,10 @@ impl<E: Engine> Engine for Noised<E> {
         self.engine.merge(ranges, outer, alpha)
     }
 
+    fn has_validation_set(&self) -> bool {
+        self.engine.has_validation_set()
+    }
+
     fn evaluate(&mut self, windows: Option<u64>) -> Result<Evaluation, EngineFailure> {
         self.engine.evaluate(windows)
     }

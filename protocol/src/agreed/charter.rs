@@ -16,6 +16,7 @@ use crate::basics::wire::Tail;
 use crate::method::codec::Codec;
 use crate::method::masking;
 use crate::method::one_byte::Opening;
+use crate::model::Model;
 use crate::model::genesis::genesis_outer;
 use crate::model::layout::Layout;
 
@@ -114,7 +115,11 @@ impl Charter {
     pub fn genesis_control(&self) -> ControlPage {
         let done = self.manifest.origin.progress();
         let streams = self.manifest.method.streams();
-        let control = ControlPage::genesis_after(done, streams, self.founding_seats(), self.lease_rules());
+        let mut control =
+            ControlPage::genesis_after(done, streams, self.founding_seats(), self.lease_rules());
+        if let Some(creator) = self.token_issuer() {
+            control.set_group_size(creator, self.creator_group_size(), self.lease_rules());
+        }
         let Some(method) = self.manifest.method.fedcompass() else { return control };
         let mut coordination = Coordination::default();
         if self.has_begun(&control) {
@@ -123,6 +128,11 @@ impl Charter {
         }
         let federation = Federation { coordination: Some(coordination), ..Federation::default() };
         ControlPage { federation: Tail(Some(federation)), ..control }
+    }
+
+    /// The number of ranks that the session's creator may train with.
+    pub(crate) fn creator_group_size(&self) -> u16 {
+        if let Model::External(shape) = self.manifest.model { shape.creator_group_size } else { 1 }
     }
 
     /// The initial voters, from the manifest.
@@ -174,7 +184,7 @@ impl Charter {
 
     /// Members that have to join before anything is counted.
     pub fn awaited(&self, control: &ControlPage) -> usize {
-        let together = self.manifest.data.houses().map_or(0, |sites| usize::from(sites.start_with));
+        let together = usize::from(self.manifest.data.start_with());
         let together = if self.is_masked() { together.max(masking::FEWEST) } else { together };
         let scheduled = control.coordination().into_iter().any(|known| !known.schedule.clients.is_empty());
         match scheduled || control.closed.iter().any(|closed| *closed > 0) {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::basics::identity::{Domain, Hash, PeerKey, Scope, Signature, Signer};
 use crate::basics::wire::Tail;
+use crate::model::MAX_GROUP_SIZE;
 
 /// Proof that a key was invited: the issuer vouches for a ticket, the ticket for the joiner. It is
 /// public and of no use to any other key.
@@ -67,7 +68,24 @@ impl Admittance {
 
     /// What the ticket grants, if `issuer` made it for `session` and `joiner` has it.
     pub fn grant(&self, session: Hash, issuer: PeerKey, joiner: PeerKey) -> Option<Grant> {
-        self.grant_by(session, [issuer], joiner).map(|(grant, _)| grant)
+        let plain = self.grant_by(session, [issuer], joiner).map(|(grant, _)| grant);
+        plain.or_else(|| self.group_grant(session, issuer, joiner).map(|(grant, _)| grant))
+    }
+
+    /// What a group's ticket grants, and the group's size.
+    pub(crate) fn group_grant(
+        &self,
+        session: Hash,
+        creator: PeerKey,
+        joiner: PeerKey,
+    ) -> Option<(Grant, u16)> {
+        let scope = Scope { session, generation: 0 };
+        if !self.ticket.verify(Domain::Admittance, scope, &joiner, &self.signature) {
+            return None;
+        }
+        let sizes = (1..=MAX_GROUP_SIZE.ilog2()).map(|doublings| 1_u16 << doublings);
+        let mut claims = Grant::all(joiner).flat_map(|grant| sizes.clone().map(move |size| (grant, size)));
+        claims.find(|terms| creator.verify(Domain::GroupTicket, scope, &(self.ticket, *terms), &self.word))
     }
 
     /// What the ticket grants, and which of these issuers made it.
@@ -81,10 +99,8 @@ impl Admittance {
         if !self.ticket.verify(Domain::Admittance, scope, &joiner, &self.signature) {
             return None;
         }
-        let guests = [Guest::Anybody, Guest::One, Guest::Key(joiner)];
-        let roles = [Role::Contribute, Role::Follow, Role::Vote, Role::Invite];
-        let grants = || roles.into_iter().flat_map(|role| guests.map(|guest| Grant { guest, role }));
-        let mut claims = issuers.into_iter().flat_map(|issuer| grants().map(move |grant| (grant, issuer)));
+        let mut claims =
+            issuers.into_iter().flat_map(|issuer| Grant::all(joiner).map(move |grant| (grant, issuer)));
         claims.find(|(grant, issuer)| {
             let (domain, terms) = grant.terms(self.ticket);
             issuer.verify(domain, scope, &terms, &self.word)
@@ -93,6 +109,13 @@ impl Admittance {
 }
 
 impl Grant {
+    /// All grants that admit `joiner`. A ticket does not say what it grants, so its signature is checked against each.
+    fn all(joiner: PeerKey) -> impl Iterator<Item = Grant> {
+        let guests = [Guest::Anybody, Guest::One, Guest::Key(joiner)];
+        let roles = [Role::Contribute, Role::Follow, Role::Vote, Role::Invite];
+        roles.into_iter().flat_map(move |role| guests.map(|guest| Grant { guest, role }))
+    }
+
     /// The issuer's signature on a ticket.
     pub(crate) fn word(&self, issuer: &Signer, scope: Scope, ticket: PeerKey) -> Signature {
         let (domain, terms) = self.terms(ticket);

@@ -64,6 +64,14 @@ impl Ticket {
         Ticket { secret, word: grant.word(issuer, scope, ticket) }
     }
 
+    /// A ticket for a group that trains an external model with up to `size` ranks, rounded up to a power of two. It is
+    /// valid only if the session's creator issues it and the size is 2 to 256.
+    pub fn for_group(size: u16, grant: Grant, creator: &Signer, session: Hash, serial: u64) -> Ticket {
+        let ticket = Ticket::granting(grant, creator, session, serial);
+        let terms = (ticket.key(), (grant, size.checked_next_power_of_two().unwrap_or(0)));
+        Ticket { word: creator.sign(Domain::GroupTicket, Scope { session, generation: 0 }, &terms), ..ticket }
+    }
+
     /// The public key by which the ticket is revoked.
     pub fn key(&self) -> PeerKey {
         Signer::from_seed(self.secret).key()

@@ -155,6 +155,8 @@ pub enum Domain {
     RoundKey = 21,
     /// The outcome of a voter's spot check.
     Finding = 22,
+    /// The creator's signature on a ticket for a group of ranks.
+    GroupTicket = 23,
 }
 
 /// Which session, and which generation of its committee, a statement belongs to.

@@ -4,6 +4,7 @@
 //! The engine keeps its own copy of the same list; `layout.rs` matches the two by name.
 
 mod decoder;
+mod external;
 pub mod genesis;
 mod gpt;
 mod language;
@@ -17,6 +18,8 @@ use bincode::{Decode, Encode};
 use serde::Serialize;
 
 pub use decoder::{DecoderShape, Rope, RopeScaling};
+pub use external::ExternalShape;
+pub(crate) use external::MAX_GROUP_SIZE;
 pub use gpt::GptShape;
 pub use language::{Adapters, Family, LanguageShape};
 pub use llama::LlamaShape;
@@ -43,6 +46,8 @@ pub enum Model {
     Language(LanguageShape),
     /// A pretrained language model with LoRA adapters and some trained token rows.
     TokenRows(TokenRowsShape),
+    /// A model that another program trains, such as a PyTorch script.
+    External(ExternalShape),
 }
 
 /// How a tensor is initialized.
@@ -200,6 +205,7 @@ impl Model {
             Model::Dense(shape) => shape.check()?,
             Model::Language(shape) => shape.check()?,
             Model::TokenRows(shape) => shape.check()?,
+            Model::External(shape) => shape.check()?,
         }
         within(&[("parameters", self.parameters(), 1, Model::MAX_PARAMETERS)])
     }
@@ -215,6 +221,7 @@ impl Model {
             Model::Dense(shape) => shape.tensors(),
             Model::Language(shape) => shape.tensors(),
             Model::TokenRows(shape) => shape.tensors(),
+            Model::External(shape) => shape.tensors(),
         }
     }
 
@@ -224,6 +231,7 @@ impl Model {
             Model::Gpt(shape) => shape.parameters(),
             Model::Llama(shape) => DecoderShape::from(*shape).parameters(),
             Model::Language(shape) => shape.parameters(),
+            Model::External(shape) => shape.parameters,
             Model::Mlp(_) | Model::Cnn(_) | Model::Logistic(_) | Model::Dense(_) | Model::TokenRows(_) => {
                 self.tensors().iter().fold(0, |sum: u64, tensor| sum.saturating_add(tensor.len()))
             }
@@ -241,6 +249,7 @@ impl Model {
             Model::Dense(shape) => shape.layers.saturating_add(1),
             Model::Cnn(_) => CnnShape::LAYERS,
             Model::Logistic(_) => 1,
+            Model::External(shape) => shape.parameters.min(512) as u16,
         }
     }
 
@@ -262,8 +271,13 @@ impl Model {
             Model::Llama(shape) => whole(Family::Decoder(shape.into()), shape.context),
             Model::Language(shape) => Some(shape),
             Model::TokenRows(shape) => Some(shape.language()),
-            Model::Mlp(_) | Model::Cnn(_) | Model::Logistic(_) | Model::Dense(_) => None,
+            Model::Mlp(_) | Model::Cnn(_) | Model::Logistic(_) | Model::Dense(_) | Model::External(_) => None,
         }
+    }
+
+    /// Whether another program has to train it.
+    pub fn is_external(&self) -> bool {
+        matches!(self, Model::External(_))
     }
 
     /// Whether it is a language model.
@@ -284,7 +298,11 @@ impl Model {
     /// The numbers of inputs and outputs of a tabular model.
     pub fn row(&self) -> Option<(u32, u32)> {
         match self {
-            Model::Gpt(_) | Model::Llama(_) | Model::Language(_) | Model::TokenRows(_) => None,
+            Model::Gpt(_)
+            | Model::Llama(_)
+            | Model::Language(_)
+            | Model::TokenRows(_)
+            | Model::External(_) => None,
             Model::Mlp(shape) => Some((shape.inputs, shape.classes)),
             Model::Cnn(CnnShape { side, channels, classes, .. }) => {
                 Some((side.saturating_mul(*side).saturating_mul(*channels), *classes))

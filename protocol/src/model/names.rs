@@ -113,6 +113,7 @@ impl<'de> Deserialize<'de> for Model {
                     Dense(DenseShape),
                     Language(LanguageShape),
                     TokenRows(super::TokenRowsShape),
+                    External(super::ExternalShape),
                 }
                 Ok(match Shape::deserialize(MapAccessDeserializer::new(map))? {
                     Shape::Gpt(shape) => Model::Gpt(shape),
@@ -123,6 +124,7 @@ impl<'de> Deserialize<'de> for Model {
                     Shape::Dense(shape) => Model::Dense(shape),
                     Shape::Language(shape) => Model::Language(shape),
                     Shape::TokenRows(shape) => Model::TokenRows(shape),
+                    Shape::External(shape) => Model::External(shape),
                 })
             }
         }

@@ -72,16 +72,18 @@ pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
         return forward_only(manifest, threads, method.blob_bytes().saturating_mul(u64::from(selected)));
     }
     let adapted = manifest.model.language().filter(|model| model.adapters.is_some());
+    // An external model's own state is in another process, and often on a GPU.
+    let local = |bytes: u64| if manifest.model.is_external() { 0 } else { bytes };
     let held = [
         ("the program", PROGRAM),
         (
             "the model, whose adapters are trained",
             times(adapted.map_or(0, |model| model.family.parameters()), 4),
         ),
-        ("parameters", times(n, 4)),
+        ("parameters", local(times(n, 4))),
         // Both moments are there for every parameter; Muon leaves the second one of its matrices unused.
-        ("optimizer moments", times(n, 8)),
-        ("gradients", times(n, 4).saturating_add(tensors_in_work(manifest, threads))),
+        ("optimizer moments", local(times(n, 8))),
+        ("gradients", local(times(n, 4).saturating_add(tensors_in_work(manifest, threads)))),
         ("activations", activations(manifest, threads)),
         ("outer state", times(n, 4 * arrays)),
         // 4 bytes per parameter and member.
@@ -95,7 +97,7 @@ pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
         // Its pages are shared until the state has moved on.
         ("a snapshot being written", times(n, 4 * (arrays + counted))),
         ("a slot's contributions", times(blob, u64::from(selected))),
-        ("a checkpoint or contribution being written", checkpoint.max(encoding)),
+        ("a checkpoint or contribution being written", local(checkpoint).max(encoding)),
     ];
     // Pages are allocated and freed constantly. Two real peers with gpt:small used a fifth more than the
     // other items add up to.
@@ -180,6 +182,7 @@ fn activations(manifest: &Manifest, threads: u32) -> u64 {
             (10 * area.saturating_mul(maps) + 2 * u64::from(shape.classes)).saturating_mul(rows)
         }
         Model::Logistic(shape) => u64::from(shape.inputs).saturating_mul(rows),
+        Model::External(_) => 0,
     };
     values.saturating_mul(4).saturating_mul(workers)
 }

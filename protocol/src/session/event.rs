@@ -73,6 +73,15 @@ pub enum Input {
         /// What it produced.
         result: Result<Computed, CandidateError>,
     },
+    /// A trainer has arrived. It starts from the outer parameters.
+    TrainerAttached {
+        /// The number of batches that it can take per step.
+        ranks: u16,
+        /// The size of its dataset, if the site has its own.
+        rows: u32,
+    },
+    /// The trainer is gone, and with it the work that was not sent.
+    TrainerDetached,
 }
 
 /// What the peer's user may ask for.

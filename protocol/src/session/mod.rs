@@ -110,7 +110,21 @@ impl Session {
         signer: Signer,
         options: Options,
         genesis: impl FnOnce() -> State,
+        recovered: Recovered,
+    ) -> Session {
+        Session::restore_with(now, charter, signer, options, genesis, recovered, true)
+    }
+
+    /// Like [`Session::restore`]. Unless it `has_trainer`, the session waits for [`Input::TrainerAttached`].
+    #[doc(hidden)]
+    pub fn restore_with(
+        now: Time,
+        charter: Arc<Charter>,
+        signer: Signer,
+        options: Options,
+        genesis: impl FnOnce() -> State,
         mut recovered: Recovered,
+        has_trainer: bool,
     ) -> Session {
         let (state, head) = match recovered.snapshot.take() {
             Some(snapshot) => {
@@ -132,6 +146,9 @@ impl Session {
             done_at: now,
             cx,
         };
+        if !has_trainer {
+            session.trainer_detached();
+        }
         session.restart.remember_bar(&mut session.cx, recovered.bar.take());
         session.follow.snapshots.found(now, &recovered.snapshots);
         session.replay_from(now, recovered);
@@ -203,6 +220,8 @@ impl Session {
             Input::Assembled(result) => self.assembled(now, result),
             Input::StateDamaged(what) => self.state_is_wrong(self.cx.height() + 1, &what),
             Input::Reloaded(result) => self.reloaded(now, result),
+            Input::TrainerAttached { ranks, rows } => self.trainer_attached(ranks, rows),
+            Input::TrainerDetached => self.trainer_detached(),
             Input::Command(command) => self.command(now, command),
             Input::Reseat(seats) => self.reset_committee(now, Some(seats)),
             Input::Revoke(key) => self.decide.pending.revoke(&mut self.cx, key),

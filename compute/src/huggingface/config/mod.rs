@@ -26,7 +26,8 @@ pub fn family_name(family: &Family) -> &'static str {
 const WINDOW: &str = "driftless_context";
 
 /// The configuration of a language model, from which `transformers` builds it; `None` for other models.
-pub(super) fn to_json(shape: &Shape) -> Option<Value> {
+#[must_use]
+pub fn to_json(shape: &Shape) -> Option<Value> {
     let language = shape.language()?;
     let mut config = match &language.family {
         Family::Gpt(shape) => gpt2::to_json(shape),

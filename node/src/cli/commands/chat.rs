@@ -9,7 +9,7 @@ use driftless_compute::huggingface::ChatTemplate;
 use serde_json::json;
 
 use super::StateArgument;
-use super::eval::load;
+use super::eval::load_built_in;
 use super::generation::{Generated, TextSettings, Writer, language_model, sampling, stream};
 use crate::cli::error::CommandError;
 use crate::cli::output::Output;
@@ -53,7 +53,7 @@ pub struct ChatArguments {
 
 /// Answers each message, and prints the answers as they are generated.
 pub(crate) fn run(options: &ChatArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
-    let offline = load(dir, options.state.session.as_deref(), output)?;
+    let offline = load_built_in(dir, options.state.session.as_deref(), output)?;
     let engine = language_model(&offline, options.threads)?;
     let settings = TextSettings::of(&offline)?;
     let template = ChatTemplate::of(&settings.companions).map_err(CommandError::Failed)?;

@@ -52,7 +52,7 @@ pub(crate) fn run(
     dir: &Path,
     output: Output,
 ) -> Result<(), CommandError> {
-    let offline = load(dir, options.state.session.as_deref(), output)?;
+    let offline = load_built_in(dir, options.state.session.as_deref(), output)?;
     if !options.data.is_empty() {
         return match offline.charter.manifest.model.is_of_texts() {
             true => read_others(&offline, options, columns, output),
@@ -187,6 +187,21 @@ pub(crate) fn load(dir: &Path, argument: Option<&str>, output: Output) -> Result
             "note: the last {} blocks are ignored because their contributions are not stored in this folder",
             offline.missing
         ));
+    }
+    Ok(offline)
+}
+
+/// Like [`load`], for a command that runs the model.
+pub(crate) fn load_built_in(
+    dir: &Path,
+    argument: Option<&str>,
+    output: Output,
+) -> Result<Offline, CommandError> {
+    let offline = load(dir, argument, output)?;
+    if offline.charter.manifest.model.is_external() {
+        let reason =
+            "only its training script can run this session's model; `driftless export` writes its parameters";
+        return Err(CommandError::Failed(reason.into()));
     }
     Ok(offline)
 }

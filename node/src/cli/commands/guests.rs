@@ -48,6 +48,14 @@ pub struct InviteArguments {
     pub until: Option<SystemTime>,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct GroupFlag {
+    /// Let the invited peer count for up to this many ranks under `torchrun`, rounded up to a power of two. This is for
+    /// sessions that were created from Python.
+    #[arg(long, value_name = "RANKS", value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub group_size: Option<u16>,
+}
+
 /// What an invited peer may do.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum RoleName {
@@ -100,6 +108,7 @@ fn when(text: &str) -> Result<SystemTime, String> {
 pub(crate) async fn invite(
     dir: &Path,
     options: &InviteArguments,
+    group_size: Option<u16>,
     output: Output,
 ) -> Result<(), CommandError> {
     let InviteArguments { which, key, once, role, until } = options;
@@ -114,7 +123,9 @@ pub(crate) async fn invite(
     let restrictions =
         Some(restrictions).filter(|restrictions| *restrictions != InvitationOptions::default());
     let folder = Folder::open(dir)?;
-    for object in &ask(&folder, about(Verb::Invite, which).letting_in(restrictions)).await? {
+    for object in
+        &ask(&folder, about(Verb::Invite, which).letting_in(restrictions).for_group(group_size)).await?
+    {
         output.result(object, || text_of(object, "invitation"));
         if let Some(note) = object.get("note").and_then(Value::as_str) {
             output.note(&format!("note: {note}"));

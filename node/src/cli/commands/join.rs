@@ -53,6 +53,13 @@ pub struct JoinArguments {
     pub network: NetworkArguments,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct ScriptFlag {
+    /// Let a training script do the training, instead of the built-in engine. `python -m driftless join` passes this.
+    #[arg(long, conflicts_with = "follow")]
+    pub script: bool,
+}
+
 /// Joins and runs until the session ends or is stopped.
 pub(crate) async fn run(
     options: &JoinArguments,
@@ -73,6 +80,7 @@ pub(crate) async fn run(
         return Err(CommandError::Failed(format!("{}: no such file", path.display())));
     }
     let mut foreground = Foreground::start(&config, proxy, output).await?;
+    foreground.uses_script = extra.script;
     foreground.say_started();
     output.note("contacting the peers listed in the invitation");
     if let Some(note) = private_addresses_note(&invitation) {

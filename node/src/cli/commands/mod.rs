@@ -13,6 +13,7 @@ pub mod identity;
 pub mod import;
 pub(crate) mod invitations;
 pub mod join;
+pub(crate) mod list;
 pub mod manuals;
 pub mod members;
 pub mod new;
@@ -24,6 +25,7 @@ pub mod preview;
 pub mod run;
 pub mod sample;
 pub mod sessions;
+pub(crate) mod stop;
 pub mod verify;
 
 pub(crate) use sample::write_text;

@@ -9,7 +9,7 @@ use driftless_protocol::agreed::manifest::Target;
 use driftless_tables::{Cell, Encoder, Sheet};
 use serde_json::{Map, Value, json};
 
-use super::eval::{ROWS, load, predictor};
+use super::eval::{ROWS, load_built_in, predictor};
 use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::cli::output::Output;
@@ -43,7 +43,7 @@ pub(crate) fn run(options: &PredictArguments, dir: &Path, output: Output) -> Res
 }
 
 fn predict(options: &PredictArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
-    let offline = load(dir, Some(&options.session), output)?;
+    let offline = load_built_in(dir, Some(&options.session), output)?;
     let predictor = predictor(&offline, options.threads)?;
     let schema = predictor.schema().clone();
     let sheet = Sheet::open(&options.file)?;

@@ -18,6 +18,7 @@ use crate::cli::settings::{
 };
 use crate::cli::signals::Signals;
 use crate::control::{ControlError, Proxy};
+use crate::offline;
 use crate::privacy::Ledger;
 use crate::session::node::NodeError;
 use crate::store::{Folder, SessionFolder};
@@ -25,7 +26,7 @@ use crate::store::{Folder, SessionFolder};
 /// Interval between attempts to bind the listen address.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
-/// Resume all sessions in the data folder.
+/// Resume the sessions in the data folder.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Example: driftless run --dir ~/driftless")]
 pub struct RunArguments {
@@ -36,6 +37,8 @@ pub struct RunArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct ResumeFlags {
+    /// Resume only this session: its name or a prefix of its id.
+    pub session: Option<String>,
     /// Confirm that this data folder was moved here and is its only and newest copy. Until then, a copy spends no
     /// privacy budget.
     #[arg(long)]
@@ -71,7 +74,10 @@ async fn resume(
 ) -> Result<(), CommandError> {
     let typed = extra.settings(&options.network)?;
     let folder = Folder::open(dir)?;
-    let mut sessions = folder.sessions()?;
+    let mut sessions = match &extra.session {
+        Some(name) => vec![offline::pick(&folder, Some(name))?],
+        None => folder.sessions()?,
+    };
     sessions.retain(|session| !kept::has_left(session));
     if sessions.is_empty() {
         return Err(CommandError::Failed(format!(

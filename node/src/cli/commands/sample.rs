@@ -7,7 +7,7 @@ use driftless_compute::sample::Sampling;
 use serde_json::json;
 
 use super::StateArgument;
-use super::eval::load;
+use super::eval::load_built_in;
 use super::generation::{Generated, TextSettings, Writer, language_model, sampling, stream};
 use crate::cli::error::CommandError;
 use crate::cli::output::Output;
@@ -55,7 +55,7 @@ pub(crate) fn run(
     dir: &Path,
     output: Output,
 ) -> Result<(), CommandError> {
-    let offline = load(dir, options.state.session.as_deref(), output)?;
+    let offline = load_built_in(dir, options.state.session.as_deref(), output)?;
     let engine = language_model(&offline, options.threads)?;
     let settings = TextSettings::of(&offline)?;
     let stops = if ignore_eos { Vec::new() } else { settings.stops() };

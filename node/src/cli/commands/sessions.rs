@@ -21,7 +21,7 @@ use crate::store::{Folder, FolderLock, SessionFolder};
 /// Selects a running session.
 #[derive(Debug, Clone, Args)]
 pub struct SessionArgument {
-    /// The session's name or a prefix of its id [default: the only session; for status, pause and resume, all
+    /// The session's name or a prefix of its id [default: the only session; for status, pause, resume and stop, all
     /// sessions].
     pub session: Option<String>,
 }
@@ -103,7 +103,8 @@ pub(crate) async fn send_request(dir: &Path, question: Question, output: Output)
         Verb::Finish => "will finish the current slot, then this peer leaves",
         Verb::Leave => "is being left; its folder is kept",
         Verb::Reset => "is resetting its voters; `driftless status` shows the outcome",
-        Verb::Status | Verb::Invite | Verb::Revoke => "answered",
+        Verb::Stop => "is stopping",
+        Verb::Status | Verb::Invite | Verb::Revoke | Verb::Attach => "answered",
     };
     for object in &objects {
         output.result(object, || with_dir(&format!("session {} {done}", text_of(object, "session"))));

@@ -1,6 +1,8 @@
 //! Handles requests from the local socket: `status`, `pause`, `resume`, `finish`, `leave`, `invite` and
 //! `revoke`.
 
+use std::os::unix::net::UnixStream;
+
 use driftless_protocol::Hash;
 use driftless_protocol::session::event::Command;
 use serde_json::{Value, json};
@@ -25,7 +27,7 @@ impl Running {
 
 impl Foreground {
     /// Answers the local socket.
-    pub(super) async fn serve(&mut self, request: Request) {
+    pub(super) async fn serve(&mut self, mut request: Request) {
         let question = request.question.clone();
         let named = question.session.as_deref();
         let opening = self.opening.as_ref().filter(|opening| {
@@ -54,7 +56,7 @@ impl Foreground {
             }
             Verb::Invite => {
                 let result = match chosen.as_slice() {
-                    [one] => self.invite(*one, question.guest),
+                    [one] => self.invite(*one, question.guest, question.group),
                     _ => Err("several sessions are running; name one".into()),
                 };
                 return request.answer(result);
@@ -70,6 +72,14 @@ impl Foreground {
                     Err(reason) => request.answer(Err(reason)),
                 };
             }
+            Verb::Attach => {
+                let result = match (chosen.as_slice(), request.stream.take()) {
+                    ([one], Some(stream)) => self.attach(*one, stream),
+                    _ => Err("several sessions are running; name one".into()),
+                };
+                return request.answer(result.map(|()| Vec::new()));
+            }
+            Verb::Stop => Command::Stop,
             Verb::Pause => Command::Pause,
             Verb::Resume => Command::Resume,
             Verb::Vote => Command::VoteAgain,
@@ -133,12 +143,31 @@ impl Foreground {
         }
     }
 
-    fn invite(&self, session: Hash, restrictions: Option<InvitationOptions>) -> Result<Vec<Value>, String> {
+    fn attach(&self, session: Hash, stream: UnixStream) -> Result<(), String> {
+        let running = self.sessions.get(&session).filter(|running| running.outcome.is_none());
+        let script = running.ok_or("the session has stopped")?.control.script();
+        let script = script.ok_or(
+            "this node runs the session without a training script; end it with `driftless stop` first",
+        )?;
+        script.attach(stream)
+    }
+
+    fn invite(
+        &self,
+        session: Hash,
+        restrictions: Option<InvitationOptions>,
+        group: Option<u16>,
+    ) -> Result<Vec<Value>, String> {
         let running = self.sessions.get(&session).ok_or("the session has stopped")?;
         let status = running.status.borrow().clone();
-        let invitation = match restrictions {
-            Some(restrictions) => self.node.invitation_for(restrictions, session, &status),
-            None => self.node.invitation(session, &status),
+        let invitation = match (restrictions, group) {
+            (None, None) => self.node.invitation(session, &status),
+            _ => self.node.invitation_for_group(
+                group.unwrap_or(1),
+                restrictions.unwrap_or_default(),
+                session,
+                &status,
+            ),
         };
         let invitation = invitation.map_err(|error| error.to_string())?;
         let text = invitation.to_text().map_err(|error| error.to_string())?;
@@ -179,6 +208,8 @@ impl Foreground {
             "warning": status.warning,
             "barred": core.barred,
             "disk": status.disk,
+            "ended": running.outcome.is_some(),
+            "socket": self.node.folder().socket().to_string_lossy(),
         })
     }
 }

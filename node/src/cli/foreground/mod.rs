@@ -82,6 +82,8 @@ pub(super) struct Foreground {
     _mappings: RemovesMappings,
     signals: Signals,
     stopping: bool,
+    /// Whether a script trains sessions of built-in models too.
+    pub uses_script: bool,
 }
 
 /// Removes the node's port mappings from the router however the command ends.
@@ -134,6 +136,7 @@ impl Foreground {
             _server: server,
             _mappings,
             stopping,
+            uses_script: false,
         })
     }
 
@@ -202,7 +205,10 @@ impl Foreground {
         let opening = Opening::new(session, &manifest.manifest().name, "reading its files");
         let (_sender, updates) = watch::channel(opening);
         let node = self.node.clone();
-        let handle = self.meanwhile(updates, false, node.open(session, options)).await??;
+        let handle = match self.uses_script {
+            true => self.meanwhile(updates, false, node.open_for_script(session, options)).await??,
+            false => self.meanwhile(updates, false, node.open(session, options)).await??,
+        };
         let status = handle.status.borrow().clone();
         let running = Running {
             control: handle.control(),

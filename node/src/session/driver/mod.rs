@@ -31,6 +31,7 @@ use tokio::task::AbortHandle;
 use super::wait::Scene;
 use crate::blobs::{BlobEvent, DataPlane};
 use crate::control::{Control, GossipId, ReplyHandle, Verdict};
+use crate::engine::script::ScriptPort;
 use crate::engine::thread::ComputeWorker;
 use crate::privacy::Site;
 use crate::store::thread::StoreThread;
@@ -101,6 +102,7 @@ pub(crate) struct Parts {
     pub store: StoreThread,
     pub reader: StoreReader,
     pub worker: Option<ComputeWorker>,
+    pub script: Option<Arc<ScriptPort>>,
     pub manifest: Arc<Vec<u8>>,
     /// Decides whose pushed blobs the data plane accepts.
     pub members: Arc<Members>,
@@ -195,7 +197,13 @@ impl Driver {
             Ok(()) => self.drive(&mut channels).await,
             Err(error) => Err(error),
         };
+        let script = self.parts.script.clone();
         self.close().await;
+        if let Some(script) = script {
+            script.close(
+                outcome.as_ref().map(|ending| *ending == Ending::Complete).map_err(ToString::to_string),
+            );
+        }
         outcome
     }
 

@@ -124,6 +124,12 @@ impl Driver {
         let (connected, files) = (self.session.connected(), !self.parts.plane.connected().is_empty());
         let wait = self.reporter.scene.explain(&obstacle, began, now, connected, files);
         self.reporter.obstacle = Some((obstacle, began));
+        if wait.matter == Matter::Paused && !self.session.has_trainer() {
+            let advice = vec![
+                "training starts when a script calls `driftless.create` or `driftless.join` in Python".into(),
+            ];
+            return Some(Wait { what: "no training script is attached".into(), advice, ..wait });
+        }
         Some(self.explain_hold(wait))
     }
 
@@ -226,7 +232,7 @@ impl Driver {
         let wait = self.present_wait();
         let manifest = &self.parts.charter.manifest;
         let steps_per_second = self.reporter.speed as f32 / 1000.0;
-        let per_step = u64::from(manifest.training.batch) * self.parts.charter.tokens_per_sample();
+        let per_step = self.session.samples_per_step() * self.parts.charter.tokens_per_sample();
         let status = SessionStatus {
             session: self.session_id(),
             name: manifest.name.clone(),

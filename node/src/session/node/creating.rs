@@ -61,6 +61,9 @@ impl Node {
 
 fn insert_data(charter: &Charter, blobs: &BlobStore, paths: &[PathBuf]) -> Result<(), NodeError> {
     match charter.manifest.data.held() {
+        _ if charter.manifest.model.is_external() => {
+            paths.is_empty().then_some(()).ok_or(NodeError::ExternalData)
+        }
         Held::ByAll { files, .. } => {
             if files.len() != paths.len() {
                 return Err(NodeError::FileCount { expected: files.len(), found: paths.len() });

@@ -157,6 +157,14 @@ pub enum NodeError {
          ask for a new one"
     )]
     Committee,
+    /// The session does not take a training script, or a group of them.
+    #[error("{0}")]
+    Script(String),
+    /// Data files were given for a session whose trainer has the dataset.
+    #[error(
+        "--data does not apply: a training script reads this session's dataset (see `driftless.join` in Python)"
+    )]
+    ExternalData,
 }
 
 impl From<driftless_compute::DataError> for NodeError {

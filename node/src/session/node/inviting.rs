@@ -39,11 +39,32 @@ impl Node {
         session: Hash,
         status: &SessionStatus,
     ) -> Result<Invitation, NodeError> {
+        self.invitation_for_group(1, restrictions, session, status)
+    }
+
+    /// Creates a restricted invitation for a member with up to `size` ranks.
+    pub(crate) fn invitation_for_group(
+        &self,
+        size: u16,
+        restrictions: InvitationOptions,
+        session: Hash,
+        status: &SessionStatus,
+    ) -> Result<Invitation, NodeError> {
+        let charter = self.charter(session)?;
+        let is_creator = charter.token_issuer() == Some(self.key());
+        if size > 1 && !(is_creator && charter.manifest.model.is_external()) {
+            let reason = "--group-size needs a session that was created from Python, and only its creator can grant it";
+            return Err(NodeError::Script(reason.into()));
+        }
         self.may_revoke(session, status)?;
-        if restrictions.role == Role::Invite && self.charter(session)?.token_issuer() != Some(self.key()) {
+        if restrictions.role == Role::Invite && !is_creator {
             return Err(NodeError::NotFounder);
         }
-        let ticket = Ticket::granting(restrictions.grant(), &self.inner.signer, session, random_serial()?);
+        let (grant, signer, serial) = (restrictions.grant(), &self.inner.signer, random_serial()?);
+        let ticket = match size {
+            0 | 1 => Ticket::granting(grant, signer, session, serial),
+            _ => Ticket::for_group(size, grant, signer, session, serial),
+        };
         InvitationBook::update(&self.inner.folder.session(session), |book| {
             book.issue(ticket.key(), restrictions)
         })?;

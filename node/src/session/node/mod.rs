@@ -12,6 +12,7 @@ mod prepared;
 mod router;
 #[cfg(test)]
 mod tests;
+mod trainers;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -33,7 +34,7 @@ use super::driver::{self, Channels, Driver, DriverError, Members, Parts};
 use super::wait::Scene;
 use crate::blobs::{DataPlane, Hooks, Welcome};
 use crate::control::{Control, ControlConfig, Limits, Proxy};
-use crate::engine::thread::ComputeWorker;
+use crate::engine::script::ScriptPort;
 use crate::store::thread::StoreThread;
 use crate::store::{Folder, FolderLock};
 use discovery::data_ports::DataPorts;
@@ -42,6 +43,7 @@ use discovery::sockets::Sockets;
 use discovery::{forwarding, met};
 use prepared::Prepared;
 use router::Router;
+use trainers::{StartTrainer, Trainer};
 
 pub use super::admissions::InvitationOptions;
 #[doc(hidden)]
@@ -110,12 +112,18 @@ pub struct SessionHandle {
 pub struct SessionControl {
     commands: mpsc::Sender<Input>,
     admissions: Option<Arc<Admissions>>,
+    script: Option<Arc<ScriptPort>>,
 }
 
 impl SessionControl {
     /// The admitted peers, if the session is closed.
     pub(crate) fn admissions(&self) -> Option<Arc<Admissions>> {
         self.admissions.clone()
+    }
+
+    /// Where a training script attaches, if the session takes one.
+    pub(crate) fn script(&self) -> Option<&Arc<ScriptPort>> {
+        self.script.as_ref()
     }
 
     /// Sends a command to the session. Returns false if it has ended.
@@ -228,19 +236,23 @@ impl Node {
         self.inner.keeps_serving.store(true, Ordering::Relaxed);
     }
 
-    /// Starts a session of this folder.
-    pub async fn open(&self, session: Hash, options: SessionOptions) -> Result<SessionHandle, NodeError> {
-        let this = self.clone();
-        let prepared = tokio::task::spawn_blocking({
-            let options = options.clone();
-            move || Prepared::load(&this.inner, session, &options)
+    async fn run(
+        &self,
+        id: Hash,
+        mut options: SessionOptions,
+        start: StartTrainer,
+    ) -> Result<SessionHandle, NodeError> {
+        let (answers, inputs) = mpsc::channel(driver::INPUTS);
+        let loading = tokio::task::spawn_blocking({
+            let (this, options, answers) = (self.clone(), options.clone(), answers.clone());
+            move || {
+                let prepared = Prepared::load(&this.inner, id, &options)?;
+                start(&prepared, answers).map(|trainer| (prepared, trainer))
+            }
         });
-        let prepared = prepared.await.map_err(|error| NodeError::Crashed(error.to_string()))??;
-        self.run(prepared, options).await
-    }
-
-    async fn run(&self, prepared: Prepared, mut options: SessionOptions) -> Result<SessionHandle, NodeError> {
-        let Prepared { charter, manifest, store, sweep, session: make_session, engine, site } = prepared;
+        let (prepared, trainer) = loading.await.map_err(|error| NodeError::Crashed(error.to_string()))??;
+        let Prepared { charter, manifest, store, sweep, session: make_session, site, .. } = prepared;
+        let Trainer { worker, rows, script } = trainer;
         let inner = &self.inner;
         let scene = Scene::new(&charter, self.key(), options.caps);
         options.contribute &= scene.slow.is_none();
@@ -251,13 +263,12 @@ impl Node {
                 .get_or_insert_with(|| Ticket::issue(&inner.signer, charter.session, inviting::OWN_SERIAL));
         }
         let origin = Instant::now();
-        let mut session = make_session.make(&inner.signer, &options);
-        session.declare_rows(u32::try_from(engine.held_rows()).unwrap_or(u32::MAX));
+        let mut session = make_session.make(&inner.signer, &options, rows.is_some());
+        session.declare_rows(u32::try_from(rows.unwrap_or(0)).unwrap_or(u32::MAX));
         session.set_release_rule(site.release_rule());
         if site.shares_metrics() {
             session.tell_others_of_held_out();
         }
-        let id = charter.session;
         let reader = store.reader();
         let admissions = charter.is_closed().then(|| {
             Arc::new(Admissions::new(
@@ -278,8 +289,6 @@ impl Node {
         plane.tunnel_through(&inner.control, Some(id));
         plane.also_serve(reader.pages().clone());
         plane.admit_links(charter.manifest.slowest_link);
-        let (answers, inputs) = mpsc::channel(driver::INPUTS);
-        let worker = ComputeWorker::start_for(site.clone(), engine, &charter, answers.clone())?;
         let parts = Parts {
             folder: inner.folder.session(id),
             hello: self.data_addresses(&plane),
@@ -294,7 +303,8 @@ impl Node {
             store: StoreThread::start(store, sweep).map_err(NodeError::Thread)?,
             members: members.clone(),
             reader,
-            worker: Some(worker),
+            worker,
+            script: script.clone(),
             manifest: Arc::new(manifest),
             charter,
             invited: inner.invited.lock().unwrap_or_else(PoisonError::into_inner).get(&id).copied(),
@@ -346,7 +356,7 @@ impl Node {
             session: id,
             events,
             status,
-            control: SessionControl { commands, admissions },
+            control: SessionControl { commands, admissions, script },
             task,
         })
     }

@@ -18,11 +18,11 @@ use rand::rngs::SysRng;
 
 use super::{Inner, NodeError, creating, genesis_state};
 use crate::bandwidth::Caps;
+use crate::engine::check_size;
 use crate::engine::device::Compute;
-use crate::engine::{RAMP, TrainerEngine, check_size, data_for};
 use crate::privacy::Site;
 use crate::store::thread::Sweep;
-use crate::store::{Options as StoreOptions, SessionStore};
+use crate::store::{Options as StoreOptions, SessionFolder, SessionStore};
 
 /// How one session runs.
 #[derive(Debug, Clone)]
@@ -59,7 +59,9 @@ pub(super) struct Prepared {
     pub store: SessionStore,
     pub sweep: Sweep,
     pub session: SessionSeed,
-    pub engine: TrainerEngine,
+    pub folder: SessionFolder,
+    /// Whether a fresh optimizer needs a warm-up of its own, since the session's schedule has none left.
+    pub needs_warm_up: bool,
     pub site: Arc<Site>,
 }
 
@@ -74,7 +76,7 @@ pub(super) struct SessionSeed {
 }
 
 impl SessionSeed {
-    pub fn make(self, signer: &Signer, options: &SessionOptions) -> Session {
+    pub fn make(self, signer: &Signer, options: &SessionOptions, has_trainer: bool) -> Session {
         let options = Options {
             contribute: options.contribute,
             // A candidate must be dialable, which is known only once a peer has dialled it.
@@ -87,8 +89,15 @@ impl SessionSeed {
         };
         let now = driftless_protocol::basics::time::Time(0);
         let genesis = self.genesis;
-        let mut session =
-            Session::restore(now, self.charter, signer.clone(), options, || genesis, self.recovered);
+        let mut session = Session::restore_with(
+            now,
+            self.charter,
+            signer.clone(),
+            options,
+            || genesis,
+            self.recovered,
+            has_trainer,
+        );
         session.seed_round_keys(self.entropy);
         if self.keeps_serving {
             session.keep_serving();
@@ -100,7 +109,7 @@ impl SessionSeed {
     }
 }
 
-fn entropy() -> Result<[u8; 32], NodeError> {
+pub(super) fn entropy() -> Result<[u8; 32], NodeError> {
     let mut bytes = [0; 32];
     let failed = |error| NodeError::Crashed(format!("the system's random number generator failed: {error}"));
     SysRng.try_fill_bytes(&mut bytes).map_err(failed)?;
@@ -113,7 +122,6 @@ impl Prepared {
         let manifest = folder.manifest()?;
         let charter = Arc::new(Charter::new(manifest.manifest().clone())?);
         let store_options = StoreOptions { keep_history: options.keep_history, ..StoreOptions::default() };
-        let cache = folder.path().join("tokens");
         let (store, recovered) = SessionStore::open(folder.clone(), &charter, store_options)?;
         let site = Arc::new(Site::open(&folder, &charter, manifest.founder(), &recovered)?);
         if let Some(block) = recovered.snapshot.as_ref().and_then(|snapshot| snapshot.block.as_ref())
@@ -134,25 +142,11 @@ impl Prepared {
         let reader = store.reader();
         let read = |root: &Hash| reader.page(root).map_err(|error| error.to_string());
         let genesis = genesis_state(&charter, read)?;
-        let files = creating::data_paths(&charter, &reader)?;
-        let tokenizer = charter.manifest.tokenizer.as_ref().map(|file| reader.blobs().path(&file.root));
-        let data = data_for(&charter, &files, tokenizer.as_deref(), &cache)?;
-        let mut engine = TrainerEngine::new(&charter, data, &options.compute)?;
-        if let Some(base) = charter.manifest.origin.base() {
-            engine.set_base(&reader.blobs().path(&base.root))?;
-        }
-        engine.save_in(store.engine_files());
-        if charter.manifest.data.is_private() && charter.manifest.model.is_of_texts() {
-            engine.watch(&files);
-        }
         let at_genesis = recovered.blocks.is_empty()
             && recovered.snapshot.as_ref().is_none_or(|snapshot| snapshot.height() == 0);
-        // A fresh optimizer needs its own warm-up unless the session's schedule is still warming up.
         let warms_up = charter.manifest.origin.parent().is_none();
         let begins = at_genesis && warms_up && charter.founding_seats().contains(&inner.signer.key());
-        if !begins && recovered.checkpoint.is_none() {
-            engine.ramp(RAMP);
-        }
+        let needs_warm_up = !begins && recovered.checkpoint.is_none();
         let (paused, keeps_serving) = (folder.is_paused(), inner.keeps_serving.load(Ordering::Relaxed));
         let seed = SessionSeed {
             charter: charter.clone(),
@@ -162,7 +156,16 @@ impl Prepared {
             paused,
             keeps_serving,
         };
-        Ok(Prepared { charter, manifest: manifest.to_bytes(), store, sweep, session: seed, engine, site })
+        Ok(Prepared {
+            charter,
+            manifest: manifest.to_bytes(),
+            store,
+            sweep,
+            session: seed,
+            folder,
+            needs_warm_up,
+            site,
+        })
     }
 }
 

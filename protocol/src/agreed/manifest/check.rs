@@ -24,6 +24,7 @@ impl Manifest {
     pub fn check(&self) -> Result<(), ManifestError> {
         let name = self.name.trim() == self.name && is_printable(&self.name, 64);
         need(name, "name", format!("{:?}", head(&self.name)), "1 to 64 printable bytes")?;
+        self.check_external()?;
         self.check_rules()?;
         self.check_model_and_method()?;
         self.committee.check()?;
@@ -124,7 +125,9 @@ impl Manifest {
                 "4 for this configuration; 5 and 6 are for sessions with private data or for members only, and 6 also for \
                  language models and for open sessions with a clip"
             }
-            STRICT_RULES => "6 with an encoded mean, or when token rows are trained beside LoRA adapters",
+            STRICT_RULES => {
+                "6 with an encoded mean or an external model, or when token rows are trained beside LoRA adapters"
+            }
             _ => {
                 "5 with a table schema, fedcompass, secure aggregation, tern-loco or its codec, or a model that \
                  brings its own settings; 6 is for language models, open sessions with a clip, and sessions with private data or \
@@ -399,6 +402,8 @@ fn check_data(data: &Data) -> Result<(), ManifestError> {
             }
         }
         Data::Public { files, samples_per_epoch } => check_files(files, *samples_per_epoch),
+        // See `check_external`.
+        Data::Indexed { .. } | Data::Sites(_) => Ok(()),
     }
 }
 

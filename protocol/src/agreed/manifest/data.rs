@@ -29,6 +29,15 @@ pub enum Data {
         /// Where the rows are.
         rows: Rows,
     },
+    /// The dataset of an external model, of which every peer has a copy. Samples are leased by their index.
+    Indexed {
+        /// The dataset's length.
+        samples_per_epoch: u64,
+        /// Nothing is counted until this many peers contribute.
+        start_with: u16,
+    },
+    /// The datasets of an external model, of which each site has its own.
+    Sites(Houses),
 }
 
 /// Which peers hold the dataset.
@@ -59,7 +68,12 @@ impl Data {
             Data::Private { max_tokens_per_slot } => {
                 Held::ByEach { max_tokens_per_slot: *max_tokens_per_slot }
             }
-            Data::Table { rows: Rows::Houses(_), .. } => Held::ByEach { max_tokens_per_slot: u64::MAX },
+            Data::Indexed { samples_per_epoch, .. } => {
+                Held::ByAll { files: &[], samples_per_epoch: *samples_per_epoch }
+            }
+            Data::Table { rows: Rows::Houses(_), .. } | Data::Sites(_) => {
+                Held::ByEach { max_tokens_per_slot: u64::MAX }
+            }
         }
     }
 
@@ -72,15 +86,23 @@ impl Data {
     pub fn schema(&self) -> Option<&Schema> {
         match self {
             Data::Table { schema, .. } => Some(schema),
-            Data::Public { .. } | Data::Private { .. } => None,
+            Data::Public { .. } | Data::Private { .. } | Data::Indexed { .. } | Data::Sites(_) => None,
         }
     }
 
     /// The settings for sites that keep their own rows.
     pub fn houses(&self) -> Option<&Houses> {
         match self {
-            Data::Table { rows: Rows::Houses(houses), .. } => Some(houses),
+            Data::Table { rows: Rows::Houses(houses), .. } | Data::Sites(houses) => Some(houses),
             _ => None,
+        }
+    }
+
+    /// The number of members that must have joined before anything is counted.
+    pub(crate) fn start_with(&self) -> u16 {
+        match self {
+            Data::Indexed { start_with, .. } => *start_with,
+            _ => self.houses().map_or(0, |sites| sites.start_with),
         }
     }
 }

@@ -9,6 +9,7 @@
 //! | `mod.rs` | the fields |
 //! | `data.rs` | the dataset, and which peers hold it |
 //! | `check.rs` | validation |
+//! | `external.rs` | validation for a model that another program trains |
 //! | `origin.rs` | the source of the genesis state: a seed, a model or a parent session |
 //! | `text.rs` | the TOML form and its error messages |
 //! | `signed.rs` | the creator's signature; the form on disk and on the wire |
@@ -17,6 +18,7 @@
 
 mod check;
 mod data;
+mod external;
 mod origin;
 mod preset;
 mod schema;
@@ -50,7 +52,7 @@ pub use signed::SignedManifest;
 pub const RULES: u32 = 4;
 /// The next version of the rules. [`Manifest::needed_rules`] lists the features that require it.
 pub const TABLE_RULES: u32 = 5;
-/// [`TABLE_RULES`] with the encoded mean and stricter checks against dishonest members. New open sessions and those with
+/// [`TABLE_RULES`] with the encoded mean, external models and stricter checks against dishonest members. New open sessions and those with
 /// secure aggregation use these rules, and any session with private data or for members only may use them.
 pub const STRICT_RULES: u32 = 6;
 
@@ -332,7 +334,8 @@ impl Manifest {
 
     /// The lowest rules under which this configuration is valid.
     fn oldest_rules(&self) -> u32 {
-        if matches!(self.model, Model::TokenRows(_)) || self.combine.encoding().is_some() {
+        if matches!(self.model, Model::TokenRows(_) | Model::External(_)) || self.combine.encoding().is_some()
+        {
             return STRICT_RULES;
         }
         let described = self.data.schema().is_some() || matches!(self.model, Model::Dense(_));
@@ -347,10 +350,11 @@ impl Manifest {
     }
 
     /// Whether the session should be closed to non-members. Updates leak information about private data,
-    /// and peers that trust a sole voter or named voters also trust only the members that those admit.
+    /// and peers that trust a sole voter or named voters also trust only the members that those admit. An external
+    /// model needs the invitations of a closed session for its group sizes.
     pub fn is_for_members(&self) -> bool {
         let elected = matches!(self.committee, Committee::Elected { .. });
-        self.admission != Admission::Open && (self.data.is_private() || !elected)
+        self.admission != Admission::Open && (self.data.is_private() || !elected || self.model.is_external())
     }
 
     /// Whether any key may contribute to a clipped mean. Under [`STRICT_RULES`], contributions to such a session are

@@ -40,7 +40,7 @@ pub struct Accompanied {
     /// The parent session's state, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent: Option<Parent>,
-    /// The tokenizer settings and chat template from the model's folder.
+    /// The tokenizer settings and chat template from the model's folder, or the tensor table of an external model.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub companions: Option<DataFile>,
     /// The frozen base model, for LoRA.

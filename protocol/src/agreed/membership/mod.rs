@@ -5,6 +5,7 @@
 //! all the others forever. A member that leaves permanently loses its selection for the open slots:
 //! voters forget what it announced, so they could not remind it if it came back without its folder.
 
+mod groups;
 mod leases;
 mod selection;
 #[cfg(test)]
@@ -22,7 +23,6 @@ use crate::basics::identity::PeerKey;
 use crate::basics::mutant::Mutant;
 use crate::basics::positions::Positions;
 use crate::basics::wire::{self, Tail};
-use leases::grant;
 
 /// The most members a session has.
 pub const MAX_MEMBERS: usize = 4096;
@@ -131,9 +131,19 @@ pub struct More {
     pub may_vote: Vec<PeerKey>,
     /// The members that may invite, besides the creator, ascending.
     pub delegates: Vec<PeerKey>,
-    /// The sites of the open round of secure aggregation (rules 6).
+    /// State that only sessions under rules 6 have.
     #[doc(hidden)]
-    pub roster: Tail<Roster>,
+    pub strict: Tail<Strict>,
+}
+
+/// Additional state under rules 6.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct Strict {
+    /// The sites of the open round of secure aggregation.
+    pub(crate) roster: Option<Roster>,
+    /// The members with a group size above 1, ascending.
+    groups: Vec<(PeerKey, u16)>,
 }
 
 /// The training progress before a session's first block. It is zero unless the session resumes from
@@ -206,7 +216,18 @@ impl ControlPage {
     /// The sites of the open round of secure aggregation, once a block has fixed them (rules 6).
     #[doc(hidden)]
     pub fn roster(&self) -> Option<&Roster> {
-        self.federation.as_ref()?.more.as_ref()?.roster.as_ref()
+        self.strict()?.roster.as_ref()
+    }
+
+    fn strict(&self) -> Option<&Strict> {
+        self.federation.as_ref()?.more.as_ref()?.strict.as_ref()
+    }
+
+    /// Changes the state of rules 6. The page omits it while it is empty.
+    pub(crate) fn change_strict(&mut self, change: impl FnOnce(&mut Strict)) {
+        let strict = &mut *self.more().strict;
+        change(strict.get_or_insert_default());
+        strict.take_if(|strict| *strict == Strict::default());
     }
 
     /// The next slot of stream 0 to close.
@@ -274,8 +295,7 @@ impl ControlPage {
             stood: self.height,
         };
         self.members.insert(at, member);
-        let ordinal = self.closed[0];
-        grant(&mut self.pool, &mut self.members[at], leases, ordinal);
+        self.renew_lease(at, leases, self.closed[0]);
     }
 
     /// Removes a member, returns its leases, and deselects it from all open slots. If it rejoins before
@@ -284,6 +304,7 @@ impl ControlPage {
         if let Some(index) = self.index_of(key) {
             let member = self.members.remove(index);
             self.pool.give_back(&member.leases);
+            self.forget_group_size(key);
             self.draws.iter_mut().for_each(|draw| draw.leave_out(key));
         }
     }
@@ -334,8 +355,8 @@ impl ControlPage {
                 self.pool.give_back(&expired);
             }
         }
-        for member in &mut self.members {
-            grant(&mut self.pool, member, leases, ordinal + 1);
+        for index in 0..self.members.len() {
+            self.renew_lease(index, leases, ordinal + 1);
         }
         let oldest_open = self.closed.iter().copied().min().unwrap_or(0);
         self.draws.retain(|draw| draw.ordinal >= oldest_open);

@@ -92,7 +92,7 @@ pub(crate) fn check_counted(
     if selected.binary_search(&member.key).is_err() {
         return Err("the member was not selected for this slot");
     }
-    check_work(charter, slot, &counted.work, member)?;
+    check_work(charter, control, slot, &counted.work, member)?;
     let (_, length) =
         counted.payload.blob().ok_or("the payload is inline, but this method requires a blob")?;
     match &counted.payload {
@@ -128,19 +128,18 @@ pub(crate) fn check_counted(
 
 pub(super) fn check_work(
     charter: &Charter,
+    control: &ControlPage,
     slot: Slot,
     work: &Work,
     member: &Member,
 ) -> Result<(), &'static str> {
-    let training = &charter.manifest.training;
     if work.steps == 0 || work.tokens == 0 {
         return Err("the contribution claims no work");
     }
     if u64::from(work.steps) > charter.largest_claim() {
         return Err("the contribution claims more steps than its leases allow");
     }
-    let per_step = u64::from(training.batch) * charter.tokens_per_sample();
-    if work.tokens > u64::from(work.steps) * per_step {
+    if ranks(charter, work) > u64::from(control.group_size(&member.key)) {
         return Err("the contribution claims more tokens than its steps can contain");
     }
     if let Some(Weight::Rows { .. }) = charter.manifest.data.houses().map(|sites| sites.weight) {
@@ -158,6 +157,12 @@ pub(super) fn check_work(
         _ if work.samples.is_empty() => Ok(()),
         _ => Err("the contribution claims samples, but this session leases none"),
     }
+}
+
+/// The number of batches that each step of this work took: 1, unless a group did it.
+fn ranks(charter: &Charter, work: &Work) -> u64 {
+    let per_step = u64::from(charter.manifest.training.batch) * charter.tokens_per_sample();
+    work.tokens.div_ceil(u64::from(work.steps).saturating_mul(per_step).max(1)).max(1)
 }
 
 fn check_lease(charter: &Charter, work: &Work, member: &Member) -> Result<(), &'static str> {
@@ -187,8 +192,8 @@ fn check_lease(charter: &Charter, work: &Work, member: &Member) -> Result<(), &'
     if left > most { Err("the contribution splits its leases into too many ranges") } else { Ok(()) }
 }
 
-/// Weight = min(claimed tokens, leased tokens, 2 x the slot's median of those two). Stream 0 names
-/// the leased samples it used; the other streams train on the same ones, at different times.
+/// Weight = min(claimed tokens, leased tokens, 2 x the slot's median of those two), where the median is per rank.
+/// Stream 0 names the leased samples it used; the other streams train on the same ones, at different times.
 fn weigh(charter: &Charter, control: &ControlPage, slot: Slot, counted: &[Counted]) -> Vec<Part> {
     let admitted = |counted: &Counted| {
         let samples = match charter.manifest.data.held() {
@@ -198,14 +203,15 @@ fn weigh(charter: &Charter, control: &ControlPage, slot: Slot, counted: &[Counte
         };
         counted.work.tokens.min(samples.saturating_mul(charter.tokens_per_sample()))
     };
+    let per_rank = |counted: &Counted| admitted(counted) / ranks(charter, &counted.work);
     let cap = match Mutant::WeighsClaims.lives() {
         true => u64::MAX,
-        false => twice_the_median(counted.iter().map(admitted).collect()),
+        false => twice_the_median(counted.iter().map(per_rank).collect()),
     };
     let by_rows = charter.manifest.data.houses().map(|sites| sites.weight);
     let part = |counted: &Counted| {
         let member = &control.members[usize::from(counted.member)];
-        let tokens = admitted(counted).min(cap);
+        let tokens = admitted(counted).min(cap.saturating_mul(ranks(charter, &counted.work)));
         let missed = member.missed.get(usize::from(slot.stream)).copied().unwrap_or(0);
         let weight = match (by_rows, charter.manifest.pacing) {
             _ if charter.is_masked() => masked::weight(charter, &counted.work),
@@ -213,7 +219,7 @@ fn weigh(charter: &Charter, control: &ControlPage, slot: Slot, counted: &[Counte
             (_, Pacing::Uniform | Pacing::Proportional { .. }) => tokens,
             // Decoupled DiLoCo: tokens, times tokens a step.
             (_, Pacing::Decoupled { .. }) => {
-                tokens.saturating_mul(admitted(counted)) / u64::from(counted.work.steps)
+                tokens.saturating_mul(per_rank(counted)) / u64::from(counted.work.steps)
             }
         };
         Part { member: member.key, payload: counted.payload.clone(), tokens, weight, missed }
@@ -241,8 +247,8 @@ fn book(
 ) {
     control.closed[usize::from(slot.stream)] += 1;
     if control.gathered().is_some() || control.roster().is_some() {
-        let more = control.more();
-        (more.gathered, *more.roster) = (None, None);
+        control.more().gathered = None;
+        control.change_strict(|strict| strict.roster = None);
     }
     let keys: Vec<PeerKey> = parts.iter().map(|part| part.member).collect();
     control.note_counted(usize::from(slot.stream), selected, &keys);

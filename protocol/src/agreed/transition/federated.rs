@@ -57,7 +57,7 @@ pub(crate) fn check_update(
     if work.steps != client.steps {
         return Err("the update's number of steps differs from the number assigned");
     }
-    check_work(charter, *slot, work, member)?;
+    check_work(charter, control, *slot, work, member)?;
     let Payload::Blob { length, .. } = payload else {
         return Err("the payload is inline, but this method requires a blob");
     };

@@ -34,7 +34,8 @@ pub fn check_invited(
 ) -> Result<(Grant, PeerKey), &'static str> {
     let creator = charter.token_issuer().ok_or("this session does not use invitations")?;
     let issuers = std::iter::once(creator).chain(control.delegates().iter().copied());
-    let granted = admittance.grant_by(charter.session, issuers, joiner);
+    let of_group = || group_grant(charter, admittance, joiner).map(|(grant, _)| (grant, creator));
+    let granted = admittance.grant_by(charter.session, issuers, joiner).or_else(of_group);
     // Other sessions may have members whose release does not know these tickets.
     let granted = granted.filter(|(grant, _)| *grant == Grant::default() || charter.is_closed());
     let (grant, issuer) =
@@ -57,6 +58,20 @@ pub fn check_invited(
             Err("the limit on used invitations has been reached")
         }
         _ => Ok((grant, issuer)),
+    }
+}
+
+/// What a group's ticket grants, and the group's size. Only sessions of external models have groups.
+fn group_grant(charter: &Charter, admittance: &Admittance, joiner: PeerKey) -> Option<(Grant, u16)> {
+    let creator = charter.token_issuer().filter(|_| charter.manifest.model.is_external())?;
+    admittance.group_grant(charter.session, creator, joiner)
+}
+
+/// The number of ranks that a peer who joins with this invitation may train with.
+pub(super) fn group_size(charter: &Charter, admittance: &Admittance, joiner: PeerKey) -> u16 {
+    match charter.token_issuer() == Some(joiner) {
+        true => charter.creator_group_size(),
+        false => group_grant(charter, admittance, joiner).map_or(1, |(_, size)| size),
     }
 }
 

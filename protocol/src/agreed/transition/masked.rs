@@ -99,7 +99,7 @@ pub(super) fn enroll(ground: Ground<'_>, control: &mut ControlPage, roster: &Ros
     if usize::from(roster.threshold) != masking::threshold(selected.len()) {
         return Err(Invalid::Masked("the roster's threshold does not match the number of sampled sites"));
     }
-    *control.more().roster = Some(roster.clone());
+    control.change_strict(|strict| strict.roster = Some(roster.clone()));
     Ok(())
 }
 

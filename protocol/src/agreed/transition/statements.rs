@@ -2,7 +2,7 @@
 //! and resets.
 
 use super::findings::failing_member;
-use super::invitations::{check_guest, forget_role, may_stand, note_grant, revoked};
+use super::invitations::{check_guest, forget_role, group_size, may_stand, note_grant, revoked};
 use crate::agreed::block::{Evidence, Grant, Height, Join, Leave, Presence, Reset, Role, Roll, Stand};
 use crate::agreed::charter::Charter;
 use crate::agreed::committee::Committee;
@@ -66,10 +66,11 @@ pub(super) fn admit(
 ) -> Result<(), &'static str> {
     // The page has the height of the block that is being checked already.
     let granted = check_join(charter, scope, control, control.height, join)?;
+    control.admit(join.by, charter.lease_rules());
     if let (Some(grant), Some(admittance)) = (granted, &join.content.admittance) {
         note_grant(control, grant, admittance.ticket, join.by);
+        control.set_group_size(join.by, group_size(charter, admittance, join.by), charter.lease_rules());
     }
-    control.admit(join.by, charter.lease_rules());
     election::seat_again(control, &join.by);
     Ok(())
 }

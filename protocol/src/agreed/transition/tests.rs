@@ -1,5 +1,6 @@
 //! Tests of blocks with several items.
 
+mod groups;
 mod random_blocks;
 
 use std::sync::Arc;

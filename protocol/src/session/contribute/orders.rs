@@ -85,6 +85,12 @@ impl Orders {
         (self.evaluate, self.evaluated) = (true, false);
     }
 
+    /// Without a trainer there is nothing to evaluate or save.
+    fn cancel_tasks(&mut self) {
+        self.evaluated |= std::mem::take(&mut self.evaluate);
+        self.saved |= std::mem::take(&mut self.save);
+    }
+
     fn order(&mut self, now: Time, cx: &mut Context, order: Order, work: Work) {
         self.order = Some((order, now));
         cx.outputs.push_back(Output::Work(work));
@@ -136,6 +142,12 @@ impl Contribute {
         }
         if readiness.repairing {
             self.set_waiting(cx, Waiting::Repair);
+            return false;
+        }
+        if !self.training.has_trainer() {
+            self.orders.cancel_tasks();
+            // A follower is in its normal state.
+            self.set_waiting(cx, if cx.options.contribute { Waiting::Paused } else { Waiting::Turn });
             return false;
         }
         let ending = cx.is_complete() || stopping;
@@ -259,6 +271,7 @@ impl Contribute {
                 cx.event(Event::Evaluated { height: cx.height(), loss, accuracy });
                 self.metrics.report_held_out(cx, loss, accuracy);
             }
+            (Order::Evaluate, WorkDone::Applied) => self.orders.evaluated = true,
             (Order::Save(height, saved), WorkDone::Saved(engine)) => {
                 self.orders.checkpoint(now, cx, height, saved, engine)
             }
@@ -279,7 +292,9 @@ impl Contribute {
         if let EngineFailure::Lost(_) = failure {
             // After a failed merge, the residual is unknown too.
             self.training.align(&cx.state);
-            cx.warn(format!("{failure}: training resumes from the outer parameters"));
+            if self.training.has_trainer() {
+                cx.warn(format!("{failure}: training resumes from the outer parameters"));
+            }
         }
         match order {
             Order::Save(..) => self.orders.saved = true,
@@ -307,7 +322,8 @@ impl Contribute {
         checkpoint: Option<Checkpoint>,
         counted_since: bool,
     ) {
-        let Some(checkpoint) = checkpoint else { return };
+        // A trainer that attaches later keeps its own state.
+        let Some(checkpoint) = checkpoint.filter(|_| self.training.has_trainer()) else { return };
         match wire::decode_large::<CheckpointBytes>("checkpoint", &checkpoint.bytes, MAX_CHECKPOINT) {
             Ok(CheckpointBytes(saved, engine)) => {
                 self.training.restore(saved, &cx.state, counted_since);

@@ -6,3 +6,4 @@ mod commit;
 mod contribution;
 mod peers;
 mod recovery;
+mod trainer;

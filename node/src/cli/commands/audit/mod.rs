@@ -69,6 +69,7 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
     let name = &charter.manifest.name;
     let whose = match charter.manifest.data.is_private() {
         true => "stays on this machine",
+        false if charter.manifest.model.is_external() => "is not sent; every peer has its own copy",
         false => "is public: every peer that joins receives it",
     };
     let title = format!("Updates that {} sent to session {name}. Its training data {whose}.", key.short());

@@ -1,5 +1,6 @@
 //! `driftless export`: writes the latest model as a Hugging Face folder, or as ONNX for tabular models.
 
+mod external;
 mod model_card;
 mod table;
 
@@ -20,7 +21,7 @@ use crate::cli::output::Output;
 use crate::engine::{shape_of, trained_shape_of};
 
 /// Export a session's latest model: a language model as a Hugging Face folder, a tabular model as ONNX and
-/// safetensors.
+/// safetensors, and the model of a training script as safetensors.
 #[derive(Debug, Clone, Args)]
 #[command(
     after_help = "Examples:\n  driftless export --out gpt-tiny\n  driftless export ward --out ward-model"
@@ -54,6 +55,9 @@ pub enum NumberType {
 pub(crate) fn run(options: &ExportArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
     check_empty(&options.out)?;
     let offline = load(dir, options.state.session.as_deref(), output)?;
+    if offline.charter.manifest.model.is_external() {
+        return external::run(&offline, options, output);
+    }
     let shape = shape_of(&offline.charter.manifest.model);
     if shape.text().is_none() && (options.dtype.is_some() || options.adapters.is_some()) {
         let what =

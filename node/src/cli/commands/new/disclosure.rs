@@ -14,6 +14,10 @@ const NAMED: usize = 4;
 /// Refuses a manifest that shares the data in spite of `--private`, and tells the user who gets what.
 pub(super) fn check(options: &NewArguments, manifest: &Manifest, output: Output) -> Result<(), CommandError> {
     let is_closed = Charter::new(manifest.clone()).map_err(TermsError::from)?.is_closed();
+    if manifest.model.is_external() {
+        output.note("note: every invited peer receives the model's parameters. The dataset is not sent");
+        return Ok(());
+    }
     let Held::ByAll { files, .. } = manifest.data.held() else {
         output.note("The data stays on this machine. Each peer that joins brings its own with --data FILE.");
         if !is_closed {

@@ -57,6 +57,9 @@ fn build(
             "--method {method} is for federated sessions, in which each site has its own data; add --private"
         )));
     }
+    if let Some(path) = &extra.external.tensors {
+        return super::external::create(path, options, &extra.external, signer, scratch);
+    }
     let imported =
         match options.from.as_deref().map(|from| from::source(from, options, folder, scratch)).transpose()? {
             Some(Source::Session(parent)) => {

@@ -63,6 +63,12 @@ pub(super) fn source(
             Err(error) if !from.exists() => {
                 Err(CommandError::Failed(format!("--from {text:?}: there is no such folder, and {error}")))
             }
+            Ok(parent) if parent.manifest().is_ok_and(|signed| signed.manifest().model.is_external()) => {
+                Err(CommandError::Failed(format!(
+                    "--from {text:?}: a script trains this session's model. To continue, load the output of `driftless \
+                     export` into the model and call `driftless.create` again"
+                )))
+            }
             found => Ok(Source::Session(found?)),
         },
         _ => {

@@ -53,6 +53,11 @@ pub(super) fn create(
     };
     // The name on the command line overrides the one in the file.
     let mut manifest = Manifest { name: options.name.clone(), ..manifest };
+    if manifest.model.is_external() {
+        return Err(wrong(
+            &"its model is external, and such a session is created with `driftless.create` in Python",
+        ));
+    }
     check_creator(&manifest, signer).map_err(|reason| wrong(&reason))?;
     let described = manifest.model.row().is_some() && tables::are_described(&options.data, Some("mlp"));
     if described && (without_data || matches!(manifest.data, Data::Private { .. })) {

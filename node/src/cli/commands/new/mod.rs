@@ -3,6 +3,7 @@
 mod data;
 mod disclosure;
 pub(crate) mod expected;
+pub(crate) mod external;
 pub(super) mod founding;
 pub(super) mod from;
 mod manifest_file;
@@ -182,6 +183,9 @@ pub(crate) async fn run(
     dir: PathBuf,
     output: Output,
 ) -> Result<(), CommandError> {
+    if options.table.start_with.is_some() && !options.table.private && extra.external.tensors.is_none() {
+        return Err(CommandError::Usage("--min-sites needs --private".into()));
+    }
     let options = NewArguments { data: driftless_compute::with_labels(&options.data), ..masked(options)? };
     // Download before the node handles signals, so that Ctrl-C interrupts it.
     let options = &from::download(options, &dir, output).await?;
@@ -206,7 +210,9 @@ pub(crate) async fn run(
     check_stability(options, founding.manifest.manifest(), output)?;
     check_name(foreground.node().folder(), founding.manifest.manifest())?;
     plan::check(founding.manifest.manifest(), options, &config, output)?;
-    config.compute.check(&shape_of(&founding.manifest.manifest().model))?;
+    if !founding.manifest.manifest().model.is_external() {
+        config.compute.check(&shape_of(&founding.manifest.manifest().model))?;
+    }
     warn_of_bytes(founding.manifest.manifest(), output);
     let own = foreground.node().folder().session(founding.manifest.id());
     let parent = from::parent_folder(options, founding.manifest.manifest(), foreground.node().folder())?;
@@ -299,7 +305,7 @@ fn scratch_in(folder: &Folder) -> Result<tempfile::TempDir, CommandError> {
 pub(crate) fn warn_of_seats(manifest: &Manifest, output: Output) {
     if let Committee::Elected { .. } = manifest.committee {
         // In a closed session, only peers with the vote role qualify.
-        let invited = if manifest.data.is_private() && manifest.rules >= TABLE_RULES {
+        let invited = if manifest.is_for_members() && manifest.rules >= TABLE_RULES {
             "were invited with --role vote and "
         } else {
             ""

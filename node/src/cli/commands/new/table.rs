@@ -49,8 +49,8 @@ pub struct TableArguments {
     /// Weight all sites equally instead of by their number of rows.
     #[arg(long = "equal-weights", alias = "equal", requires = "private")]
     pub equal: bool,
-    /// Start training only when this many sites have joined.
-    #[arg(long = "min-sites", alias = "start-with", value_name = "N", requires = "private", value_parser = clap::value_parser!(u16).range(1..=256))]
+    /// Start training only when this many sites have joined. This needs --private or --tensors.
+    #[arg(long = "min-sites", alias = "start-with", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub start_with: Option<u16>,
 }
 
@@ -170,7 +170,7 @@ fn schema_options(options: &NewArguments, wanted: &Wanted) -> Wishes {
 }
 
 /// The site weighting and start condition, from the options and the creator's row count.
-fn site_settings(options: &NewArguments, rows: u64) -> Houses {
+pub(super) fn site_settings(options: &NewArguments, rows: u64) -> Houses {
     let at_most = u32::try_from(rows.saturating_mul(MOST_TIMES)).unwrap_or(u32::MAX);
     let weight = if options.table.equal { Weight::Equal } else { Weight::Rows { at_most } };
     // A site with a privacy budget sends nothing while it is alone.

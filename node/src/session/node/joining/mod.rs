@@ -147,6 +147,9 @@ impl Node {
             return Err(NodeError::Committee);
         }
         check_size(&charter.manifest)?;
+        if charter.manifest.model.is_external() && !data.is_empty() {
+            return Err(NodeError::ExternalData);
+        }
         let parent = charter.manifest.origin.parent().map(|parent| (parent.session, parent.height));
         progress(JoinProgress::Manifest { name: charter.manifest.name.clone(), parent });
         let scene = Scene::new(&charter, self.key(), caps);

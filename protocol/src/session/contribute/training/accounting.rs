@@ -25,7 +25,7 @@ impl Training {
             stream.steps = stream.steps.saturating_add(steps);
             stream.tokens += tokens;
         }
-        let samples = u64::from(steps) * u64::from(self.charter.manifest.training.batch);
+        let samples = u64::from(steps) * self.samples_per_step();
         self.used.extend(in_use.first(samples).pieces().iter().copied());
         self.hurry(step_time);
     }
@@ -261,6 +261,7 @@ impl Training {
     pub(super) fn adopt(&mut self, control: &ControlPage) {
         let member = control.member(&self.me);
         self.member = member.is_some();
+        self.group_size = control.group_size(&self.me);
         self.leases = member.map(|member| member.leases.clone()).unwrap_or_default();
         self.counted_tokens = control.counted_tokens;
         self.closed = control.closed[0];

@@ -12,6 +12,7 @@ mod rounds;
 mod saved;
 #[cfg(test)]
 mod tests;
+mod trainer;
 
 pub use next::Next;
 pub use saved::SavedTraining;
@@ -118,7 +119,13 @@ pub struct Training {
     /// The fewest steps observed from a contribution to its certificate: the length of an exchange
     /// without stragglers.
     shortest_wait: Option<u64>,
+    /// The user has paused training, or there is no trainer.
     paused: bool,
+    paused_by_user: bool,
+    /// The batches that the trainer can take per step; 0 without a trainer.
+    ranks: u16,
+    /// The batches that this member may take per step.
+    group_size: u16,
     /// The local step of the last contribution before leaving.
     finish_at: Option<u64>,
     /// Why training stopped itself.
@@ -167,6 +174,9 @@ impl Training {
             adrift: false,
             shortest_wait: None,
             paused: false,
+            paused_by_user: false,
+            ranks: 1,
+            group_size: 1,
             finish_at: None,
             stopped: None,
             step_time: 0,
@@ -231,7 +241,7 @@ impl Training {
     ///
     /// Training that stopped itself begins again from the outer parameters: theta is not to be trusted.
     pub fn set_paused(&mut self, paused: bool, state: &State) {
-        self.paused = paused;
+        (self.paused_by_user, self.paused) = (paused, paused || !self.has_trainer());
         if !paused && self.stopped.take().is_some() {
             self.start_over(state);
         }
@@ -288,6 +298,6 @@ impl Training {
     }
 
     fn tokens_per_step(&self) -> u64 {
-        u64::from(self.charter.manifest.training.batch) * self.charter.tokens_per_sample()
+        self.samples_per_step() * self.charter.tokens_per_sample()
     }
 }

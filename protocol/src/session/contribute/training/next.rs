@@ -224,7 +224,7 @@ impl Training {
         };
         let steps = match &samples {
             Samples::Own => steps,
-            Samples::Leased(samples) => samples.len() as u32 / self.charter.manifest.training.batch,
+            Samples::Leased(samples) => (samples.len() as u64 / self.samples_per_step()) as u32,
         };
         let progress = (0..steps).map(|ahead| self.progress(ahead)).collect();
         Some(Work::Train { samples, progress })
@@ -232,7 +232,7 @@ impl Training {
 
     /// Samples for up to `steps` steps from the unused part of the leases; at least one step's.
     fn leased_samples(&mut self, steps: u32) -> Option<Vec<u64>> {
-        let batch = u64::from(self.charter.manifest.training.batch);
+        let batch = self.samples_per_step();
         let flights = &self.streams[0].in_flight;
         let free = |leases: &[Lease]| {
             let unused = positions(leases).without(&self.used);
@@ -254,8 +254,8 @@ impl Training {
     fn progress(&self, ahead: u32) -> f32 {
         let per_step = self.tokens_per_step();
         let own = self.streams[0].uncounted_tokens() + u64::from(ahead) * per_step;
-        let counted = if self.charter.counts_rounds() { 1 } else { u64::from(self.contributors) };
-        let tokens = self.counted_tokens + own * counted;
+        let others = if self.charter.counts_rounds() { 0 } else { u64::from(self.contributors) - 1 };
+        let tokens = self.counted_tokens + own + own / self.batches_per_step() * others;
         (tokens as f64 / self.charter.manifest.training.budget_tokens.max(1) as f64).min(1.0) as f32
     }
 }

@@ -47,6 +47,10 @@ pub trait Engine {
     fn merge(&mut self, ranges: &[Range<usize>], outer: &[f32], alpha: f32) -> Result<(), EngineFailure> {
         merged(self, ranges, outer, alpha)
     }
+    /// Whether [`Engine::evaluate`] may be called.
+    fn has_validation_set(&self) -> bool {
+        true
+    }
     /// Evaluates the current parameters on at most `windows` validation windows or rows.
     fn evaluate(&mut self, windows: Option<u64>) -> Result<Evaluation, EngineFailure>;
     /// Parameters and optimizer as bytes.

@@ -155,6 +155,7 @@ impl<E: Engine> Worker<E> {
                 self.apply_lists(&opening, &lists)?;
                 self.measure(&opening, step, member, &samples)
             }
+            Work::Evaluate { .. } if !self.engine.has_validation_set() => Ok(WorkDone::Applied),
             Work::Evaluate { outer } => self.evaluate(&outer),
             Work::SpotCheck { fragment, outer, update, samples } => {
                 self.spot_check(fragment, &outer, &update, &samples)

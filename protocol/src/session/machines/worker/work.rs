@@ -129,7 +129,7 @@ pub enum WorkDone {
         /// What was found.
         found: Measurement,
     },
-    /// `Merge`, `Rebase`, `Begin`, `Follow`, `PutBack`, `Reset`, `Restore`.
+    /// `Merge`, `Rebase`, `Begin`, `Follow`, `PutBack`, `Reset`, `Restore`, and `Evaluate` without a validation set.
     Applied,
     /// `Evaluate`.
     Evaluated(Evaluation),

@@ -1,0 +1,115 @@
+//! The first message to a script: the session's model, and what else the script must agree with.
+
+use std::path::{Path, PathBuf};
+
+use driftless_compute::{AdamW, Muon, huggingface};
+use driftless_protocol::Hash;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::{Held, Manifest, Optimizer};
+use driftless_protocol::model::Model;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::engine::shape_of;
+use crate::engine::tensor_table::{NamedTensor, TensorTable};
+
+/// The version of the messages between node and script.
+const VERSION: u32 = 1;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Description {
+    version: u32,
+    name: String,
+    session: Hash,
+    /// Where the script keeps its checkpoint.
+    folder: PathBuf,
+    batch: u32,
+    /// The length of the shared dataset; `None` if each site has its own.
+    samples: Option<u64>,
+    stop_at: Option<u64>,
+    #[serde(flatten)]
+    table: TensorTable,
+    /// How to build and train a built-in language model; `None` for an external model.
+    language: Option<Value>,
+}
+
+impl Description {
+    /// Describes the session in `folder`, or says why no script can train it. `blob` gives a stored file's path.
+    pub(crate) fn of(
+        charter: &Charter,
+        folder: &Path,
+        blob: impl Fn(&Hash) -> PathBuf,
+    ) -> Result<Description, String> {
+        let manifest = &charter.manifest;
+        let (table, language) = match manifest.model {
+            Model::External(shape) => {
+                let file =
+                    manifest.origin.companions().ok_or("the session's manifest names no tensor table")?;
+                (TensorTable::read(&blob(&file.root), shape.parameters)?, None)
+            }
+            _ => (built_in_table(&manifest.model), Some(language(manifest, &blob)?)),
+        };
+        let samples = match manifest.data.held() {
+            Held::ByAll { samples_per_epoch, .. } => Some(samples_per_epoch),
+            Held::ByEach { .. } => None,
+        };
+        Ok(Description {
+            version: VERSION,
+            name: manifest.name.clone(),
+            session: charter.session,
+            folder: absolute(&folder.join("trainer")),
+            batch: manifest.training.batch,
+            samples,
+            stop_at: manifest.stop_at,
+            table,
+            language,
+        })
+    }
+}
+
+/// A script may have another working directory than the node.
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
+fn built_in_table(model: &Model) -> TensorTable {
+    let tensors = model.tensors().into_iter().map(|tensor| NamedTensor {
+        name: tensor.name,
+        shape: tensor.shape.iter().map(|extent| *extent as usize).collect(),
+    });
+    TensorTable { tensors: tensors.collect(), ..TensorTable::default() }
+}
+
+/// The model's `config.json`, its adapters, and the inner optimizer of the built-in engine.
+fn language(manifest: &Manifest, blob: impl Fn(&Hash) -> PathBuf) -> Result<Value, String> {
+    let config = huggingface::config_json(&shape_of(&manifest.model)).ok_or(
+        "a script can train language models, but this session trains a tabular model; use `driftless join`",
+    )?;
+    if manifest.method.one_byte().is_some() || manifest.method.estimates().is_some() {
+        return Err("a script cannot train with spsa, fzoo or ef21, which take no optimizer steps; use `driftless join`".into());
+    }
+    let adapters = manifest.model.language().and_then(|model| model.adapters).zip(manifest.origin.base());
+    let tokens: Vec<u32> = match manifest.model {
+        Model::TokenRows(shape) => shape.tokens().flatten().collect(),
+        _ => Vec::new(),
+    };
+    let lora = adapters.map(|(adapters, base)| {
+        json!({ "rank": adapters.rank, "alpha": adapters.alpha, "base": absolute(&blob(&base.root)), "tokens": tokens })
+    });
+    let (training, adamw) = (&manifest.training, AdamW::default());
+    let muon = match training.optimizer {
+        Optimizer::Muon { learning_rate } => Some(Muon::new(learning_rate / training.learning_rate)),
+        _ => None,
+    };
+    Ok(json!({
+        "config": config,
+        "context": manifest.model.context(),
+        "lora": lora,
+        "sgd": training.optimizer == Optimizer::Sgd,
+        "muon": muon.map(|muon| json!({ "rate": muon.rate, "momentum": muon.momentum })),
+        "betas": [adamw.beta1, adamw.beta2],
+        "epsilon": adamw.epsilon,
+        "weight_decay": training.weight_decay,
+        "clip": training.clip,
+    }))
+}

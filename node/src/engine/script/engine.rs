@@ -1,0 +1,198 @@
+//! An engine whose parameters and optimizer are in a script's process.
+
+use std::io::{self, Read, Write};
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+use driftless_compute::{Corpus, Schedule, shuffled_index};
+use driftless_protocol::agreed::manifest::{Held, Manifest};
+use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Evaluation, Samples};
+use serde_json::{Value, json};
+
+use super::port::{Script, ScriptPort};
+use crate::engine::schedule_of;
+
+/// What a script gets for each sample.
+pub(crate) enum Batches {
+    /// Its index in the script's own dataset.
+    Indices,
+    /// Its tokens, from the dataset of a built-in language model.
+    Tokens(Box<Corpus>),
+}
+
+/// Forwards an engine's calls to whichever script is attached.
+pub(crate) struct ScriptEngine {
+    port: Arc<ScriptPort>,
+    tensors: Vec<(String, usize, usize)>,
+    batches: Batches,
+    schedule: Schedule,
+    seed: [u8; 32],
+    /// The length of the shared dataset.
+    shared: Option<u64>,
+    /// The next position in a site's own data.
+    own: u64,
+    /// The script that the last call went to, and how many parameters it has yet to receive.
+    latest: (Weak<Script>, usize),
+}
+
+impl ScriptEngine {
+    /// An engine that starts at position `own` if the site has its own data.
+    pub(crate) fn new(
+        port: Arc<ScriptPort>,
+        manifest: &Manifest,
+        batches: Batches,
+        own: u64,
+    ) -> ScriptEngine {
+        let mut end = 0;
+        let tensors = manifest.model.tensors().into_iter().map(|tensor| {
+            let length = tensor.len() as usize;
+            end += length;
+            (tensor.name, end - length, length)
+        });
+        let shared = match manifest.data.held() {
+            Held::ByAll { samples_per_epoch, .. } => Some(samples_per_epoch),
+            Held::ByEach { .. } => None,
+        };
+        let (schedule, seed) = (schedule_of(&manifest.training), manifest.seed);
+        ScriptEngine {
+            port,
+            tensors: tensors.collect(),
+            batches,
+            schedule,
+            seed,
+            shared,
+            own,
+            latest: (Weak::new(), 0),
+        }
+    }
+
+    /// The attached script. A command may have been meant for its predecessor, so a new script can only be written to
+    /// until it has all parameters.
+    fn script(&mut self, written: usize) -> Result<Arc<Script>, EngineFailure> {
+        let script = self.port.script().ok_or_else(gone)?;
+        if self.latest.0.as_ptr() != Arc::as_ptr(&script) {
+            self.latest = (Arc::downgrade(&script), self.tensors.iter().map(|(_, _, length)| length).sum());
+        }
+        self.latest.1 = self.latest.1.saturating_sub(written);
+        if written == 0 && self.latest.1 > 0 { Err(gone()) } else { Ok(script) }
+    }
+
+    /// Sends a command with its payload, and fills `reply`.
+    fn call(
+        &self,
+        script: &Arc<Script>,
+        command: &Value,
+        payload: &[u8],
+        reply: &mut [u8],
+    ) -> Result<(), EngineFailure> {
+        let mut exchange = || -> io::Result<()> {
+            script.send(command)?;
+            (&script.stream).write_all(payload)?;
+            (&script.stream).read_exact(reply)
+        };
+        exchange().map_err(|error| {
+            tracing::debug!(%error, "the training script has disconnected");
+            self.port.detach(script);
+            gone()
+        })
+    }
+
+    /// The positions of `steps` steps, and those that probably follow.
+    fn positions(&mut self, samples: &Samples, steps: usize) -> (Vec<u64>, Vec<u64>) {
+        let mut outlook = self.port.outlook();
+        match samples {
+            Samples::Leased(positions) => (positions.clone(), std::mem::take(&mut outlook.upcoming)),
+            Samples::Own => {
+                let first = self.own;
+                self.own += steps as u64 * outlook.samples_per_step;
+                ((first..self.own).collect(), (self.own..self.own + outlook.wanted).collect())
+            }
+        }
+    }
+}
+
+fn gone() -> EngineFailure {
+    EngineFailure::Lost("the training script has disconnected".into())
+}
+
+fn unsupported<T>(what: &str) -> Result<T, EngineFailure> {
+    Err(EngineFailure::Other(format!("a training script cannot {what}")))
+}
+
+impl Engine for ScriptEngine {
+    fn tensors(&self) -> Vec<(String, usize, usize)> {
+        self.tensors.clone()
+    }
+
+    fn train(&mut self, samples: &Samples, progress: &[f32]) -> Result<Vec<f32>, EngineFailure> {
+        let script = self.script(0)?;
+        let (positions, upcoming) = self.positions(samples, progress.len());
+        let mut command = json!({ "command": "train", "progress": progress });
+        let mut tokens: Vec<u32> = Vec::new();
+        match &self.batches {
+            Batches::Indices => {
+                let length = self.shared.or(script.ready.get().map(|ready| ready.rows)).unwrap_or(1);
+                let index = |position: &u64| shuffled_index(self.seed, length, *position);
+                command["indices"] = positions.iter().map(index).collect();
+                command["upcoming"] = upcoming.iter().map(index).collect();
+            }
+            Batches::Tokens(corpus) => {
+                tokens.resize(positions.len() * (corpus.context() + 1), 0);
+                let rows = positions.iter().zip(tokens.chunks_exact_mut(corpus.context() + 1));
+                rows.for_each(|(position, row)| corpus.fill(*position, row));
+                command["tokens"] = tokens.len().into();
+                command["learning_rates"] =
+                    progress.iter().map(|progress| self.learning_rate(*progress)).collect();
+            }
+        }
+        let mut losses = vec![0.0_f32; progress.len()];
+        self.call(&script, &command, bytemuck::cast_slice(&tokens), bytemuck::cast_slice_mut(&mut losses))?;
+        match losses.iter().all(|loss| loss.is_finite()) {
+            true => Ok(losses),
+            false => Err(EngineFailure::NotFinite("the loss".into())),
+        }
+    }
+
+    fn learning_rate(&self, progress: f32) -> Option<f32> {
+        matches!(self.batches, Batches::Tokens(_)).then(|| self.schedule.learning_rate(progress.into()))
+    }
+
+    fn read(&mut self, range: Range<usize>, into: &mut [f32]) -> Result<(), EngineFailure> {
+        let (script, command) =
+            (self.script(0)?, json!({ "command": "read", "start": range.start, "end": range.end }));
+        self.call(&script, &command, &[], bytemuck::cast_slice_mut(into))
+    }
+
+    fn write(&mut self, range: Range<usize>, values: &[f32]) -> Result<(), EngineFailure> {
+        let script = self.script(values.len())?;
+        let command = json!({ "command": "write", "start": range.start, "end": range.end });
+        self.call(&script, &command, bytemuck::cast_slice(values), &mut [])
+    }
+
+    /// The script saves its own state, and loads it before it attaches.
+    fn save(&mut self) -> Result<Vec<u8>, EngineFailure> {
+        let (script, mut done) = (self.script(0)?, vec![0]);
+        self.call(&script, &json!({ "command": "save" }), &[], &mut done)?;
+        Ok(done)
+    }
+
+    fn load(&mut self, _: &[u8]) -> Result<(), EngineFailure> {
+        unsupported("load the node's checkpoint")
+    }
+
+    fn loss(&mut self, _: &Samples) -> Result<f32, EngineFailure> {
+        unsupported("compute a loss without an optimizer step")
+    }
+
+    fn gradient(&mut self, _: &Samples, _: &mut [f32]) -> Result<f32, EngineFailure> {
+        unsupported("compute a gradient without an optimizer step")
+    }
+
+    fn has_validation_set(&self) -> bool {
+        false
+    }
+
+    fn evaluate(&mut self, _: Option<u64>) -> Result<Evaluation, EngineFailure> {
+        unsupported("evaluate the model")
+    }
+}

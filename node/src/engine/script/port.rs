@@ -1,0 +1,174 @@
+//! Accepts one script at a time, and tells the session when it comes and goes.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::Shutdown;
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use driftless_protocol::session::Session;
+use driftless_protocol::session::event::Input;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc::WeakSender;
+
+use super::Description;
+
+/// The size limit of a script's first message.
+const MAX_LINE: u64 = 4096;
+/// The most steps whose samples a script is told in advance.
+const MAX_LOOKAHEAD: u64 = 1024;
+/// How long the last message may take to be sent.
+const LAST_WORD: Duration = Duration::from_secs(1);
+
+/// A script's first message, which it sends when it can train.
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Ready {
+    ranks: u16,
+    /// The length of its dataset.
+    pub rows: u64,
+    /// The number of steps whose samples it prefetches.
+    lookahead: u64,
+}
+
+/// The connection to a script.
+#[derive(Debug)]
+pub(super) struct Script {
+    pub stream: UnixStream,
+    pub ready: OnceLock<Ready>,
+}
+
+/// What the session knows about the samples of its latest command, and the engine's calls do not say.
+#[derive(Debug, Default)]
+pub(super) struct Outlook {
+    pub samples_per_step: u64,
+    /// The number of samples that the script wants to know in advance.
+    pub wanted: u64,
+    /// The leased positions that probably come next.
+    pub upcoming: Vec<u64>,
+}
+
+/// Where scripts attach to a session.
+#[derive(Debug)]
+pub(crate) struct ScriptPort {
+    description: Description,
+    /// The rows of a site whose dataset the node reads itself.
+    rows: Option<u64>,
+    /// The engine's results use this channel too, so the session learns of a lost script before the command fails.
+    inputs: WeakSender<Input>,
+    /// Held while a change is reported, so that reports have the order of the changes.
+    reporting: Mutex<()>,
+    script: Mutex<Option<Arc<Script>>>,
+    outlook: Mutex<Outlook>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Script {
+    /// Sends a line of JSON.
+    pub(super) fn send(&self, message: &impl Serialize) -> io::Result<()> {
+        let mut line = serde_json::to_vec(message)?;
+        line.push(b'\n');
+        (&self.stream).write_all(&line)
+    }
+
+    fn has_hung_up(&self) -> bool {
+        let mut watched = libc::pollfd { fd: self.stream.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+        // SAFETY: the pointer is to one valid entry, and the call does not wait.
+        unsafe { libc::poll(&raw mut watched, 1, 0) };
+        watched.revents & (libc::POLLHUP | libc::POLLERR) != 0
+    }
+}
+
+impl ScriptPort {
+    pub(crate) fn new(description: Description, rows: Option<u64>, inputs: WeakSender<Input>) -> ScriptPort {
+        let (reporting, script, outlook) = Default::default();
+        ScriptPort { description, rows, inputs, reporting, script, outlook }
+    }
+
+    /// Takes over a client of the local socket, unless another script is attached.
+    pub(crate) fn attach(self: &Arc<ScriptPort>, stream: UnixStream) -> Result<(), String> {
+        let mut current = lock(&self.script);
+        if current.as_ref().is_some_and(|script| !script.has_hung_up()) {
+            return Err("another script is training this session here; to run two peers on one machine, give each its own data \
+                        folder"
+                .into());
+        }
+        let script = Arc::new(Script { stream, ready: OnceLock::new() });
+        *current = Some(script.clone());
+        let port = self.clone();
+        let greeting = std::thread::Builder::new().name("script".into()).spawn(move || {
+            if let Err(error) = port.greet(&script) {
+                tracing::debug!(%error, "a script left before it trained");
+                port.detach(&script);
+            }
+        });
+        greeting.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
+    }
+
+    /// Describes the session, and waits until the script is ready.
+    fn greet(&self, script: &Arc<Script>) -> io::Result<()> {
+        // The end of the previous script may not have been noticed yet.
+        self.report(script, Input::TrainerDetached);
+        script.stream.set_nonblocking(false)?;
+        script.send(&self.description)?;
+        let mut line = String::new();
+        // The script sends nothing more until it gets a command, so the buffer may be dropped.
+        BufReader::new((&script.stream).take(MAX_LINE)).read_line(&mut line)?;
+        let ready: Ready = serde_json::from_str(&line)?;
+        if ready.rows == 0 && self.rows.is_none() {
+            return Err(io::Error::other("its dataset is empty"));
+        }
+        script.ready.get_or_init(|| ready);
+        let rows = u32::try_from(self.rows.unwrap_or(ready.rows)).unwrap_or(u32::MAX);
+        self.report(script, Input::TrainerAttached { ranks: ready.ranks, rows });
+        Ok(())
+    }
+
+    /// Tells the session, unless another script has taken the place of this one.
+    fn report(&self, script: &Arc<Script>, input: Input) {
+        let _reporting = lock(&self.reporting);
+        let is_current = lock(&self.script).as_ref().is_some_and(|current| Arc::ptr_eq(current, script));
+        if let Some(inputs) = self.inputs.upgrade().filter(|_| is_current) {
+            // This fails only if the session has ended.
+            let _ = inputs.blocking_send(input);
+        }
+    }
+
+    /// Closes a connection that has failed.
+    pub(super) fn detach(&self, script: &Arc<Script>) {
+        self.report(script, Input::TrainerDetached);
+        let _ = script.stream.shutdown(Shutdown::Both);
+    }
+
+    /// The script, if one is ready.
+    pub(super) fn script(&self) -> Option<Arc<Script>> {
+        lock(&self.script).clone().filter(|script| script.ready.get().is_some())
+    }
+
+    /// Notes the samples of a training command that `session` has just given.
+    pub(crate) fn look_ahead(&self, session: &Session) {
+        let steps = self.script().and_then(|script| script.ready.get().map(|ready| ready.lookahead));
+        let samples_per_step = session.samples_per_step();
+        let wanted = steps.unwrap_or(0).min(MAX_LOOKAHEAD) * samples_per_step;
+        *lock(&self.outlook) =
+            Outlook { samples_per_step, wanted, upcoming: session.upcoming_samples(wanted) };
+    }
+
+    pub(super) fn outlook(&self) -> MutexGuard<'_, Outlook> {
+        lock(&self.outlook)
+    }
+
+    /// Tells the script that the session has ended: whether it is complete, or else its error.
+    pub(crate) fn close(&self, is_complete: Result<bool, String>) {
+        let Some(script) = lock(&self.script).take() else { return };
+        let (complete, error) = (is_complete == Ok(true), is_complete.err());
+        // A script that does not listen gets the end of the stream instead.
+        let _ = script.stream.set_write_timeout(Some(LAST_WORD));
+        let _ = script.send(&serde_json::json!({ "command": "end", "complete": complete, "error": error }));
+        let _ = script.stream.shutdown(Shutdown::Both);
+    }
+}

@@ -1,0 +1,131 @@
+//! Who trains in a session: the built-in engine, the caller's own, a script in another process, or nobody.
+
+use std::sync::Arc;
+
+use driftless_compute::Data;
+use driftless_protocol::Hash;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::model::layout::LayoutError;
+use driftless_protocol::session::contribute::worker::Engine;
+use driftless_protocol::session::event::Input;
+use tokio::sync::mpsc::Sender;
+
+use super::prepared::{Prepared, entropy};
+use super::{Node, NodeError, SessionHandle, SessionOptions, creating};
+use crate::engine::device::Compute;
+use crate::engine::script::{Batches, Description, ScriptEngine, ScriptPort};
+use crate::engine::thread::ComputeWorker;
+use crate::engine::{RAMP, TrainerEngine, data_for};
+
+/// A session's running trainer.
+#[derive(Default)]
+pub(super) struct Trainer {
+    pub worker: Option<ComputeWorker>,
+    /// The size of the site's dataset. It is `None` if nothing can train yet.
+    pub rows: Option<u64>,
+    pub script: Option<Arc<ScriptPort>>,
+}
+
+/// Starts a trainer whose results go to the given channel. It may block.
+pub(super) type StartTrainer = Box<dyn FnOnce(&Prepared, Sender<Input>) -> Result<Trainer, NodeError> + Send>;
+
+impl Node {
+    /// Starts a session of this folder with the built-in engine. If its model is external, it waits for a script instead.
+    pub async fn open(&self, session: Hash, options: SessionOptions) -> Result<SessionHandle, NodeError> {
+        let (compute, contributes) = (options.compute.clone(), options.contribute);
+        let start = move |prepared: &Prepared, answers| match prepared.charter.manifest.model.is_external() {
+            true if contributes => script(prepared, answers),
+            true => Ok(Trainer::default()),
+            false => built_in(prepared, &compute, answers),
+        };
+        self.run(session, options, Box::new(start)).await
+    }
+
+    /// Starts a session of this folder with the caller's engine, which runs on a thread of its own. `rows` is the size of
+    /// its dataset, by which a federated session may weight this site.
+    ///
+    /// The engine's [`tensors`](Engine::tensors) must be those of the manifest's model. Everything that it computes passes
+    /// the site's privacy budget and audit log. The [crate's example](crate#training-with-your-own-engine) shows a whole session.
+    pub async fn open_with(
+        &self,
+        session: Hash,
+        options: SessionOptions,
+        engine: impl Engine + Send + 'static,
+        rows: u64,
+    ) -> Result<SessionHandle, NodeError> {
+        let start = move |prepared: &Prepared, answers| Ok(started(prepared, engine, rows, answers)?);
+        self.run(session, options, Box::new(start)).await
+    }
+
+    /// Follows a session of this folder without any engine. The peer keeps the certified state, and votes if it has a seat.
+    pub async fn follow(&self, session: Hash, options: SessionOptions) -> Result<SessionHandle, NodeError> {
+        let options = SessionOptions { contribute: false, ..options };
+        self.run(session, options, Box::new(|_, _| Ok(Trainer::default()))).await
+    }
+
+    /// Starts a session that a script trains, whatever its model.
+    pub(crate) async fn open_for_script(
+        &self,
+        session: Hash,
+        options: SessionOptions,
+    ) -> Result<SessionHandle, NodeError> {
+        self.run(session, options, Box::new(script)).await
+    }
+}
+
+fn started(
+    prepared: &Prepared,
+    engine: impl Engine + Send + 'static,
+    rows: u64,
+    answers: Sender<Input>,
+) -> Result<Trainer, LayoutError> {
+    let worker = ComputeWorker::start_for(prepared.site.clone(), engine, &prepared.charter, answers)?;
+    Ok(Trainer { worker: Some(worker), rows: Some(rows), script: None })
+}
+
+/// The dataset of a built-in model.
+fn dataset(prepared: &Prepared) -> Result<(Data, Vec<std::path::PathBuf>), NodeError> {
+    let (charter, reader): (&Charter, _) = (&prepared.charter, prepared.store.reader());
+    let files = creating::data_paths(charter, &reader)?;
+    let tokenizer = charter.manifest.tokenizer.as_ref().map(|file| reader.blobs().path(&file.root));
+    let data = data_for(charter, &files, tokenizer.as_deref(), &prepared.folder.path().join("tokens"))?;
+    Ok((data, files))
+}
+
+fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Result<Trainer, NodeError> {
+    let (manifest, store) = (&prepared.charter.manifest, &prepared.store);
+    let (data, files) = dataset(prepared)?;
+    let mut engine = TrainerEngine::new(&prepared.charter, data, compute)?;
+    if let Some(base) = manifest.origin.base() {
+        engine.set_base(&store.reader().blobs().path(&base.root))?;
+    }
+    engine.save_in(store.engine_files());
+    if manifest.data.is_private() && manifest.model.is_of_texts() {
+        engine.watch(&files);
+    }
+    if prepared.needs_warm_up {
+        engine.ramp(RAMP);
+    }
+    let rows = engine.held_rows();
+    Ok(started(prepared, engine, rows, answers)?)
+}
+
+fn script(prepared: &Prepared, answers: Sender<Input>) -> Result<Trainer, NodeError> {
+    let (charter, reader) = (&prepared.charter, prepared.store.reader());
+    let description = Description::of(charter, prepared.folder.path(), |root| reader.blobs().path(root));
+    let description = description.map_err(NodeError::Script)?;
+    let data = (!charter.manifest.model.is_external()).then(|| dataset(prepared)).transpose()?;
+    let (batches, rows) = match data {
+        Some((Data::Texts(corpus), _)) => {
+            let rows = corpus.samples();
+            (Batches::Tokens(Box::new(corpus)), Some(rows))
+        }
+        _ => (Batches::Indices, None),
+    };
+    let port = Arc::new(ScriptPort::new(description, rows, answers.downgrade()));
+    // A site that restarts must not begin with the same samples each time.
+    let [a, b, c, d, ..] = entropy()?;
+    let engine =
+        ScriptEngine::new(port.clone(), &charter.manifest, batches, u32::from_le_bytes([a, b, c, d]).into());
+    Ok(Trainer { rows: None, script: Some(port), ..started(prepared, engine, 0, answers)? })
+}

@@ -1,0 +1,44 @@
+//! Default hyperparameters for an external model. Its training script has its own optimizer, so only the outer step and
+//! the exchange are chosen here.
+
+use driftless_protocol::agreed::manifest::{Manifest, Preset};
+use driftless_protocol::method::{Method, MethodName};
+use driftless_protocol::model::{ExternalShape, Model};
+
+use crate::TermsError;
+use crate::presets::Overrides;
+
+/// The method if none is requested.
+pub const METHOD: MethodName = MethodName::StreamingDiLoCo;
+
+/// The longest default period. A short session gets a shorter one ([`crate::tuning::set_period`]).
+const PERIOD: u32 = 100;
+/// The outer learning rate and momentum of Streaming DiLoCo.
+const OUTER: (f32, f32) = (1.0, 0.0);
+/// There is one fragment for this many parameters, ...
+const FRAGMENT: u64 = 1 << 23;
+/// ... up to this many.
+const MOST_FRAGMENTS: u64 = 20;
+
+/// The preset with the creator's overrides applied.
+pub fn preset(shape: ExternalShape, requested: Overrides) -> Result<Preset, TermsError> {
+    if requested.method == Some(MethodName::MuLoCo) {
+        let reason = "names an inner optimizer, but the training script has its own. With Muon in the script, use \
+                      streaming-diloco with --codec stat2";
+        return Err(TermsError::Unused { option: "--method muloco", reason });
+    }
+    if requested.learning_rate.is_some() {
+        let reason = "does not apply to an external model: set it in the training script's optimizer";
+        return Err(TermsError::Unused { option: "--learning-rate", reason });
+    }
+    let model = Model::External(shape);
+    model.check()?;
+    let mut preset = Manifest::preset_of_rows(model);
+    if let Method::StreamingDiLoCo(method) = &mut preset.method {
+        let period = requested.period.unwrap_or(PERIOD);
+        let fragments = shape.parameters.div_ceil(FRAGMENT).min(MOST_FRAGMENTS).min(period.max(1).into());
+        (method.period, method.fragments) = (PERIOD, fragments as u16);
+        (method.eta, method.mu) = OUTER;
+    }
+    requested.apply(preset)
+}

@@ -1,0 +1,34 @@
+//! A trainer that comes and goes while the session runs, such as a script in another process.
+//!
+//! Without one, the peer gives no commands to its engine. It follows and votes as a paused peer does.
+
+use crate::session::Session;
+
+impl Session {
+    pub(in crate::session) fn trainer_attached(&mut self, ranks: u16, rows: u32) {
+        self.contribute.training.declare(rows);
+        self.contribute.training.set_ranks(ranks.max(1), &self.cx.state);
+    }
+
+    pub(in crate::session) fn trainer_detached(&mut self) {
+        self.contribute.training.set_ranks(0, &self.cx.state);
+    }
+
+    /// Whether this peer has a trainer.
+    #[doc(hidden)]
+    pub fn has_trainer(&self) -> bool {
+        self.contribute.training.has_trainer()
+    }
+
+    /// The number of samples in one of this peer's steps.
+    #[doc(hidden)]
+    pub fn samples_per_step(&self) -> u64 {
+        self.contribute.training.samples_per_step()
+    }
+
+    /// The leased samples that probably follow those of the latest command, for a trainer that prefetches.
+    #[doc(hidden)]
+    pub fn upcoming_samples(&self, count: u64) -> Vec<u64> {
+        self.contribute.training.upcoming_samples(count)
+    }
+}
