@@ -1,0 +1,16 @@
+"""Train one PyTorch model across machines over ordinary internet links.
+
+    with driftless.create("cats", model, optimizer, dataset_size=len(dataset), batch_size=32, epochs=3) as peer:
+        print(peer.invitation)  # elsewhere: with driftless.join(invitation, model, optimizer) as peer:
+        for x, y in peer.batches(dataset):
+            loss = criterion(model(x), y)
+            optimizer.zero_grad(); loss.backward(); optimizer.step()
+            peer.step(loss)
+
+Afterwards `model` holds the certified parameters, with the same bits on every peer.
+"""
+
+from driftless._errors import DriftlessError
+from driftless._peer import Peer, create, join
+
+__all__ = ["DriftlessError", "Peer", "create", "join"]

@@ -1,0 +1,118 @@
+"""A script's local state: its optimizers, its model's buffers and whatever else it registers.
+
+The parameters are not part of it. A script that comes back starts from the session's.
+"""
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Protocol
+
+import torch
+from torch import nn
+
+from driftless._errors import DriftlessError, logger
+from driftless._group import Group, gathered, sharded_like
+from driftless._parameters import named
+
+
+class Stateful(Protocol):
+    """A learning rate scheduler, a GradScaler or anything else with these two methods."""
+
+    def state_dict(self) -> Any: ...
+
+    def load_state_dict(self, state: Any, /) -> Any: ...
+
+
+class Checkpoint:
+    """One file on rank 0, with whole tensors, so that a group may come back with another number of ranks."""
+
+    def __init__(self, folder: Path, group: Group, model: nn.Module, optimizers: Sequence[torch.optim.Optimizer]):
+        self._path, self._group, self._model, self._optimizers = folder / "checkpoint.pt", group, model, optimizers
+        self.others: list[Stateful] = []
+
+    def save(self) -> None:
+        state = {
+            "optimizers": [self._whole_state(optimizer) for optimizer in self._optimizers],
+            "buffers": {name: gathered(buffer).cpu() for name, buffer in self._buffers().items()},
+            "others": [other.state_dict() for other in self.others],
+        }
+        if self._group.rank != 0:
+            return
+        temporary = self._path.with_suffix(".tmp")
+        try:
+            with temporary.open("wb") as file:
+                torch.save(state, file)
+                file.flush()
+                os.fsync(file.fileno())
+            temporary.replace(self._path)
+        except (OSError, RuntimeError) as error:
+            temporary.unlink(missing_ok=True)
+            logger.warning("cannot save %s, and the previous checkpoint is kept: %s", self._path, error)
+
+    def load(self) -> bool:
+        """Restores the state. Returns False if there is none."""
+        state = self._group.lead(self._read)
+        if state is None:
+            return False
+        try:
+            for optimizer, saved in zip(self._optimizers, state["optimizers"], strict=True):
+                _load_optimizer(optimizer, saved, keep_rates=not any(map(_is_scheduler, self.others)))
+            with torch.no_grad():
+                for name, buffer in self._buffers().items():
+                    buffer.copy_(sharded_like(buffer, state["buffers"][name]))
+            for other, saved in zip(self.others, state["others"], strict=True):
+                other.load_state_dict(saved)
+        except (LookupError, RuntimeError, ValueError) as error:
+            raise self._unusable(error) from error
+        return True
+
+    def _buffers(self) -> dict[str, torch.Tensor]:
+        """The persistent buffers. The others are caches, whose shapes may change."""
+        persistent = {id(value) for value in self._model.state_dict(keep_vars=True).values()}
+        return named(pair for pair in self._model.named_buffers() if id(pair[1]) in persistent)
+
+    def _read(self) -> Any:
+        try:
+            # The script wrote this file itself, and a registered object's state may be of any type.
+            return torch.load(self._path, map_location="cpu", weights_only=False)
+        except FileNotFoundError:
+            return None
+        except Exception as error:
+            raise self._unusable(error) from error
+
+    def _unusable(self, error: Exception) -> DriftlessError:
+        return DriftlessError(
+            f"the checkpoint is damaged, or is of another optimizer or other registered objects ({error}). "
+            f"To continue with a fresh optimizer, delete {self._path}"
+        )
+
+    def _whole_state(self, optimizer: torch.optim.Optimizer) -> dict[str, Any]:
+        def whole(value: Any) -> Any:
+            if not isinstance(value, torch.Tensor):
+                return value
+            tensor = gathered(value)
+            return tensor.cpu() if self._group.rank == 0 else None
+
+        saved = optimizer.state_dict()
+        state = {index: {key: whole(value) for key, value in one.items()} for index, one in saved["state"].items()}
+        return {**saved, "state": state, "type": type(optimizer).__name__}
+
+
+def _is_scheduler(other: Stateful) -> bool:
+    return hasattr(other, "optimizer")
+
+
+def _load_optimizer(optimizer: torch.optim.Optimizer, saved: dict[str, Any], keep_rates: bool) -> None:
+    """With `keep_rates`, the script's learning rates stay, since its user may have changed them for this run."""
+    if (kind := saved.pop("type")) != type(optimizer).__name__:
+        raise ValueError(f"it was written with {kind}")
+    parameters = [tensor for group in optimizer.param_groups for tensor in group["params"]]
+    for parameter, state in ((parameters[index], state) for index, state in saved["state"].items()):
+        for key, value in state.items():
+            if isinstance(value, torch.Tensor) and value.shape == parameter.shape and key != "step":
+                state[key] = sharded_like(parameter, value)
+    if keep_rates:
+        for group, own in zip(saved["param_groups"], optimizer.param_groups, strict=True):
+            group.update({key: own[key] for key in ("lr", "initial_lr") if key in own})
+    optimizer.load_state_dict(saved)

@@ -1,0 +1,167 @@
+"""This script as a member of a session: it carries out the node's commands between its training steps."""
+
+import tempfile
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+import torch
+from safetensors import safe_open
+
+from driftless._checkpoint import Checkpoint
+from driftless._connection import Connection
+from driftless._errors import DriftlessError, logger
+from driftless._group import Group
+from driftless._node import Node
+from driftless._opening import Opened
+from driftless._parameters import Parameters, read, write
+from driftless._warm_up import WarmUp
+
+
+class Member:
+    """All ranks call the same methods in the same order. Only rank 0 has the node and the connection."""
+
+    def __init__(self, group: Group, open_session: Callable[[], Opened]) -> None:
+        self.group = group
+        self.node: Node
+        self._connection: Connection | None = None
+
+        def describe() -> dict[str, Any] | None:
+            self.node, self._connection = open_session()
+            return self._connection.description if self._connection else None
+
+        description = group.lead(describe)
+        self.description: dict[str, Any] = description or {}
+        self.has_ended = self.is_complete = description is None
+        self.has_begun = self.resumed = False
+        self._fresh: Sequence[torch.optim.Optimizer] = ()
+        self._last_loss = 0.0
+
+    def adopt(self, parameters: Parameters, optimizers: Sequence[torch.optim.Optimizer]) -> None:
+        """Checks that the model is the session's. Nothing is trained or sent before `begin`."""
+        self._parameters, self._fresh = parameters, optimizers
+        self.checkpoint = Checkpoint(Path(self.description.get("folder", "")), self.group, parameters.model, optimizers)
+        if not self.has_ended:
+            parameters.arrange(self.description)
+
+    def begin(self, rows: int, lookahead: int) -> None:
+        """Loads the checkpoint, and tells the node that this script can train."""
+        if self.has_begun or self.has_ended:
+            return
+        self.resumed = self.checkpoint.load()
+        self.has_begun = True
+        self._send({"ranks": self.group.size, "rows": rows, "lookahead": lookahead})
+
+    def next_order(self) -> dict[str, Any] | None:
+        """Serves the node until it wants training steps. Returns None once the session has ended."""
+        while not self.has_ended:
+            command = self.group.lead(lambda: self._receive(self._next_command))
+            match command["command"]:
+                case "train":
+                    return self._accept(command)
+                case "read":
+                    for tensor, part in self._parameters.pieces(command["start"], command["end"]):
+                        self._send(read(tensor, part))
+                case "write":
+                    self._parameters.prepare_to_write()
+                    for tensor, part in self._parameters.pieces(command["start"], command["end"]):
+                        write(tensor, part, self._payload(part.stop - part.start, torch.float32))
+                case "save":
+                    self.checkpoint.save()
+                    self._send(torch.zeros(1, dtype=torch.uint8))
+                case "end":
+                    self.has_ended, self.is_complete = True, command["complete"]
+                    if command["error"]:
+                        raise DriftlessError(command["error"])
+        return None
+
+    def _accept(self, order: dict[str, Any]) -> dict[str, Any]:
+        if order["progress"][0] > 0 and not self.resumed:
+            for optimizer in self._fresh:
+                WarmUp(optimizer)
+        self._fresh = ()
+        if "tokens" in order:
+            order["tokens"] = self._payload(order["tokens"], torch.int32)
+        if self.group.rank == 0:
+            self.node.note_progress()
+        return order
+
+    def finish_order(self, losses: Sequence[torch.Tensor]) -> None:
+        """Reports the loss of each step. Only this waits for a GPU."""
+        means = self.group.mean(torch.stack([loss.float().cpu() for loss in losses]))
+        if not means.isfinite().all():
+            if not self._parameters.are_finite():
+                raise DriftlessError("training has diverged, and its parameters were not sent; lower the learning rate")
+            # A GradScaler has skipped the step.
+            means = means.where(means.isfinite(), self._last_loss)
+        self._last_loss = float(means[-1])
+        self._send(means)
+
+    def _send(self, message: dict[str, Any] | torch.Tensor) -> None:
+        if self._connection is not None:
+            self._connection.send(message)
+
+    def _next_command(self, connection: Connection) -> dict[str, Any]:
+        return connection.receive(self.node.explain_wait)
+
+    def _receive(self, action: Callable[[Connection], Any]) -> Any:
+        assert self._connection is not None
+        try:
+            return action(self._connection)
+        except EOFError:
+            raise self.node.failure() from None
+
+    def _payload(self, length: int, dtype: torch.dtype) -> torch.Tensor:
+        values = torch.empty(length, dtype=dtype, device="cpu")
+        if self.group.rank == 0:
+            self._receive(lambda connection: connection.fill(values))
+        self.group.broadcast(values)
+        return values
+
+    def close(self, error: BaseException | None = None) -> None:
+        """Ends the session on this peer. After a crash, a node that others depend on keeps running."""
+        # After an error, other ranks may not take part in collective operations.
+        can_save = error is None or (not isinstance(error, Exception) and self.group.size == 1)
+        try:
+            if self.has_begun and not self.has_ended and can_save:
+                self.checkpoint.save()
+        finally:
+            if self._connection is not None:
+                self._connection.close()
+            if self.group.rank == 0:
+                self._stop_node(has_crashed=isinstance(error, Exception))
+
+    def _stop_node(self, has_crashed: bool) -> None:
+        status = self.node.status() if has_crashed else None
+        if status and status.get("voter") and status["members"] > 1:
+            logger.warning(
+                "the node keeps voting for the other members. Run this script again to resume training, or end the "
+                "node with `driftless stop --dir %s`",
+                self.node.folder,
+            )
+        else:
+            self.node.stop()
+
+    def load_certified(self) -> str:
+        """Replaces the local parameters by the latest certified ones, after `close`. Returns their state's digest."""
+        parent = self.node.folder if self.group.rank == 0 else None
+        with tempfile.TemporaryDirectory(dir=parent) as folder:
+            path = Path(folder, "model.safetensors")
+
+            def export() -> tuple[str, dict[str, list[int]]]:
+                exported = self.node.run("export", f"--out={folder}")
+                if exported["missing"]:
+                    raise DriftlessError("the latest blocks cannot be applied; run this script again to fetch them")
+                with safe_open(path, framework="pt") as file:
+                    names = file.keys()
+                    return exported["digest"], {name: file.get_slice(name).get_shape() for name in names}
+
+            digest, shapes = self.group.lead(export)
+            self._parameters.check(shapes, self._parameters.frozen)
+            self._parameters.prepare_to_write()
+            file: Any = safe_open(path, framework="pt") if self.group.rank == 0 else None
+            for name, tensor in self._parameters.trained.items():
+                values = file.get_tensor(name) if file else torch.empty(tensor.shape, dtype=torch.float32, device="cpu")
+                self.group.broadcast(values)
+                write(tensor, slice(None), values.reshape(-1))
+        return digest

@@ -1,0 +1,121 @@
+"""The node: a `driftless` process that does the networking and the voting, and may outlive its script."""
+
+import contextlib
+import subprocess
+import time
+from pathlib import Path
+from typing import Any
+
+from driftless._connection import Connection
+from driftless._errors import DriftlessError, logger
+from driftless._program import error_in, flags, program, run
+
+_POLL_SECONDS = 0.1
+# A wait is explained after this long, and again when its cause changes.
+_PATIENCE_SECONDS = 10.0
+
+
+class Node:
+    """The node of one session in one data folder. It need not be running."""
+
+    def __init__(self, folder: object, session: str) -> None:
+        listed = run(*flags({"dir": folder}), "list")
+        self.folder = Path(listed["dir"]).absolute()
+        self.ids: dict[str, str] = {stored["name"]: stored["session"] for stored in listed["sessions"]}
+        self.session = session
+        self._process: subprocess.Popen[bytes] | None = None
+        self._log = self.folder / "node.log"
+        self._shown = self._log.stat().st_size if self._log.exists() else 0
+        self._error = ""
+        self._explained: tuple[float, object] = (time.monotonic(), None)
+
+    def run(self, command: str, *arguments: str) -> Any:
+        """Runs a command about this session."""
+        return run(f"--dir={self.folder}", command, *arguments, "--", self.session)
+
+    def status(self) -> dict[str, Any] | None:
+        """What `driftless status` says, or None if the session is not running."""
+        with contextlib.suppress(DriftlessError):
+            status: dict[str, Any] = self.run("status")
+            return None if status.get("ended") else status
+        return None
+
+    def start(self, arguments: list[str], secret: str = "") -> None:
+        """Starts the process. The `secret` goes to its standard input, where other users cannot see it."""
+        self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with self._log.open("ab") as log:
+            # In a session of its own, the node survives the script's terminal and gets no Ctrl-C from it.
+            self._process = subprocess.Popen(
+                [program(), "--json", f"--dir={self.folder}", *arguments],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+                stderr=log,
+                start_new_session=True,
+            )
+        assert self._process.stdin is not None
+        with contextlib.suppress(BrokenPipeError), self._process.stdin as stdin:
+            stdin.write(secret.encode())
+
+    def connect(self) -> Connection | None:
+        """Waits until the session runs, and attaches to it. Returns None if it has ended without an error by then."""
+        while True:
+            status = self.status()
+            if status is not None and "socket" in status:
+                with contextlib.suppress(EOFError):
+                    return Connection(status["socket"], self.session)
+            if self._process is None and status is None:
+                raise self.failure()
+            if self._process is not None and (code := self._process.poll()) is not None:
+                if code != 0:
+                    raise self.failure()
+                return None
+            self.explain_wait()
+            time.sleep(_POLL_SECONDS)
+
+    def show_log(self) -> None:
+        """Passes the node's new notes and warnings on to the logger. An error is kept for `failure`."""
+        with contextlib.suppress(FileNotFoundError), self._log.open("rb") as log:
+            log.seek(self._shown)
+            for line in log:
+                if line.endswith(b"\n"):
+                    self._shown += len(line)
+                    text = line.decode(errors="replace")
+                    if self._error or text.startswith("error: "):
+                        self._error += text
+                    else:
+                        logger.warning("%s", text.rstrip())
+
+    def note_progress(self) -> None:
+        self._explained = (time.monotonic(), None)
+
+    def explain_wait(self) -> None:
+        """Says why nothing has happened for some time."""
+        self.show_log()
+        since, cause = self._explained
+        if time.monotonic() - since >= _PATIENCE_SECONDS and (status := self.status()):
+            wait = status.get("wait") or {"what": status["state"]}
+            self._explained = (time.monotonic(), wait.get("matter", wait["what"]))
+            if self._explained[1] != cause:
+                logger.warning("%s", "\n  - ".join([f"waiting: {wait['what']}", *wait.get("advice", [])]))
+
+    def failure(self) -> DriftlessError:
+        """The error of a node that has gone away."""
+        if self._process is not None:
+            self._process.wait()
+        self.show_log()
+        unknown = f"the node stopped unexpectedly, and its log is {self._log}; run this script again to resume"
+        return DriftlessError(error_in(self._error) or unknown)
+
+    def abort(self) -> None:
+        """Ends a process whose session is still loading."""
+        if self._process is not None:
+            self._process.terminate()
+            self._process.wait()
+
+    def stop(self) -> None:
+        """Ends the session on this peer, and waits for that."""
+        with contextlib.suppress(DriftlessError):  # It has ended already.
+            self.run("stop")
+        if self._process is not None:
+            self._process.wait()
+        self.show_log()

@@ -1,0 +1,120 @@
+"""Starts a session's node or finds it running, and attaches to it. Only rank 0 does this."""
+
+import base64
+import binascii
+import json
+import os
+import tempfile
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+from driftless._connection import Connection
+from driftless._errors import DriftlessError
+from driftless._node import Node
+from driftless._program import flags
+
+# The options of `driftless run`. Only these can change after a session was created.
+_NODE_OPTIONS = {
+    *("listen", "advertise", "bootstrap", "no_upnp", "proxy", "up", "down"),
+    *("keep_history", "candidate", "writes_per_day", "folder_moved", "verbose"),
+}
+_PREFIX = "driftless1-"
+
+# There is no connection if the session was complete, and its node has exited already.
+Opened = tuple[Node, Connection | None]
+
+
+def create(name: str, options: dict[str, Any], ranks: int, save_parameters: Callable[[Path], None]) -> Opened:
+    """Creates the session, or resumes the one with this name."""
+    options = dict(options)
+    node = Node(options.pop("dir", None), name)
+    if name not in node.ids:
+        node.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=node.folder) as scratch:
+            tensors = Path(scratch, "tensors.safetensors")
+            save_parameters(tensors)
+            new_flags = flags({"group_size": ranks, **options})
+            return _start(node, ["new", f"--tensors={tensors}", *new_flags, "--", name], options)
+
+    def check(before: dict[str, Any]) -> None:
+        now = _as_stored(options)
+        for option in sorted({*before, *now} - _NODE_OPTIONS):
+            if before.get(option) != now.get(option):
+                raise DriftlessError(
+                    f"a session called {name} exists in {node.folder}, with {option}={before.get(option)!r} instead "
+                    f"of {now.get(option)!r}; pass the same settings to resume it, or choose another name"
+                )
+
+    node.session = node.ids[name]
+    if (before := _stored_options(node)) is not None:
+        check(before)
+    changeable = {option: value for option, value in options.items() if option in _NODE_OPTIONS}
+    return _resume(node, options) or _start(node, ["run", *flags(changeable), node.session], options)
+
+
+def join(invitation: str | os.PathLike[str], options: dict[str, Any], words: Sequence[str] = ()) -> Opened:
+    """Joins the session, or resumes it if it was joined before. `words` are further flags."""
+    options = dict(options)
+    is_file = isinstance(invitation, os.PathLike) or os.path.isfile(invitation)
+    text = Path(invitation).read_text(encoding="utf-8-sig") if is_file else str(invitation)
+    node = Node(options.pop("dir", None), _session_of(text))
+    arguments, options = ["join", "-", *flags(options), *words], {**options, "flags": list(words)}
+    return _resume(node, options) or _start(node, arguments, options, secret=text)
+
+
+def _session_of(invitation: str) -> str:
+    """The first 16 digits of the session's id, with which an invitation begins. The node checks the rest."""
+    _, found, encoded = "".join(invitation.split()).partition(_PREFIX)
+    try:
+        if found and len(encoded) >= 16:
+            return base64.b32decode(encoded[:16].upper())[:8].hex()
+    except (binascii.Error, ValueError):
+        pass
+    raise DriftlessError(f"this is neither an invitation, which starts with `{_PREFIX}`, nor a file that contains one")
+
+
+def _resume(node: Node, options: dict[str, Any]) -> Opened | None:
+    """Attaches to a node that an earlier run has left running. One with other options is stopped instead."""
+    if node.status() is None:
+        return None
+    connection = node.connect()
+    if _stored_options(node) == _as_stored(options):
+        return node, connection
+    if connection is not None:
+        connection.close()
+    node.stop()
+    return None
+
+
+def _start(node: Node, arguments: list[str], options: dict[str, Any], secret: str = "") -> Opened:
+    node.start(arguments, secret)
+    try:
+        connection = node.connect()
+    except BaseException:
+        node.abort()
+        raise
+    node.show_log()
+    if connection is not None:
+        # A name could be mistaken for another session's id.
+        node.session = connection.description["session"][:16]
+        path = _options_path(node)
+        path.parent.mkdir(exist_ok=True)
+        path.with_suffix(".tmp").write_text(json.dumps(_as_stored(options)))
+        path.with_suffix(".tmp").replace(path)
+    return node, connection
+
+
+def _options_path(node: Node) -> Path:
+    return node.folder / "sessions" / node.session / "trainer" / "options.json"
+
+
+def _stored_options(node: Node) -> dict[str, Any] | None:
+    path = _options_path(node)
+    return json.loads(path.read_text()) if path.exists() else None
+
+
+def _as_stored(options: dict[str, Any]) -> dict[str, Any]:
+    given = {option: value for option, value in options.items() if value is not None and value is not False}
+    stored: dict[str, Any] = json.loads(json.dumps(given, default=str))
+    return stored

@@ -1,0 +1,54 @@
+"""Runs commands of the `driftless` program."""
+
+import functools
+import importlib.metadata
+import json
+import shutil
+import subprocess
+from collections.abc import Mapping
+from typing import Any
+
+from driftless._errors import DriftlessError
+
+
+@functools.cache
+def program() -> str:
+    """The program that was installed with this package, or else the one on the PATH."""
+    try:
+        files = importlib.metadata.files("driftless") or []
+    except importlib.metadata.PackageNotFoundError:
+        files = []
+    installed = (shutil.which(str(file.locate())) for file in files if file.name == "driftless")
+    path = next(filter(None, installed), None) or shutil.which("driftless")
+    if path is None:
+        raise DriftlessError("the `driftless` program was not found; reinstall this package with pip")
+    return path
+
+
+def flags(options: Mapping[str, object]) -> list[str]:
+    """Converts keyword arguments to flags: `start_with=2` to `--start-with=2`, and `private=True` to `--private`."""
+    words = []
+    for name, given in options.items():
+        flag = "--" + name.replace("_", "-")
+        for value in given if isinstance(given, (list, tuple)) else [given]:
+            if value is True:
+                words.append(flag)
+            elif value is not None and value is not False:
+                words.append(f"{flag}={value}")
+    return words
+
+
+def error_in(stderr: str) -> str | None:
+    """The program's error message, without the usage text that may follow it."""
+    _, found, message = f"\n{stderr}".partition("\nerror: ")
+    return message.split("\n\nUsage:")[0].split("\n\nFor more information")[0].strip() if found else None
+
+
+def run(*arguments: str) -> Any:
+    """Runs a command and returns its JSON result."""
+    done = subprocess.run(
+        [program(), "--json", *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace"
+    )
+    if done.returncode != 0:
+        raise DriftlessError(error_in(done.stderr) or f"the `driftless` program exited with code {done.returncode}")
+    return json.loads(done.stdout.splitlines()[-1])

@@ -1,0 +1,88 @@
+"""`python -m driftless join`: PyTorch as the engine of a session that `driftless new` created."""
+
+import itertools
+import json
+import shutil
+import subprocess
+
+import pytest
+import torch
+from helpers import command, in_background, python
+
+from driftless import __main__ as main
+from driftless._language import _sequences
+
+
+def create(folder, *words):
+    """Starts a native creator. Returns it and its invitation."""
+    words = ["driftless", "--json", "--dir", folder, "new", "test", "--threads", 1, "--device", "cpu", *words]
+    creator = subprocess.Popen(list(map(str, words)), stdout=subprocess.PIPE, text=True)
+    events = map(json.loads, creator.stdout)
+    return creator, next(event["invitation"] for event in events if event["event"] == "founded")
+
+
+def join_with_pytorch(folder, invitation, *words):
+    return main.main(["join", invitation, "--dir", str(folder), "--device", "cpu", *map(str, words)])
+
+
+def conversations(folder):
+    turns = ([("user", f"{a} and {b}?"), ("assistant", f"It is {a + b}.")] for a in range(20) for b in range(20))
+    lines = (json.dumps({"messages": [{"role": role, "content": text} for role, text in one]}) for one in turns)
+    (folder / "chats.jsonl").write_text("\n".join(lines))
+    return folder / "chats.jsonl"
+
+
+@pytest.mark.parametrize("kind", ["gpt with muon", "llama", "lora on conversations"])
+def test_pytorch_takes_the_steps_of_the_built_in_engine(folders, pretrained, text, tmp_path, kind):
+    tuning = ["--from", pretrained, "--learning-rate", 3e-3]
+    settings = {
+        "gpt with muon": ["--model", "gpt:1-2-32-32", "--method", "muloco", "--data", text],
+        "llama": [*tuning, "--data", text],
+        "lora on conversations": [*tuning, "--lora", "--data", conversations(tmp_path)],
+    }[kind]
+    # With more than one update, the result would depend on the step at which each is merged.
+    one_update = ["--period", 80, "--stop-at", 1, "--tokens", 50_000, "--codec", "f32"]
+    # The creator is slowed down, so that it stops before its first update. Each engine then gets a copy of its folder,
+    # and so the same samples.
+    creator, invitation = create(folders[0], *settings, *one_update, "--least-step", 1_000_000)
+    creator.terminate()
+    creator.communicate()
+    shutil.copytree(folders[0], folders[1], dirs_exist_ok=True)
+    before = command(folders[0], "eval")[-1]["loss"]
+    command(folders[0], "run")
+    assert join_with_pytorch(folders[1], invitation, "--tokens-per-pass", 200) == 0
+
+    native, pytorch = (command(folder, "eval")[-1]["loss"] for folder in folders[:2])
+    print(f"before {before:.4f}, built-in {native:.4f}, PyTorch {pytorch:.4f}")
+    # PyTorch's Muon works in bfloat16, and treats GPT-2's fused queries, keys and values as one matrix.
+    assert native < before - 0.5 and pytorch == pytest.approx(native, abs=0.05 if "muon" in kind else 0.002)
+
+
+def test_both_engines_train_one_model(folders, pretrained, text):
+    creator, invitation = create(folders[0], "--from", pretrained, "--data", text, "--least-step", 20_000)
+    joining = in_background(join_with_pytorch, folders[1], invitation)
+    blocks = (event for event in map(json.loads, creator.stdout) if event["event"] == "block")
+    together = (block for block in blocks if block["counted"] == 2)
+    third, _, _ = list(itertools.islice(together, 2, 5))
+    command(folders[1], "stop")
+    assert joining.result() == 0
+    creator.terminate()
+    creator.communicate()
+    (block,) = command(folders[1], "history", "--from", third["height"], "--to", third["height"])
+    assert block["digest"] == third["digest"]
+
+
+def test_a_table_session_is_refused(folders, tmp_path):
+    (tmp_path / "rows.csv").write_text("x,label\n" + "".join(f"{x % 7},{'ab'[x % 2]}\n" for x in range(50)))
+    creator, invitation = create(folders[0], "--data", tmp_path / "rows.csv")
+    joiner = python("-m", "driftless", "join", invitation, "--dir", folders[1], stderr=subprocess.PIPE)
+    assert "error: a script can train language models" in joiner.communicate()[1] and joiner.returncode == 1
+    creator.terminate()
+    creator.communicate()
+
+
+def test_packed_rows_are_split_where_their_flags_say():
+    first, unlearned = 1 << 30, -(1 << 31)
+    row = [first | 1, unlearned | 2, 3, 4, unlearned | 5, first | 6, unlearned | 7, first | 8, 9, unlearned | first]
+    found = [(inputs.tolist(), targets.tolist()) for inputs, targets in _sequences(torch.tensor([row]))]
+    assert found == [([1, 2, 3], [-100, 3, 4]), ([8], [9])]
