@@ -74,7 +74,7 @@ def _add_token_rows(model: Any, tokens: torch.Tensor, has_own_head: bool) -> dic
     rows = {name: embedding.weight.new_zeros(len(tokens), embedding.embedding_dim).requires_grad_() for name in names}
 
     def embed(_: nn.Module, inputs: tuple[torch.Tensor], output: torch.Tensor) -> torch.Tensor:
-        return output + torch.eq(inputs[0].unsqueeze(-1), tokens).to(output.dtype) @ rows[names[0]]
+        return output.add(torch.eq(inputs[0].unsqueeze(-1), tokens).to(output.dtype) @ rows[names[0]])
 
     def predict(_: nn.Module, inputs: tuple[torch.Tensor], logits: torch.Tensor) -> torch.Tensor:
         return logits.index_add(-1, tokens, (inputs[0] @ rows[names[-1]].T).to(logits.dtype))

@@ -49,6 +49,7 @@ def accuracy_alone(samples):
     return accuracy(model, validation)
 
 
+@pytest.mark.long
 def test_two_hosts_train_a_cnn_although_a_script_is_killed(folders, hosts):
     def example(peer, *words):
         return python("-m", "image_classifier", *MNIST, "--dir", folders[peer], *words, prefix=hosts[peer])
@@ -94,6 +95,7 @@ def test_two_ranks_count_twice(folders, flags):
     print("tokens", {is_own: sum(c["tokens"] for c in counted if (c["member"] == own) == is_own) for is_own in (1, 0)})
 
 
+@pytest.mark.long
 def test_lora_with_peft(folders, pretrained, text, tmp_path):
     from safetensors.torch import load_file
 
@@ -103,6 +105,7 @@ def test_lora_with_peft(folders, pretrained, text, tmp_path):
     assert all(tensor.any() for tensor in adapters.values()) and all(".lora_" in name for name in adapters)
 
 
+@pytest.mark.long
 def test_two_trainers_end_with_one_model(folders, pretrained, text, tmp_path):
     def example(site, *words):
         out = tmp_path / str(site)
