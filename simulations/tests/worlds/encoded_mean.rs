@@ -76,7 +76,7 @@ fn peers_keep_the_results_and_delete_the_contributions() {
     let block = &world.peers()[0].disk().blocks()[&8].block;
     let kept =
         |peer: usize| block.blobs().filter(|root| world.peers()[peer].disk().blob(root).is_some()).count();
-    assert_eq!([kept(0), kept(1), kept(VOTERS)], [8, 8 + 5, 8]);
+    assert_eq!([kept(0), kept(1), kept(VOTERS)], [16, 16 + 5, 16]);
 }
 
 #[test]
