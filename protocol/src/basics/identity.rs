@@ -157,6 +157,8 @@ pub enum Domain {
     Finding = 22,
     /// The creator's signature on a ticket for a group of ranks.
     GroupTicket = 23,
+    /// A member's display name.
+    DisplayName = 24,
 }
 
 /// Which session, and which generation of its committee, a statement belongs to.

@@ -12,6 +12,10 @@ use crate::agreed::manifest::Manifest;
 const CHECKPOINTS: u64 = 3;
 /// Snapshots kept at least and at most, beside the one being written.
 const SNAPSHOTS: (f64, f64) = (2.0, 32.0);
+/// A node deletes old blocks as long as this many bytes of them remain, a file of a quarter of that at a time.
+pub const KEPT_CHAIN: u64 = 4_000_000;
+/// The database of votes and the log files.
+const RECORDS: u64 = 6_000_000;
 const DAY: f64 = 86_400.0;
 
 /// Bytes on a disk.
@@ -21,7 +25,7 @@ pub struct Disk {
     pub snapshots: u64,
     /// Contributions since the older snapshot.
     pub blobs: u64,
-    /// Blocks with certificates, once the budget is trained.
+    /// The blocks that are kept, the database of votes and the log files.
     pub chain: u64,
     /// Parameters, optimizer and residual.
     pub checkpoints: u64,
@@ -65,12 +69,16 @@ pub(super) fn disk(
     let apart = (f64::from(manifest.snapshot_every) * height).max(snapshot / share * DAY);
     let download = snapshot / manifest.slowest_link as f64;
     let kept = (1.0 + 4.0 * download / apart).clamp(SNAPSHOTS.0, SNAPSHOTS.1);
+    // A session without a token limit runs on after its learning rate schedule.
+    let slots = if manifest.stop_at.is_some() { slots } else { f64::INFINITY };
     let heights = (kept * apart / height).min(slots);
+    let block = control::messages(manifest, &around.peers, selected).block();
+    let chain = (block * slots).min((block * heights).max(KEPT_CHAIN as f64) + KEPT_CHAIN as f64 / 4.0);
     let residual = if method.feedback().is_some() { 4 } else { 0 };
     Disk {
         snapshots: (snapshot * (kept + 1.0)) as u64,
         blobs: (kept_per_slot * heights + written - kept_per_slot) as u64,
-        chain: (control::messages(manifest, &around.peers, selected).block() * slots) as u64,
+        chain: chain as u64 + RECORDS,
         checkpoints: match role {
             _ if method.one_byte().is_some() => 0,
             Role::Contributor | Role::Voter => CHECKPOINTS * n * (12 + residual),

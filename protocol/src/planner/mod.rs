@@ -30,6 +30,8 @@ mod tests;
 
 pub use advice::{Advice, MEASURED, measured_loss, recommend};
 pub use disk::Disk;
+#[doc(hidden)]
+pub use disk::KEPT_CHAIN;
 pub use fit::{Limits, Misfit, Nearest, misfits, nearest};
 pub use memory::{CHECKPOINTS_IN_FILES, Memory, memory};
 pub use pace::{ON_A_LINE, Pace};
@@ -180,7 +182,7 @@ pub struct Needs {
     pub bytes: Bytes,
     /// Bytes of memory.
     pub memory: Memory,
-    /// Bytes on the disk once the budget is trained.
+    /// The most bytes on the disk.
     pub disk: Disk,
 }
 

@@ -80,6 +80,8 @@ pub use collect::priorities::{LONGEST_WAIT, Priorities};
 pub use context::{Absence, Options, WRITES_PER_DAY};
 #[doc(hidden)]
 pub use contribute::release::{Hold, ReleaseRule};
+#[doc(hidden)]
+pub use machines::credit;
 pub use obstacle::Obstacle;
 pub use status::Status;
 
@@ -396,11 +398,13 @@ impl Session {
             Message::GetBlocks { .. }
             | Message::GetSnapshot { .. }
             | Message::GetManifest
+            | Message::GetCredit(_)
             | Message::GetPeers => {}
             // Read by the driver.
             Message::Hello { .. }
             | Message::Manifest(_)
             | Message::Peers(_)
+            | Message::Credit(_)
             | Message::DialBack
             | Message::Show(_)
             | Message::Redeemed { .. }

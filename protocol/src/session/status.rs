@@ -48,6 +48,12 @@ pub struct Status {
 }
 
 impl Session {
+    /// The members' totals. The driver stores them, and exchanges them with the voters.
+    #[doc(hidden)]
+    pub fn credit(&mut self) -> &mut super::credit::Credit {
+        &mut self.follow.credit
+    }
+
     /// The session at a glance.
     pub fn status(&self) -> Status {
         let Session { cx, contribute, restart, .. } = self;

@@ -99,6 +99,7 @@ impl Session {
         if !durable {
             restart.look_for_own(cx, contribute, decide, certified, counted);
         }
+        follow.credit.add(&cx.charter, &cx.state.control, block);
         follow.spreading.applied(block.height, Sitting::of(&cx.state.control));
     }
 

@@ -41,6 +41,9 @@ impl Follow {
     }
 
     pub fn blocks_received(&mut self, cx: &Context, from: PeerKey, reply: BlockReply) {
+        if reply.blocks.is_empty() && reply.head > cx.height() {
+            self.catch_up.lacks_blocks(from, cx.height());
+        }
         let mut useful = false;
         let mut sitting = Sitting::of(&cx.state.control);
         for certified in reply.blocks {
@@ -59,7 +62,7 @@ impl Follow {
     /// Requests blocks or a snapshot from a peer that is ahead.
     pub fn ask_for_blocks(&mut self, now: Time, cx: &mut Context) {
         // A kept history has no gaps, as long as others have what is in them.
-        let longest = match cx.options.keep_history {
+        let longest = match cx.options.keep_history && !self.catch_up.are_blocks_gone(cx.height()) {
             true => u64::MAX,
             false => u64::from(cx.charter.manifest.snapshot_every),
         };

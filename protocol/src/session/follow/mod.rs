@@ -13,6 +13,7 @@ mod swarm;
 pub use super::machines::{cadence, catch_up, writes};
 
 use super::context::Context;
+use super::machines::credit::Credit;
 use crate::basics::holdings::Tell;
 use crate::basics::time::Time;
 use applying::Applying;
@@ -31,6 +32,7 @@ pub(super) struct Follow {
     pub spreading: Spreading,
     pub swarm: Swarm,
     pub ciphers: Ciphers,
+    pub credit: Credit,
     pub next_beacon: Time,
     /// The position of the next neighbour to get a beacon.
     beacon_turn: usize,
@@ -45,6 +47,7 @@ impl Follow {
             spreading: Spreading::default(),
             swarm: Swarm::default(),
             ciphers: Ciphers::new(&cx.charter),
+            credit: Credit::default(),
             next_beacon: cx.head_at,
             beacon_turn: 0,
         }

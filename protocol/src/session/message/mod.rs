@@ -12,8 +12,10 @@ use crate::agreed::block::{
 use crate::agreed::circle::Circle;
 use crate::agreed::committee::MAX_SEATS;
 use crate::agreed::limits::{self, check_block, check_certified, check_payload, is_possible};
+use crate::agreed::membership::MAX_MEMBERS;
 use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::wire::{WireError, decode, encode};
+use crate::session::machines::credit::{Credit, DisplayName};
 
 /// A control-plane message.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -146,6 +148,10 @@ pub enum Message {
     },
     /// The outcome of a voter's spot check, for the other voters (rules 6).
     Finding(Signed<Finding>),
+    /// Asks a voter for the members' totals, and tells it the sender's display name.
+    GetCredit(Option<Signed<DisplayName>>),
+    /// The answer to `GetCredit`, read by the driver.
+    Credit(Credit),
 }
 
 /// Where a peer listens on the control plane, as another one knows it.
@@ -248,6 +254,7 @@ impl Message {
             Message::Unmask(statement) if !is_possible(statement) => out("parts of masks"),
             Message::Reset(reset) if reset.content.seats.len() > MAX_SEATS => out("seats"),
             Message::Statements(statements) => check_statements(what, statements),
+            Message::Credit(credit) if credit.totals.len() > MAX_MEMBERS => out("totals"),
             Message::Peers(peers) if peers.len() > limits::PEERS => out("peers"),
             Message::Peers(peers) if peers.iter().any(|peer| peer.addresses.len() > limits::ADDRESSES) => {
                 out("addresses")

@@ -1,6 +1,7 @@
 //! Tests of the messages' golden bytes, and of rejected input.
 
 use crate::agreed::block::{Defect, Finding};
+use crate::session::credit::{Credit, DisplayName};
 use proptest::prelude::*;
 
 use super::{BlockReply, Introduction, Message, SnapshotOffer, Statements};
@@ -198,6 +199,13 @@ fn golden_bytes_of_federated_items() {
     let finding = Signed { by: PeerKey([8; 32]), content, signature: Signature([7; 64]) };
     let found = [&[8; 32][..], &[4; 32], &[1, 2, 1, 2], &[7; 64]].concat();
     assert_eq!(Message::Finding(finding.clone()).to_bytes(), [&[34][..], &found].concat());
+    let content = DisplayName { serial: 9, text: "a".into() };
+    let name = Signed { by: PeerKey([8; 32]), content, signature: Signature([7; 64]) };
+    let named = [&[35, 1][..], &[8; 32], &[9, 1, b'a'], &[7; 64]].concat();
+    assert_eq!(Message::GetCredit(Some(name)).to_bytes(), named);
+    let mut credit = Credit { height: 9, ..Credit::default() };
+    credit.totals.entry(PeerKey([8; 32])).or_default().tokens = 5;
+    assert_eq!(Message::Credit(credit).to_bytes(), [&[36, 9, 1][..], &[8; 32], &[0, 5, 0]].concat());
     assert_eq!(encode(&Evidence::FailedChecks(vec![finding])), [&[4, 1][..], &found].concat());
     let merged =
         Merged { member: PeerKey([8; 32]), number: 2, base: 6, steps: 15, rate: 0.5_f32.to_bits(), payload };

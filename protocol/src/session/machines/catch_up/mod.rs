@@ -78,6 +78,8 @@ struct Known {
     announced: Height,
     /// Requests since its last useful answer, or since this peer caught up with it.
     useless_requests: u32,
+    /// It has deleted or skipped the block after this height.
+    lacks_after: Option<Height>,
 }
 
 impl Known {
@@ -233,6 +235,17 @@ impl CatchUp {
         let asked = |(ask, _): &mut (Ask, Time)| matches!(ask, Ask::Blocks { of, .. } if *of == from);
         self.asked.take_if(asked);
         self.heads.entry(from).and_modify(|known| known.useless_requests = 0);
+    }
+
+    /// `from` is ahead, but does not have the block after `head`. So a snapshot is worth another try.
+    pub(crate) fn lacks_blocks(&mut self, from: PeerKey, head: Height) {
+        self.heads.entry(from).and_modify(|known| known.lacks_after = Some(head));
+        self.blocks_only = false;
+    }
+
+    /// Whether no peer that is ahead has the block after `head`.
+    pub(crate) fn are_blocks_gone(&self, head: Height) -> bool {
+        self.heads.values().filter(|known| known.height() > head).all(|known| known.lacks_after == Some(head))
     }
 
     /// Whether `from` was asked for a snapshot, and answers now. One snapshot at a time.

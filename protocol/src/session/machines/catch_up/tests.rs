@@ -60,3 +60,17 @@ fn a_peer_that_never_proves_its_head_is_not_believed_for_long() {
     catch_up.told_head(honest, 9);
     assert_eq!(catch_up.credible(), 9);
 }
+
+#[test]
+fn a_snapshot_is_requested_again_once_the_blocks_turn_out_to_be_deleted() {
+    let (mut catch_up, [a, b]) = (CatchUp::default(), [1, 2].map(|n| PeerKey([n; 32])));
+    catch_up.told_head(a, 900);
+    catch_up.told_head(b, 900);
+    catch_up.no_snapshot();
+    assert_eq!(catch_up.ask(Time(0), 5, 16), Some(Ask::Blocks { of: a, from: 6 }));
+    catch_up.lacks_blocks(a, 5);
+    assert!(!catch_up.are_blocks_gone(5));
+    assert_eq!(catch_up.ask(Time(0) + REQUEST_TIMEOUT, 5, 16), Some(Ask::Snapshot { of: b }));
+    catch_up.lacks_blocks(b, 5);
+    assert!(catch_up.are_blocks_gone(5) && !catch_up.are_blocks_gone(6));
+}
