@@ -43,11 +43,10 @@ pub struct Arguments {
 impl Arguments {
     /// The folder that holds the key and the mirror's cache.
     pub fn folder(&self) -> PathBuf {
-        let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-        let own = |data: PathBuf| data.join("driftless-bootstrap");
-        let home = || variable("HOME").map(|home| home.join(".local/share"));
-        let named = self.dir.clone().or_else(|| variable("STATE_DIRECTORY"));
-        named.unwrap_or_else(|| own(variable("XDG_DATA_HOME").or_else(home).unwrap_or_default()))
+        let named = self.dir.clone().or_else(|| driftless_platform::path_in("STATE_DIRECTORY"));
+        named.unwrap_or_else(|| {
+            driftless_platform::data_home().unwrap_or_default().join("driftless-bootstrap")
+        })
     }
 
     /// The listen addresses: all interfaces, on IPv4 and, where available, IPv6.

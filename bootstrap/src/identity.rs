@@ -1,8 +1,7 @@
 //! The bootstrap node's persistent key: `DIR/identity`, 32 bytes that only its owner can read.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use rand::TryRng;
@@ -36,7 +35,7 @@ pub fn of(folder: &Path) -> Result<[u8; 32], IdentityError> {
             fs::create_dir_all(folder).map_err(failed)?;
             let temporary = folder.join("identity.new");
             let file =
-                OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary);
+                driftless_platform::private_file().write(true).create(true).truncate(true).open(&temporary);
             file.and_then(|mut file| file.write_all(&seed).and_then(|()| file.sync_all())).map_err(failed)?;
             fs::rename(&temporary, &path).map_err(failed)?;
             Ok(seed)

@@ -21,7 +21,6 @@ use driftless_network::directory::DIRECTORY;
 use driftless_network::spool::Spool;
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use arguments::Arguments;
@@ -102,19 +101,13 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
         directory: Directory::default(),
         mirror,
     };
-    let (mut interrupted, mut terminated) =
-        (handler(SignalKind::interrupt())?, handler(SignalKind::terminate())?);
+    let mut signals = driftless_platform::ShutdownSignals::listen().map_err(Error::Signals)?;
     tokio::select! {
         () = service.run(events, lists) => {}
-        _ = interrupted.recv() => {}
-        _ = terminated.recv() => {}
+        () = signals.next() => {}
     }
     control.shutdown().await;
     Ok(())
-}
-
-fn handler(kind: SignalKind) -> Result<tokio::signal::unix::Signal, Error> {
-    signal(kind).map_err(Error::Signals)
 }
 
 /// Connection limits. Every peer is a non-member here, and non-members get a quarter of each limit.

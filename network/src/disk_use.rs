@@ -1,6 +1,5 @@
 //! Counters for the cost of disk writes: syncs, bytes, and the time that threads waited for both.
 
-use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::Once;
@@ -14,7 +13,7 @@ use serde::{Deserialize, Serialize};
 #[doc(hidden)]
 pub fn sync_folder(folder: &Path) -> io::Result<()> {
     static WARNED: Once = Once::new();
-    match File::open(folder)?.sync_all() {
+    match driftless_platform::sync_folder(folder) {
         Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => {
             WARNED.call_once(|| {
                 let folder = folder.display();

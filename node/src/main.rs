@@ -11,6 +11,7 @@ use tracing_subscriber::EnvFilter;
 
 fn main() -> ExitCode {
     memory::give_back();
+    driftless_platform::allow_many_files();
     // Exits here with code 2 for invalid usage, and with 0 for `--help`.
     let invocation = Invocation::parse();
     start_log(invocation.arguments.verbose);
@@ -38,10 +39,11 @@ fn start_log(verbose: u8) {
         2 => "info,driftless=debug",
         _ => "debug,driftless=trace",
     };
-    tracing_subscriber::fmt()
+    let log = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter))
         .with_writer(|| Log)
         .with_ansi(false)
-        .with_target(verbose > 1)
-        .init();
+        .with_target(verbose > 1);
+    // The log file has the time.
+    if verbose == 0 { log.without_time().init() } else { log.init() }
 }

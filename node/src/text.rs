@@ -5,6 +5,10 @@ use std::time::Duration;
 /// Quotes a value as one shell word.
 pub(crate) fn quoted(word: impl ToString) -> String {
     let word = word.to_string();
+    if cfg!(windows) {
+        // A path cannot contain a double quote there, and a backslash escapes nothing.
+        return format!("\"{word}\"");
+    }
     shlex::try_quote(&word).map_or_else(|_| word.clone(), Into::into)
 }
 

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Seek, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::Inputs;
@@ -78,11 +77,12 @@ impl OutputFile {
         previous: Option<Permissions>,
         fill: &mut dyn FnMut(&mut File) -> io::Result<()>,
     ) -> io::Result<()> {
-        let mode = previous.clone().unwrap_or_else(|| Permissions::from_mode(0o666));
-        let mut temporary = tempfile::Builder::new()
-            .prefix(".driftless-")
-            .permissions(mode)
-            .tempfile_in(parent(&self.path))?;
+        let mut builder = tempfile::Builder::new();
+        #[cfg(unix)]
+        builder.permissions(
+            previous.clone().unwrap_or_else(|| std::os::unix::fs::PermissionsExt::from_mode(0o666)),
+        );
+        let mut temporary = builder.prefix(".driftless-").tempfile_in(parent(&self.path))?;
         if let Some(previous) = previous {
             // This only restores bits that the umask cleared, and some file systems have no modes.
             let _ = temporary.as_file().set_permissions(previous);

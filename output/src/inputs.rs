@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// The files and folders that a command reads.
@@ -44,6 +43,6 @@ impl Inputs {
     }
 }
 
-fn inode(path: &Path) -> Option<(u64, u64)> {
-    fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()))
+fn inode(path: &Path) -> Option<file_id::FileId> {
+    file_id::get_file_id(path).ok()
 }

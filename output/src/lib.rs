@@ -24,7 +24,7 @@ mod file;
 mod folder;
 mod inputs;
 mod page;
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod tests;
 mod text;
 

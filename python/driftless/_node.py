@@ -59,13 +59,15 @@ class Node:
     def connect(self) -> Connection | None:
         """Waits until the session runs, and attaches to it. Returns None if it has ended without an error by then."""
         while True:
+            # A process that has handed its session to a running node exits, so the status must be the newer of the two.
+            code = None if self._process is None else self._process.poll()
             status = self.status()
             if status is not None and "socket" in status:
                 with contextlib.suppress(EOFError):
                     return Connection(status["socket"], self.session)
             if self._process is None and status is None:
                 raise self.failure()
-            if self._process is not None and (code := self._process.poll()) is not None:
+            if code is not None and (code != 0 or status is None):
                 if code != 0:
                     raise self.failure()
                 return None
@@ -116,6 +118,11 @@ class Node:
         """Ends the session on this peer, and waits for that."""
         with contextlib.suppress(DriftlessError):  # It has ended already.
             self.run("stop")
-        if self._process is not None:
-            self._process.wait()
+        while self._process is not None and self._process.poll() is None and not self._has_other_sessions():
+            time.sleep(_POLL_SECONDS)
         self.show_log()
+
+    def _has_other_sessions(self) -> bool:
+        """Whether the process goes on with sessions that other commands have handed to it."""
+        others = set(Node(self.folder, self.session).ids.values()) - {self.session}
+        return any(Node(self.folder, other).status() for other in others)

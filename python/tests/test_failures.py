@@ -97,3 +97,10 @@ def test_diverged_parameters_are_never_sent(folders):
         for x, y, _ in peer.batches(regression()):
             take_step(peer, model, optimizer, x, y)
     assert command(folders[0], "export", "--out", folders[1] / "model")[0]["tokens"] == 0
+
+
+def test_a_second_session_runs_in_the_node_of_the_first(folders):
+    (model, optimizer), (other, its_optimizer) = linear(), linear()
+    with create(folders[0], model, optimizer, epochs=None):
+        peer = driftless.create("other", other, its_optimizer, dataset_size=512, batch_size=8, epochs=1, dir=folders[0])
+    assert len(train(peer, other, its_optimizer, regression())) >= 512 and peer.is_complete

@@ -40,8 +40,8 @@ fn unknown_arguments_are_usage_errors() {
     refused(&["bench", "blobs", "--size", "large"], &["64MiB"]);
     new(dir, &["--committee", "named:12", "--data", "x"]).refused(2, &["64 hex digits"]);
     new(dir, &["--listen", "70000", "--data", "x"]).refused(2, &["70000", "IP:PORT"]);
-    new(dir, &["--hours", "22-7", "--data", "x"]).refused(2, &["--hours is not available yet"]);
-    new(dir, &["--monthly", "50GB", "--data", "x"]).refused(2, &["--monthly is not available yet"]);
+    new(dir, &["--hours", "22-7", "--data", "x"]).refused(2, &["driftless set --hours"]);
+    new(dir, &["--monthly", "50GB", "--data", "x"]).refused(2, &["driftless set --monthly"]);
     new(dir, &["--device", "tpu", "--data", "x"]).refused(2, &["auto, cpu, gpu"]);
     let (_text, data) = folder_with_text();
     new(dir, &["--period", "0", "--data", text(&data)]).refused(2, &["period"]);

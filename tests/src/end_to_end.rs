@@ -31,6 +31,7 @@
 //! | `silos` | FedCompass: silos of any speed, a coordinator that is killed |
 //! | `throttled_run` | a short run of `driftless-throttled`: two peers on slow lines beside their plan |
 //! | `two_machines` | an invitation lets another machine in, whatever is between them; who moved or was away comes back |
+//! | `volunteers` | consent, limits, several sessions, credit, the dashboard, the service and `doctor` |
 //! | `waiting` | whoever does not train is told why: a member's invitation, a slow line, a download |
 //! | `unread_output` | output that nobody reads stops neither the session nor SIGTERM |
 //! | `verify` | a run is checked from its folders; one wrong byte anywhere is found |
@@ -78,5 +79,6 @@ mod throttled_run;
 mod two_machines;
 mod unread_output;
 mod verify;
+mod volunteers;
 mod waiting;
 mod workspace;

@@ -2,11 +2,11 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use driftless_platform::FileExt;
 use driftless_protocol::Hash;
 
 use super::store::{BlobStore, StoreError};

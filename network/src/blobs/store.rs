@@ -12,12 +12,12 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use driftless_platform::FileExt;
 use driftless_protocol::Hash;
 
 use super::files::{OpenBlob, Outboard, Tee, Temporary, checked_outboard, remove_if_there};

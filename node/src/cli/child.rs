@@ -4,7 +4,6 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{self, Command, Stdio};
 
@@ -42,8 +41,8 @@ impl Child {
         let append = |path| OpenOptions::new().create(true).append(true).open(path);
         let (log, reports) = (append(log)?, reports.map(append).transpose()?);
         // Ctrl-C on the terminal goes to the parent alone, which then stops its children in order.
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
-        die_with_parent(command);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        driftless_platform::shield_child(command);
         let mut process = command.spawn()?;
         let (stdout, stderr) = process.stdout.take().zip(process.stderr.take()).expect("both are piped");
         std::thread::spawn(move || {
@@ -79,26 +78,3 @@ fn read_lines(from: impl Read, mut copy: Option<File>, hear: impl Fn(&str)) {
         line.clear();
     }
 }
-
-/// The kernel kills the child when the thread that started it ends.
-#[cfg(target_os = "linux")]
-fn die_with_parent(command: &mut Command) {
-    // SAFETY: between fork and exec only async-signal-safe calls are allowed; prctl, getppid and
-    // _exit are, and nothing is allocated.
-    unsafe {
-        let parent = libc::getpid();
-        command.pre_exec(move || {
-            if libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) != 0 {
-                return Err(io::Error::last_os_error());
-            }
-            // If the parent died before the call, the signal will never be sent.
-            if libc::getppid() != parent {
-                libc::_exit(1);
-            }
-            Ok(())
-        });
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn die_with_parent(_: &mut Command) {}

@@ -7,8 +7,23 @@ pub(crate) use crate::text::quoted;
 
 /// The commands that apply to this data folder. `invite` and a `reset` without a name are meant for the
 /// session's creator.
-const OWN: [&str; 9] =
-    ["run", "status", "resume", "leave", "new", "join", "members", "audit", "identity --new"];
+const OWN: [&str; 15] = [
+    "set",
+    "stop",
+    "remove",
+    "dashboard",
+    "doctor",
+    "service",
+    "run",
+    "status",
+    "resume",
+    "leave",
+    "new",
+    "join",
+    "members",
+    "audit",
+    "identity --new",
+];
 
 static DIR: OnceLock<String> = OnceLock::new();
 

@@ -12,11 +12,14 @@ use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser};
 use super::Arguments;
 use super::commands::ColumnArgument;
 use super::commands::guests::GroupFlag;
-use super::commands::join::ScriptFlag;
+use super::commands::join::JoinFlags;
+use super::commands::members::FormerFlag;
 use super::commands::new::expected::Expected;
 use super::commands::new::external::ExternalArguments;
+use super::commands::plan::InvitationArgument;
 use super::commands::run::ResumeFlags;
 use super::commands::sample::SampleFlags;
+use super::commands::sessions::PauseFlags;
 use super::settings::{self, ConfigError, NetworkArguments, ProxyArguments, ProxySetting, SettingsWithProxy};
 use super::terms::TermsArguments;
 
@@ -38,7 +41,11 @@ pub(crate) struct ExtraOptions {
     pub ignore_eos: bool,
     pub expected: Expected,
     pub external: ExternalArguments,
-    pub script: bool,
+    pub join: JoinFlags,
+    pub wait: bool,
+    pub offline: bool,
+    pub former: bool,
+    pub invitation: Option<String>,
     pub session: Option<String>,
     pub group_size: Option<u16>,
 }
@@ -57,11 +64,14 @@ impl ExtraOptions {
                 let command = ProxyArguments::augment_args(ColumnArgument::augment_args(command));
                 ExternalArguments::augment_args(Expected::augment_args(command))
             }
-            "join" => TermsArguments::augment_args(ProxyArguments::augment_args(ScriptFlag::augment_args(
+            "join" => TermsArguments::augment_args(ProxyArguments::augment_args(JoinFlags::augment_args(
                 ColumnArgument::augment_args(command),
             ))),
             "run" | "serve" => ResumeFlags::augment_args(ProxyArguments::augment_args(command)),
             "invite" => GroupFlag::augment_args(command),
+            "pause" => PauseFlags::augment_args(command),
+            "members" => FormerFlag::augment_args(command),
+            "plan" => InvitationArgument::augment_args(command),
             "eval" => ColumnArgument::augment_args(command),
             "sample" => SampleFlags::augment_args(command),
             _ => command,
@@ -84,13 +94,16 @@ impl ExtraOptions {
             }
             "join" => {
                 extra.terms = TermsArguments::from_arg_matches(matches)?;
-                extra.script = ScriptFlag::from_arg_matches(matches)?.script;
+                extra.join = JoinFlags::from_arg_matches(matches)?;
             }
             "run" | "serve" => {
-                let ResumeFlags { session, folder_moved } = ResumeFlags::from_arg_matches(matches)?;
-                (extra.session, extra.folder_moved) = (session, folder_moved);
+                let ResumeFlags { session, folder_moved, wait } = ResumeFlags::from_arg_matches(matches)?;
+                (extra.session, extra.folder_moved, extra.wait) = (session, folder_moved, wait);
             }
             "invite" => extra.group_size = GroupFlag::from_arg_matches(matches)?.group_size,
+            "pause" => extra.offline = PauseFlags::from_arg_matches(matches)?.offline,
+            "members" => extra.former = FormerFlag::from_arg_matches(matches)?.former,
+            "plan" => extra.invitation = InvitationArgument::from_arg_matches(matches)?.invitation,
             "sample" => extra.ignore_eos = SampleFlags::from_arg_matches(matches)?.ignore_eos,
             _ => {}
         }

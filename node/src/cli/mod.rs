@@ -5,21 +5,28 @@ mod addresses;
 pub mod child;
 #[doc(hidden)]
 pub mod commands;
+mod costs;
+mod dashboard;
 #[doc(hidden)]
 pub mod demo;
+mod download;
 pub mod error;
 mod files;
 #[allow(unreachable_pub)]
 mod foreground;
 pub(crate) mod hints;
+mod host;
 mod hub;
 mod invocation;
 #[doc(hidden)]
 pub mod kept;
+mod limits;
 #[doc(hidden)]
 pub mod local_socket;
+mod log_file;
 #[doc(hidden)]
 pub mod output;
+mod prompt;
 pub mod report;
 #[doc(hidden)]
 pub mod settings;
@@ -41,6 +48,7 @@ use commands::audit::{self, AuditArguments};
 use commands::bench::{self, BenchArguments, ServeBlobsArguments};
 use commands::chat::{self, ChatArguments};
 use commands::devices;
+use commands::doctor::{self, DoctorArguments};
 use commands::eval::{self, EvalArguments};
 use commands::export::{self, ExportArguments};
 use commands::guests::{self, InviteArguments, RevokeArguments};
@@ -55,9 +63,12 @@ use commands::peer::{self, PeerArguments};
 use commands::plan::{self, PlanArguments};
 use commands::predict::{self, PredictArguments};
 use commands::preview::{self, PreviewArguments};
+use commands::remove::{self, RemoveArguments};
 use commands::run::RunArguments;
 use commands::sample::{self, SampleArguments};
+use commands::service::{self, ServiceArguments};
 use commands::sessions::{self, EndArguments, ResetArguments, ResumeArguments, SessionArgument};
+use commands::set::{self, SetArguments};
 use commands::verify::{self, VerifyArguments};
 use demo::DemoArguments;
 use error::CommandError;
@@ -84,7 +95,7 @@ pub struct Arguments {
     /// Write one JSON object per line to standard output, and everything else to standard error.
     #[arg(long, global = true)]
     pub json: bool,
-    /// Log more detail to standard error; repeat for debug and trace logs.
+    /// Print every block, and log more detail to standard error; repeat for debug and trace logs.
     #[arg(short, long, global = true, action = clap::ArgAction::Count)]
     pub verbose: u8,
     /// The subcommand to run.
@@ -111,10 +122,19 @@ pub enum Command {
     /// List the sessions in the data folder.
     #[command(after_help = "Example: driftless list")]
     List,
+    Remove(RemoveArguments),
+    Set(Box<SetArguments>),
+    /// Print the address of the running node's dashboard, which only this machine can open.
+    ///
+    /// The address contains a secret token, and stays the same after a restart. The node also serves Prometheus metrics there.
+    #[command(after_help = "Example: driftless dashboard")]
+    Dashboard,
+    Service(ServiceArguments),
+    Doctor(DoctorArguments),
     /// Show the status of the running sessions.
     #[command(after_help = "Example: driftless status --json")]
     Status(SessionArgument),
-    /// Pause training. The peer keeps following the session and voting.
+    /// Pause training. The peer keeps following the session and voting, and frees its engine's memory after five minutes.
     #[command(after_help = "Example: driftless pause")]
     Pause(SessionArgument),
     Resume(ResumeArguments),
@@ -165,6 +185,7 @@ pub async fn run(arguments: Arguments) -> ExitCode {
 async fn run_with(arguments: Arguments, extra: ExtraOptions) -> ExitCode {
     let output = Output::new(arguments.json);
     streams::set_json(arguments.json);
+    output::set_verbose(arguments.verbose > 0);
     // A demo's folder holds those of its peers.
     if let Some(dir) = arguments.dir.as_ref().filter(|_| !matches!(arguments.command, Command::Demo(_))) {
         hints::set_dir(dir);
@@ -212,10 +233,18 @@ async fn dispatch(arguments: Arguments, extra: &ExtraOptions, output: Output) ->
         Command::Run(options) => commands::run::run(options, extra, dir()?, output).await,
         Command::Serve(options) => commands::run::serve(options, extra, dir()?, output).await,
         Command::Stop(which) => commands::stop::run(&dir()?, which, output).await,
+        Command::Remove(options) => remove::run(options, &dir()?, output).await,
+        Command::Set(options) => set::run(options, &dir()?, output).await,
+        Command::Dashboard => dashboard::print_addresses(&dir()?, output).await,
+        Command::Service(options) => service::run(options, &dir()?, output).await,
+        Command::Doctor(options) => doctor::run(options, &dir()?, output).await,
         Command::List => commands::list::run(&dir()?, output),
         Command::Status(which) => sessions::status(&dir()?, which, output).await,
         Command::Reset(options) => sessions::reset(&dir()?, options, output).await,
-        Command::Pause(which) => sessions::send_request(&dir()?, about(Verb::Pause, which), output).await,
+        Command::Pause(which) => {
+            sessions::send_request(&dir()?, about(Verb::Pause, which).going_offline(extra.offline), output)
+                .await
+        }
         Command::Resume(options) => {
             let verb = if options.vote { Verb::Vote } else { Verb::Resume };
             sessions::send_request(&dir()?, about(verb, &options.which), output).await
@@ -227,7 +256,7 @@ async fn dispatch(arguments: Arguments, extra: &ExtraOptions, output: Output) ->
         Command::Invitations(which) => commands::invitations::run(which, &dir()?, output),
         Command::Verify(options) => verify::run(options, &dir()?, output),
         Command::History(options) => history::run(options, &dir()?, output),
-        Command::Members(options) => members::run(options, &dir()?, output),
+        Command::Members(options) => members::run(options, extra.former, &dir()?, output),
         Command::Audit(options) => audit::run(options, &dir()?, output),
         Command::Eval(options) => eval::run(options, &extra.columns, &dir()?, output),
         Command::Predict(options) => predict::run(options, &dir()?, output),
@@ -236,7 +265,10 @@ async fn dispatch(arguments: Arguments, extra: &ExtraOptions, output: Output) ->
         Command::Export(options) => export::run(options, &dir()?, output),
         Command::Import(options) => import::run(options, &dir()?, output).await,
         Command::Preview(options) => preview::run(options, output).await,
-        Command::Plan(options) => plan::run(options, output),
+        Command::Plan(options) => match &extra.invitation {
+            Some(invitation) => join::preview(invitation, dir()?, output).await,
+            None => plan::run(options, output),
+        },
         Command::Bench(options) => bench::run(options, output).await,
         Command::Devices => devices::run(output),
         Command::Identity(options) => identity::run(options, &dir()?, output),

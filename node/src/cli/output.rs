@@ -4,6 +4,7 @@
 //! and an occasional plain line elsewhere.
 
 use std::io::{self, IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use driftless_output::printable;
@@ -16,7 +17,19 @@ use super::streams::{self, Stderr, Stdout};
 pub use crate::text::duration;
 
 /// Interval between progress lines when there is no terminal.
-const PLAIN_EVERY: Duration = Duration::from_secs(10);
+pub(super) const PLAIN_EVERY: Duration = Duration::from_secs(5);
+
+static VERBOSE: AtomicBool = AtomicBool::new(false);
+
+/// Records whether `-v` was given.
+pub(super) fn set_verbose(is_verbose: bool) {
+    VERBOSE.store(is_verbose, Ordering::Relaxed);
+}
+
+/// Whether to print a line for every block.
+pub(super) fn is_verbose() -> bool {
+    VERBOSE.load(Ordering::Relaxed)
+}
 
 /// A command's output mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +78,13 @@ impl Output {
 
     /// Prints a note to standard error.
     pub fn note(&self, text: &str) {
-        say(Stderr, &hints::with_dir(text));
+        super::log_file::write(text);
+        self.status(text);
+    }
+
+    /// Prints a line to standard error, and not to the log file.
+    pub(super) fn status(&self, text: &str) {
+        streams::above_progress(|| say(Stderr, &hints::with_dir(text)));
     }
 
     /// Prints a node's event as JSON or as text.
@@ -99,14 +118,24 @@ impl Progress {
     /// Progress towards `total`, if that is known.
     pub fn new(output: Output, total: Option<u64>) -> Progress {
         let style = match total {
-            Some(_) => "{bar:30} {percent:>3}%  {msg}  {eta} left",
-            None => "{spinner}  {elapsed}  {msg}",
+            Some(_) => "{bar:12} {percent:>3}%  {eta} left  {wide_msg}",
+            None => "{spinner}  {elapsed}  {wide_msg}",
         };
+        Progress::styled(output, total, style)
+    }
+
+    /// Lines that are redrawn as a whole.
+    pub(super) fn panel(output: Output) -> Progress {
+        Progress::styled(output, None, "{msg}")
+    }
+
+    fn styled(output: Output, total: Option<u64>, style: &str) -> Progress {
         let bar = output.is_live().then(|| {
             let bar = ProgressBar::with_draw_target(total, streams::draw_target());
             bar.set_style(
                 ProgressStyle::with_template(style).unwrap_or_else(|_| ProgressStyle::default_bar()),
             );
+            streams::set_progress(&bar);
             bar
         });
         Progress { bar, printed: None, begun: None, plain: !output.is_json() }
@@ -153,14 +182,6 @@ impl Progress {
         match &self.bar {
             Some(bar) => bar.suspend(|| say(Stdout, text)),
             None => say(Stdout, text),
-        }
-    }
-
-    /// Runs `print` while the bar is hidden.
-    pub(crate) fn suspended(&self, print: impl FnOnce()) {
-        match &self.bar {
-            Some(bar) => bar.suspend(print),
-            None => print(),
         }
     }
 

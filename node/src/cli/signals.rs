@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use driftless_platform::ShutdownSignals;
 use tokio::sync::watch;
 
 use super::error::CommandError;
@@ -19,9 +20,7 @@ static SIGNALLED: LazyLock<watch::Sender<bool>> = LazyLock::new(|| watch::Sender
 
 /// The signals that request a graceful shutdown.
 pub(crate) struct Signals {
-    interrupt: tokio::signal::unix::Signal,
-    terminate: tokio::signal::unix::Signal,
-    hangup: Option<tokio::signal::unix::Signal>,
+    signals: ShutdownSignals,
     last: Option<Instant>,
 }
 
@@ -40,24 +39,14 @@ impl Signals {
     }
 
     fn listen() -> Result<Signals, CommandError> {
-        use tokio::signal::unix::{SignalKind, signal};
         let failed = |error| CommandError::Failed(format!("cannot install signal handlers: {error}"));
-        Ok(Signals {
-            interrupt: signal(SignalKind::interrupt()).map_err(failed)?,
-            terminate: signal(SignalKind::terminate()).map_err(failed)?,
-            hangup: (!ignores_hangup()).then(|| signal(SignalKind::hangup())).transpose().map_err(failed)?,
-            last: None,
-        })
+        Ok(Signals { signals: ShutdownSignals::listen().map_err(failed)?, last: None })
     }
 
     /// Waits for the next signal.
     pub async fn next(&mut self) {
         loop {
-            tokio::select! {
-                _ = self.interrupt.recv() => {}
-                _ = self.terminate.recv() => {}
-                Some(()) = async { self.hangup.as_mut()?.recv().await } => {}
-            }
+            self.signals.next().await;
             let now = Instant::now();
             if self.last.replace(now).is_none_or(|last| now - last > DEBOUNCE) {
                 return;
@@ -71,14 +60,4 @@ pub(super) async fn stop_is_overdue() {
     // The sender is static, so it is never dropped.
     let _ = SIGNALLED.subscribe().wait_for(|signalled| *signalled).await;
     tokio::time::sleep(LAST_OUTPUT).await;
-}
-
-/// Whether SIGHUP is ignored, as under `nohup`, where the peer should outlive the terminal.
-fn ignores_hangup() -> bool {
-    // SAFETY: all zeros are a valid `sigaction`, and without a new action the call only writes the present one there.
-    unsafe {
-        let mut present: libc::sigaction = std::mem::zeroed();
-        libc::sigaction(libc::SIGHUP, std::ptr::null(), &mut present) == 0
-            && present.sa_sigaction == libc::SIG_IGN
-    }
 }

@@ -3,17 +3,14 @@
 //! A command that only prints a result waits for its reader, as any program does. A command that runs a node must not:
 //! after `stop_blocking` everything goes through a [`Spool`], and `drain` writes out the rest at the end.
 
-use std::fs::File;
 use std::io::{self, Write};
-use std::os::fd::AsFd;
-use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use driftless_network::spool::Spool;
 use driftless_output::printable;
-use indicatif::{ProgressDrawTarget, TermLike};
+use indicatif::{ProgressBar, ProgressDrawTarget, TermLike, WeakProgressBar};
 
 /// How many bytes of each stream wait for a reader before the oldest lines are dropped.
 const BACKLOG: usize = 16 << 20;
@@ -23,6 +20,7 @@ const LAST_WARNING: Duration = Duration::from_secs(1);
 static SPOOLS: OnceLock<Spools> = OnceLock::new();
 static JSON: AtomicBool = AtomicBool::new(false);
 static LOST: OnceLock<String> = OnceLock::new();
+static PROGRESS: Mutex<Option<WeakProgressBar>> = Mutex::new(None);
 
 struct Spools {
     stdout: Spool,
@@ -42,7 +40,7 @@ pub(super) fn stop_blocking() -> io::Result<()> {
     let json = JSON.load(Ordering::Relaxed);
     let stdout = Spool::start(BlockingStdout, BACKLOG, move |lines| dropped(lines, json))?;
     // One queue keeps the order of lines that go to one terminal or file.
-    let stderr = match file_of(io::stdout()).is_some_and(|file| Some(file) == file_of(io::stderr())) {
+    let stderr = match driftless_platform::has_one_output() {
         true => stdout.clone(),
         false => Spool::start(io::stderr(), BACKLOG, |lines| dropped(lines, false))?,
     };
@@ -52,6 +50,7 @@ pub(super) fn stop_blocking() -> io::Result<()> {
 
 /// Waits until the readers have taken all output, or until `give_up` resolves.
 pub(super) async fn drain(give_up: impl Future<Output = ()>) {
+    super::log_file::flush().await;
     let Some(Spools { stdout, stderr }) = SPOOLS.get() else { return };
     tokio::select! {
         _ = async { tokio::join!(stdout.drained(), stderr.drained()) } => return,
@@ -62,12 +61,6 @@ pub(super) async fn drain(give_up: impl Future<Output = ()>) {
         stderr.push(format!("{}\n", dropped(lines, false)).as_bytes());
         let _ = tokio::time::timeout(LAST_WARNING, stderr.drained()).await;
     }
-}
-
-/// The device and inode behind a stream.
-fn file_of(stream: impl AsFd) -> Option<(u64, u64)> {
-    let metadata = File::from(stream.as_fd().try_clone_to_owned().ok()?).metadata().ok()?;
-    Some((metadata.dev(), metadata.ino()))
 }
 
 /// The line that stands in for dropped lines. As JSON it is a `warning` event with one more field.
@@ -146,11 +139,28 @@ pub struct Log;
 
 impl Write for Log {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        Stderr.write_all(printable(&String::from_utf8_lossy(bytes)).as_bytes()).map(|()| bytes.len())
+        let text = String::from_utf8_lossy(bytes);
+        super::log_file::write(&text);
+        above_progress(|| Stderr.write_all(printable(&text).as_bytes())).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+/// Records the progress display that is on the terminal.
+pub(super) fn set_progress(bar: &ProgressBar) {
+    *PROGRESS.lock().unwrap_or_else(PoisonError::into_inner) = Some(bar.downgrade());
+}
+
+/// Runs `print` while the progress display is hidden, which would otherwise be redrawn over the new lines.
+pub(super) fn above_progress<T>(print: impl FnOnce() -> T) -> T {
+    let bar =
+        PROGRESS.lock().unwrap_or_else(PoisonError::into_inner).as_ref().and_then(WeakProgressBar::upgrade);
+    match bar {
+        Some(bar) => bar.suspend(print),
+        None => print(),
     }
 }
 

@@ -74,6 +74,12 @@ pub(super) fn show(
     arguments.requirements().check(&charter, manifest.founder()).map_err(no_privacy)
 }
 
+/// The terms for a person.
+pub(super) fn text(manifest: &SignedManifest, budget: Option<Terms>) -> Result<String, CommandError> {
+    let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
+    Ok(SessionTerms::of(&charter, manifest.founder(), budget).text())
+}
+
 /// Checks the requirements, stores them with the privacy budget, and prints the terms. It runs before the session's folder gets
 /// its manifest, so that a refusal leaves nothing that `run` would train.
 pub(super) fn accept(

@@ -79,6 +79,11 @@ pub struct Share(#[serde(deserialize_with = "quantity::field::percent")] u8);
 impl Share {
     /// No limit.
     pub const WHOLE: Share = Share(100);
+
+    /// The share as a number from 0 to 1.
+    pub(crate) fn fraction(self) -> f64 {
+        f64::from(self.0) / 100.0
+    }
 }
 
 impl FromStr for Share {

@@ -13,9 +13,9 @@ pub fn give_back() {
     }
 }
 
-/// The available memory in bytes, on systems that report it as Linux does.
+/// The available memory in bytes, if the system reports it.
 pub fn total() -> Option<u64> {
-    let all = read_to_string("/proc/meminfo").ok().and_then(|text| installed(&text));
+    let all = driftless_platform::machine::total_memory();
     let own = read_to_string("/proc/self/cgroup").unwrap_or_default();
     let of_process = read_to_string("/proc/self/limits").ok().and_then(|text| process_limit(&text));
     all.into_iter().chain(limit(Path::new("/sys/fs/cgroup"), &own)).chain(of_process).min()
@@ -27,12 +27,6 @@ fn process_limit(limits: &str) -> Option<u64> {
         .lines()
         .filter_map(|line| line.strip_prefix("Max data size").or(line.strip_prefix("Max address space")));
     values.filter_map(|values| values.split_whitespace().next()?.parse().ok()).min()
-}
-
-fn installed(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kibibytes * 1024)
 }
 
 /// The lowest limit of this process's cgroups and their ancestors. `own` has one line per hierarchy, with its
@@ -76,7 +70,6 @@ mod tests {
 
     #[test]
     fn the_least_limit_of_the_groups_above_counts() {
-        assert_eq!(installed("MemFree: 1 kB\nMemTotal:       24689060 kB\n"), Some(24_689_060 * 1024));
         let root = tempfile::tempdir().unwrap();
         let put = |file: &str, text: &str| {
             let file = root.path().join(file);

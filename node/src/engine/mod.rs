@@ -13,6 +13,7 @@ pub(crate) mod script;
 pub(crate) mod tensor_table;
 #[doc(hidden)]
 pub mod thread;
+pub(crate) mod throttle;
 mod worker;
 
 use std::ops::Range;
@@ -114,7 +115,7 @@ pub fn check_size(manifest: &Manifest) -> Result<(), EngineSetupError> {
     }
 }
 
-/// The memory available to this process in bytes, on systems that report it as Linux does.
+/// The memory available to this process in bytes, if the system reports it.
 pub fn total_memory() -> Option<u64> {
     memory::total()
 }

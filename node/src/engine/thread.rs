@@ -12,6 +12,7 @@ use driftless_protocol::session::event::Input;
 use tokio::sync::mpsc;
 
 use crate::engine::TrainerEngine;
+use crate::engine::throttle::Burst;
 use crate::privacy::{Gate, Site};
 
 /// Minimum duration of a step in this process, used to simulate slow machines.
@@ -75,11 +76,16 @@ impl Drop for ComputeWorker {
 
 fn work(mut gate: Gate<impl Engine>, jobs: &Receiver<Work>, answers: &mpsc::Sender<Input>) {
     driftless_compute::give_way();
+    // A burst includes the wait for its command, in which the rest of the process works.
+    let mut burst = Burst::begin();
     while let Ok(work) = jobs.recv() {
         let begun = Instant::now();
         let done: WorkDone = gate.execute(work, || !answers.is_closed());
         if let (WorkDone::Trained(losses), Some(step)) = (&done, LEAST_STEP.get()) {
             std::thread::sleep((*step * losses.len() as u32).saturating_sub(begun.elapsed()));
+        }
+        if let WorkDone::Trained(_) = done {
+            burst.rest();
         }
         if answers.blocking_send(Input::WorkDone(done)).is_err() {
             return;

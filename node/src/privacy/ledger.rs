@@ -5,9 +5,8 @@
 //! nothing until the user confirms that the folder was moved. A rollback of the whole file system keeps that identity, and is
 //! detected only by what the session knows of this key (`site`).
 
-use std::fs::Metadata;
+use std::fs::File;
 use std::io::{ErrorKind, Read};
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
@@ -55,8 +54,10 @@ pub(super) struct FileIdentity {
 }
 
 impl FileIdentity {
-    fn of(metadata: &Metadata) -> FileIdentity {
-        FileIdentity { inode: metadata.ino(), created: metadata.created().ok() }
+    fn of(file: &File) -> std::io::Result<FileIdentity> {
+        // On Windows, a file that replaces another one takes over its creation time.
+        let created = file.metadata()?.created().ok().filter(|_| cfg!(unix));
+        Ok(FileIdentity { inode: driftless_platform::inode(file)?, created })
     }
 }
 
@@ -85,7 +86,7 @@ impl Ledger {
         let mut book: Book =
             serde_json::from_slice(&bytes).map_err(|error| PrivacyError::file(&path, error))?;
         book.terms.check().map_err(|error| PrivacyError::file(&path, error))?;
-        let identity = FileIdentity::of(&file.metadata().map_err(failed)?);
+        let identity = FileIdentity::of(&file).map_err(failed)?;
         book.copied |= book.identity.is_some_and(|written| written != identity);
         Ok(Some(Ledger { folder: folder.clone(), book }))
     }
@@ -161,8 +162,8 @@ impl Ledger {
 
     pub(super) fn write(&mut self) -> Result<(), StoreError> {
         let book = &mut self.book;
-        self.folder.put_with(FILE, |metadata| {
-            book.identity = Some(FileIdentity::of(metadata));
+        self.folder.put_with(FILE, |file| {
+            book.identity = Some(FileIdentity::of(file)?);
             Ok(serde_json::to_vec(book)?)
         })
     }

@@ -6,17 +6,17 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind};
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use driftless_platform::FileExt;
 use driftless_protocol::agreed::block::Height;
 use driftless_protocol::{Hash, PeerKey};
 use serde::{Deserialize, Serialize};
 
 use crate::store::{SessionFolder, StoreError, plain};
 
-const FILE: &str = "audit.jsonl";
+pub(super) const FILE: &str = "audit.jsonl";
 /// No line is longer than this.
 const LONGEST_LINE: u64 = 4096;
 

@@ -29,6 +29,9 @@ pub(crate) use promise::promise;
 pub(crate) use requirements::{Requirements, rows_per_update};
 pub(crate) use site::Site;
 
+/// The files of a session's folder that must outlast the session.
+pub(crate) const RECORDS: [&str; 3] = [ledger::FILE, log::FILE, requirements::FILE];
+
 use crate::store::StoreError;
 
 /// Why a site's privacy cannot be guaranteed.

@@ -3,8 +3,6 @@
 //! A session that continues another one trains on the same data, so it takes over that session's budget and count. The budget
 //! is moved, not copied: the earlier session releases nothing afterwards.
 
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::agreed::manifest::Manifest;
@@ -59,7 +57,7 @@ pub(crate) fn promise(
 
 /// Creates a session's folder, readable by its owner only, ahead of the store.
 pub(super) fn make(folder: &SessionFolder) -> Result<(), StoreError> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(folder.path());
+    let made = driftless_platform::create_private_folder(folder.path());
     made.map_err(|error| StoreError::io(folder.path(), error))
 }
 

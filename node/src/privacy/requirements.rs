@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::PrivacyError;
 use crate::store::{SessionFolder, StoreError};
 
-const FILE: &str = "requirements.toml";
+pub(super) const FILE: &str = "requirements.toml";
 
 /// A site's requirements of one session.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

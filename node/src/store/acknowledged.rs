@@ -13,10 +13,10 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use driftless_platform::FileExt;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::block::Height;
 
@@ -106,7 +106,7 @@ fn path_in(folder: &Path) -> PathBuf {
 }
 
 fn open(path: &Path) -> Result<File, StoreError> {
-    let options = OpenOptions::new().read(true).write(true).mode(0o600).clone();
+    let options = OpenOptions::new().read(true).write(true).clone();
     options.open(path).map_err(|error| StoreError::io(path, error))
 }
 

@@ -1,11 +1,12 @@
 //! The store's disk primitives: writes, fsyncs and atomic replacement. Each is metered, and each error names
 //! its file.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
+
+use driftless_platform::{FileExt, machine, private_file, set_private_mode};
 
 use super::error::StoreError;
 use crate::blobs::BlobStore;
@@ -78,7 +79,7 @@ impl Disk {
         path: &Path,
         write: impl FnOnce(&mut NewFile<'_>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let options = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).clone();
+        let options = private_file().write(true).create(true).truncate(true).clone();
         let file = options.open(path).map_err(|error| StoreError::io(path, error))?;
         write(&mut NewFile { disk: self, file: &file, path, length: 0 })?;
         self.sync(&file, path)
@@ -112,8 +113,8 @@ pub(super) struct NewFile<'a> {
 }
 
 impl NewFile<'_> {
-    pub(super) fn metadata(&self) -> io::Result<fs::Metadata> {
-        self.file.metadata()
+    pub(super) fn file(&self) -> &File {
+        self.file
     }
 
     /// Appends bytes.
@@ -121,16 +122,6 @@ impl NewFile<'_> {
         self.disk.write_at(self.file, self.path, bytes, self.length)?;
         self.length += bytes.len() as u64;
         Ok(())
-    }
-}
-
-/// Sets a mode that keeps other users out, and returns whether it applies. exFAT, SMB and Windows drives under WSL refuse or
-/// ignore modes.
-pub(crate) fn set_private_mode(path: &Path, mode: u32) -> io::Result<bool> {
-    use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
-    match fs::set_permissions(path, fs::Permissions::from_mode(mode)) {
-        Err(error) if !matches!(error.kind(), PermissionDenied | Unsupported | InvalidInput) => Err(error),
-        _ => Ok(fs::metadata(path)?.permissions().mode() & 0o077 == 0),
     }
 }
 
@@ -199,18 +190,7 @@ pub(super) fn numbered_path(folder: &Path, number: u64, suffix: &str) -> PathBuf
 
 /// Bytes that an ordinary user may still write on the file system of `path`.
 pub(super) fn free_bytes(path: &Path) -> Result<u64, StoreError> {
-    use std::os::unix::ffi::OsStrExt;
-    let name = std::ffi::CString::new(path.as_os_str().as_bytes())
-        .map_err(|error| StoreError::io(path, io::Error::new(io::ErrorKind::InvalidInput, error)))?;
-    let mut room = std::mem::MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: `name` is a C string and `room` is large enough for what statvfs writes.
-    let result = unsafe { libc::statvfs(name.as_ptr(), room.as_mut_ptr()) };
-    if result != 0 {
-        return Err(StoreError::io(path, io::Error::last_os_error()));
-    }
-    // SAFETY: statvfs succeeded, so it filled the structure.
-    let room = unsafe { room.assume_init() };
-    Ok(room.f_bavail.saturating_mul(room.f_frsize))
+    machine::free_disk(path).map_err(|error| StoreError::io(path, error))
 }
 
 const TEMPORARY: &str = ".tmp";
@@ -233,7 +213,7 @@ fn names(folder: &Path) -> Result<Vec<(String, PathBuf)>, StoreError> {
     Ok(names)
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
 

@@ -5,17 +5,20 @@
 //! DIR/lock                  holds the pid of the process that uses the folder
 //! DIR/node.sock             local socket; if its path is too long, DIR/socket names another
 //! DIR/config.toml
+//! DIR/limits.toml           what `driftless set` has set
+//! DIR/usage.json            this month's traffic and today's disk writes
+//! DIR/dashboard.json        the dashboard's port and token
+//! DIR/logs/
 //! DIR/port                  the default listen port
 //! DIR/tiles.json            the autotuned tile sizes of this machine's GPUs
 //! DIR/sessions/<16 hex>/    manifest chain/ pages/ blobs/ checkpoints/ db/ log/
 //! ```
 
-use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Read};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
+use driftless_platform::path_of;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::manifest::{Manifest, SignedManifest};
 use driftless_protocol::basics::identity::Signer;
@@ -26,9 +29,6 @@ use super::disk::{Disk, make_folder, make_private, sync_above};
 use super::error::StoreError;
 use super::lock::FolderLock;
 use super::plain;
-
-/// The file that marks a paused session.
-const PAUSED: &str = "paused";
 
 /// Longest path that a Unix socket is bound to here; the kernel's own limit is 107 bytes.
 const SOCKET_PATH: usize = 100;
@@ -133,6 +133,11 @@ impl Folder {
         Disk::default().replace(&self.path.join("port"), &[format!("{port}\n").as_bytes()])
     }
 
+    /// Atomically writes a small file into the data folder.
+    pub(crate) fn put(&self, name: &str, bytes: &[u8]) -> Result<(), StoreError> {
+        Disk::default().replace(&self.path.join(name), &[bytes])
+    }
+
     /// The folder of a session, whether it is there or not.
     pub fn session(&self, session: Hash) -> SessionFolder {
         SessionFolder { path: self.path.join("sessions").join(prefix_of(session)) }
@@ -161,7 +166,7 @@ impl Folder {
     /// is used and written to `DIR/socket`.
     pub fn new_socket(&self) -> Result<PathBuf, StoreError> {
         let natural = self.path.join("node.sock");
-        if natural.as_os_str().len() > SOCKET_PATH {
+        if cfg!(unix) && natural.as_os_str().len() > SOCKET_PATH {
             return self.new_socket_elsewhere();
         }
         Disk::default().remove(&self.path.join("socket"))?;
@@ -187,7 +192,7 @@ impl Folder {
     /// Where a running node of this folder listens.
     pub fn socket(&self) -> PathBuf {
         match fs::read(self.path.join("socket")) {
-            Ok(bytes) if !bytes.is_empty() => std::ffi::OsString::from_vec(bytes).into(),
+            Ok(bytes) if !bytes.is_empty() => path_of(&bytes),
             _ => self.path.join("node.sock"),
         }
     }
@@ -292,39 +297,20 @@ impl SessionFolder {
         self.path.join("log")
     }
 
-    /// Whether the user has paused training in this session.
-    pub(crate) fn is_paused(&self) -> bool {
-        self.path.join(PAUSED).exists()
-    }
-
-    /// Records a pause, or its end, for the next start.
-    pub(crate) fn set_paused(&self, paused: bool) -> Result<(), StoreError> {
-        if paused {
-            return self.put(PAUSED, b"");
-        }
-        let path = self.path.join(PAUSED);
-        match std::fs::remove_file(&path) {
-            Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
-                Err(StoreError::Io { path, source })
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// Atomically writes a small file into the session's folder.
     pub fn put(&self, name: &str, bytes: &[u8]) -> Result<(), StoreError> {
         Disk::default().replace(&self.path.join(name), &[bytes])
     }
 
-    /// Like [`SessionFolder::put`], for content that depends on the new file's own metadata.
+    /// Like [`SessionFolder::put`], for content that depends on the new file's own identity.
     pub(crate) fn put_with(
         &self,
         name: &str,
-        content: impl FnOnce(&fs::Metadata) -> io::Result<Vec<u8>>,
+        content: impl FnOnce(&fs::File) -> io::Result<Vec<u8>>,
     ) -> Result<(), StoreError> {
         let path = self.path.join(name);
         Disk::default().replace_by(&path, |file| {
-            let bytes = file.metadata().and_then(|metadata| content(&metadata));
+            let bytes = content(file.file());
             file.put(&bytes.map_err(|error| StoreError::io(&path, error))?)
         })
     }
@@ -333,7 +319,7 @@ impl SessionFolder {
     pub(crate) fn private_data(&self) -> io::Result<Vec<PathBuf>> {
         let list = fs::read(self.path.join(PRIVATE_DATA))?;
         let lines = list.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-        Ok(lines.map(|line| OsStr::from_bytes(line).into()).collect())
+        Ok(lines.map(path_of).collect())
     }
 
     /// Stores those paths durably, with the names of the files that lie in this folder. The paths are made absolute, since
@@ -342,7 +328,7 @@ impl SessionFolder {
         let mut lines = Vec::new();
         for path in paths {
             let failed = |error| StoreError::io(path, error);
-            let line = std::path::absolute(path).map_err(failed)?.into_os_string().into_vec();
+            let line = std::path::absolute(path).map_err(failed)?.into_os_string().into_encoded_bytes();
             if line.contains(&b'\n') {
                 return Err(failed(io::Error::other(
                     "the path contains a line break; rename the file or its folder",

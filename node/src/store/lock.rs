@@ -1,8 +1,7 @@
 //! The lock file that allows only one process per data folder.
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::{Read, Seek, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -20,8 +19,8 @@ impl FolderLock {
     pub(super) fn take(folder: &Path) -> Result<FolderLock, StoreError> {
         let path = folder.join("lock");
         let failed = |error| StoreError::io(&path, error);
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        let mut options = driftless_platform::private_file();
+        options.read(true).write(true).create(true).truncate(false);
         let mut file = options.open(&path).map_err(failed)?;
         match lock(&file) {
             Ok(()) => {}

@@ -26,7 +26,7 @@
 //! |---|---|
 //! | `folder`, `lock` | layout, identity, sessions and socket; one process per folder |
 //! | `session`, `recovery` | writing and serving records; crash recovery |
-//! | `chain/` | append-only files of certified blocks |
+//! | `chain/` | append-only files of certified blocks, of which old ones are deleted |
 //! | `journal/` | signatures and the write-ahead log, in sled |
 //! | `acknowledged` | how much data must be present |
 //! | `bar` | the record that this key has stopped signing |
@@ -34,15 +34,17 @@
 //! | `snapshots`, `checkpoints` | the two latest of each |
 //! | `engines` | the engine's part of a large checkpoint |
 //! | `sweep` | garbage collection of blobs |
+//! | `pause` | whether the user has paused the session |
 //! | `peek` | read-only access to snapshots |
 //! | `thread` | runs the store on its own thread |
-//! | `held_out` | the validation metrics that sites reported |
+//! | `held_out`, `credit` | the validation metrics that sites reported; the members' totals and names |
 //! | `frame`, `disk`, `error` | checksummed headers; metered writes and fsyncs; errors |
 
 mod acknowledged;
 mod bar;
 mod chain;
 mod checkpoints;
+pub(crate) mod credit;
 mod disk;
 mod engines;
 mod error;
@@ -51,6 +53,7 @@ mod frame;
 pub mod held_out;
 mod journal;
 mod lock;
+mod pause;
 mod peek;
 pub(crate) mod plain;
 mod recovery;
@@ -65,11 +68,12 @@ mod tests;
 pub mod thread;
 
 pub use chain::{ChainReader, ReadBlock, TornTail};
-pub(crate) use disk::set_private_mode;
+pub(crate) use chain::{control_records, read_record};
 pub use engines::EngineFiles;
 pub use error::{StoreError, Warning};
 pub use folder::{Folder, SessionFolder};
 pub use lock::FolderLock;
+pub(crate) use pause::Pause;
 pub use peek::{check_taking, newest_snapshot, read_listing, read_snapshot, snapshot_heights, snapshot_path};
 pub use reset::check_reset;
 pub use seatings::read_committees;

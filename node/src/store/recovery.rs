@@ -7,6 +7,7 @@ use driftless_protocol::agreed::block::{Announcement, CertifiedBlock, Height};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::state;
 use driftless_protocol::basics::identity::Signed;
+use driftless_protocol::planner::KEPT_CHAIN;
 use driftless_protocol::session::decide::consensus::WalRecord;
 use driftless_protocol::session::event::{Recovered, Snapshot};
 
@@ -69,6 +70,7 @@ pub(super) fn recover(
             replay.take(found)
         },
     )?;
+    chain.kept_bytes = (!options.keep_history).then_some(KEPT_CHAIN);
     // A damaged file whose block is not in the chain either cannot be repaired.
     if let Some((_, error)) = damaged.pop_first() {
         return Err(error);

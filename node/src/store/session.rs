@@ -30,7 +30,7 @@ use crate::disk_use::DiskUse;
 /// How a session's files are kept.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// Keep every blob, so that the whole run can be recomputed from the genesis state.
+    /// Keep every block and blob, so that the whole run can be recomputed from the genesis state.
     pub keep_history: bool,
     /// Size above which a chain file is not continued.
     pub segment_bytes: u64,
@@ -77,7 +77,8 @@ impl SessionStore {
         }
         let shape = checked_shape(manifest, charter)?;
         discard_unfounded(&session)?;
-        let (store, _) = recover(session, &shape, options)?;
+        let (mut store, _) = recover(session, &shape, options)?;
+        store.chain.start_at(1)?;
         store.disk.replace(&store.folder.manifest_path(), &[&manifest.to_bytes()])?;
         Ok(store)
     }
@@ -173,6 +174,12 @@ impl SessionStore {
         self.snapshots.retain_from(height);
     }
 
+    /// Lets a test prune a short chain.
+    #[cfg(test)]
+    pub(crate) fn keep_chain(&mut self, bytes: u64) {
+        self.chain.kept_bytes = Some(bytes);
+    }
+
     /// Whether every blob is kept that a block names.
     pub fn keeps_history(&self) -> bool {
         self.options.keep_history
@@ -245,7 +252,11 @@ impl SessionStore {
             self.chain.jump(block)?;
             self.journal.begin(self.chain.next());
         }
-        self.acknowledge()
+        self.acknowledge()?;
+        match self.snapshots.kept() {
+            [(oldest, _), .., newest] => self.chain.prune(*oldest, newest),
+            _ => Ok(()),
+        }
     }
 
     /// The barrier: makes buffered records durable if a caller may be waiting for them.

@@ -163,6 +163,11 @@ impl Snapshots {
         self.taking.as_ref()
     }
 
+    /// The snapshots here, ascending.
+    pub(super) fn kept(&self) -> &[(Height, Listing)] {
+        &self.kept
+    }
+
     /// Heights of the snapshots here, ascending.
     pub(super) fn heights(&self) -> Vec<Height> {
         self.kept.iter().map(|(height, _)| *height).collect()

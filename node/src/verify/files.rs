@@ -135,8 +135,8 @@ fn kind_of(path: &Path) -> Kind {
         (Some(root), "") => Kind::Blob(root),
         (Some(root), "obao4") => Kind::Outboard(root),
         (Some(_), "part" | "part.obao4") => Kind::Unfinished,
-        (_, "blocks" | "snapshot" | "seats") if is_number => Kind::Record,
-        _ if name == "taking" => Kind::Record,
+        (_, "blocks" | "snapshot" | "seats" | "control") if is_number => Kind::Record,
+        _ if name == "taking" || name == "start" => Kind::Record,
         _ => Kind::Unknown,
     }
 }

@@ -1,5 +1,6 @@
 //! Verifies the chain block by block: hash links, certificates and the control page after each block.
 
+use std::collections::BTreeMap;
 use std::fs::TryLockError;
 use std::path::Path;
 
@@ -8,12 +9,13 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::election::{Committees, Sitting};
 use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::agreed::transition::{self, Plan};
+use driftless_protocol::session::credit::Credit;
 
 use super::{Problem, list};
 use crate::offline::OfflineError;
 use crate::store::{
-    ChainReader, ReadBlock, SessionFolder, TornTail, plain, read_committees, read_listing, snapshot_heights,
-    snapshot_path,
+    self, ChainReader, Listing, ReadBlock, SessionFolder, TornTail, control_records, plain, read_committees,
+    read_listing, read_record, snapshot_heights, snapshot_path,
 };
 
 /// A block with what it did.
@@ -28,7 +30,6 @@ pub struct Followed {
 
 /// Where the walk stands.
 struct Walk<'a> {
-    folder: &'a SessionFolder,
     charter: &'a Charter,
     committees: Committees,
     /// The control page at the head; none while it is not known.
@@ -48,9 +49,10 @@ pub fn follow(
     visit: &mut dyn FnMut(&Followed),
 ) -> Result<(), OfflineError> {
     let snapshots = snapshot_heights(folder)?;
+    let former: BTreeMap<_, _> = control_records(folder).unwrap_or_default().into_iter().collect();
     let control = Some(charter.genesis_control());
     let committees = committees(folder, charter, problems);
-    let mut walk = Walk { folder, charter, committees, control, head: charter.session };
+    let mut walk = Walk { charter, committees, control, head: charter.session };
     let running = is_running(folder);
     let mut reader = match ChainReader::open(folder, charter.session) {
         Ok(reader) => reader,
@@ -71,8 +73,19 @@ pub fn follow(
         last = read.block.block.height;
         let followed = walk.take(read, problems);
         visit(&followed);
-        if snapshots.contains(&last) {
-            walk.compare_with_snapshot(&followed, problems);
+        // What is wrong with a present snapshot by itself is found where all files are checked.
+        if let Some(Ok(listing)) =
+            snapshots.contains(&last).then(|| read_listing(folder, charter.session, last))
+        {
+            walk.compare(&followed, &listing, &snapshot_path(folder, last), problems);
+        }
+        if let Some(path) = former.get(&last) {
+            match read_record(path, charter.session, last) {
+                Ok(listing) => walk.compare(&followed, &listing, path, problems),
+                // A running node has deleted it.
+                Err(_) if !path.exists() => {}
+                Err(error) => list(problems, Problem::from_store(error, folder)),
+            }
         }
     }
     if let Some(TornTail { file, offset, height }) = reader.torn().filter(|_| !running) {
@@ -121,12 +134,9 @@ impl Walk<'_> {
 
     /// Checks that a snapshot matches the chain's block and control page. After a gap in the chain,
     /// verification resumes from the snapshot's control page.
-    fn compare_with_snapshot(&mut self, followed: &Followed, problems: &mut Vec<Problem>) {
+    fn compare(&mut self, followed: &Followed, listing: &Listing, file: &Path, problems: &mut Vec<Problem>) {
         let block = &followed.read.block.block;
-        // What is wrong with a snapshot by itself is found where all files are checked.
-        let Ok(listing) = read_listing(self.folder, self.charter.session, block.height) else { return };
-        let file = snapshot_path(self.folder, block.height);
-        let mut problem = |reason: &str| list(problems, Problem::at(&file, reason).of_height(block.height));
+        let mut problem = |reason: &str| list(problems, Problem::at(file, reason).of_height(block.height));
         if listing.block.as_ref().is_none_or(|of| of.block != *block) {
             return problem("the snapshot's block differs from the chain's");
         }
@@ -160,4 +170,15 @@ fn is_running(folder: &SessionFolder) -> bool {
     let data = folder.path().parent().and_then(Path::parent);
     let lock = data.and_then(|data| plain::open(&data.join("lock")).ok());
     lock.is_some_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
+/// The members' stored totals, with the blocks since.
+pub(crate) fn credit(folder: &SessionFolder, charter: &Charter) -> Result<Credit, OfflineError> {
+    let mut credit = store::credit::read(folder).unwrap_or_default();
+    follow(folder, charter, &mut Vec::new(), &mut |Followed { read, before, .. }| {
+        if let Some(before) = before {
+            credit.add(charter, before, &read.block.block);
+        }
+    })?;
+    Ok(credit)
 }

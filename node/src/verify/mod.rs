@@ -9,10 +9,13 @@
 mod files;
 mod follow;
 mod parent;
+#[cfg(test)]
+mod pruning_tests;
 mod replay;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub(crate) use follow::credit;
 pub use follow::{Followed, follow};
 pub use parent::FoundedOn;
 
@@ -58,7 +61,7 @@ pub struct Verified {
     pub voters: Vec<PeerKey>,
     /// The first height whose block is here.
     pub first: Height,
-    /// Heights before which blocks are missing because this peer caught up from a snapshot.
+    /// Heights before which blocks are missing because this peer deleted them or caught up from a snapshot.
     pub gaps: Vec<Height>,
     /// The last height.
     pub height: Height,

@@ -28,7 +28,7 @@ pub(crate) struct Run {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) voter: Signer,
     pub(crate) charter: Arc<Charter>,
-    store: SessionStore,
+    pub(super) store: SessionStore,
     pub(crate) state: State,
     head: Hash,
 }
@@ -264,8 +264,8 @@ fn the_folder_of_a_late_joiner_has_no_problem() {
     let verified = joiner.verified(true);
     assert_eq!(verified.problems, []);
     assert_eq!((verified.gaps, verified.first, verified.height), (vec![2], 2, 8));
-    // Its state at height 6 is the first that is known.
-    assert_eq!((verified.unfollowed, verified.replayed_from), (5, Some(6)));
+    // Its members are known from height 4 on, and its state from 6 on.
+    assert_eq!((verified.unfollowed, verified.replayed_from), (3, Some(6)));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A simulated user who runs `driftless` commands on a test host.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
@@ -23,6 +23,11 @@ impl Person {
     /// Writes a file into the home folder.
     pub fn keeps(&self, name: &str, content: &str) {
         std::fs::write(self.home.path().join(name), content).unwrap();
+    }
+
+    /// The user's data folder.
+    pub fn dir(&self) -> PathBuf {
+        self.home.path().join(".local/share/driftless")
     }
 
     /// Starts `driftless WORDS` in the background.

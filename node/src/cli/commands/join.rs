@@ -5,24 +5,29 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::ArgPredicate;
+use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::invitation::{Invitation, InvitationError};
-use tokio::sync::watch;
+use driftless_protocol::agreed::manifest::SignedManifest;
 
 use super::open_sessions;
+use crate::cli::costs::Costs;
 use crate::cli::error::CommandError;
-use crate::cli::foreground::{Foreground, Opening};
+use crate::cli::host::Host;
 use crate::cli::invocation::ExtraOptions;
 use crate::cli::kept::{self, PrivacyArguments};
-use crate::cli::output::{Output, bytes};
-use crate::cli::report::short;
-use crate::cli::settings::{NetworkArguments, session_options};
-use crate::cli::terms;
-use crate::session::node::{JoinProgress, Reading, SessionOptions, private_addresses_note};
+use crate::cli::limits::folder_size;
+use crate::cli::output::Output;
+use crate::cli::settings::{Config, NetworkArguments, Settings, SettingsWithProxy};
+use crate::cli::{prompt, terms};
+use crate::session::node::{NodeError, SessionOptions, private_addresses_note};
 
 /// Characters of an invalid argument that an error shows. It may be an invitation, which is secret.
 const SHOWN: usize = 24;
 
 /// Join a session with an invitation and start training.
+///
+/// It first shows what the session costs, and refuses one that does not fit. If a node is running in the data folder, that
+/// node takes the session over.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless join invitation.txt --up 5Mbit --down 20Mbit\n  \
                         cat invitation.txt | driftless join -\n  driftless join driftless1-abc...\n  \
@@ -53,8 +58,14 @@ pub struct JoinArguments {
     pub network: NetworkArguments,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct ScriptFlag {
+#[derive(Debug, Default, Args)]
+pub(crate) struct JoinFlags {
+    /// Do not ask before a large commitment. Scripts are never asked.
+    #[arg(long)]
+    pub yes: bool,
+    /// Join even if the estimate exceeds the free disk space, the free memory or a limit.
+    #[arg(long)]
+    pub force: bool,
     /// Let a training script do the training, instead of the built-in engine. `python -m driftless join` passes this.
     #[arg(long, conflicts_with = "follow")]
     pub script: bool,
@@ -74,72 +85,92 @@ pub(crate) async fn run(
     }
     let invitation = Invitation::from_text(&read_invitation(&options.invitation)?)?;
     typed.settings.contribute = options.follow.then_some(false);
+    let given = typed.clone();
     let (typed, invitation) = kept::joined_before(&dir, typed, invitation)?;
     let (config, proxy) = typed.resolve(dir)?;
     if let Some(path) = options.data.iter().find(|path| !path.exists()) {
         return Err(CommandError::Failed(format!("{}: no such file", path.display())));
     }
-    let mut foreground = Foreground::start(&config, proxy, output).await?;
-    foreground.uses_script = extra.script;
-    foreground.say_started();
-    output.note("contacting the peers listed in the invitation");
-    if let Some(note) = private_addresses_note(&invitation) {
-        output.note(&format!("note: {note}"));
+    let mut host = Host::start(&given, &config, proxy, output).await?;
+    let own = host.folder().session(invitation.session);
+    match &host {
+        Host::Own(foreground) => foreground.say_started(),
+        Host::Other(node) if node.has(&own) && !extra.terms.show_terms => {
+            return Err(CommandError::Failed(
+                "this session is running already; `driftless status` shows it".into(),
+            ));
+        }
+        Host::Other(_) => {}
     }
-    let id = invitation.session;
-    let (sender, receiver) =
-        watch::channel(Opening::new(id, &short(id), "asking the invitation's peers for it"));
-    let node = foreground.node().clone();
-    let own = node.folder().session(id);
-    let manifest = match own.exists() {
-        true => own.manifest()?,
-        false => foreground.before(receiver.clone(), node.fetch_manifest(&invitation)).await??.0,
+    let (manifest, costs) = match own.exists() {
+        true => (own.manifest()?, None),
+        false => {
+            let (manifest, costs) =
+                costs_of(&mut host, &invitation, &config, !options.data.is_empty(), output).await?;
+            (manifest, Some(costs))
+        }
     };
     if extra.terms.show_terms {
         return terms::show(&own, &manifest, &extra.terms, options.privacy.terms(), output);
     }
-    terms::accept(&own, &manifest, &extra.terms, options.privacy.terms(), output)?;
-    let mut follows = false;
-    let mut progress = |progress| match progress {
-        JoinProgress::Manifest { name, parent } => {
-            output.note(&match parent {
-                None => format!("joining {name}"),
-                Some((session, height)) => {
-                    format!("joining {name}, which was created from height {height} of session {session}")
-                }
-            });
-            sender.send_modify(|opening| opening.name = name);
+    if let Some(costs) = costs {
+        output.note(&costs.text());
+        if !extra.join.force {
+            costs.check(host.folder(), folder_size(own.path()))?;
         }
-        JoinProgress::OnlyFollows { what, remedy } => {
-            output.note(&format!("note: {what}\n  - {remedy}"));
-            follows = true;
-        }
-        JoinProgress::FewRows { rows } => {
-            output.note(&format!(
-                "note: this site has only {rows} rows, so its updates may have little weight"
-            ));
-        }
-        JoinProgress::Fetching { name, length } => {
-            // Later files appear in the progress line.
-            if sender.borrow().download.is_none() {
-                output.note(&format!("fetching {name}, {}", bytes(length)));
+        if costs.are_large() && !extra.join.yes && prompt::is_possible(output) {
+            output.status(&terms::text(&manifest, options.privacy.terms())?);
+            if !host.wait_for(&invitation, prompt::confirm("Join this session?", output)).await? {
+                return Err(CommandError::Failed(
+                    "not joined. `driftless set` limits hours, bandwidth and traffic".into(),
+                ));
             }
-            sender.send_modify(|opening| opening.what = format!("fetching {name}"));
         }
-        JoinProgress::Arrived { bytes, length } => {
-            sender.send_modify(|opening| opening.arrived(bytes, length))
-        }
-    };
-    let reading = Reading { columns: &extra.columns, note: &move |line| output.note(line) };
-    let joining = node.join_reading(&invitation, options.data.clone(), reading, config.caps, &mut progress);
-    let session = foreground.before(receiver, joining).await??;
-    foreground.set_follow_reported(follows);
+    }
+    terms::accept(&own, &manifest, &extra.terms, options.privacy.terms(), output)?;
+    host.download(&invitation, (&options.data, &extra.columns), &typed, output).await?;
     kept::keep(&own, &typed, Some(&invitation.to_text()?))?;
-    kept::mark_left(node.folder(), session, false);
-    node.require_block_of(&invitation);
-    let options = with_invitation(session_options(&config), &invitation);
-    foreground.open(session, options).await?;
-    foreground.run(std::future::pending()).await
+    kept::mark_left(host.folder(), invitation.session, false);
+    match host {
+        Host::Other(node) => node.open(&own, &Settings::default(), extra.join.script, output).await,
+        Host::Own(mut foreground) => {
+            let session = foreground.add(&own, SettingsWithProxy::default(), extra.join.script)?;
+            foreground.resume(session).await?;
+            foreground.run(std::future::pending()).await
+        }
+    }
+}
+
+/// Fetches an invitation's manifest, and estimates what its session would cost.
+async fn costs_of(
+    host: &mut Host,
+    invitation: &Invitation,
+    config: &Config,
+    has_data: bool,
+    output: Output,
+) -> Result<(SignedManifest, Costs), CommandError> {
+    output.note("contacting the peers listed in the invitation");
+    if let Some(note) = private_addresses_note(invitation) {
+        output.note(&format!("note: {note}"));
+    }
+    let inspection = host.inspect(invitation, output).await?;
+    let manifest = inspection.manifest(invitation)?;
+    let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
+    let costs = Costs::of(&charter, invitation, inspection.activity, config, has_data);
+    Ok((manifest, costs))
+}
+
+/// `driftless plan INVITATION`: shows what `join` would, and fails if the session does not fit.
+pub(crate) async fn preview(argument: &str, dir: PathBuf, output: Output) -> Result<(), CommandError> {
+    let invitation = Invitation::from_text(&read_invitation(argument)?)?;
+    let (config, proxy) = SettingsWithProxy::default().resolve(dir)?;
+    let config = Config { upnp: false, ..config };
+    let mut host = Host::start(&SettingsWithProxy::default(), &config, proxy, output).await?;
+    let (manifest, costs) = costs_of(&mut host, &invitation, &config, false, output).await?;
+    let own = host.folder().session(invitation.session);
+    output.result(&costs, || costs.text());
+    terms::show(&own, &manifest, &Default::default(), None, output)?;
+    costs.check(host.folder(), folder_size(own.path()))
 }
 
 /// The options of a session that was joined with this invitation.

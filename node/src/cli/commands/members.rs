@@ -5,18 +5,22 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use driftless_output::{Cell, Page};
 use driftless_protocol::PeerKey;
+use driftless_protocol::session::credit::Total;
 use serde::Serialize;
 
 use super::StateArgument;
 use crate::cli::error::CommandError;
 use crate::cli::files;
+use crate::cli::foreground::count;
 use crate::cli::output::{Output, columns};
 use crate::offline::{self, Offline};
 use crate::privacy::log::Logbook;
 use crate::silos::{self, Silo};
+use crate::store::ChainReader;
 use crate::store::held_out::{self, Figures};
+use crate::verify;
 
-/// List the members of a session. For a federated session, also show each site's steps, waiting time and
+/// List the members of a session, past and present, with their names and total tokens. For a federated session, also show each site's steps, waiting time and
 /// weight.
 #[derive(Debug, Clone, Args)]
 #[command(
@@ -31,11 +35,20 @@ pub struct MembersArguments {
     pub page: Option<PathBuf>,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct FormerFlag {
+    /// With --json, also list former members.
+    #[arg(long)]
+    pub former: bool,
+}
+
 /// One member.
 #[derive(Debug, Serialize)]
 struct Row<'a> {
     event: &'static str,
     member: PeerKey,
+    #[serde(flatten)]
+    totals: Totals<'a>,
     /// The height that admitted it.
     joined: u64,
     /// Whether it votes.
@@ -67,21 +80,66 @@ impl Row<'_> {
             (true, Some(_)) => "coordinates".into(),
             (true, None) => "votes".into(),
         });
+        cells.extend(self.totals.cells());
         cells
     }
 }
 
+/// What a peer has contributed over all its memberships.
+#[derive(Debug, Serialize)]
+struct Totals<'a> {
+    name: Option<&'a str>,
+    total_updates: u64,
+    total_tokens: u64,
+}
+
+impl Totals<'_> {
+    fn of(total: &Total) -> Totals<'_> {
+        Totals { name: total.name(), total_updates: total.updates, total_tokens: total.tokens }
+    }
+
+    fn cells(&self) -> [String; 2] {
+        [count(self.total_tokens), self.name.unwrap_or_default().into()]
+    }
+}
+
+/// A peer that has left or was removed.
+#[derive(Debug, Serialize)]
+struct Former<'a> {
+    event: &'static str,
+    member: PeerKey,
+    #[serde(flatten)]
+    totals: Totals<'a>,
+}
+
+impl Former<'_> {
+    fn cells(&self, columns: usize) -> Vec<String> {
+        let mut cells = vec![self.member.short()];
+        cells.resize(columns - 3, String::new());
+        cells.into_iter().chain(["former".into()]).chain(self.totals.cells()).collect()
+    }
+}
+
 /// Lists the members.
-pub(crate) fn run(options: &MembersArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+pub(crate) fn run(
+    options: &MembersArguments,
+    lists_former: bool,
+    dir: &Path,
+    output: Output,
+) -> Result<(), CommandError> {
     let folder = offline::find(dir, options.state.session.as_deref())?;
     let Offline { charter, state, folder, .. } = Offline::load(folder)?;
     let federated = charter.manifest.method.fedcompass().is_some();
     let silos = if federated { silos::silos(&folder, &charter)? } else { Default::default() };
+    let credit = verify::credit(&folder, &charter)?;
+    let none = Total::default();
     let reported = held_out::all(&folder);
     let members = &state.control.members;
+    let total = |key| credit.totals.get(key).unwrap_or(&none);
     let rows = members.iter().map(|member| Row {
         event: "member",
         member: member.key,
+        totals: Totals::of(total(&member.key)),
         joined: member.joined,
         voter: state.control.seat_of(&member.key).is_some(),
         counted: member.counted,
@@ -89,18 +147,38 @@ pub(crate) fn run(options: &MembersArguments, dir: &Path, output: Output) -> Res
         held_out: reported.get(&member.key),
     });
     let rows: Vec<Row<'_>> = rows.collect();
+    let former = credit
+        .totals
+        .iter()
+        .filter(|(key, total)| total.updates > 0 && state.control.index_of(key).is_none());
+    let former: Vec<_> = former
+        .map(|(key, total)| Former { event: "former_member", member: *key, totals: Totals::of(total) })
+        .collect();
 
     let known: &[&str] = if federated { &silos::HEAD } else { &["joined at", "counted"] };
-    let head: Vec<&str> = ["member"].iter().chain(known).chain(&["held out", ""]).copied().collect();
+    let head: Vec<&str> =
+        ["member"].iter().chain(known).chain(&["held out", "", "tokens", "name"]).copied().collect();
     output.text(&columns(&head));
     rows.iter().for_each(|row| output.result(row, || columns(row.cells())));
+    // Programs count the objects of the present members, so these are in the JSON only on request.
+    for one in former.iter().filter(|_| lists_former || !output.is_json()) {
+        output.result(one, || columns(one.cells(head.len())));
+    }
+    let first = ChainReader::open(&folder, charter.session)?.next().and_then(Result::ok);
+    if let Some(first) = first.filter(|first| federated && first.after_gap) {
+        output.note(&format!(
+            "note: except for the tokens, these figures begin at height {}",
+            first.block.block.height
+        ));
+    }
     let sum = held_out::sum(reported.iter().filter(|(key, _)| state.control.index_of(key).is_some()));
     sum.iter().for_each(|sum| output.text(sum));
     for key in Logbook::read(&folder)?.iter().flat_map(Logbook::followers) {
         output.text(&format!("Follower: {key}"));
     }
     if let Some(path) = &options.page {
-        let cells = rows.iter().map(|row| row.cells().into_iter().map(Cell::new));
+        let cells = rows.iter().map(Row::cells).chain(former.iter().map(|one| one.cells(head.len())));
+        let cells = cells.map(|cells| cells.into_iter().map(Cell::new));
         let name = &charter.manifest.name;
         let about = format!(
             "Height {}, {} tokens. {}",

@@ -89,7 +89,8 @@ pub(crate) async fn run(options: &PeerArguments, dir: PathBuf, output: Output) -
         checkpoint_every: options.checkpoint_every,
         ..session_options(&config)
     };
-    foreground.open(session, session_options).await?;
+    let folder = foreground.node().folder().session(session);
+    foreground.open_with(&folder, session_options).await?;
     foreground
         .run(async move {
             // An error means that the thread exited, so standard input is closed too.

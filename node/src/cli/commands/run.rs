@@ -6,16 +6,14 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::join::with_invitation;
 use crate::cli::error::CommandError;
 use crate::cli::foreground::Foreground;
+use crate::cli::host::OtherNode;
 use crate::cli::invocation::ExtraOptions;
 use crate::cli::kept;
 use crate::cli::output::Output;
 use crate::cli::report::{Line, Report};
-use crate::cli::settings::{
-    Config, NetworkArguments, ProxySetting, Settings, SettingsWithProxy, session_options,
-};
+use crate::cli::settings::{Config, NetworkArguments, ProxySetting, Settings, SettingsWithProxy};
 use crate::cli::signals::Signals;
 use crate::control::{ControlError, Proxy};
 use crate::offline;
@@ -37,12 +35,15 @@ pub struct RunArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct ResumeFlags {
-    /// Resume only this session: its name or a prefix of its id.
+    /// Resume only this session: its name or a prefix of its id. A running node takes it over.
     pub session: Option<String>,
     /// Confirm that this data folder was moved here and is its only and newest copy. Until then, a copy spends no
     /// privacy budget.
     #[arg(long)]
     pub folder_moved: bool,
+    /// Keep running without a session, so that `join` and `new` can hand theirs over. The service does this.
+    #[arg(long)]
+    pub wait: bool,
 }
 
 /// Runs all sessions with their stored options until they end or are stopped.
@@ -73,13 +74,13 @@ async fn resume(
     output: Output,
 ) -> Result<(), CommandError> {
     let typed = extra.settings(&options.network)?;
-    let folder = Folder::open(dir)?;
+    let folder = if extra.wait { Folder::create(dir)? } else { Folder::open(dir)? };
     let mut sessions = match &extra.session {
         Some(name) => vec![offline::pick(&folder, Some(name))?],
         None => folder.sessions()?,
     };
     sessions.retain(|session| !kept::has_left(session));
-    if sessions.is_empty() {
+    if sessions.is_empty() && !extra.wait {
         return Err(CommandError::Failed(format!(
             "there is no session to resume in {}; create one with `driftless new` or join one with \
              `driftless join`",
@@ -89,7 +90,15 @@ async fn resume(
     let proxy = if typed.proxy.is_some() { None } else { kept_proxy(&sessions)? };
     let addresses = typed.clone().or(SettingsWithProxy { settings: kept_addresses(&sessions), proxy });
     let (config, proxy) = addresses.resolve(folder.path().to_owned())?;
+    if let ([session], Some(_), false) =
+        (sessions.as_slice(), &extra.session, keep_serving || extra.folder_moved)
+        && let Some(node) = OtherNode::find(folder.path()).await.filter(|node| !node.has(session))
+    {
+        node.check(&typed.settings, proxy.is_some(), output)?;
+        return node.open(session, &typed.settings, false, output).await;
+    }
     let mut foreground = start(&config, proxy, output).await?;
+    foreground.waits = extra.wait;
     foreground.say_started();
     if keep_serving {
         foreground.node().keep_serving();
@@ -115,6 +124,8 @@ async fn resume(
         }
     }
     match (opened, failed) {
+        // A service manager would start it again after `driftless stop`.
+        _ if extra.wait => foreground.run(std::future::pending()).await.or(Ok(())),
         (0, Some(error)) => Err(error),
         (_, failed) => {
             foreground.run(std::future::pending()).await?;
@@ -154,24 +165,12 @@ async fn open(
     session: &SessionFolder,
     typed: &SettingsWithProxy,
 ) -> Result<(), CommandError> {
-    let id = session.manifest()?.id();
-    let dir = foreground.node().folder().path().to_owned();
-    let (config, _) = typed.clone().or(kept::settings(session)?).resolve(dir)?;
-    let plain = session_options(&config);
-    let options = match kept::invitation(session) {
-        Some(invitation) => {
-            foreground.node().require_block_of(&invitation);
-            with_invitation(plain, &invitation)
-        }
-        None => plain,
-    };
-    let status = foreground.open(id, options).await?;
-    foreground.say_if_complete(&status);
-    Ok(())
+    let id = foreground.add(session, typed.clone(), false)?;
+    foreground.resume(id).await
 }
 
 /// The proxy that any of the sessions stores. It applies to all, since they share the node's connections.
-fn kept_proxy(sessions: &[SessionFolder]) -> Result<Option<ProxySetting>, CommandError> {
+pub(super) fn kept_proxy(sessions: &[SessionFolder]) -> Result<Option<ProxySetting>, CommandError> {
     let mut proxies: Vec<_> =
         sessions.iter().filter_map(|session| kept::settings(session).ok()?.proxy).collect();
     proxies.dedup();
@@ -183,7 +182,7 @@ fn kept_proxy(sessions: &[SessionFolder]) -> Result<Option<ProxySetting>, Comman
 }
 
 /// Merges the sessions' stored addresses, since one node listens for all of them.
-fn kept_addresses(sessions: &[SessionFolder]) -> Settings {
+pub(super) fn kept_addresses(sessions: &[SessionFolder]) -> Settings {
     let mut all = Settings::default();
     // Damaged settings are reported when the session is opened.
     for kept in sessions.iter().filter_map(|session| Some(kept::settings(session).ok()?.settings)) {

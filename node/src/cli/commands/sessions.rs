@@ -26,6 +26,13 @@ pub struct SessionArgument {
     pub session: Option<String>,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct PauseFlags {
+    /// Stop all traffic too. The peer then neither follows nor votes.
+    #[arg(long)]
+    pub offline: bool,
+}
+
 /// Resume training after `pause`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless resume\n  driftless resume plays --vote")]
@@ -77,6 +84,10 @@ pub(crate) async fn status(dir: &Path, which: &SessionArgument, output: Output) 
         Err(AskError::NotRunning { .. }) => return Err(not_running(&folder)),
         result => result?,
     };
+    if objects.is_empty() {
+        output
+            .note("the node is running without a session; `driftless join` or `driftless new` gives it one");
+    }
     for object in &objects {
         output.result(object, || with_dir(&status_text(object)));
     }
@@ -91,12 +102,15 @@ pub(crate) fn about(verb: Verb, which: &SessionArgument) -> Question {
 /// Sends a request and prints a confirmation.
 pub(crate) async fn send_request(dir: &Path, question: Question, output: Output) -> Result<(), CommandError> {
     let folder = Folder::open(dir)?;
-    let verb = question.command;
+    let (verb, is_offline) = (question.command, question.offline);
     let objects = match ask(&folder, question).await {
         Err(AskError::NotRunning { .. }) => return Err(not_running(&folder)),
         result => result?,
     };
     let done = match verb {
+        Verb::Pause if is_offline => {
+            "goes offline until `driftless resume`; this peer neither follows nor votes"
+        }
         Verb::Pause => "pauses training; this peer still follows the session and votes",
         Verb::Resume => "resumes training",
         Verb::Vote => "takes part again from the next block on",
@@ -104,10 +118,13 @@ pub(crate) async fn send_request(dir: &Path, question: Question, output: Output)
         Verb::Leave => "is being left; its folder is kept",
         Verb::Reset => "is resetting its voters; `driftless status` shows the outcome",
         Verb::Stop => "is stopping",
-        Verb::Status | Verb::Invite | Verb::Revoke | Verb::Attach => "answered",
+        _ => "answered",
     };
     for object in &objects {
         output.result(object, || with_dir(&format!("session {} {done}", text_of(object, "session"))));
+        if let Some(note) = object.get("note").and_then(Value::as_str) {
+            output.note(&format!("note: {note}"));
+        }
     }
     Ok(())
 }
@@ -171,7 +188,7 @@ pub(crate) async fn leave(dir: &Path, options: &EndArguments, output: Output) ->
 }
 
 /// The number of other members, if the stored state shows that the session cannot continue without this peer.
-fn needed_by(folder: &Folder, session: &SessionFolder) -> Result<Option<usize>, CommandError> {
+pub(super) fn needed_by(folder: &Folder, session: &SessionFolder) -> Result<Option<usize>, CommandError> {
     let Some(key) = folder.identity()?.map(|signer| signer.key()) else { return Ok(None) };
     let failed = |error| {
         CommandError::Failed(format!(
@@ -198,7 +215,7 @@ pub(crate) fn needs_yes(others: usize) -> String {
 }
 
 /// The error for a folder with no running node, suggesting how to start one.
-pub(super) fn not_running(folder: &Folder) -> CommandError {
+pub(in crate::cli) fn not_running(folder: &Folder) -> CommandError {
     let sessions = folder.sessions().map_or(0, |all| all.iter().filter(|session| !has_left(session)).count());
     let what = match sessions {
         0 => "`driftless new` or `driftless join` starts one".to_string(),
@@ -237,7 +254,10 @@ fn state_lines(object: &Map<String, Value>, role: &str) -> Vec<String> {
 fn status_text(object: &Map<String, Value>) -> String {
     let text = |field: &str| text_of(object, field);
     if !object.contains_key("height") {
-        return format!("{}  {}\n  state    {}", text("name"), text("session"), text("state"));
+        let wait = object.get("wait").and_then(|wait| Wait::deserialize(wait).ok());
+        let advice: String =
+            wait.iter().flat_map(|wait| &wait.advice).map(|line| format!("\n           - {line}")).collect();
+        return format!("{}  {}\n  state    {}{advice}", text("name"), text("session"), text("state"));
     }
     let number = |field: &str| object.get(field).and_then(Value::as_f64).unwrap_or(0.0);
     let is = |field: &str| object.get(field).and_then(Value::as_bool).unwrap_or(false);
@@ -258,6 +278,7 @@ fn status_text(object: &Map<String, Value>) -> String {
     lines.extend([
         format!("  height   {}, digest {}", text("height"), digest.get(..8).unwrap_or(&digest)),
         format!("  tokens   {}{goal}", text("tokens")),
+        format!("  my share {:.1}%, {} tokens", 100.0 * number("own_share"), number("own_tokens")),
         format!("  members  {}, {} connected", text("members"), text("connected")),
         format!(
             "  training step {}, {loss}{:.1} steps/s, {:.0} tokens/s",

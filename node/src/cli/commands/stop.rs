@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::sessions::{SessionArgument, about, send_request, text_of};
 use crate::cli::error::CommandError;
+use crate::cli::host::OtherNode;
 use crate::cli::local_socket::{Question, Verb, ask};
 use crate::cli::output::Output;
 use crate::offline;
@@ -28,7 +29,7 @@ pub(crate) async fn run(dir: &Path, which: &SessionArgument, output: Output) -> 
     Ok(())
 }
 
-/// Whether the node has exited, or goes on with other sessions only.
+/// Whether the node has exited, or goes on without the session.
 async fn has_stopped(folder: &Folder, name: Option<&str>) -> bool {
     let Ok(sessions) = ask(folder, Question::new(Verb::Status, None)).await else {
         return folder.lock().is_ok();
@@ -37,5 +38,8 @@ async fn has_stopped(folder: &Folder, name: Option<&str>) -> bool {
     let is_other = |status| {
         name.is_some_and(|name| !offline::names(name, &text_of(status, "session"), &text_of(status, "name")))
     };
-    running.peek().is_some() && running.all(is_other)
+    match running.peek() {
+        Some(_) => running.all(is_other),
+        None => OtherNode::find(folder.path()).await.is_some_and(|node| node.is("waits")),
+    }
 }

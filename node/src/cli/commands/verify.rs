@@ -159,7 +159,7 @@ fn text_of(folder: &SessionFolder, verified: &Verified) -> String {
         gaps => {
             let gaps: Vec<String> = gaps.iter().map(ToString::to_string).collect();
             format!(
-                " (blocks are missing before {}, where this peer caught up from a snapshot)",
+                " (blocks are missing before {}, because this peer deleted old ones or caught up from a snapshot)",
                 gaps.join(", ")
             )
         }

@@ -1,9 +1,11 @@
 //! The demo's live table with one row per peer, or plain lines when there is no terminal.
 
+use std::cell::Cell;
+
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::totals::{Facts, Peer, Totals};
-use crate::cli::output::{Output, bytes};
+use crate::cli::output::{Output, PLAIN_EVERY, bytes, is_verbose};
 use crate::cli::streams;
 
 /// Shows a demo's peers.
@@ -11,8 +13,10 @@ use crate::cli::streams;
 pub struct Table {
     output: Output,
     live: Option<Live>,
-    /// Print a line for every block.
+    /// Whether to print lines instead.
     plain: bool,
+    /// The time of the last such line, in seconds.
+    printed: Cell<Option<f64>>,
 }
 
 #[derive(Debug)]
@@ -26,12 +30,12 @@ impl Table {
     /// A table of `facts.peers` rows.
     pub fn new(output: Output, facts: Facts) -> Table {
         let live = output.is_live().then(|| Live::new(facts));
-        Table { output, plain: live.is_none() && !output.is_json(), live }
+        Table { output, plain: live.is_none() && !output.is_json(), live, printed: Cell::new(None) }
     }
 
     /// No table: only notes.
     pub fn hidden() -> Table {
-        Table { output: Output::new(false), live: None, plain: false }
+        Table { output: Output::new(false), live: None, plain: false, printed: Cell::new(None) }
     }
 
     /// Draws the totals.
@@ -44,7 +48,7 @@ impl Table {
     fn redraw(&self, totals: &Totals) {
         let Some(live) = &self.live else { return };
         for (index, (row, peer)) in live.rows.iter().zip(&totals.peers).enumerate() {
-            row.set_message(row_text(index, peer, totals.facts));
+            row.set_message(row_text(index, peer));
         }
         let speed: f64 = totals.peers.iter().map(|peer| peer.steps_per_second).sum();
         live.total.set_message(format!("{:.0} tokens/s", speed * totals.facts.tokens_per_step as f64));
@@ -54,17 +58,18 @@ impl Table {
     /// Reports a block that every peer has applied.
     pub fn block(&self, totals: &Totals, height: u64, seconds: f64) {
         let Some(block) = totals.heights.get(&height) else { return };
-        if !self.plain {
+        let is_due = self.printed.get().is_none_or(|printed| seconds >= printed + PLAIN_EVERY.as_secs_f64());
+        if !self.plain || !(is_due || is_verbose() || block.agreed().is_none()) {
             return;
         }
+        self.printed.set(Some(seconds));
         let digest = block
             .agreed()
             .map_or("DIFFERENT digests".into(), |digest| format!("same digest {}", digest.short()));
         let losses: Vec<f32> = totals.peers.iter().filter_map(|peer| peer.loss).collect();
         let loss = losses.iter().sum::<f32>() / losses.len().max(1) as f32;
-        let peers = totals.facts.peers;
         self.output.text(&format!(
-            "{seconds:6.1} s  block {height}: {digest} on {peers} peers, {} tokens, training loss {loss:.3}",
+            "{seconds:6.1} s  block {height}: {digest}, {} tokens, loss {loss:.3}",
             block.tokens
         ));
     }
@@ -103,7 +108,7 @@ impl Live {
         let mut rows = vec![line(header())];
         rows.extend((0..facts.peers).map(|_| line(String::new())));
         let total = all.add(ProgressBar::new(facts.stop_at));
-        total.set_style(style("{bar:40} {percent:>3}% of {len} tokens, {msg}, {eta} left"));
+        total.set_style(style("{bar:20} {percent:>3}% of {len} tokens, {msg}, {eta} left"));
         // The header is drawn once and never set again.
         let header = rows.remove(0);
         header.abandon();
@@ -112,19 +117,15 @@ impl Live {
 }
 
 fn header() -> String {
-    columns(
-        ["peer", "state", "steps/s", "tokens/s", "loss", "height", "sent", "received", "digest"]
-            .map(String::from),
-    )
+    columns(["peer", "state", "steps/s", "loss", "height", "sent", "received", "digest"].map(String::from))
 }
 
-fn row_text(index: usize, peer: &Peer, facts: Facts) -> String {
+fn row_text(index: usize, peer: &Peer) -> String {
     let speed = peer.steps_per_second;
     columns([
         index.to_string(),
         peer.state.chars().take(14).collect(),
         format!("{speed:.1}"),
-        format!("{:.0}", speed * facts.tokens_per_step as f64),
         peer.loss.map_or("-".into(), |loss| format!("{loss:.3}")),
         peer.head.map_or("0".into(), |(height, _)| height.to_string()),
         bytes(peer.sent.total()),
@@ -133,11 +134,9 @@ fn row_text(index: usize, peer: &Peer, facts: Facts) -> String {
     ])
 }
 
-fn columns(cells: [String; 9]) -> String {
-    let [peer, state, steps, tokens, loss, height, sent, received, digest] = cells;
-    format!(
-        "{peer:>4}  {state:<14}  {steps:>7}  {tokens:>8}  {loss:>6}  {height:>6}  {sent:>8}  {received:>8}  {digest}"
-    )
+fn columns(cells: [String; 8]) -> String {
+    let [peer, state, steps, loss, height, sent, received, digest] = cells;
+    format!("{peer:>4}  {state:<14}  {steps:>7}  {loss:>6}  {height:>6}  {sent:>8}  {received:>8}  {digest}")
 }
 
 #[cfg(test)]
@@ -149,8 +148,9 @@ mod tests {
     fn rows_line_up_with_the_header() {
         let mut totals = Totals::new(facts(1));
         totals.take(0, &block(7, b"state", 1_234_567), std::time::Duration::ZERO);
-        let (header, row) = (header(), row_text(0, &totals.peers[0], facts(1)));
+        let (header, row) = (header(), row_text(0, &totals.peers[0]));
         assert_eq!(header.find("digest"), row.rfind("  ").map(|at| at + 2), "{header}\n{row}");
+        assert!(row.len() < 80, "{row}");
         assert!(row.contains("1.23 MB") && row.contains("     7  "), "{row}");
     }
 }

@@ -1,151 +1,195 @@
-//! Handles requests from the local socket: `status`, `pause`, `resume`, `finish`, `leave`, `invite` and
-//! `revoke`.
+//! Handles requests from the local socket and the dashboard.
 
-use std::os::unix::net::UnixStream;
-
+use driftless_platform::BlockingStream;
 use driftless_protocol::Hash;
-use driftless_protocol::session::event::Command;
+use driftless_protocol::session::event::{Command, Ending};
 use serde_json::{Value, json};
 
-use super::shown::state_label;
-use super::{Foreground, Opening, Running};
+use super::hosted::Running;
+use super::{Foreground, Opening};
 use crate::cli::commands::sessions::needs_yes;
-use crate::cli::local_socket::{Request, Verb};
+use crate::cli::local_socket::{Question, Request, Verb};
 use crate::cli::report::short;
 use crate::offline;
 use crate::session::node::InvitationOptions;
+use crate::store::Pause;
 
-impl Running {
-    /// The number of other members, if the session cannot continue without this peer.
-    fn needed_by(&self) -> Option<usize> {
-        let core = &self.status.borrow().status;
-        let others = core.members.saturating_sub(usize::from(core.member));
-        let over = self.stop_at.is_some_and(|stop_at| core.tokens >= stop_at);
-        (core.all_needed && core.voter && others > 0 && !over).then_some(others)
-    }
-}
+type Answer = Result<Vec<Value>, String>;
 
 impl Foreground {
-    /// Answers the local socket.
-    pub(super) async fn serve(&mut self, mut request: Request) {
+    /// Answers a request, now or later.
+    pub(super) async fn serve(&mut self, request: Request) {
+        match request.question.command {
+            Verb::Overview => request.answer(Ok(vec![self.overview()])),
+            Verb::Dashboard => request.answer(self.dashboard().map(|addresses| vec![addresses])),
+            Verb::Set => {
+                let changed = self.change_limits(&request.question.limits.clone().unwrap_or_default());
+                self.steer().await;
+                request.answer(changed.map(|()| vec![self.overview()]).map_err(|error| error.to_string()));
+            }
+            Verb::Inspect | Verb::Fetch => self.start_errand(request).await,
+            Verb::Open => self.take_over(request),
+            _ => self.serve_sessions(request).await,
+        }
+    }
+
+    async fn serve_sessions(&mut self, request: Request) {
         let question = request.question.clone();
         let named = question.session.as_deref();
-        let opening = self.opening.as_ref().filter(|opening| {
+        let mut openings = self.openings();
+        openings.retain(|opening| {
             named.is_none_or(|name| offline::names(name, &short(opening.session), &opening.name))
         });
-        if let Some(opening) = opening
-            && (named.is_some() || self.sessions.is_empty())
-        {
-            return request.answer(match question.command {
-                Verb::Status => Ok(vec![opening.object()]),
-                _ => Err(format!(
-                    "{} is not running yet ({}); press Ctrl-C to stop it, and repeat the same command later \
-                     to resume",
-                    opening.name, opening.what
-                )),
-            });
-        }
-        let chosen = match self.choose(question.session.as_deref()) {
-            Ok(chosen) => chosen,
-            Err(reason) => return request.answer(Err(reason)),
+        let chosen = match (self.choose(named), openings.first()) {
+            (Err(reason), None) => return request.answer(Err(reason)),
+            (chosen, _) => chosen.unwrap_or_default(),
         };
+        if question.command == Verb::Status {
+            let sessions = chosen.iter().filter_map(|session| self.sessions.get(session));
+            let sessions = sessions.map(|hosted| self.status_object(hosted));
+            return request.answer(Ok(sessions.chain(openings.iter().map(Opening::object)).collect()));
+        }
+        if let ([], Some(Opening { name, what, .. })) = (chosen.as_slice(), openings.first()) {
+            return request.answer(Err(format!(
+                "{name} is not running yet ({what}); press Ctrl-C to stop it, and repeat the same command later to resume"
+            )));
+        }
+        let live: Vec<Hash> = self.live().into_iter().filter(|session| chosen.contains(session)).collect();
+        match (question.command, live.as_slice()) {
+            (Verb::Stop, _) => request.answer(self.stop_chosen(&question, &chosen).await),
+            (Verb::Pause | Verb::Resume, _) => request.answer(self.pause(&question, &live).await),
+            (_, [one]) => self.serve_one(*one, request).await,
+            (_, []) => request.answer(Err("the session has stopped".into())),
+            _ => request.answer(Err("several sessions are running; name one".into())),
+        }
+    }
+
+    async fn stop_chosen(&mut self, question: &Question, sessions: &[Hash]) -> Answer {
+        self.waits &= question.session.is_some();
+        for session in sessions {
+            self.end(*session).await;
+        }
+        Ok(confirmations(question, sessions))
+    }
+
+    async fn pause(&mut self, question: &Question, sessions: &[Hash]) -> Answer {
+        let pause = (question.command == Verb::Pause).then_some(if question.offline {
+            Pause::Offline
+        } else {
+            Pause::Training
+        });
+        for session in sessions {
+            self.sessions.entry(*session).and_modify(|hosted| hosted.pause = pause);
+        }
+        let stored =
+            sessions.iter().try_for_each(|session| self.node.folder().session(*session).set_pause(pause));
+        self.steer().await;
+        stored.map_err(|error| {
+            format!(
+                "the command took effect, but a restart will undo it because it could not be saved: {error}"
+            )
+        })?;
+        let mut objects = confirmations(question, sessions);
+        for (object, session) in objects.iter_mut().zip(sessions).filter(|_| pause.is_none()) {
+            if let Some(wait) = self.sessions.get(session).and_then(|hosted| hosted.held()) {
+                object["note"] = format!("a limit still applies: {}", wait.text()).into();
+            }
+        }
+        Ok(objects)
+    }
+
+    async fn serve_one(&mut self, session: Hash, mut request: Request) {
+        let question = request.question.clone();
+        let Some(hosted) = self.sessions.get_mut(&session) else { return };
+        match (hosted.status(), hosted.held().filter(|_| hosted.is_offline())) {
+            (Some(_), _) => {}
+            (None, Some(_))
+                if question.command == Verb::Leave && question.yes && hosted.running.is_none() =>
+            {
+                self.conclude(session, Ok(Ending::Left));
+                return request.answer(Ok(confirmations(&question, &[session])));
+            }
+            (None, Some(wait)) => {
+                return request.answer(Err(format!("{} is {}", hosted.name(), wait.text())));
+            }
+            (None, None) => return hosted.deferred.push(request),
+        }
+        let answer = match (question.command, request.stream.take()) {
+            (Verb::Invite, _) => self.invite(session, question.guest, question.group),
+            (Verb::Attach, Some(stream)) => self.attach(session, stream).map(|()| Vec::new()),
+            (Verb::Revoke, _) => {
+                let key = question.key.ok_or_else(|| "name the member or invitation to revoke".to_owned());
+                match key.and_then(|key| self.revoke(session, key, question.yes)) {
+                    Ok(answer) => {
+                        return drop(tokio::spawn(async move { request.answer(Ok(vec![answer.await])) }));
+                    }
+                    Err(reason) => Err(reason),
+                }
+            }
+            _ => self.command(session, &question).await,
+        };
+        request.answer(answer);
+    }
+
+    async fn command(&mut self, session: Hash, question: &Question) -> Answer {
+        let control = self.running(session)?.control.clone();
         let command = match question.command {
-            Verb::Status => {
-                let running = chosen.iter().map(|session| self.status_object(*session));
-                return request.answer(Ok(running.chain(opening.map(Opening::object)).collect()));
-            }
-            Verb::Invite => {
-                let result = match chosen.as_slice() {
-                    [one] => self.invite(*one, question.guest, question.group),
-                    _ => Err("several sessions are running; name one".into()),
-                };
-                return request.answer(result);
-            }
-            Verb::Revoke => {
-                let result = match (chosen.as_slice(), question.key) {
-                    ([one], Some(key)) => self.revoke(*one, key, question.yes),
-                    (_, None) => Err("name the member or invitation to revoke".into()),
-                    _ => Err("several sessions are running; name one".into()),
-                };
-                return match result {
-                    Ok(answer) => drop(tokio::spawn(async move { request.answer(Ok(vec![answer.await])) })),
-                    Err(reason) => request.answer(Err(reason)),
-                };
-            }
-            Verb::Attach => {
-                let result = match (chosen.as_slice(), request.stream.take()) {
-                    ([one], Some(stream)) => self.attach(*one, stream),
-                    _ => Err("several sessions are running; name one".into()),
-                };
-                return request.answer(result.map(|()| Vec::new()));
-            }
-            Verb::Stop => Command::Stop,
-            Verb::Pause => Command::Pause,
-            Verb::Resume => Command::Resume,
             Verb::Vote => Command::VoteAgain,
             Verb::Finish => Command::Finish,
             Verb::Leave => Command::Leave,
             Verb::Reset => Command::Reset,
+            verb => return Err(format!("{verb:?} is not a command of a session")),
         };
-        let ends = matches!(command, Command::Finish | Command::Leave);
-        let one = ends || matches!(command, Command::VoteAgain | Command::Reset);
-        if one && chosen.len() > 1 {
-            return request.answer(Err("several sessions are running; name one".into()));
-        }
-        let others = chosen.iter().filter_map(|session| self.sessions.get(session)?.needed_by()).max();
-        if let (true, false, Some(others)) = (ends, question.yes, others) {
-            return request.answer(Err(needs_yes(others)));
-        }
-        for session in &chosen {
-            let Some(running) = self.sessions.get(session) else { continue };
-            match (command, question.seats.as_slice()) {
-                (Command::Reset, seats @ [_, ..]) => running.control.reseat(seats.to_vec()).await,
-                _ => running.control.command(command).await,
-            };
-        }
-        if matches!(command, Command::Pause | Command::Resume) {
-            let record =
-                |session: &Hash| self.node.folder().session(*session).set_paused(command == Command::Pause);
-            if let Err(error) = chosen.iter().try_for_each(record) {
-                return request.answer(Err(format!(
-                    "the command took effect, but a restart will undo it because it could not be saved: {error}"
-                )));
+        if let (Command::Finish | Command::Leave, Some(hosted)) = (command, self.sessions.get_mut(&session)) {
+            if let Some(others) = hosted.needed_by().filter(|_| !question.yes) {
+                return Err(needs_yes(others));
             }
+            hosted.is_ending = true;
         }
-        let object = |session: &Hash| json!({ "session": short(*session), "command": question.command });
-        let objects = chosen.iter().map(object).collect();
-        request.answer(Ok(objects));
+        match (command, question.seats.as_slice()) {
+            (Command::Reset, seats @ [_, ..]) => control.reseat(seats.to_vec()).await,
+            _ => control.command(command).await,
+        };
+        Ok(confirmations(question, &[session]))
     }
 
     /// The sessions that match a name or id prefix; all sessions if none is given.
     fn choose(&self, name: Option<&str>) -> Result<Vec<Hash>, String> {
         let Some(name) = name else { return Ok(self.sessions.keys().copied().collect()) };
-        let fits = |(session, running): &(&Hash, &Running)| {
-            offline::names(name, &short(**session), &running.status.borrow().name)
-        };
-        let chosen: Vec<Hash> = self.sessions.iter().filter(fits).map(|(session, _)| *session).collect();
-        match chosen.len() {
-            0 => {
+        let mut chosen: Vec<_> = self
+            .sessions
+            .iter()
+            .filter(|(_, hosted)| offline::names(name, &hosted.id, hosted.name()))
+            .collect();
+        if chosen.iter().any(|(_, hosted)| hosted.is_live()) {
+            chosen.retain(|(_, hosted)| hosted.is_live());
+        }
+        match chosen.as_slice() {
+            [] => {
                 let known: Vec<String> = self
                     .sessions
-                    .iter()
-                    .map(|(session, running)| {
-                        format!("{} ({})", short(*session), running.status.borrow().name)
-                    })
+                    .values()
+                    .map(|hosted| format!("{} ({})", hosted.id, hosted.name()))
                     .collect();
                 Err(format!(
                     "no running session is called {name:?}; the running sessions are: {}",
                     known.join(", ")
                 ))
             }
-            1 => Ok(chosen),
+            [(session, _)] => Ok(vec![**session]),
             _ => Err(format!("{name:?} matches several sessions; give a longer prefix of the id")),
         }
     }
 
-    fn attach(&self, session: Hash, stream: UnixStream) -> Result<(), String> {
-        let running = self.sessions.get(&session).filter(|running| running.outcome.is_none());
-        let script = running.ok_or("the session has stopped")?.control.script();
+    pub(super) fn running(&self, session: Hash) -> Result<&Running, String> {
+        self.sessions
+            .get(&session)
+            .and_then(|hosted| hosted.running.as_ref())
+            .ok_or_else(|| "the session has stopped".into())
+    }
+
+    fn attach(&self, session: Hash, stream: BlockingStream) -> Result<(), String> {
+        let script = self.running(session)?.control.script();
         let script = script.ok_or(
             "this node runs the session without a training script; end it with `driftless stop` first",
         )?;
@@ -158,8 +202,7 @@ impl Foreground {
         restrictions: Option<InvitationOptions>,
         group: Option<u16>,
     ) -> Result<Vec<Value>, String> {
-        let running = self.sessions.get(&session).ok_or("the session has stopped")?;
-        let status = running.status.borrow().clone();
+        let status = self.running(session)?.status.borrow().clone();
         let invitation = match (restrictions, group) {
             (None, None) => self.node.invitation(session, &status),
             _ => self.node.invitation_for_group(
@@ -179,37 +222,11 @@ impl Foreground {
             "note": note,
         })])
     }
+}
 
-    fn status_object(&self, session: Hash) -> Value {
-        let Some(running) = self.sessions.get(&session) else { return json!({}) };
-        let status = running.status.borrow();
-        let core = &status.status;
-        json!({
-            "session": short(session),
-            "name": status.name,
-            "state": state_label(&status, running.stop_at),
-            "wait": status.wait,
-            "height": core.height,
-            "digest": core.digest,
-            "tokens": core.tokens,
-            "stop_at": running.stop_at,
-            "members": core.members,
-            "member": core.member,
-            "voter": core.voter,
-            "seats": core.seats.len(),
-            "step": core.step,
-            "loss": status.loss,
-            "steps_per_second": status.steps_per_second,
-            "tokens_per_second": status.tokens_per_second,
-            "connected": status.connected,
-            "bytes_sent": status.bytes_sent,
-            "bytes_received": status.bytes_received,
-            "disk_use": status.disk_use,
-            "warning": status.warning,
-            "barred": core.barred,
-            "disk": status.disk,
-            "ended": running.outcome.is_some(),
-            "socket": self.node.folder().socket().to_string_lossy(),
-        })
-    }
+fn confirmations(question: &Question, sessions: &[Hash]) -> Vec<Value> {
+    sessions
+        .iter()
+        .map(|session| json!({ "session": short(*session), "command": question.command }))
+        .collect()
 }

@@ -1,44 +1,60 @@
 //! Runs a node in the foreground until its sessions end or the user stops them.
 //!
-//! Ctrl-C and SIGTERM shut down gracefully without leaving the session; a second signal stops immediately,
-//! which is also safe. `opening` shows a session that is starting, `asked` serves the local socket, and
-//! `shown` formats a session's status.
+//! Ctrl-C and SIGTERM shut down gracefully without leaving the session; a second signal stops immediately, which is also safe.
+//!
+//! | File | Job |
+//! |---|---|
+//! | `hosted`, `steering` | each session's state, and how pauses and limits change it |
+//! | `asked`, `revoking`, `handover` | requests from other commands |
+//! | `opening`, `display`, `shown`, `forecast` | the terminal |
+//! | `overview`, `history` | the status as JSON |
 
 mod asked;
+mod display;
 mod forecast;
+mod handover;
+mod history;
+mod hosted;
 mod opening;
+mod overview;
 mod revoking;
 mod shown;
+mod steering;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use driftless_protocol::Hash;
-use driftless_protocol::session::event::{Command, Ending, Event, Waiting};
+use driftless_protocol::session::event::{Ending, Event};
+use serde_json::Value;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
+use super::dashboard::Dashboard;
 use super::error::CommandError;
 use super::kept::mark_left;
+use super::limits::{Guard, Limits, Readings, Sensors};
 use super::local_socket::{Request, Server};
-use super::output::{Output, Progress};
-use super::report::{Line, Report, ending_word, short};
+use super::log_file;
+use super::output::{Output, Progress, is_verbose};
+use super::report::{Line, Report, ending_word};
 use super::settings::Config;
 use super::signals::Signals;
 use crate::control::Proxy;
-use crate::session::node::{
-    Node, NodeError, Reach, SessionControl, SessionHandle, SessionOptions, SessionStatus,
-};
-use shown::{Waits, summary_of};
+use crate::session::node::{Node, NodeError, Reach, SessionHandle, SessionStatus};
+use display::Repeats;
+use hosted::Hosted;
 
+pub(super) use display::count;
 pub(super) use forecast::Forecast;
 pub(super) use opening::Opening;
 
 /// Capacity of the output queue.
 const LINES: usize = 256;
-/// Refresh interval of the progress line.
-const DRAW: Duration = Duration::from_millis(500);
+/// The interval at which the limits are checked and the status is drawn.
+const TICK: Duration = Duration::from_millis(500);
 /// Time allowed for a graceful shutdown.
 const STOP: Duration = Duration::from_secs(60);
 
@@ -46,31 +62,37 @@ const STOP: Duration = Duration::from_secs(60);
 enum News {
     /// An event to print; a quiet one is printed only with `--json`.
     Line {
+        session: Hash,
         line: Box<Line>,
         quiet: bool,
     },
     Ended(Hash, Result<Ending, NodeError>),
 }
 
-/// A session that runs.
-struct Running {
-    control: SessionControl,
-    status: watch::Receiver<SessionStatus>,
-    stop_at: Option<u64>,
-    opened: Instant,
-    waits: Waits,
-    outcome: Option<Result<Ending, NodeError>>,
-}
-
 /// A node with its sessions and its terminal output.
 pub(super) struct Foreground {
     node: Node,
-    has_proxy: bool,
-    output: Output,
-    progress: Progress,
-    sessions: BTreeMap<Hash, Running>,
+    config: Config,
+    proxy: Option<Proxy>,
+    /// While the node's sockets are closed: when that happened, or when opening them last failed.
+    offline_since: Option<Instant>,
+    connect_problem: Option<String>,
+    sessions: BTreeMap<Hash, Hosted>,
+    /// The first error of a session that has been removed.
+    failure: Option<CommandError>,
     /// The session that is starting.
     opening: Option<Opening>,
+    /// The downloads for other commands. Each of their tasks holds a clone of `errands`.
+    downloads: Vec<watch::Receiver<Opening>>,
+    errands: Arc<()>,
+    guard: Guard,
+    limits: watch::Sender<Limits>,
+    readings: watch::Receiver<Readings>,
+    counted_traffic: u64,
+    output: Output,
+    progress: Progress,
+    printed: Repeats,
+    logged: Repeats,
     /// Whether the user already knows why this peer only follows.
     follows: bool,
     /// Printed once the first steps have been timed.
@@ -78,26 +100,34 @@ pub(super) struct Foreground {
     news: mpsc::Sender<News>,
     inbox: mpsc::Receiver<News>,
     requests: mpsc::Receiver<Request>,
-    _server: Server,
-    _mappings: RemovesMappings,
+    server: Server,
+    dashboard: Option<Dashboard>,
     signals: Signals,
     stopping: bool,
-    /// Whether a script trains sessions of built-in models too.
-    pub uses_script: bool,
+    /// Whether to keep running without a session.
+    pub waits: bool,
 }
 
 /// Removes the node's port mappings from the router however the command ends.
-struct RemovesMappings(Node);
-
-impl Drop for RemovesMappings {
+impl Drop for Foreground {
     fn drop(&mut self) {
+        self.progress.clear();
+        self.guard.settle();
         let runtime = Handle::try_current().ok();
         if let Some(runtime) =
             runtime.filter(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
         {
-            tokio::task::block_in_place(|| runtime.block_on(self.0.remove_port_mappings()));
+            tokio::task::block_in_place(|| runtime.block_on(self.node.remove_port_mappings()));
         }
     }
+}
+
+/// Makes a node reachable through the home router and the bootstrap nodes.
+async fn announce(node: &Node, config: &Config) {
+    if config.upnp {
+        node.ask_router();
+    }
+    node.enter(config.bootstrap.clone()).await;
 }
 
 impl Foreground {
@@ -108,46 +138,59 @@ impl Foreground {
         output: Output,
     ) -> Result<Foreground, CommandError> {
         let signals = Signals::new()?;
-        let has_proxy = proxy.is_some();
-        let node = Node::start_behind(config.node.clone(), proxy).await?;
-        let _mappings = RemovesMappings(node.clone());
-        if config.upnp {
-            node.ask_router();
+        let node = Node::start_behind(config.node.clone(), proxy.clone()).await?;
+        let folder = node.folder().clone();
+        if let Err(error) = log_file::start(folder.path()) {
+            tracing::warn!(%error, "cannot write a log file");
         }
-        node.enter(config.bootstrap.clone()).await;
-        let (server, requests) = Server::start(node.folder())?;
-        let (news, inbox) = mpsc::channel(LINES);
-        let progress = Progress::hidden();
-        let sessions = BTreeMap::new();
-        let stopping = false;
-        Ok(Foreground {
-            signals,
+        let mut guard = Guard::open(&folder, chrono::Local::now().naive_local())?;
+        let mut sensors = Sensors::new(folder.path());
+        let first = sensors.read(guard.limits());
+        guard.observe(Instant::now(), first);
+        let ((limits, wanted), (read, readings)) =
+            (watch::channel(guard.limits().clone()), watch::channel(first));
+        tokio::spawn(steering::keep_reading(sensors, wanted, read));
+        if let Some(name) = &guard.limits().name {
+            node.set_display_name(&name.to_string());
+        }
+        let ((server, requests), (news, inbox)) = (Server::start(&folder)?, mpsc::channel(LINES));
+        let foreground = Foreground {
             node,
-            has_proxy,
-            output,
-            progress,
-            sessions,
+            config: config.clone(),
+            proxy,
+            offline_since: None,
+            connect_problem: None,
+            sessions: BTreeMap::new(),
+            failure: None,
             opening: None,
+            downloads: Vec::new(),
+            errands: Arc::default(),
+            guard,
+            limits,
+            readings,
+            counted_traffic: 0,
+            output,
+            progress: Progress::hidden(),
+            printed: Repeats::default(),
+            logged: Repeats::default(),
             follows: false,
             forecast: None,
             news,
             inbox,
             requests,
-            _server: server,
-            _mappings,
-            stopping,
-            uses_script: false,
-        })
+            dashboard: Dashboard::resume(&folder, server.requests()),
+            server,
+            signals,
+            stopping: false,
+            waits: false,
+        };
+        announce(&foreground.node, config).await;
+        Ok(foreground)
     }
 
     /// The node.
     pub fn node(&self) -> &Node {
         &self.node
-    }
-
-    /// Writes a line.
-    pub fn say(&self, line: Line) {
-        self.output.line(&line, &self.progress);
     }
 
     /// Prints what follows from this peer's speed, once that is known.
@@ -163,8 +206,8 @@ impl Foreground {
     }
 
     /// Warns if the node is not reachable from the internet.
-    pub fn warn_if_alone(&self, config: &Config) {
-        let all = config.node.advertise.iter().cloned().chain(self.node.listen_addresses());
+    pub fn warn_if_alone(&self) {
+        let all = self.config.node.advertise.iter().cloned().chain(self.node.listen_addresses());
         match all.map(|address| Reach::of(&address)).min() {
             Some(Reach::World) => {}
             Some(Reach::Network) => self.output.note(
@@ -172,7 +215,7 @@ impl Foreground {
                  accept peers from the internet, pass --bootstrap HOST, or forward a port (TCP and UDP) and the next \
                  one (UDP) on your router and pass --listen PORT --advertise PUBLIC-IP:PORT",
             ),
-            None if self.has_proxy => self.output.note(
+            None if self.proxy.is_some() => self.output.note(
                 "warning: with --proxy this node accepts no connections, so the invitation has no address; pass \
                  --listen PORT or --bootstrap HOST",
             ),
@@ -184,8 +227,8 @@ impl Foreground {
     }
 
     /// Reports that a session is complete and runs only to serve its last blocks.
-    pub fn say_if_complete(&self, status: &SessionStatus) {
-        let stop_at = self.sessions.get(&status.session).and_then(|running| running.stop_at);
+    fn say_if_complete(&self, status: &SessionStatus) {
+        let stop_at = self.sessions.get(&status.session).and_then(|hosted| hosted.manifest.stop_at);
         if stop_at.is_some_and(|stop_at| status.status.tokens >= stop_at) {
             self.output.note(&format!(
                 "{} is complete at height {}; it stays online so that other peers can fetch the \
@@ -195,47 +238,37 @@ impl Foreground {
         }
     }
 
-    /// Starts a session.
-    pub async fn open(
-        &mut self,
-        session: Hash,
-        options: SessionOptions,
-    ) -> Result<SessionStatus, CommandError> {
-        let manifest = self.node.folder().session(session).manifest()?;
-        let opening = Opening::new(session, &manifest.manifest().name, "reading its files");
-        let (_sender, updates) = watch::channel(opening);
-        let node = self.node.clone();
-        let handle = match self.uses_script {
-            true => self.meanwhile(updates, false, node.open_for_script(session, options)).await??,
-            false => self.meanwhile(updates, false, node.open(session, options)).await??,
+    /// The dashboard's addresses. It is started if it is not running.
+    fn dashboard(&mut self) -> Result<Value, String> {
+        let dashboard = match self.dashboard.take() {
+            Some(dashboard) => dashboard,
+            None => Dashboard::start(self.node.folder(), self.server.requests())
+                .map_err(|error| error.to_string())?,
         };
-        let status = handle.status.borrow().clone();
-        let running = Running {
-            control: handle.control(),
-            status: handle.status.clone(),
-            stop_at: manifest.manifest().stop_at,
-            opened: Instant::now(),
-            waits: Waits::new(std::mem::take(&mut self.follows)),
-            outcome: None,
-        };
-        self.sessions.insert(session, running);
-        tokio::spawn(forward(handle, self.news.clone()));
-        Ok(status)
+        Ok(self.dashboard.insert(dashboard).addresses())
+    }
+
+    /// The sessions that have not ended.
+    fn live(&self) -> Vec<Hash> {
+        self.sessions.iter().filter(|(_, hosted)| hosted.is_live()).map(|(session, _)| *session).collect()
     }
 
     /// Runs until all sessions have ended, or until `stop` resolves and they have shut down.
     pub async fn run(mut self, stop: impl Future<Output = ()>) -> Result<(), CommandError> {
-        let mut tick = tokio::time::interval(DRAW);
+        let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        self.progress = Progress::new(self.output, self.total());
+        self.progress = Progress::panel(self.output);
         let deadline = tokio::time::sleep(Duration::MAX / 4);
         tokio::pin!(deadline, stop);
         let mut asked = false;
-        while self.sessions.values().any(|running| running.outcome.is_none()) {
+        while self.waits || self.sessions.values().any(Hosted::is_live) {
             tokio::select! {
-                Some(news) = self.inbox.recv() => self.take(news),
+                Some(news) = self.inbox.recv() => self.take(news).await,
                 Some(request) = self.requests.recv() => self.serve(request).await,
-                _ = tick.tick() => self.draw(),
+                _ = tick.tick() => {
+                    self.steer().await;
+                    self.draw();
+                }
                 () = self.signals.next() => {
                     if self.stopping {
                         return Err(CommandError::Failed("stopped immediately".into()));
@@ -253,104 +286,107 @@ impl Foreground {
                     return Err(CommandError::Failed("the graceful shutdown timed out".into()));
                 }
             }
+            self.follow_holds().await;
         }
         self.finish().await
     }
 
-    /// The token limit for the progress bar, if there is exactly one session and it has one.
-    fn total(&self) -> Option<u64> {
-        let mut all = self.sessions.values();
-        all.next().and_then(|running| running.stop_at).filter(|_| all.next().is_none())
+    async fn take(&mut self, news: News) {
+        match news {
+            News::Line { session, line, quiet } => self.report(session, *line, quiet),
+            News::Ended(session, outcome) => {
+                let pauses = |hosted: &Hosted| {
+                    !hosted.is_ending && hosted.running.as_ref().is_some_and(|running| running.is_closing)
+                };
+                match outcome {
+                    Ok(Ending::Stopped | Ending::Complete)
+                        if self.sessions.get(&session).is_some_and(pauses) =>
+                    {
+                        self.closed(session).await
+                    }
+                    _ => self.conclude(session, outcome),
+                }
+            }
+        }
     }
 
-    fn take(&mut self, news: News) {
-        if let News::Line { line, .. } = &news
-            && let Report::Trained { steps_per_second, .. } = line.report
-            && let Some(forecast) = self.forecast.take_if(|_| steps_per_second > 0.0)
-        {
-            for note in forecast.notes(steps_per_second) {
-                self.progress.suspended(|| self.output.note(&note));
-            }
-        }
-        match news {
-            News::Line { line, quiet: false } => self.say(*line),
-            News::Line { line, quiet: true } => self.output.object(&line),
-            News::Ended(session, outcome) => {
-                let report = match &outcome {
-                    Ok(ending) => Report::Ended { ending: ending_word(*ending).into() },
-                    Err(error) => Report::Error { text: error.to_string() },
-                };
-                let mut line = Line { session: Some(short(session)), ..Line::new(report) };
-                if let Some(running) = self.sessions.get(&session) {
-                    let status = running.status.borrow();
-                    line.at = running.opened.elapsed().as_secs_f64();
-                    (line.bytes_sent, line.bytes_received) = (status.bytes_sent, status.bytes_received);
-                }
-                self.say(line);
-                if matches!(outcome, Ok(Ending::Left)) {
-                    mark_left(self.node.folder(), session, true);
-                }
-                if let Some(running) = self.sessions.get_mut(&session) {
-                    running.outcome = Some(outcome);
+    fn report(&mut self, session: Hash, mut line: Line, quiet: bool) {
+        match (&mut line.report, self.sessions.get_mut(&session)) {
+            (Report::Trained { steps_per_second, .. }, _) => {
+                let forecast = self.forecast.take_if(|_| *steps_per_second > 0.0);
+                for note in forecast.iter().flat_map(|forecast| forecast.notes(*steps_per_second)) {
+                    self.output.note(&note);
                 }
             }
+            (Report::Paused { reason, wait }, Some(hosted)) => {
+                if let Some(limit) = hosted.instead_of(wait.as_ref()) {
+                    (*reason, *wait) = (limit.what.clone(), Some(limit));
+                }
+            }
+            (Report::Evaluated { .. }, Some(hosted)) => hosted.validation = Some(line.clone()),
+            _ => {}
         }
+        if quiet { self.output.object(&line) } else { self.say(line) }
+    }
+
+    /// Reports that a session has ended for good.
+    fn conclude(&mut self, session: Hash, outcome: Result<Ending, NodeError>) {
+        let Some(hosted) = self.sessions.get(&session) else { return };
+        let report = match &outcome {
+            Ok(ending) => Report::Ended { ending: ending_word(*ending).into() },
+            Err(error) => Report::Error { text: error.to_string() },
+        };
+        let mut line = Line { session: Some(hosted.id.clone()), at: hosted.seconds(), ..Line::new(report) };
+        if let Some(running) = &hosted.running {
+            let status = running.status.borrow();
+            (line.bytes_sent, line.bytes_received) = (status.bytes_sent, status.bytes_received);
+            if self.waits || self.live().len() > 1 && !self.stopping {
+                self.node.reconnect(&running.control.roster().connected);
+            }
+        }
+        hosted.validation.iter().filter(|_| !is_verbose()).for_each(|line| self.say_as_text(line));
+        self.say(line);
+        if matches!(outcome, Ok(Ending::Left)) {
+            mark_left(self.node.folder(), session, true);
+        }
+        self.sessions.entry(session).and_modify(|hosted| {
+            hosted.outcome = Some(outcome.map_err(Into::into));
+            hosted.deferred.clear();
+        });
     }
 
     async fn stop(&mut self) {
-        self.stopping = true;
-        for running in self.sessions.values().filter(|running| running.outcome.is_none()) {
-            running.control.command(Command::Stop).await;
+        (self.stopping, self.waits) = (true, false);
+        for session in self.live() {
+            self.end(session).await;
         }
+        self.steer().await;
         driftless_compute::give_up();
     }
 
     /// Shuts the network down and returns the first session error.
     async fn finish(mut self) -> Result<(), CommandError> {
         while let Ok(news) = self.inbox.try_recv() {
-            self.take(news);
+            self.take(news).await;
         }
         self.progress.clear();
-        self.node.shutdown().await;
-        let failed = self.sessions.into_values().filter_map(|running| running.outcome?.err());
-        failed.into_iter().next().map_or(Ok(()), |error| Err(error.into()))
-    }
-
-    fn draw(&mut self) {
-        for running in self.sessions.values_mut().filter(|running| running.outcome.is_none()) {
-            let status = running.status.borrow();
-            if status.wait.is_none() && status.status.waiting != Waiting::No {
-                continue;
-            }
-            let news = running.waits.news(status.wait.as_ref());
-            // With `--json`, every wait is already reported when it begins.
-            if let Some(news) = news.filter(|_| !self.output.is_json()) {
-                self.progress.above(&news);
-            }
-        }
-        let shown: Vec<SessionStatus> =
-            self.sessions.values().map(|running| running.status.borrow().clone()).collect();
-        let total = self.total();
-        match shown.as_slice() {
-            [] => {}
-            [one] => self.progress.set(one.status.tokens, total, summary_of(one, total)),
-            several => {
-                let running = several.iter().filter(|status| status.ended.is_none()).count();
-                let steps: f32 = several.iter().map(|status| status.steps_per_second).sum();
-                self.progress.set(0, None, format!("{running} sessions, {steps:.1} steps/s"));
-            }
-        }
+        self.node.clone().shutdown().await;
+        self.steer().await;
+        let failed =
+            std::mem::take(&mut self.sessions).into_values().filter_map(|hosted| hosted.outcome?.err());
+        self.failure.take().into_iter().chain(failed).next().map_or(Ok(()), Err)
     }
 }
 
-/// Forwards a session's events and then its outcome.
-async fn forward(mut handle: SessionHandle, news: mpsc::Sender<News>) {
+/// Forwards a session's events and then its outcome. Their times go on from `earlier` seconds.
+async fn forward(mut handle: SessionHandle, earlier: f64, news: mpsc::Sender<News>) {
     let session = handle.session;
     while let Some(event) = handle.events.recv().await {
         // In text mode, `Waits` decides which waits to report.
         let quiet = matches!(event.event, Event::Waiting(_));
-        let line = Box::new(Line::of(session, event));
-        if news.send(News::Line { line, quiet }).await.is_err() {
+        let mut line = Box::new(Line::of(session, event));
+        line.at += earlier;
+        if news.send(News::Line { session, line, quiet }).await.is_err() {
             return;
         }
     }

@@ -98,6 +98,14 @@ impl Foreground {
         self.follows = reported;
     }
 
+    /// The sessions that are being downloaded.
+    pub(super) fn openings(&self) -> Vec<Opening> {
+        let downloads = self.downloads.iter().filter(|download| download.has_changed().is_ok());
+        let all = self.opening.iter().cloned().chain(downloads.map(|download| download.borrow().clone()));
+        all.filter(|opening| !self.sessions.get(&opening.session).is_some_and(|hosted| hosted.is_live()))
+            .collect()
+    }
+
     /// Awaits a step that precedes the session, unless the user interrupts. `updates` carries its progress.
     pub async fn before<T>(
         &mut self,
@@ -116,13 +124,14 @@ impl Foreground {
     ) -> Result<T, CommandError> {
         tokio::pin!(what);
         self.opening = Some(updates.borrow_and_update().clone());
-        let mut progress = None;
+        let (mut progress, mut tick) = (None, tokio::time::interval(super::TICK));
         let outcome = loop {
             tokio::select! {
                 result = &mut what => break Ok(result),
                 () = self.signals.next(), if stops => break Err(CommandError::Failed("stopped".into())),
                 Some(request) = self.requests.recv() => self.serve(request).await,
-                Some(news) = self.inbox.recv() => self.take(news),
+                Some(news) = self.inbox.recv() => self.take(news).await,
+                _ = tick.tick() => self.steer().await,
                 Ok(()) = updates.changed() => {
                     let opening = updates.borrow_and_update().clone();
                     self.show(&opening, &mut progress);

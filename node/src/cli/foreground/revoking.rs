@@ -20,7 +20,7 @@ impl Foreground {
         key: PeerKey,
         is_own: bool,
     ) -> Result<impl Future<Output = Value> + Send + use<>, String> {
-        let running = self.sessions.get(&session).ok_or("the session has stopped")?;
+        let running = self.running(session)?;
         let (control, mut status) = (running.control.clone(), running.status.clone());
         self.node.may_revoke(session, &status.borrow().clone()).map_err(|error| error.to_string())?;
         if key == self.node.key() {

@@ -2,7 +2,6 @@
 
 use driftless_protocol::session::event::Waiting;
 
-use crate::cli::output::bytes;
 use crate::cli::report::{ending_word, reason};
 use crate::session::node::SessionStatus;
 use crate::session::wait::{Matter, Wait};
@@ -58,7 +57,7 @@ pub(super) fn state_label(status: &SessionStatus, stop_at: Option<u64>) -> Strin
 }
 
 /// What a session is doing, or what it waits for.
-fn state(status: &SessionStatus, stop_at: Option<u64>) -> Result<String, &Wait> {
+pub(super) fn state(status: &SessionStatus, stop_at: Option<u64>) -> Result<String, &Wait> {
     let core = &status.status;
     Ok(match (&core.halted, status.ended, &status.wait) {
         (_, Some(ending), _) => ending_word(ending).into(),
@@ -72,23 +71,6 @@ fn state(status: &SessionStatus, stop_at: Option<u64>) -> Result<String, &Wait> 
         // The driver has not yet worked out what the session waits for.
         _ => "starting".into(),
     })
-}
-
-/// The progress line.
-pub(super) fn summary_of(status: &SessionStatus, stop_at: Option<u64>) -> String {
-    // The loss is 0 until a step has had a token to learn.
-    let loss =
-        status.loss.filter(|loss| *loss > 0.0).map_or(String::new(), |loss| format!("loss {loss:.3}, "));
-    format!(
-        "{loss}{:.1} steps/s, {:.0} tokens/s, height {}, {} peers, {} sent, {} received, {}",
-        status.steps_per_second,
-        status.tokens_per_second,
-        status.status.height,
-        status.connected,
-        bytes(status.bytes_sent),
-        bytes(status.bytes_received),
-        state(status, stop_at).unwrap_or_else(|wait| wait.what.clone()),
-    )
 }
 
 #[cfg(test)]

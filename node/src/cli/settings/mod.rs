@@ -1,7 +1,7 @@
 //! The options shared by `new`, `join` and `run`: as parsed (`NetworkArguments`), as stored in a file
 //! (`Settings`) and resolved (`Config`).
 //!
-//! The order of precedence is the command line, the session's stored options, `DIR/config.toml`, and the
+//! The order of precedence is the command line, the session's stored options, `driftless set`, `DIR/config.toml`, and the
 //! default. The environment supplies only the location of the data folder.
 
 mod proxy;
@@ -47,12 +47,12 @@ pub struct NetworkArguments {
     /// Do not ask a home router to forward this peer's ports (UPnP, PCP or NAT-PMP).
     #[arg(long)]
     pub no_upnp: bool,
-    /// Upload bandwidth limit per session for updates and files, such as 5Mbit. Control messages, which are
-    /// the only traffic of spsa and fzoo, are not limited. If this or --down is below the session's minimum
+    /// Upload bandwidth limit per session, such as 5Mbit. Control messages, which are the only traffic of spsa
+    /// and fzoo, are never delayed, and count for up to half of it. If this or --down is below the session's minimum
     /// (`slowest_link` in the manifest, 1Mbit by default), this peer follows without training.
     #[arg(long, value_name = "RATE")]
     pub up: Option<Rate>,
-    /// Download bandwidth limit per session for updates and files, such as 20Mbit.
+    /// Download bandwidth limit per session, such as 20Mbit.
     #[arg(long, value_name = "RATE")]
     pub down: Option<Rate>,
     /// The device to train on: auto, cpu, gpu, or gpu:NAME with a name or number from `driftless devices`
@@ -69,24 +69,24 @@ pub struct NetworkArguments {
     /// Number of CPU threads [default: all cores but one].
     #[arg(long, value_parser = threads)]
     pub threads: Option<usize>,
-    /// Keep every contribution on disk, so that the whole run can be verified from the start.
+    /// Keep every block and contribution on disk, so that the whole run can be verified from the start.
     #[arg(long)]
     pub keep_history: bool,
     /// Offer to become a voter if elected. This peer should stay online and must be reachable, through a
     /// public address or a forwarded port.
     #[arg(long = "candidate", alias = "stand")]
     pub stand: bool,
-    /// Limit on disk writes per day, such as 50GB. Contributions are always written; snapshots and
-    /// checkpoints become less frequent as needed, but may always use a fifth of the limit [default: 20GB].
+    /// Limit on disk writes per day, such as 50GB. Snapshots and checkpoints become less frequent as needed,
+    /// and if that is not enough, the session goes offline until midnight [default: aim for 20GB, but stay online].
     #[arg(long, value_name = "BYTES", value_parser = size)]
     pub writes_per_day: Option<u64>,
     /// Minimum duration of a step in microseconds, to simulate a slow machine.
     #[arg(long, hide = true, default_value_t = 0)]
     pub least_step: u64,
-    /// Not available yet: a monthly traffic limit.
+    /// Refused, in favour of `driftless set`.
     #[arg(long, hide = true, value_name = "BYTES")]
     pub monthly: Option<String>,
-    /// Not available yet: the hours of the day in which to train.
+    /// Refused, in favour of `driftless set`.
     #[arg(long, hide = true, value_name = "FROM-TO")]
     pub hours: Option<String>,
 }
@@ -177,7 +177,7 @@ impl Settings {
     }
 }
 
-fn read_toml<T: Default>(
+pub(super) fn read_toml<T: Default>(
     path: &Path,
     parse: impl FnOnce(&str) -> Result<T, toml::de::Error>,
 ) -> Result<T, ConfigError> {
@@ -248,8 +248,8 @@ pub enum ConfigError {
         /// What the address is for, such as `listen on` or `advertise`.
         purpose: &'static str,
     },
-    /// Something that this release cannot do yet.
-    #[error("{0} is not available yet")]
+    /// A flag that only `set` has.
+    #[error("{0} limits the whole machine; use `driftless set {0}`")]
     NotYet(&'static str),
     /// There is no such GPU.
     #[error(transparent)]
@@ -261,18 +261,8 @@ pub enum ConfigError {
 
 /// The data folder: `--dir`, or the platform's.
 pub fn data_folder(dir: Option<&Path>) -> Result<PathBuf, ConfigError> {
-    let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    if let Some(dir) = dir {
-        return Ok(dir.to_owned());
-    }
-    let folder = if cfg!(target_os = "macos") {
-        variable("HOME").map(|home| home.join("Library/Application Support"))
-    } else if cfg!(windows) {
-        variable("LOCALAPPDATA")
-    } else {
-        variable("XDG_DATA_HOME").or_else(|| variable("HOME").map(|home| home.join(".local/share")))
-    };
-    folder.map(|folder| folder.join("driftless")).ok_or(ConfigError::NoFolder)
+    let usual = || driftless_platform::data_home().map(|folder| folder.join("driftless"));
+    dir.map(Path::to_owned).or_else(usual).ok_or(ConfigError::NoFolder)
 }
 
 /// Resolves the given settings against `DIR/config.toml` and the defaults.
@@ -314,7 +304,7 @@ fn with_defaults(dir: PathBuf, settings: Settings) -> Result<Config, ConfigError
     })
 }
 
-/// The settings from the command line; fails for options that are not implemented.
+/// The settings from the command line; fails for those that only `set` has.
 pub fn typed(arguments: &NetworkArguments) -> Result<Settings, ConfigError> {
     match (&arguments.monthly, &arguments.hours) {
         (Some(_), _) => Err(ConfigError::NotYet("--monthly")),

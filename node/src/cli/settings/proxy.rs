@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use toml::de::{DeTable, Deserializer};
 
 use super::{CONFIG_FILE, Config, ConfigError, Settings, read_toml, with_defaults};
+use crate::cli::limits::Limits;
 use crate::control::{InvalidProxy, Proxy};
 
 #[derive(Debug, Args)]
@@ -50,9 +51,15 @@ impl SettingsWithProxy {
         SettingsWithProxy { settings: self.settings.or(other.settings), proxy: self.proxy.or(other.proxy) }
     }
 
-    /// Resolves these settings against `DIR/config.toml` and the defaults.
+    /// Fills unset settings from the data folder's limits and `config.toml`.
+    pub(crate) fn or_those_of(&self, dir: &Path) -> Result<SettingsWithProxy, ConfigError> {
+        let limits = SettingsWithProxy { settings: Limits::read(dir)?.settings(), proxy: None };
+        Ok(self.clone().or(limits).or(SettingsWithProxy::read(&dir.join(CONFIG_FILE))?))
+    }
+
+    /// Resolves these settings against those of the data folder and the defaults.
     pub(crate) fn resolve(&self, dir: PathBuf) -> Result<(Config, Option<Proxy>), ConfigError> {
-        let all = self.clone().or(SettingsWithProxy::read(&dir.join(CONFIG_FILE))?);
+        let all = self.or_those_of(&dir)?;
         let proxy = all.proxy.and_then(|setting| setting.proxy);
         let mut config = with_defaults(dir, all.settings)?;
         // Requests to the router would bypass the proxy.

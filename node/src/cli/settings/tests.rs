@@ -51,7 +51,7 @@ fn arguments_beat_the_file() {
 }
 
 #[test]
-fn unimplemented_options_are_refused() {
+fn limits_of_the_whole_machine_point_to_set() {
     let refused = |arguments: NetworkArguments| {
         let settings = typed(&arguments);
         settings.and_then(|typed| resolve("/nowhere".into(), typed)).unwrap_err().to_string()
@@ -59,7 +59,7 @@ fn unimplemented_options_are_refused() {
     let none = NetworkArguments::default;
     assert_eq!(
         refused(NetworkArguments { monthly: Some("50GB".into()), ..none() }),
-        "--monthly is not available yet"
+        "--monthly limits the whole machine; use `driftless set --monthly`"
     );
     assert_eq!(
         refused(NetworkArguments { hours: Some("22-7".into()), ..none() }),

@@ -49,21 +49,25 @@ impl Description {
             }
             _ => (built_in_table(&manifest.model), Some(language(manifest, &blob)?)),
         };
-        let samples = match manifest.data.held() {
-            Held::ByAll { samples_per_epoch, .. } => Some(samples_per_epoch),
-            Held::ByEach { .. } => None,
-        };
         Ok(Description {
             version: VERSION,
             name: manifest.name.clone(),
             session: charter.session,
             folder: absolute(&folder.join("trainer")),
             batch: manifest.training.batch,
-            samples,
+            samples: shared_length(manifest),
             stop_at: manifest.stop_at,
             table,
             language,
         })
+    }
+}
+
+/// The length of the shared dataset; `None` if each site has its own.
+pub(super) fn shared_length(manifest: &Manifest) -> Option<u64> {
+    match manifest.data.held() {
+        Held::ByAll { samples_per_epoch, .. } => Some(samples_per_epoch),
+        Held::ByEach { .. } => None,
     }
 }
 

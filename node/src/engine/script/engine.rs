@@ -5,10 +5,11 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use driftless_compute::{Corpus, Schedule, shuffled_index};
-use driftless_protocol::agreed::manifest::{Held, Manifest};
+use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Evaluation, Samples};
 use serde_json::{Value, json};
 
+use super::description::shared_length;
 use super::port::{Script, ScriptPort};
 use crate::engine::schedule_of;
 
@@ -49,10 +50,6 @@ impl ScriptEngine {
             end += length;
             (tensor.name, end - length, length)
         });
-        let shared = match manifest.data.held() {
-            Held::ByAll { samples_per_epoch, .. } => Some(samples_per_epoch),
-            Held::ByEach { .. } => None,
-        };
         let (schedule, seed) = (schedule_of(&manifest.training), manifest.seed);
         ScriptEngine {
             port,
@@ -60,7 +57,7 @@ impl ScriptEngine {
             batches,
             schedule,
             seed,
-            shared,
+            shared: shared_length(manifest),
             own,
             latest: (Weak::new(), 0),
         }

@@ -2,11 +2,10 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::Shutdown;
-use std::os::fd::AsRawFd;
-use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use driftless_platform::{BlockingStream, has_hung_up};
 use driftless_protocol::session::Session;
 use driftless_protocol::session::event::Input;
 use serde::{Deserialize, Serialize};
@@ -35,7 +34,7 @@ pub(super) struct Ready {
 /// The connection to a script.
 #[derive(Debug)]
 pub(super) struct Script {
-    pub stream: UnixStream,
+    pub stream: BlockingStream,
     pub ready: OnceLock<Ready>,
 }
 
@@ -74,13 +73,6 @@ impl Script {
         line.push(b'\n');
         (&self.stream).write_all(&line)
     }
-
-    fn has_hung_up(&self) -> bool {
-        let mut watched = libc::pollfd { fd: self.stream.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-        // SAFETY: the pointer is to one valid entry, and the call does not wait.
-        unsafe { libc::poll(&raw mut watched, 1, 0) };
-        watched.revents & (libc::POLLHUP | libc::POLLERR) != 0
-    }
 }
 
 impl ScriptPort {
@@ -90,9 +82,9 @@ impl ScriptPort {
     }
 
     /// Takes over a client of the local socket, unless another script is attached.
-    pub(crate) fn attach(self: &Arc<ScriptPort>, stream: UnixStream) -> Result<(), String> {
+    pub(crate) fn attach(self: &Arc<ScriptPort>, stream: BlockingStream) -> Result<(), String> {
         let mut current = lock(&self.script);
-        if current.as_ref().is_some_and(|script| !script.has_hung_up()) {
+        if current.as_ref().is_some_and(|script| !has_hung_up(&script.stream)) {
             return Err("another script is training this session here; to run two peers on one machine, give each its own data \
                         folder"
                 .into());

@@ -23,6 +23,12 @@ impl Driver {
         match output {
             Output::Persist { record, sync } => {
                 self.look_for_invited_in(&record).await?;
+                match record {
+                    Record::Snapshot(_) => self.store_credit().await,
+                    // The blocks before that snapshot are skipped.
+                    Record::Offer(_) => self.exchange.hurry(),
+                    _ => {}
+                }
                 self.persist(record, sync).await?;
             }
             Output::Send { to, message } => self.send(&to, &message),

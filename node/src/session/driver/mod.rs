@@ -5,10 +5,12 @@
 //! bounded channel.
 
 mod act;
+mod credit;
 mod gossip;
 mod invited;
 mod members;
 mod neighbours;
+mod overhead;
 mod peers;
 mod privacy;
 mod report;
@@ -20,14 +22,17 @@ use std::time::Instant;
 
 use driftless_protocol::agreed::block::{Admittance, Height};
 use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::basics::time::Time;
 use driftless_protocol::session::Session;
+use driftless_protocol::session::credit::DisplayName;
 use driftless_protocol::session::event::{Ending, Input};
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
+use super::node::Traffic;
 use super::wait::Scene;
 use crate::blobs::{BlobEvent, DataPlane};
 use crate::control::{Control, GossipId, ReplyHandle, Verdict};
@@ -37,9 +42,11 @@ use crate::privacy::Site;
 use crate::store::thread::StoreThread;
 use crate::store::{SessionFolder, StoreReader};
 use neighbours::Dialling;
+use overhead::Overhead;
 use peers::Addresses;
 use report::Reporter;
 
+pub(crate) use credit::Roster;
 pub(crate) use members::Members;
 pub(crate) use neighbours::Neighbours;
 pub(crate) use peers::{Seen, source};
@@ -120,6 +127,12 @@ pub(crate) struct Parts {
     pub scene: Scene,
     /// The privacy budget and the audit log.
     pub site: Arc<Site>,
+    pub signer: Signer,
+    /// This peer's display name.
+    pub name: watch::Receiver<Option<DisplayName>>,
+    pub roster: watch::Sender<Roster>,
+    /// The traffic of this session's earlier runs in this process.
+    pub earlier_traffic: Traffic,
 }
 
 /// The channels a driver listens to.
@@ -151,6 +164,8 @@ pub(crate) struct Driver {
     /// When to repeat unanswered hellos.
     greet_again: tokio::time::Instant,
     dialling: Dialling,
+    exchange: credit::Exchange,
+    overhead: Overhead,
     /// The number of the gossip key that is on disk.
     stored_gossip_key: u32,
     origin: Instant,
@@ -172,6 +187,8 @@ impl Driver {
         let trouble = parts.store.trouble();
         Driver {
             session,
+            exchange: credit::Exchange::new(),
+            overhead: Overhead::new(&parts.control),
             parts,
             answers,
             addresses,
@@ -190,6 +207,7 @@ impl Driver {
     /// Runs until the session ends.
     pub async fn run(mut self, mut channels: Channels) -> Result<Ending, DriverError> {
         self.restore_gossip_key();
+        self.restore_credit();
         for peer in self.parts.control.connected() {
             self.greet(peer);
         }
@@ -197,6 +215,7 @@ impl Driver {
             Ok(()) => self.drive(&mut channels).await,
             Err(error) => Err(error),
         };
+        self.store_credit().await;
         let script = self.parts.script.clone();
         self.close().await;
         if let Some(script) = script {
@@ -215,6 +234,8 @@ impl Driver {
             self.store_gossip_key();
             self.announce_redemptions();
             self.update_privacy_records();
+            self.merge_credit();
+            self.overhead.charge(&self.parts.control, self.parts.plane.traffic());
             while let Some(output) = self.session.poll_output() {
                 self.act(output).await?;
             }
@@ -236,9 +257,11 @@ impl Driver {
             Some(BlobEvent::Received { root, .. }) = channels.blobs.recv() => self.feed(Input::BlobStored(root)),
             Some(command) = channels.commands.recv() => self.feed(command),
             Ok(()) = self.trouble.changed() => self.store_trouble(),
+            Some(credit) = self.exchange.inbox.recv() => self.exchange.ahead = Some(credit),
             () = sleep_until(Some(self.greet_again)) => {
                 self.greet_the_silent();
                 self.stand_if_dialled();
+                self.exchange_credit();
             }
             () = sleep_until(deadline) => {
                 let now = self.now();

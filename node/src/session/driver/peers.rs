@@ -53,6 +53,11 @@ impl Addresses {
         self.greeted_by.contains(peer)
     }
 
+    /// The connected peers that said so.
+    pub(super) fn greeted(&self) -> Vec<PeerKey> {
+        self.greeted_by.iter().copied().collect()
+    }
+
     /// The observed IP address of `peer`.
     pub fn seen(&self, peer: &PeerKey) -> Option<IpAddr> {
         self.seen.get(peer).and_then(|seen| seen.address)
@@ -173,7 +178,7 @@ impl Driver {
     pub(super) fn announce_redemptions(&mut self) {
         let redemptions = self.parts.members.admissions().map(|admissions| admissions.take_unannounced());
         for (ticket, guest) in redemptions.unwrap_or_default() {
-            let peers: Vec<PeerKey> = self.addresses.greeted_by.iter().copied().collect();
+            let peers: Vec<PeerKey> = self.addresses.greeted();
             self.send(&peers, &Message::Redeemed { ticket, guest });
         }
     }

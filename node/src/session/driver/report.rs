@@ -8,8 +8,9 @@ use driftless_protocol::session::event::{Ending, Event, Waiting};
 use driftless_protocol::session::{Obstacle, Status};
 use tokio::sync::{mpsc, watch};
 
-use super::Driver;
+use super::{Driver, Parts};
 use crate::disk_use::DiskUse;
+use crate::session::node::Traffic;
 use crate::session::wait::{Matter, Scene, Wait};
 use crate::store::held_out::{self, Figures};
 
@@ -107,11 +108,33 @@ impl Reporter {
     }
 }
 
+impl Parts {
+    pub(crate) fn first_status(&self, status: Status) -> SessionStatus {
+        SessionStatus {
+            session: self.charter.session,
+            name: self.charter.manifest.name.clone(),
+            status,
+            loss: None,
+            steps_per_second: 0.0,
+            tokens_per_second: 0.0,
+            bytes_sent: 0,
+            bytes_received: 0,
+            disk_use: Default::default(),
+            connected: 0,
+            wait: None,
+            warning: None,
+            disk: None,
+            ended: None,
+        }
+    }
+}
+
 impl Driver {
     /// Bytes sent and received on both planes.
     fn traffic(&self) -> (u64, u64) {
-        let (control, plane) = (self.parts.control.traffic(), self.parts.plane.traffic());
-        (control.sent + plane.sent(), control.received + plane.received())
+        let Parts { control, plane, earlier_traffic, .. } = &self.parts;
+        let all = *earlier_traffic + Traffic::of_control(control) + Traffic::of_data(plane.traffic());
+        (all.sent, all.received)
     }
 
     /// Explains why this peer is not training.
@@ -124,7 +147,7 @@ impl Driver {
         let (connected, files) = (self.session.connected(), !self.parts.plane.connected().is_empty());
         let wait = self.reporter.scene.explain(&obstacle, began, now, connected, files);
         self.reporter.obstacle = Some((obstacle, began));
-        if wait.matter == Matter::Paused && !self.session.has_trainer() {
+        if wait.matter == Matter::Paused && self.parts.script.is_some() && !self.session.has_trainer() {
             let advice = vec![
                 "training starts when a script calls `driftless.create` or `driftless.join` in Python".into(),
             ];
@@ -210,6 +233,7 @@ impl Driver {
             self.reporter.reported = wait.as_ref().map(|wait| wait.matter);
         }
         if let Event::Joined { .. } = event {
+            self.exchange.hurry();
             // A reader of this event may immediately request something that needs membership.
             (self.reporter.last, self.reporter.stale) = (None, true);
             self.report_status();
@@ -249,6 +273,7 @@ impl Driver {
             disk: self.reporter.disk.clone(),
             ended: self.ended,
         };
+        self.publish_roster();
         self.reporter.status.send_replace(status);
         self.reporter.last = Some(Instant::now());
         self.reporter.stale = false;

@@ -35,6 +35,10 @@ impl Driver {
             reply.send(Message::Peers(peers).to_bytes());
             return;
         }
+        if let Message::GetCredit(name) = question {
+            reply.send(self.answer_credit(name).to_bytes());
+            return;
+        }
         if let Message::Hello { data, .. } = &question {
             self.open_for(from, data);
         }

@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 const VALID: Range<u64> = 157_766_400..67_090_118_400;
 
 /// What is wrong with a clock that shows `now`, if it prevents connections.
-pub(super) fn problem(now: SystemTime) -> Option<&'static str> {
+pub(crate) fn problem(now: SystemTime) -> Option<&'static str> {
     let works = now.duration_since(UNIX_EPOCH).is_ok_and(|since| VALID.contains(&since.as_secs()));
     (!works).then_some(
         "this machine's clock is outside the years 1975 to 4095, so it rejects every peer's TLS certificate; set the \

@@ -12,51 +12,63 @@ use super::{Node, NodeError};
 use crate::blobs::BlobStore;
 pub use crate::founding::FoundingFiles;
 use crate::founding::terms::Founding;
-use crate::store::{Options as StoreOptions, SessionFolder, SessionStore, StoreError, StoreReader};
+use crate::store::{Folder, Options as StoreOptions, SessionFolder, SessionStore, StoreError, StoreReader};
 
 impl Node {
     /// Creates the folder of a session that is being created or joined.
     #[doc(alias = "create")]
     pub fn found(&self, manifest: &SignedManifest, files: &FoundingFiles) -> Result<Hash, NodeError> {
-        let charter = Charter::new(manifest.manifest().clone())?;
-        let folder = self.inner.folder.session(charter.session);
-        let blobs = BlobStore::open(folder.blobs())?;
-        insert_data(&charter, &blobs, &files.data)?;
-        let origin = &charter.manifest.origin;
-        let named = [charter.manifest.tokenizer.as_ref(), origin.companions(), origin.base()];
-        for (file, path) in named.into_iter().zip([&files.tokenizer, &files.companions, &files.base]) {
-            if let (Some(file), Some(path)) = (file, path) {
-                insert(&blobs, path, &file.name, file.root)?;
-            }
-        }
-        for page in &files.pages {
-            blobs.insert(page.bytes())?;
-        }
-        drop(blobs);
-        let store = SessionStore::create(&self.inner.folder, manifest, &charter, StoreOptions::default())?;
-        store.close()?;
-        Ok(charter.session)
+        create_session(&self.inner.folder, manifest, files)
     }
+
+    /// Moves private datasets that were converted in `scratch` into the session's folder.
+    pub fn adopt_texts(&self, founding: &Founding, scratch: &Path) -> Result<(), NodeError> {
+        adopt_texts(&self.inner.folder, founding, scratch)
+    }
+}
+
+/// [`Node::found`] in a data folder. No node looks into the new session's folder yet, so this needs no lock.
+pub(crate) fn create_session(
+    home: &Folder,
+    manifest: &SignedManifest,
+    files: &FoundingFiles,
+) -> Result<Hash, NodeError> {
+    let charter = Charter::new(manifest.manifest().clone())?;
+    let folder = home.session(charter.session);
+    let blobs = BlobStore::open(folder.blobs())?;
+    insert_data(&charter, &blobs, &files.data)?;
+    let origin = &charter.manifest.origin;
+    let named = [charter.manifest.tokenizer.as_ref(), origin.companions(), origin.base()];
+    for (file, path) in named.into_iter().zip([&files.tokenizer, &files.companions, &files.base]) {
+        if let (Some(file), Some(path)) = (file, path) {
+            insert(&blobs, path, &file.name, file.root)?;
+        }
+    }
+    for page in &files.pages {
+        blobs.insert(page.bytes())?;
+    }
+    drop(blobs);
+    let store = SessionStore::create(home, manifest, &charter, StoreOptions::default())?;
+    store.close()?;
+    Ok(charter.session)
 }
 
 /// The subfolder for private datasets that were converted to plain text.
 pub(super) const OWN_TEXTS: &str = "own-texts";
 
-impl Node {
-    /// Moves private datasets that were converted in `scratch` into the session's folder.
-    pub fn adopt_texts(&self, founding: &Founding, scratch: &Path) -> Result<(), NodeError> {
-        let (manifest, data) = (founding.manifest.manifest(), &founding.files.data);
-        if !manifest.data.is_private() || !data.iter().any(|path| path.starts_with(scratch)) {
-            return Ok(());
-        }
-        let folder = self.inner.folder.session(manifest.id());
-        let own = folder.path().join(OWN_TEXTS);
-        std::fs::rename(scratch, &own).map_err(|source| StoreError::Io { path: own.clone(), source })?;
-        let moved =
-            |path: &PathBuf| path.strip_prefix(scratch).map_or_else(|_| path.clone(), |name| own.join(name));
-        let data: Vec<PathBuf> = data.iter().map(moved).collect();
-        keep_private_list(&BlobStore::open(folder.blobs())?, &data)
+/// [`Node::adopt_texts`] in a data folder.
+pub(crate) fn adopt_texts(home: &Folder, founding: &Founding, scratch: &Path) -> Result<(), NodeError> {
+    let (manifest, data) = (founding.manifest.manifest(), &founding.files.data);
+    if !manifest.data.is_private() || !data.iter().any(|path| path.starts_with(scratch)) {
+        return Ok(());
     }
+    let folder = home.session(manifest.id());
+    let own = folder.path().join(OWN_TEXTS);
+    std::fs::rename(scratch, &own).map_err(|source| StoreError::Io { path: own.clone(), source })?;
+    let moved =
+        |path: &PathBuf| path.strip_prefix(scratch).map_or_else(|_| path.clone(), |name| own.join(name));
+    let data: Vec<PathBuf> = data.iter().map(moved).collect();
+    keep_private_list(&BlobStore::open(folder.blobs())?, &data)
 }
 
 fn insert_data(charter: &Charter, blobs: &BlobStore, paths: &[PathBuf]) -> Result<(), NodeError> {

@@ -1,9 +1,10 @@
 //! A running node: one identity, one control plane, any number of sessions.
 
-mod clock;
+pub(crate) mod clock;
 mod creating;
 mod discovery;
 mod error;
+mod handle;
 mod inviting;
 mod joining;
 #[allow(unreachable_pub)]
@@ -12,6 +13,7 @@ mod prepared;
 mod router;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod trainers;
 
 use std::collections::BTreeMap;
@@ -23,18 +25,18 @@ use std::time::{Instant, SystemTime};
 use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::invitation::{Invitation, Ticket};
 use driftless_protocol::basics::identity::Signer;
-use driftless_protocol::session::event::{Command, Ending, Input};
+use driftless_protocol::session::credit::DisplayName;
+use driftless_protocol::session::event::Input;
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
+use tracing::Instrument;
 
 use super::admissions::Admissions;
-use super::driver::{self, Channels, Driver, DriverError, Members, Parts};
+use super::driver::{self, Channels, Driver, Members, Parts, Roster};
 use super::wait::Scene;
 use crate::blobs::{DataPlane, Hooks, Welcome};
 use crate::control::{Control, ControlConfig, Limits, Proxy};
-use crate::engine::script::ScriptPort;
 use crate::store::thread::StoreThread;
 use crate::store::{Folder, FolderLock};
 use discovery::data_ports::DataPorts;
@@ -43,6 +45,7 @@ use discovery::sockets::Sockets;
 use discovery::{forwarding, met};
 use prepared::Prepared;
 use router::Router;
+use traffic::Meter;
 use trainers::{StartTrainer, Trainer};
 
 pub use super::admissions::InvitationOptions;
@@ -50,13 +53,16 @@ pub use super::admissions::InvitationOptions;
 pub use super::admissions::InvitationOptions as Wish;
 pub use super::driver::{SessionEvent, SessionStatus};
 pub use creating::{FoundingFiles, genesis_state};
+pub(crate) use creating::{adopt_texts, create_session};
 pub use discovery::listen::{EVERYWHERE, Listen, Reach};
 pub(crate) use discovery::neighbourhood::Neighbourhood;
 pub(crate) use discovery::tried::private_addresses_note;
 pub use error::NodeError;
+pub use handle::{SessionControl, SessionHandle};
 pub use joining::JoinProgress;
 pub(crate) use joining::Reading;
 pub use prepared::SessionOptions;
+pub(crate) use traffic::Traffic;
 
 /// Capacity of a session's event queue.
 const EVENTS: usize = 4096;
@@ -82,83 +88,23 @@ struct Inner {
     advertise: Vec<Multiaddr>,
     data_ports: DataPorts,
     folder: Folder,
-    /// Held as long as the node lives.
-    _lock: FolderLock,
     signer: Signer,
     seed: [u8; 32],
     control: Control,
     router: Router,
     forwarding: Mutex<Option<forwarding::Task>>,
+    lasting: Arc<Lasting>,
+}
+
+/// What a node keeps while it is offline.
+struct Lasting {
+    _lock: FolderLock,
+    meter: Meter,
+    name: watch::Sender<Option<DisplayName>>,
     /// The height and block of each session's invitation.
     invited: Mutex<BTreeMap<Hash, (Height, Hash)>>,
     /// Whether sessions run on after their last block.
     keeps_serving: AtomicBool,
-}
-
-/// A running session.
-pub struct SessionHandle {
-    /// Its id.
-    pub session: Hash,
-    /// The session's events, which the caller must drain.
-    pub events: mpsc::Receiver<SessionEvent>,
-    /// The session's current status.
-    pub status: watch::Receiver<SessionStatus>,
-    control: SessionControl,
-    task: JoinHandle<Result<Ending, DriverError>>,
-}
-
-/// Sends commands to a running session; cheap to clone.
-#[derive(Clone)]
-pub struct SessionControl {
-    commands: mpsc::Sender<Input>,
-    admissions: Option<Arc<Admissions>>,
-    script: Option<Arc<ScriptPort>>,
-}
-
-impl SessionControl {
-    /// The admitted peers, if the session is closed.
-    pub(crate) fn admissions(&self) -> Option<Arc<Admissions>> {
-        self.admissions.clone()
-    }
-
-    /// Where a training script attaches, if the session takes one.
-    pub(crate) fn script(&self) -> Option<&Arc<ScriptPort>> {
-        self.script.as_ref()
-    }
-
-    /// Sends a command to the session. Returns false if it has ended.
-    pub async fn command(&self, command: Command) -> bool {
-        self.commands.send(Input::Command(command)).await.is_ok()
-    }
-
-    /// Resets the committee to these voters, which only the creator can do. Returns false if the session has
-    /// ended.
-    pub async fn reseat(&self, seats: Vec<PeerKey>) -> bool {
-        self.commands.send(Input::Reseat(seats)).await.is_ok()
-    }
-
-    /// Revokes a membership, or an invitation by its ticket's key. Returns false if the session has ended.
-    pub async fn revoke(&self, key: PeerKey) -> bool {
-        self.commands.send(Input::Revoke(key)).await.is_ok()
-    }
-}
-
-impl SessionHandle {
-    /// A handle for commands alone.
-    pub fn control(&self) -> SessionControl {
-        self.control.clone()
-    }
-
-    /// Sends a command to the session. Returns false if it has ended.
-    pub async fn command(&self, command: Command) -> bool {
-        self.control().command(command).await
-    }
-
-    /// Waits for the session to end, dropping unread events.
-    pub async fn wait(self) -> Result<Ending, NodeError> {
-        drop(self.events);
-        Ok(self.task.await.map_err(|error| NodeError::Crashed(error.to_string()))??)
-    }
 }
 
 impl Node {
@@ -173,7 +119,29 @@ impl Node {
             tracing::warn!("{problem}");
         }
         let folder = Folder::create(&options.dir)?;
-        let _lock = folder.lock()?;
+        let (meter, name, invited, keeps_serving) = Default::default();
+        let lasting = Arc::new(Lasting { _lock: folder.lock()?, meter, name, invited, keeps_serving });
+        Node::connect(folder, lasting, options, proxy).await
+    }
+
+    /// Opens new sockets for a node that was shut down.
+    pub(crate) async fn restarted(
+        &self,
+        options: NodeOptions,
+        proxy: Option<Proxy>,
+    ) -> Result<Node, NodeError> {
+        let Inner { folder, lasting, control, .. } = &*self.inner;
+        let node = Node::connect(folder.clone(), lasting.clone(), options, proxy).await?;
+        lasting.meter.count_closed(control);
+        Ok(node)
+    }
+
+    async fn connect(
+        folder: Folder,
+        lasting: Arc<Lasting>,
+        options: NodeOptions,
+        proxy: Option<Proxy>,
+    ) -> Result<Node, NodeError> {
         let signer = folder.identity_or_new()?;
         let seed = signer.seed();
         let NodeOptions { listen, advertise, .. } = options;
@@ -189,20 +157,9 @@ impl Node {
             None => Sockets::open(listen, &folder, &config).await?,
         };
         let router = Router::start(control.clone(), events);
-        let (forwarding, invited) = Default::default();
-        let inner = Inner {
-            advertise,
-            data_ports,
-            folder,
-            _lock,
-            signer,
-            seed,
-            control,
-            router,
-            forwarding,
-            invited,
-            keeps_serving: AtomicBool::new(false),
-        };
+        let forwarding = Mutex::default();
+        let inner =
+            Inner { advertise, data_ports, folder, signer, seed, control, router, forwarding, lasting };
         Ok(Node { inner: Arc::new(inner) })
     }
 
@@ -226,14 +183,38 @@ impl Node {
     pub fn require_block_of(&self, invitation: &Invitation) {
         // The genesis state is the manifest's.
         if invitation.height > 0 {
-            let mut invited = self.inner.invited.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut invited = self.inner.lasting.invited.lock().unwrap_or_else(PoisonError::into_inner);
             invited.insert(invitation.session, (invitation.height, invitation.block));
         }
     }
 
     /// Makes the sessions that are opened from now on run on after their last block, until they are stopped.
     pub(crate) fn keep_serving(&self) {
-        self.inner.keeps_serving.store(true, Ordering::Relaxed);
+        self.inner.lasting.keeps_serving.store(true, Ordering::Relaxed);
+    }
+
+    /// Sets the name that the other members see, in all sessions.
+    pub(crate) fn set_display_name(&self, text: &str) {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        self.inner.lasting.name.send_modify(|name| {
+            let serial = name.as_ref().map_or(now, |before| now.max(before.serial + 1));
+            *name = Some(DisplayName { serial, text: text.into() });
+        });
+    }
+
+    /// The traffic of all sessions and downloads since the process started.
+    pub(crate) fn traffic(&self) -> Traffic {
+        self.inner.lasting.meter.read(|_| true) + Traffic::of_control(&self.inner.control)
+    }
+
+    /// The connected peers.
+    pub(crate) fn connected(&self) -> Vec<PeerKey> {
+        self.inner.control.connected()
+    }
+
+    /// Closes the connections to these peers, which dial again. Only that tells them that a session here has stopped.
+    pub(crate) fn reconnect(&self, peers: &[PeerKey]) {
+        peers.iter().for_each(|peer| self.inner.control.disconnect(*peer));
     }
 
     async fn run(
@@ -282,14 +263,22 @@ impl Node {
             Arc::new(Members::new(&charter, session.state(), session.status().head, admissions.clone()));
         // A joining peer must be able to fetch before it is a member; only members may push.
         let hooks = Hooks { welcome: welcome(members.clone()), accept: acceptance(members.clone()) };
+        inner.data_ports.await_first().await;
         let socket = inner.data_ports.take()?;
         let data_port = socket.address().port();
         let (plane, blobs) =
             DataPlane::start(socket, inner.seed, reader.blobs().clone(), options.caps, hooks)?;
+        let earlier_traffic = inner.lasting.meter.read(|session| session == Some(id));
+        inner.lasting.meter.count_data(Some(id), &plane);
         plane.tunnel_through(&inner.control, Some(id));
         plane.also_serve(reader.pages().clone());
         plane.admit_links(charter.manifest.slowest_link);
+        let (roster_sender, roster) = watch::channel(Roster::default());
         let parts = Parts {
+            signer: inner.signer.clone(),
+            name: inner.lasting.name.subscribe(),
+            roster: roster_sender,
+            earlier_traffic,
             folder: inner.folder.session(id),
             hello: self.data_addresses(&plane),
             admittance: options.ticket.as_ref().map(|ticket| ticket.admit(id, self.key())),
@@ -307,7 +296,7 @@ impl Node {
             script: script.clone(),
             manifest: Arc::new(manifest),
             charter,
-            invited: inner.invited.lock().unwrap_or_else(PoisonError::into_inner).get(&id).copied(),
+            invited: inner.lasting.invited.lock().unwrap_or_else(PoisonError::into_inner).get(&id).copied(),
             scene,
             site,
         };
@@ -319,6 +308,7 @@ impl Node {
         let known = members.clone();
         inner.control.recognise(id, Arc::new(move |peer| known.knows(peer)));
         inner.control.join_session(id).await;
+        let span = tracing::error_span!("session", name = parts.charter.manifest.name);
         let driver = Driver::new(session, parts, answers, event_sender, status_sender, origin);
         let channels = Channels { inputs, net, blobs, commands: command_receiver };
         let seed_addresses = self.keep(&options.peers);
@@ -341,7 +331,7 @@ impl Node {
         let keeper = met::Keeper { folder, router: router.clone(), control: control.clone(), members };
         let task = tokio::spawn(async move {
             let outcome = tokio::select! {
-                outcome = driver.run(channels) => outcome,
+                outcome = driver.run(channels).instrument(span) => outcome,
                 () = revocations => unreachable!("this task runs as long as the session"),
                 () = keeper.run() => unreachable!("this task runs as long as the session"),
                 () = peer_exchange.run() => unreachable!("this task runs as long as the session"),
@@ -356,7 +346,7 @@ impl Node {
             session: id,
             events,
             status,
-            control: SessionControl { commands, admissions, script },
+            control: SessionControl { commands, admissions, script, roster },
             task,
         })
     }
@@ -365,6 +355,7 @@ impl Node {
     pub async fn shutdown(self) {
         self.remove_port_mappings().await;
         self.inner.control.clone().shutdown().await;
+        self.inner.data_ports.close();
     }
 }
 
@@ -385,25 +376,4 @@ fn welcome(members: Arc<Members>) -> Arc<dyn Fn(PeerKey) -> Welcome + Send + Syn
 
 fn acceptance(members: Arc<Members>) -> Arc<dyn Fn(PeerKey, Hash, u64) -> bool + Send + Sync> {
     Arc::new(move |from, root, length| members.take(&from, &root, length))
-}
-
-impl Parts {
-    fn first_status(&self, status: driftless_protocol::session::Status) -> SessionStatus {
-        SessionStatus {
-            session: self.charter.session,
-            name: self.charter.manifest.name.clone(),
-            status,
-            loss: None,
-            steps_per_second: 0.0,
-            tokens_per_second: 0.0,
-            bytes_sent: 0,
-            bytes_received: 0,
-            disk_use: Default::default(),
-            connected: 0,
-            wait: None,
-            warning: None,
-            disk: None,
-            ended: None,
-        }
-    }
 }

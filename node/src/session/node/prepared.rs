@@ -147,7 +147,8 @@ impl Prepared {
         let warms_up = charter.manifest.origin.parent().is_none();
         let begins = at_genesis && warms_up && charter.founding_seats().contains(&inner.signer.key());
         let needs_warm_up = !begins && recovered.checkpoint.is_none();
-        let (paused, keeps_serving) = (folder.is_paused(), inner.keeps_serving.load(Ordering::Relaxed));
+        let (paused, keeps_serving) =
+            (folder.pause().is_some(), inner.lasting.keeps_serving.load(Ordering::Relaxed));
         let seed = SessionSeed {
             charter: charter.clone(),
             genesis,

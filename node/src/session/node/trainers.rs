@@ -59,7 +59,15 @@ impl Node {
 
     /// Follows a session of this folder without any engine. The peer keeps the certified state, and votes if it has a seat.
     pub async fn follow(&self, session: Hash, options: SessionOptions) -> Result<SessionHandle, NodeError> {
-        let options = SessionOptions { contribute: false, ..options };
+        self.open_without_engine(session, SessionOptions { contribute: false, ..options }).await
+    }
+
+    /// Starts a session in which this peer stays a member, as if it were paused.
+    pub(crate) async fn open_without_engine(
+        &self,
+        session: Hash,
+        options: SessionOptions,
+    ) -> Result<SessionHandle, NodeError> {
         self.run(session, options, Box::new(|_, _| Ok(Trainer::default()))).await
     }
 

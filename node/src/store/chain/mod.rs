@@ -2,13 +2,13 @@
 //!
 //! A file is named after the height of its first block. Its header (`driftless_protocol::agreed::archive`)
 //! says whether that block continues the previous file or follows a gap that a snapshot bridges. A new file
-//! is started when the current one has grown large.
+//! is started when the current one has grown large, and `pruning` deletes old ones.
 
+mod pruning;
 mod reader;
 mod walk;
 
 use std::fs::{File, OpenOptions};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
@@ -19,6 +19,7 @@ use driftless_protocol::agreed::block::{CertifiedBlock, Height};
 use super::disk::{Disk, numbered_path};
 use super::error::StoreError;
 
+pub(crate) use pruning::{control_records, read_record};
 pub use reader::{ChainReader, ReadBlock, TornTail};
 pub(super) use walk::{Found, Torn, Walk};
 
@@ -113,6 +114,10 @@ pub(super) struct Chain {
     index: Arc<Index>,
     tip: Option<(Height, Hash)>,
     segment_bytes: u64,
+    /// The height before which blocks were deleted, or `None` if none may be.
+    start: Option<Height>,
+    /// How many bytes of blocks to keep at least; `None` for all.
+    pub(super) kept_bytes: Option<u64>,
     /// An append failed halfway, so the bytes after the last whole record must be removed first.
     unclean: bool,
 }
@@ -155,8 +160,21 @@ impl Chain {
             disk.sync(&last.file, &last.path)?;
         }
         let index = Arc::new(Index { session, segments: RwLock::new(segments) });
-        let folder = folder.to_owned();
-        Ok((Chain { disk, folder, session, index, tip, segment_bytes, unclean: false }, torn))
+        let (start, folder) = (pruning::read_start(folder, session)?, folder.to_owned());
+        Ok((
+            Chain {
+                disk,
+                folder,
+                session,
+                index,
+                tip,
+                segment_bytes,
+                start,
+                kept_bytes: None,
+                unclean: false,
+            },
+            torn,
+        ))
     }
 
     pub(super) fn index(&self) -> &Arc<Index> {
@@ -209,7 +227,8 @@ impl Chain {
         self.clean()?;
         let record = archive::encode(self.session, block);
         let current = self.index.segments().last().map(|s| (s.path.clone(), s.file.clone(), s.end()));
-        let fits = |end: u64| end + record.len() as u64 <= self.segment_bytes;
+        let limit = self.file_limit();
+        let fits = |end: u64| end + record.len() as u64 <= limit;
         self.unclean = true;
         let height = block.block.height;
         match current {
@@ -238,7 +257,7 @@ impl Chain {
         let flag = if after_gap { AFTER_GAP } else { CONTINUES };
         let mut bytes = archive::header(Kind::Chain, self.session, [height, flag], &[]).to_vec();
         bytes.extend_from_slice(record);
-        let options = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).clone();
+        let options = driftless_platform::private_file().read(true).write(true).create_new(true).clone();
         let file = options.open(&path).map_err(|error| StoreError::io(&path, error))?;
         self.disk.write_at(&file, &path, &bytes, 0)?;
         self.disk.sync(&file, &path)?;

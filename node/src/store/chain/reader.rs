@@ -36,7 +36,7 @@ pub struct ReadBlock {
     pub block: CertifiedBlock,
     /// The block's hash.
     pub hash: Hash,
-    /// Whether the preceding blocks are missing because this peer caught up from a snapshot.
+    /// Whether the preceding blocks are missing because this peer deleted them or caught up from a snapshot.
     pub after_gap: bool,
     /// The file it lies in.
     pub file: std::path::PathBuf,

@@ -5,11 +5,13 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use driftless_platform::FileExt;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::archive::{self, CONTINUES, HEADER, Kind, LARGEST, PREFIX, Prefix};
 use driftless_protocol::agreed::block::{CertifiedBlock, Height};
 
 use super::SUFFIX;
+use super::pruning::read_start;
 use crate::store::disk::numbered;
 use crate::store::error::StoreError;
 use crate::store::{frame, plain};
@@ -20,7 +22,7 @@ pub(crate) struct Found {
     pub path: PathBuf,
     /// Whether it is the first record of its file.
     pub opens: bool,
-    /// Whether the preceding blocks are missing because this peer caught up from a snapshot.
+    /// Whether the preceding blocks are missing because this peer deleted them or caught up from a snapshot.
     pub after_gap: bool,
     /// Where its record begins and ends.
     pub offset: u64,
@@ -44,6 +46,8 @@ pub(crate) struct Walk {
     acknowledged: Option<Height>,
     folder: PathBuf,
     files: VecDeque<(Height, PathBuf)>,
+    /// Files before this height are deleted, or about to be.
+    start: Height,
     current: Option<Segment>,
     previous: Option<(Height, Hash)>,
     torn: Option<Torn>,
@@ -84,6 +88,7 @@ impl Walk {
             acknowledged,
             folder: folder.to_owned(),
             files: numbered(folder, SUFFIX)?.into(),
+            start: read_start(folder, session)?.unwrap_or(1),
             current: None,
             previous: None,
             torn: None,
@@ -127,8 +132,22 @@ impl Walk {
 
     fn open_next(&mut self) -> Result<(), StoreError> {
         let Some((first, path)) = self.files.pop_front() else { return self.end() };
-        match Segment::open(&path, self.session, first)? {
-            Ok(segment) => self.current = Some(segment),
+        if first < self.start {
+            return Ok(());
+        }
+        let opened = Segment::open(&path, self.session, first);
+        if opened.is_err() {
+            // A running node may have just deleted it.
+            self.start = read_start(&self.folder, self.session)?.unwrap_or(1);
+            if first < self.start {
+                return Ok(());
+            }
+        }
+        match opened? {
+            Ok(segment) => {
+                let follows_deleted = first == self.start && first > self.next_height();
+                self.current = Some(Segment { after_gap: segment.after_gap || follows_deleted, ..segment });
+            }
             Err(damage) => self.damaged(&path, first, damage)?,
         }
         Ok(())
@@ -283,7 +302,6 @@ pub(super) fn read_record(
     height: Height,
     range: std::ops::Range<u64>,
 ) -> Result<CertifiedBlock, StoreError> {
-    use std::os::unix::fs::FileExt;
     let corrupt = |reason: String| StoreError::Corrupt {
         file: path.to_owned(),
         offset: range.start,

@@ -43,7 +43,8 @@ impl Database {
         let file = OpenOptions::new().read(true).write(true).open(&path).map_err(failed)?;
         make_private(&path, 0o600)?;
         let conf = folder.join("conf");
-        let opened = File::open(&conf).map_err(|error| StoreError::io(&conf, error))?;
+        let opened =
+            OpenOptions::new().write(true).open(&conf).map_err(|error| StoreError::io(&conf, error))?;
         disk.sync(&opened, &conf)?;
         disk.sync(&file, &path)?;
         disk.sync_folder(folder)?;

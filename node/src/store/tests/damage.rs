@@ -63,7 +63,7 @@ fn a_block_that_is_damaged_while_the_node_runs_is_not_served() {
     let (mut store, _) = open(dir.path()).unwrap();
     chain(3).into_iter().for_each(|block| store.persist(&Record::Block(block), true).unwrap());
     let path = dir.path().join("chain/00000001.blocks");
-    use std::os::unix::fs::FileExt;
+    use driftless_platform::FileExt;
     let file = fs::File::options().write(true).open(&path).unwrap();
     let length = file.metadata().unwrap().len();
     file.write_all_at(b"?", length - 1).unwrap();

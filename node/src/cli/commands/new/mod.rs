@@ -19,16 +19,20 @@ use driftless_protocol::basics::quantity;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Combine, MethodName};
 
+use super::sessions::text_of;
 use super::{identity, plan};
 use crate::cli::error::CommandError;
-use crate::cli::foreground::{Forecast, Foreground};
+use crate::cli::foreground::Forecast;
+use crate::cli::host::Host;
 use crate::cli::invocation::ExtraOptions;
 use crate::cli::kept::{self, PrivacyArguments};
-use crate::cli::output::Output;
+use crate::cli::local_socket::{Question, Verb, ask};
+use crate::cli::output::{Output, Progress};
 use crate::cli::report::{Line, Report, short};
-use crate::cli::settings::{NetworkArguments, session_options};
+use crate::cli::settings::{NetworkArguments, Settings, SettingsWithProxy};
 use crate::engine::shape_of;
 use crate::founding::terms::{self, Founding};
+use crate::session::node::{adopt_texts, create_session};
 use crate::store::{Folder, SessionFolder};
 use founding::founding;
 use table::TableArguments;
@@ -203,35 +207,52 @@ pub(crate) async fn run(
         output.result(&serde_json::json!({ "manifest": text }), || text.clone());
         return Ok(());
     }
-    let mut foreground = Foreground::start(&config, proxy, output).await?;
-    let signer = foreground.node().signer().clone();
-    let scratch = scratch_in(foreground.node().folder())?;
-    let founding = founding(options, extra, foreground.node().folder(), &signer, scratch.path(), output)?;
+    let host = Host::start(&typed, &config, proxy, output).await?;
+    let folder = host.folder().clone();
+    let signer = identity::own(&folder)?;
+    let scratch = scratch_in(&folder)?;
+    let founding = founding(options, extra, &folder, &signer, scratch.path(), output)?;
     check_stability(options, founding.manifest.manifest(), output)?;
-    check_name(foreground.node().folder(), founding.manifest.manifest())?;
+    check_name(&folder, founding.manifest.manifest())?;
     plan::check(founding.manifest.manifest(), options, &config, output)?;
     if !founding.manifest.manifest().model.is_external() {
         config.compute.check(&shape_of(&founding.manifest.manifest().model))?;
     }
     warn_of_bytes(founding.manifest.manifest(), output);
-    let own = foreground.node().folder().session(founding.manifest.id());
-    let parent = from::parent_folder(options, founding.manifest.manifest(), foreground.node().folder())?;
+    let own = folder.session(founding.manifest.id());
+    let parent = from::parent_folder(options, founding.manifest.manifest(), &folder)?;
     kept::promise(&own, founding.manifest.manifest(), options.privacy.terms(), parent.as_ref(), output)?;
-    let session = foreground.node().found(&founding.manifest, &founding.files)?;
-    foreground.node().adopt_texts(&founding, scratch.path())?;
+    let session = create_session(&folder, &founding.manifest, &founding.files)?;
+    adopt_texts(&folder, &founding, scratch.path())?;
     // The files are in the session's folder now. Drop them, or the model's pages would stay in memory.
     let Founding { manifest, files } = founding;
     drop(files);
     let manifest = manifest.manifest();
     kept::keep(&own, &typed, None)?;
+    let created = |invitation| {
+        let report = Report::Founded {
+            name: manifest.name.clone(),
+            invitation,
+            founded_on: from::parent_of(manifest),
+        };
+        Line { session: Some(short(session)), ..Line::new(report) }
+    };
+    let mut foreground = match host {
+        Host::Own(foreground) => foreground,
+        Host::Other(node) => {
+            node.open(&own, &Settings::default(), false, output).await?;
+            for answer in ask(&folder, Question::new(Verb::Invite, Some(short(session)))).await? {
+                output.line(&created(text_of(&answer, "invitation")), &Progress::hidden());
+            }
+            warn_of_seats(manifest, output);
+            return Ok(());
+        }
+    };
     foreground.say_started();
-    let name = manifest.name.clone();
-    let status = foreground.open(session, session_options(&config)).await?;
-    let invitation = foreground.node().invitation(session, &status)?.to_text()?;
-    let founded_on = from::parent_of(manifest);
-    let report = Report::Founded { name, invitation, founded_on };
-    foreground.say(Line { session: Some(short(session)), ..Line::new(report) });
-    foreground.warn_if_alone(&config);
+    foreground.add(&own, SettingsWithProxy::default(), false)?;
+    let status = foreground.open(session).await?;
+    foreground.say(created(foreground.node().invitation(session, &status)?.to_text()?));
+    foreground.warn_if_alone();
     warn_of_seats(manifest, output);
     let is_fine_tuning =
         options.from.is_some() && manifest.model.is_of_texts() && manifest.method.one_byte().is_none();

@@ -30,7 +30,7 @@ use crate::privacy::Terms;
 use shown::{object, text};
 
 /// Default latency between peers, in milliseconds.
-pub(super) const LATENCY: u64 = 25;
+pub(in crate::cli) const LATENCY: u64 = 25;
 
 /// Estimate the traffic, time, memory and disk space of a session, for each method and role.
 ///
@@ -39,7 +39,7 @@ pub(super) const LATENCY: u64 = 25;
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless plan --model gpt:small --peers 8 --up 20Mbit --down 100Mbit \
                         --steps-per-second 4\n  driftless plan --model gpt:gpt2 --peers 32 --tokens 10G \
-                        --method muloco --method sparse-loco --memory 16GB --json")]
+                        --method muloco --method sparse-loco --memory 16GB --json\n  driftless plan invitation.txt")]
 pub struct PlanArguments {
     /// The model to train: gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m or llama:360m.
     #[arg(long, default_value = "gpt:tiny")]
@@ -97,6 +97,13 @@ pub struct PlanArguments {
     /// `new` and `join`).
     #[arg(long, value_name = "MULTIPLIER")]
     pub dp: Option<f64>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct InvitationArgument {
+    /// Instead, ask this invitation's peers what their session would cost this machine, without joining it.
+    #[arg(conflicts_with = "PlanArguments")]
+    pub invitation: Option<String>,
 }
 
 fn latency(text: &str) -> Result<u64, String> {

@@ -26,7 +26,10 @@ impl Bootstrap {
             self.seed_addresses.knock(|| self.peer().is_some()).await;
             let pause = if tries < TRIES { SOON } else { LATER };
             let answered = connected.wait_for(|_| self.peer().is_some());
-            let _ = tokio::time::timeout(pause, answered).await;
+            if let Ok(Err(_)) = tokio::time::timeout(pause, answered).await {
+                // The control plane has stopped.
+                return;
+            }
             if let Some(peer) = self.peer() {
                 return self.seed_addresses.control.keep(peer, self.seed_addresses.addresses.clone());
             }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::watch;
 
@@ -11,6 +12,10 @@ use crate::blobs::{BindError, DataSocket};
 
 /// Number of consecutive ports tried before an arbitrary one is used.
 const SIDE_BY_SIDE: u16 = 8;
+
+/// How often, and at which interval, a port is tried that the tasks of a stopped session still hold.
+const RELEASE_POLLS: u32 = 60;
+const RELEASE_POLL: Duration = Duration::from_millis(50);
 
 /// Hands out the ports; cheap to clone.
 #[derive(Clone)]
@@ -45,6 +50,28 @@ impl DataPorts {
         let socket = reserved.or_else(|| self.next_free()).map_or_else(|| self.any(), Ok)?;
         self.taken.send_if_modified(|taken| taken.insert(socket.address().port()));
         Ok(socket)
+    }
+
+    /// Waits briefly for the first port after its session has stopped, since a firewall may admit only that one.
+    pub async fn await_first(&self) {
+        let is_wanted =
+            |first: &SocketAddr| first.port() != 0 && !self.taken.borrow().contains(&first.port());
+        let Some(first) = self.first.filter(is_wanted) else { return };
+        for _ in 0..RELEASE_POLLS {
+            {
+                let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
+                *reserved = reserved.take().or_else(|| DataSocket::bind(first).ok());
+                if reserved.is_some() {
+                    return;
+                }
+            }
+            tokio::time::sleep(RELEASE_POLL).await;
+        }
+    }
+
+    /// Frees the reserved port.
+    pub fn close(&self) {
+        self.reserved.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
     fn next_free(&self) -> Option<DataSocket> {

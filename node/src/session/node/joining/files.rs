@@ -70,6 +70,7 @@ impl Node {
         let hooks = Hooks { welcome: Arc::new(welcome), accept: Arc::new(|_, _, _| false) };
         let socket = self.inner.data_ports.any()?;
         let (plane, _events) = DataPlane::start(socket, self.inner.seed, store, caps, hooks)?;
+        self.inner.lasting.meter.count_data(None, &plane);
         plane.tunnel_through(&self.inner.control, Some(session));
         let own = self.data_addresses(&plane)();
         let all = wanted.iter().map(|file| file.length).sum();

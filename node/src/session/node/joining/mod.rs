@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use driftless_platform::machine::free_disk;
 use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
@@ -34,6 +35,9 @@ const OTHERS: Duration = Duration::from_secs(3);
 
 /// Retry interval for a peer that does not run the session.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
+
+/// A disk with fewer free bytes counts as full.
+const NEARLY_FULL: u64 = 16 << 20;
 
 /// Why a peer that answers gives no manifest.
 #[derive(Debug, thiserror::Error)]
@@ -161,7 +165,8 @@ impl Node {
             progress(JoinProgress::OnlyFollows { what, remedy });
         }
         let are_own = !data.is_empty();
-        let mut files = self.fetch_files(&charter, peer, data, caps, progress).await?;
+        let fetched = self.fetch_files(&charter, peer, data, caps, progress).await;
+        let mut files = fetched.inspect_err(|_| self.discard_if_full(session))?;
         if are_own {
             files.data = self.own_texts(&charter.manifest, files.data, reading).await?;
         }
@@ -180,6 +185,15 @@ impl Node {
             let _ = std::fs::remove_dir_all(self.inner.folder.session(session).path().join(OWN_TEXTS));
         }
         made.map_err(|error| NodeError::Crashed(error.to_string()))?
+            .inspect_err(|_| self.discard_if_full(session))
+    }
+
+    /// Deletes the downloads of a failed join if they have filled the disk. Otherwise the next try resumes them.
+    fn discard_if_full(&self, session: Hash) {
+        let folder = self.inner.folder.session(session);
+        if !folder.exists() && free_disk(self.inner.folder.path()).is_ok_and(|free| free < NEARLY_FULL) {
+            let _ = std::fs::remove_dir_all(folder.blobs());
+        }
     }
 
     /// Updates the paths of private data files that have moved.
@@ -237,6 +251,16 @@ impl Node {
         tokio::select! {
             answer = self.ask_around(invitation) => answer,
             () = seed_addresses.keep_knocking() => unreachable!("dialling continues until the manifest arrives"),
+        }
+    }
+
+    /// The control page of a peer's newest snapshot. It is not verified, so it serves only for estimates.
+    pub(crate) async fn fetch_control_page(&self, session: Hash, peer: PeerKey) -> Option<Vec<u8>> {
+        let question = Message::GetSnapshot { since: Height::MAX }.to_bytes();
+        let reply = tokio::time::timeout(OTHERS, self.inner.control.request(session, peer, question)).await;
+        match Message::from_reply_bytes(&reply.ok()?.ok()?).ok()? {
+            Message::Snapshot(offer) => Some(offer?.control),
+            _ => None,
         }
     }
 

@@ -1,0 +1,90 @@
+//! `driftless remove`: deletes a session's folder.
+
+use std::fs;
+use std::path::Path;
+
+use clap::Args;
+
+use super::sessions::needed_by;
+use crate::cli::error::CommandError;
+use crate::cli::host::OtherNode;
+use crate::cli::limits::folder_size;
+use crate::cli::output::{Output, bytes};
+use crate::cli::prompt;
+use crate::offline;
+use crate::privacy;
+use crate::store::{Folder, SessionFolder};
+
+/// Delete a session with its model from this machine.
+///
+/// The privacy budget and the audit log of a private session are kept, so that joining again cannot spend the budget twice.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Example: driftless remove plays --yes")]
+pub struct RemoveArguments {
+    /// The session's name or a prefix of its id.
+    session: String,
+    /// Do not ask. Scripts must pass this.
+    #[arg(long)]
+    yes: bool,
+}
+
+pub(crate) async fn run(options: &RemoveArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+    let folder = Folder::open(dir)?;
+    let session = offline::pick(&folder, Some(&options.session))?;
+    let (id, manifest) = (session.prefix().unwrap_or_default(), session.manifest().ok());
+    let name = manifest.as_ref().map_or(id, |signed| &signed.manifest().name);
+    let size = folder_size(session.path());
+    if !options.yes {
+        let others = needed_by(&folder, &session).ok().flatten();
+        let warning = others
+            .map(|others| format!(" Its {others} other members cannot go on without this peer's vote."));
+        let question =
+            format!("Delete {name} with its model ({})?{}", bytes(size), warning.unwrap_or_default());
+        if !prompt::is_possible(output) {
+            return Err(CommandError::Usage(format!("{question} Confirm with --yes")));
+        }
+        if !prompt::confirm(&question, output).await {
+            return Err(CommandError::Failed("nothing was deleted".into()));
+        }
+    }
+    let _lock = match OtherNode::find(dir).await {
+        Some(node) if node.has(&session) => {
+            return Err(CommandError::Failed(format!(
+                "{name} is running; first use `driftless leave {id}` or `driftless stop {id}`"
+            )));
+        }
+        Some(_) => None,
+        None => Some(folder.lock()?),
+    };
+    // A damaged manifest may be that of a private session.
+    let keeps_records = manifest.as_ref().is_none_or(|signed| signed.manifest().data.is_private());
+    delete(
+        &session,
+        keeps_records || privacy::Ledger::open(&session).map_or(true, |ledger| ledger.is_some()),
+    )
+    .map_err(|source| CommandError::File { path: session.path().to_owned(), source })?;
+    let (left, path) = (folder_size(session.path()), session.path().display());
+    let object = serde_json::json!({ "event": "deleted", "session": id, "name": name, "bytes": size.saturating_sub(left) });
+    output.result(&object, || match left {
+        0 => format!("deleted {name}, which frees {}", bytes(size)),
+        _ => format!("deleted {name}; its privacy budget and audit log are kept in {path}"),
+    });
+    Ok(())
+}
+
+fn delete(session: &SessionFolder, keeps_records: bool) -> std::io::Result<()> {
+    // Without its manifest the session is no longer listed or run, even if the rest fails.
+    fs::remove_file(session.manifest_path())?;
+    if !keeps_records {
+        return fs::remove_dir_all(session.path());
+    }
+    for entry in fs::read_dir(session.path())? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())?;
+        } else if !privacy::RECORDS.iter().any(|name| entry.file_name() == *name) {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,185 @@
+//! What joining a session would cost this machine, and whether that fits.
+
+use std::time::Duration;
+
+use driftless_platform::machine::{free_disk, free_memory};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::invitation::Invitation;
+use driftless_protocol::agreed::manifest::DataFile;
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Role, plan};
+use serde::Serialize;
+
+use super::commands::plan::LATENCY;
+use super::download::Activity;
+use super::error::CommandError;
+use super::foreground::count;
+use super::limits::{Guard, bytes_of, folder_size};
+use super::output::{bytes, duration};
+use super::settings::Config;
+use crate::engine::total_memory;
+use crate::store::Folder;
+
+const DAY: f64 = 86_400.0;
+/// The speed that is assumed for a thread, in operations per second, if the session reports none.
+const THREAD_SPEED: f64 = 30e9;
+/// A download, and a day's traffic or the disk space, are large from these sizes on.
+const LARGE_DOWNLOAD: u64 = 1_000_000_000;
+const LARGE: u64 = 10_000_000_000;
+
+/// Estimates, in bytes.
+#[derive(Debug, Serialize)]
+#[serde(tag = "event", rename = "costs")]
+pub(super) struct Costs {
+    name: String,
+    method: String,
+    parameters: u64,
+    /// The number of training peers, including this one.
+    peers: u32,
+    steps_per_second: f64,
+    /// Whether that is the members' speed, and not an assumption.
+    measured: bool,
+    download: u64,
+    memory: u64,
+    disk: u64,
+    sent_per_day: u64,
+    received_per_day: u64,
+    /// `None` if the session has no end.
+    seconds_left: Option<u64>,
+}
+
+impl Costs {
+    /// `has_data` says whether the user supplies the dataset.
+    pub(super) fn of(
+        charter: &Charter,
+        invitation: &Invitation,
+        activity: Option<Activity>,
+        config: &Config,
+        has_data: bool,
+    ) -> Costs {
+        let (manifest, threads) = (&charter.manifest, config.compute.threads as u32);
+        let parameters = manifest.model.parameters();
+        let voters = invitation.seats.len().max(1) as u32;
+        let others = activity.map_or(0, |activity| activity.members).max(voters);
+        let (role, peers) = match config.contribute {
+            true => (Role::Contributor, Peers { contributors: others + 1, voters, followers: 0 }),
+            false => (Role::Follower, Peers { contributors: others, voters, followers: 1 }),
+        };
+        // A forward and a backward pass take about six operations per parameter and token.
+        let per_step = 6.0
+            * parameters as f64
+            * f64::from(manifest.training.batch)
+            * f64::from(manifest.model.context());
+        let measured = activity.and_then(|activity| activity.steps_per_second);
+        let own = Line { up: config.caps.up, down: config.caps.down };
+        let done = activity.map_or(manifest.origin.progress().tokens, |activity| activity.tokens);
+        let around = Circumstances {
+            peers,
+            lines: ByRole::new(|other| if other == role { own } else { Line::default() }),
+            latency: Span::millis(LATENCY),
+            steps_per_second: measured
+                .unwrap_or(THREAD_SPEED * f64::from(threads) / per_step)
+                .clamp(1e-6, 1e4),
+            threads,
+            tokens: manifest
+                .stop_at
+                .map_or(manifest.training.budget_tokens, |goal| goal.saturating_sub(done))
+                .max(1),
+            writes_per_day: config.writes_per_day,
+        };
+        let plan = plan(manifest, &around);
+        let (needs, (sent, received)) = (plan.roles.of(role), plan.total(role));
+        let total =
+            |files: &[_]| files.iter().fold(0, |sum: u64, file: &DataFile| sum.saturating_add(file.length));
+        let (texts, others) = (total(charter.texts()), total(&charter.beginnings()));
+        let snapshot = if activity.is_some() { 4 * parameters * manifest.arrays() as u64 } else { 0 };
+        // The tokenized dataset is about as large as the text.
+        let stored_texts = texts.saturating_mul(1 + u64::from(manifest.tokenizer.is_some()));
+        let sum = |parts: [u64; 3]| parts.into_iter().fold(0, u64::saturating_add);
+        Costs {
+            name: manifest.name.clone(),
+            method: manifest.method.encoding().to_string(),
+            parameters,
+            peers: peers.contributors,
+            steps_per_second: around.steps_per_second,
+            measured: measured.is_some(),
+            download: sum([if has_data { 0 } else { texts }, others, snapshot]),
+            memory: needs.memory.total(),
+            disk: sum([stored_texts, others, needs.disk.total()]),
+            sent_per_day: (sent / plan.pace.seconds * DAY) as u64,
+            received_per_day: (received / plan.pace.seconds * DAY) as u64,
+            seconds_left: manifest.stop_at.map(|_| plan.pace.seconds as u64),
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let Costs { name, peers, steps_per_second, .. } = self;
+        let speed = if self.measured { "the members'" } else { "an assumed" };
+        let time = self.seconds_left.map(|seconds| duration(Duration::from_secs(seconds)));
+        let rows = [
+            ("model", format!("{} parameters, sent as {}", count(self.parameters), self.method)),
+            ("download", bytes(self.download)),
+            ("memory", bytes(self.memory)),
+            ("disk", format!("up to {}", bytes(self.disk))),
+            (
+                "traffic a day",
+                format!("{} up, {} down", bytes(self.sent_per_day), bytes(self.received_per_day)),
+            ),
+            ("duration", time.unwrap_or_else(|| "until you stop it".into())),
+        ];
+        let rows: String = rows.iter().map(|(name, value)| format!("\n  {name:20}  {value}")).collect();
+        format!(
+            "Estimated cost of {name}, with {peers} peers at {speed} {steps_per_second:.2} steps/s:{rows}"
+        )
+    }
+
+    /// Whether to ask the user first.
+    pub(super) fn are_large(&self) -> bool {
+        let part_of_a_day = self.seconds_left.map_or(1.0, |seconds| (seconds as f64 / DAY).min(1.0));
+        let traffic = self.sent_per_day.saturating_add(self.received_per_day) as f64 * part_of_a_day;
+        let takes_much_memory = total_memory().is_some_and(|total| self.memory > total / 2);
+        self.download >= LARGE_DOWNLOAD || self.disk >= LARGE || traffic >= LARGE as f64 || takes_much_memory
+    }
+
+    /// Checks them against the free disk and memory, and the limits. `downloaded` bytes are there from an earlier try.
+    pub(super) fn check(&self, folder: &Folder, downloaded: u64) -> Result<(), CommandError> {
+        let guard = Guard::open(folder, chrono::Local::now().naive_local())?;
+        let (disk, download) =
+            (self.disk.saturating_sub(downloaded), self.download.saturating_sub(downloaded));
+        let disk_left =
+            bytes_of(&guard.limits().disk).map(|limit| limit.saturating_sub(folder_size(folder.path())));
+        let checks = [
+            (
+                disk,
+                "disk space",
+                free_disk(folder.path()).ok(),
+                "is free; make room, or choose another disk with --dir",
+            ),
+            (disk, "disk space", disk_left, "is left under `driftless set --disk`"),
+            (
+                self.memory,
+                "memory",
+                free_memory().into_iter().chain(total_memory()).min(),
+                "is free; try fewer --threads",
+            ),
+            (
+                self.memory,
+                "memory",
+                bytes_of(&guard.limits().memory),
+                "is allowed by `driftless set --memory`",
+            ),
+            (download.max(1), "traffic", guard.traffic_left(), "is left under `driftless set --monthly`"),
+        ];
+        let misfit = checks.into_iter().find_map(|(needed, what, there, remedy)| {
+            let there = there.filter(|there| needed > *there)?;
+            Some(format!(
+                "{} does not fit: it needs {} of {what}, but only {} {remedy}",
+                self.name,
+                bytes(needed),
+                bytes(there)
+            ))
+        });
+        misfit
+            .map_or(Ok(()), |text| Err(CommandError::Failed(format!("{text}. To join anyway, use --force"))))
+    }
+}

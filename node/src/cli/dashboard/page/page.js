@@ -1,0 +1,167 @@
+// The dashboard. Names and messages may come from other peers, so they only ever become text nodes.
+
+const POLL_MS = 2000;
+const byId = (id) => document.getElementById(id);
+const count = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 }).format;
+const percent = (share) => `${(100 * share).toFixed(share < 0.1 ? 1 : 0)}%`;
+const darkMode = matchMedia("(prefers-color-scheme: dark)");
+
+function bytes(number) {
+  const unit = Math.min(4, Math.floor(Math.log10(Math.max(1, number * 1.0005)) / 3));
+  return `${Number((number / 1000 ** unit).toPrecision(3))}\u00a0${["B", "kB", "MB", "GB", "TB"][unit]}`;
+}
+
+function duration(seconds) {
+  const minutes = Math.ceil(seconds / 60);
+  return minutes < 60 ? `${minutes} min` : `${Math.floor(minutes / 60)} h ${minutes % 60} min`;
+}
+
+function element(tag, ...children) {
+  const made = document.createElement(tag);
+  made.append(...children);
+  return made;
+}
+
+// Leaves unchanged content alone, so that selections survive and screen readers stay quiet.
+function fill(parent, children) {
+  if (parent.textContent !== children.map((child) => child.textContent).join("")) parent.replaceChildren(...children);
+}
+
+function showFigures(list, figures) {
+  const known = Object.entries(figures).filter(([, value]) => value);
+  fill(list, known.map(([name, value]) => element("div", element("dt", name), element("dd", value))));
+}
+
+function showProblems(list, problems) {
+  const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}. `;
+  fill(list, problems.map(({ what, advice }) => element("li", element("strong", sentence(what)), advice ? sentence(advice) : "")));
+}
+
+async function request(path, body) {
+  const post = body && { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) };
+  try {
+    return await (await fetch(path, post)).json();
+  } catch {
+    return { error: "the node does not answer; if it has stopped, `driftless run` starts it" };
+  }
+}
+
+function plot(parent, labels) {
+  const color = (name) => () => getComputedStyle(parent).getPropertyValue(name);
+  const axis = { stroke: color("--quiet"), grid: { stroke: color("--line"), width: 1 }, ticks: { show: false } };
+  const value = (_, number) => (number == null ? "-" : count(number));
+  const clock = (_, times) => times.map((time) => new Date(1000 * time).toTimeString().slice(0, times.at(-1) - times[0] < 600 ? 8 : 5));
+  const series = labels.map((label, at) => ({ label, value, width: 2, points: { show: false }, stroke: color(at ? "--second" : "--first") }));
+  const axes = [{ ...axis, space: 90, size: 30, values: clock }, { ...axis, values: (_, all) => all.map(count) }];
+  const chart = new uPlot({ width: 300, height: 180, series: [{}, ...series], axes, legend: { live: false } }, [], parent);
+  new ResizeObserver(() => requestAnimationFrame(() => chart.setSize({ width: parent.clientWidth, height: 180 }))).observe(parent);
+  darkMode.addEventListener("change", () => chart.redraw());
+  return chart;
+}
+
+class Card {
+  constructor(id) {
+    this.root = byId("session").content.firstElementChild.cloneNode(true);
+    byId("sessions").append(this.root);
+    this.loss = plot(this.part(".loss"), ["training", "validation"]);
+    this.speed = plot(this.part(".speed"), ["tokens per second"]);
+    const pause = (paused, offline) => request("pause", { session: id, paused, offline }).then(refresh);
+    this.part(".pause").onclick = () => pause(!this.isPaused, false);
+    this.part(".offline").onclick = () => pause(true, true);
+    this.part(".write").onsubmit = async (event) => {
+      event.preventDefault();
+      const [prompt, output] = [this.part(".write input").value, this.part("output")];
+      output.textContent = "Writing…";
+      const { text, error } = await request("write", { session: id, prompt, seed: Date.now() });
+      output.textContent = error ?? prompt + text;
+    };
+  }
+
+  part(selector) {
+    return this.root.querySelector(selector);
+  }
+
+  show(session) {
+    const { history = [], peers = [], problems = [] } = session;
+    this.isPaused = session.paused;
+    this.part("h2").textContent = session.name;
+    // The wait between two slots is part of training.
+    const label = session.wait?.matter === "round" ? "training" : session.wait?.what;
+    this.part(".state").textContent = problems.length ? session.state.split(":")[0] : (label ?? session.state);
+    this.part(".pause").textContent = session.paused ? "Resume" : "Pause";
+    for (const button of [".pause", ".offline"]) this.part(button).hidden = session.ended !== false;
+    showProblems(this.part(".problems"), problems);
+    Object.assign(this.part("progress"), { hidden: !session.stop_at, max: session.stop_at ?? 1, value: session.tokens ?? 0 });
+    showFigures(this.part(".figures"), session.height === undefined ? {} : {
+      Tokens: count(session.tokens) + (session.stop_at ? ` of ${count(session.stop_at)}` : ""),
+      "Time left": session.seconds_left && duration(session.seconds_left),
+      "Validation loss": session.validation_loss?.toFixed(3),
+      "My part": `${percent(session.own_share)} (${count(session.own_tokens)})`,
+      Members: `${session.members}, ${session.connected} connected`,
+      "Up and down": `${bytes(session.bytes_sent)}, ${bytes(session.bytes_received)}`,
+    });
+    const columns = (...names) => ["time", ...names].map((name) => history.map((sample) => sample[name]));
+    this.loss.setData(columns("loss", "validation_loss"));
+    this.speed.setData(columns("tokens_per_second"));
+    fill(this.part(".peers tbody"), peers.map((peer) => {
+      const name = element("td", element("bdi", peer.name ?? ""), ` ${peer.key.slice(0, 8)}${peer.own ? " (you)" : ""}`);
+      const role = peer.voter ? "voter" : peer.member ? "member" : "former member";
+      return element("tr", name, element("td", role), element("td", count(peer.tokens)));
+    }));
+    this.part(".write").hidden = !session.writes_text;
+  }
+}
+
+const cards = new Map();
+// The fields that the user has edited and not saved.
+const edited = new Set();
+
+function showMachine({ node, usage, limits }) {
+  byId("node").textContent = `peer ${node.key.slice(0, 8)}, ${node.online ? "online" : "offline"}`;
+  const against = ({ used, limit }, format) => used !== null && format(used) + (limit ? ` of ${format(limit)}` : "");
+  showFigures(byId("usage"), {
+    "Traffic this month": against(usage.monthly, bytes),
+    CPU: against(usage.cpu, percent),
+    Memory: against(usage.memory, bytes),
+    Disk: against(usage.disk, bytes),
+  });
+  for (const input of byId("limits").querySelectorAll("input")) {
+    if (edited.has(input)) continue;
+    if (input.type === "checkbox") input.checked = limits[input.name] === true;
+    else input.value = limits[input.name] ?? "";
+  }
+}
+
+async function refresh() {
+  const overview = await request("overview");
+  if (overview.error) return showProblems(byId("problems"), [{ what: overview.error }]);
+  const problems = [...overview.warnings, overview.node.problem].filter(Boolean).map((what) => ({ what }));
+  if (!overview.sessions.length) problems.push({ what: "there is no session", advice: "join one with `driftless join`" });
+  showProblems(byId("problems"), problems);
+  for (const [id, card] of cards) card.root.hidden = !overview.sessions.some(({ session }) => session === id);
+  for (const session of overview.sessions) {
+    if (!cards.has(session.session)) cards.set(session.session, new Card(session.session));
+    cards.get(session.session).show(session);
+  }
+  showMachine(overview);
+}
+
+byId("limits").oninput = ({ target }) => edited.add(target);
+byId("limits").onsubmit = async (event) => {
+  event.preventDefault();
+  const valueOf = (input) => (input.type === "checkbox" ? input.checked : input.value.trim() || input.dataset.none);
+  const { error } = await request("limits", Object.fromEntries([...edited].map((input) => [input.name, valueOf(input)])));
+  byId("saved").textContent = error ? `Not saved: ${error}` : "Saved.";
+  if (!error) edited.clear();
+  await refresh();
+};
+
+async function poll() {
+  try {
+    if (!document.hidden) await refresh();
+  } finally {
+    setTimeout(poll, POLL_MS);
+  }
+}
+
+poll();

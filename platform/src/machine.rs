@@ -1,0 +1,87 @@
+//! The machine's memory, disk, processors and battery.
+
+use std::io;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use starship_battery::{Manager, State};
+use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
+
+/// The bytes that this user may still write on the file system of `path`.
+pub fn free_disk(path: &Path) -> io::Result<u64> {
+    fs4::available_space(path)
+}
+
+/// The installed memory in bytes.
+pub fn total_memory() -> Option<u64> {
+    memory().map(|system| system.total_memory()).filter(|bytes| *bytes > 0)
+}
+
+/// The bytes of memory that a program could get without swapping.
+pub fn free_memory() -> Option<u64> {
+    memory().map(|system| system.available_memory()).filter(|bytes| *bytes > 0)
+}
+
+fn memory() -> Option<System> {
+    let mut system = System::new().ok()?;
+    system.refresh_memory();
+    Some(system)
+}
+
+/// The CPU time of all threads of this process so far.
+pub fn cpu_time() -> Duration {
+    cpu_time::ProcessTime::try_now().map(|time| time.as_duration()).unwrap_or_default()
+}
+
+/// Whether the machine runs on its battery, if the system can tell. A machine without one never does.
+pub fn is_on_battery() -> Option<bool> {
+    let mut batteries = Manager::new().ok()?.batteries().ok()?;
+    batteries.try_fold(false, |any, battery| {
+        Some(any || matches!(battery.ok()?.state(), State::Discharging | State::Empty))
+    })
+}
+
+/// The load since the previous measurement.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Load {
+    /// The number of cores that this process kept busy.
+    pub own_cores: f64,
+    /// The same for all other programs, if the system can tell.
+    pub other_cores: Option<f64>,
+    /// The resident memory of this process in bytes, if the system can tell.
+    pub memory: Option<u64>,
+}
+
+/// Measures the load.
+#[derive(Debug)]
+pub struct LoadMeter {
+    system: Option<System>,
+    before: (Instant, Duration),
+}
+
+impl Default for LoadMeter {
+    fn default() -> LoadMeter {
+        let mut system = System::new().ok();
+        system.iter_mut().for_each(System::refresh_cpu_usage);
+        LoadMeter { system, before: (Instant::now(), cpu_time()) }
+    }
+}
+
+impl LoadMeter {
+    /// The load since the last call, which should be at least a second ago.
+    pub fn measure(&mut self) -> Load {
+        let now = (Instant::now(), cpu_time());
+        let (at, used) = std::mem::replace(&mut self.before, now);
+        let own_cores = now.1.saturating_sub(used).as_secs_f64() / (now.0 - at).as_secs_f64().max(1e-3);
+        let Some(system) = &mut self.system else { return Load { own_cores, ..Load::default() } };
+        system.refresh_cpu_usage();
+        let all: f64 = system.cpus().iter().map(|cpu| f64::from(cpu.usage()) / 100.0).sum();
+        let other_cores = (!system.cpus().is_empty()).then_some((all - own_cores).max(0.0));
+        let memory = sysinfo::get_current_pid().ok().and_then(|pid| {
+            let wanted = ProcessRefreshKind::nothing().without_tasks().with_memory();
+            system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, wanted);
+            system.process(pid).map(sysinfo::Process::memory)
+        });
+        Load { own_cores, other_cores, memory }
+    }
+}
