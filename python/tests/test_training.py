@@ -33,7 +33,6 @@ def test_two_peers_find_the_weights_of_a_shared_dataset(folders, method):
     model, seen = train_together(folders, [regression()] * 2, epochs=16, method=method)
     # The error depends on the steps at which updates arrive. SparseLoCo sends only one of the 25 values at a time.
     assert error_of(model) < (0.4 if method == "sparse-loco" else 0.1)
-    print("error", error_of(model))
     assert min(map(len, seen)) > 1000
 
 

@@ -80,10 +80,8 @@ fn another_peer_continues_from_its_folder_and_a_third_joins_it() {
     let mut joiner = Running::start(["join", &invitation, "--dir", text(&third)].into_iter().chain(LISTEN));
     joiner.until("a block that counts both", |line| line["event"] == "block" && line["counted"] == 2);
     joiner.event("block");
-    // A folder with a running node cannot create a session, but another folder can use it as the parent.
+    // Another folder can use a running session as the parent.
     let other = orphaned.dir("other");
-    let in_use = ["new", "third", "--from", "again", "--dir", text(&heir)];
-    run(in_use.into_iter().chain(LISTEN)).refused(1, &["in use by process"]);
     let running = find(&heir, Some("again")).unwrap();
     let read = ["new", "third", "--from", text(running.path()), "--dir", text(&other), "--print-manifest"];
     assert!(run(read).done().contains("[origin.session]"));

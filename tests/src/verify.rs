@@ -110,9 +110,10 @@ fn every_flip_is_found(session: &SessionFolder) {
 
 /// Whether a problem names the damaged file and the height or root that it concerns.
 fn names(problems: &[Problem], path: &Path) -> bool {
-    problems
-        .iter()
-        .any(|problem| problem.file == path && (problem.height.is_some() || problem.root.is_some()))
+    let concerns_all = path.ends_with("chain/start");
+    problems.iter().any(|problem| {
+        problem.file == path && (problem.height.is_some() || problem.root.is_some() || concerns_all)
+    })
 }
 
 fn flip(path: &PathBuf, offset: u64, bit: u8) {

@@ -16,6 +16,7 @@ use super::output::{Output, Progress};
 use super::report::short;
 use super::settings::{Config, Settings, SettingsWithProxy};
 use crate::control::Proxy;
+use crate::privacy::Ledger;
 use crate::session::node::Reading;
 use crate::store::{Folder, SessionFolder};
 
@@ -144,6 +145,16 @@ impl Host {
         match self {
             Host::Own(foreground) => foreground.node().folder(),
             Host::Other(node) => &node.folder,
+        }
+    }
+
+    /// Checks that a new session can take over its parent's privacy budget, if there is one. A running node might spend it too.
+    pub(super) fn check_inheritance(&self, parent: Option<&SessionFolder>) -> Result<(), CommandError> {
+        match (self, parent) {
+            (Host::Other(_), Some(parent)) if Ledger::open(parent)?.is_some() => Err(CommandError::Failed(
+                "this session takes over another one's privacy budget, so end the running node first with `driftless stop`".into(),
+            )),
+            _ => Ok(()),
         }
     }
 

@@ -9,12 +9,11 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::election::{Committees, Sitting};
 use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::agreed::transition::{self, Plan};
-use driftless_protocol::session::credit::Credit;
 
 use super::{Problem, list};
 use crate::offline::OfflineError;
 use crate::store::{
-    self, ChainReader, Listing, ReadBlock, SessionFolder, TornTail, control_records, plain, read_committees,
+    ChainReader, Listing, ReadBlock, SessionFolder, TornTail, control_records, plain, read_committees,
     read_listing, read_record, snapshot_heights, snapshot_path,
 };
 
@@ -170,15 +169,4 @@ fn is_running(folder: &SessionFolder) -> bool {
     let data = folder.path().parent().and_then(Path::parent);
     let lock = data.and_then(|data| plain::open(&data.join("lock")).ok());
     lock.is_some_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
-}
-
-/// The members' stored totals, with the blocks since.
-pub(crate) fn credit(folder: &SessionFolder, charter: &Charter) -> Result<Credit, OfflineError> {
-    let mut credit = store::credit::read(folder).unwrap_or_default();
-    follow(folder, charter, &mut Vec::new(), &mut |Followed { read, before, .. }| {
-        if let Some(before) = before {
-            credit.add(charter, before, &read.block.block);
-        }
-    })?;
-    Ok(credit)
 }

@@ -6,6 +6,7 @@
 //! signatures of contributions, their weights and the digests. `parent` checks the state that the session was
 //! created from.
 
+mod credit;
 mod files;
 mod follow;
 mod parent;
@@ -15,7 +16,7 @@ mod replay;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub(crate) use follow::credit;
+pub(crate) use credit::credit;
 pub use follow::{Followed, follow};
 pub use parent::FoundedOn;
 

@@ -81,7 +81,7 @@ pub use context::{Absence, Options, WRITES_PER_DAY};
 #[doc(hidden)]
 pub use contribute::release::{Hold, ReleaseRule};
 #[doc(hidden)]
-pub use machines::credit;
+pub use message::credit;
 pub use obstacle::Obstacle;
 pub use status::Status;
 

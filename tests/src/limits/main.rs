@@ -184,7 +184,7 @@ fn size(folder: &Path) -> u64 {
 }
 
 fn disk(heights: u64) -> Result<bool, Failure> {
-    let mut pair = Pair::start("--model gpt:1-1-8-4 --method streaming-diloco --period 1 --batch 1", "")?;
+    let mut pair = Pair::start("--model gpt:1-1-8-4 --period 2 --batch 1", "")?;
     let mut sizes = Vec::new();
     for height in [heights / 10, heights] {
         while pair.user.height() < height {

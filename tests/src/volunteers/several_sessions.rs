@@ -40,7 +40,7 @@ fn a_waiting_node_takes_over_sessions_and_outlasts_them() {
 }
 
 #[test]
-fn removing_a_private_session_does_not_renew_its_budget() {
+fn neither_a_second_session_nor_removal_renews_a_privacy_budget() {
     let (creator, site) = (User::new(), User::new());
     let options =
         format!("--data text.txt --model {} --batch 2 --period 2 --least-step 100000", super::SMALL);
@@ -49,6 +49,8 @@ fn removing_a_private_session_does_not_renew_its_budget() {
     let join = format!("join {} --data text.txt", invitation.as_str().unwrap());
     let mut second = site.starts(&format!("{join} --privacy-budget 8"));
     second.event("announced");
+    second.event("block");
+    site.runs("new heir --from ward --data text.txt").refused(1, &["privacy budget", "driftless stop"]);
     second.interrupt();
     let released = || site.objects("audit").pop().unwrap()["released"].as_u64().unwrap();
     let before = released();

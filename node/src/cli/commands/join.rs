@@ -127,6 +127,8 @@ pub(crate) async fn run(
             }
         }
     }
+    let parent = manifest.manifest().origin.parent().filter(|_| !own.exists());
+    host.check_inheritance(parent.map(|parent| own.beside(parent.session)).as_ref())?;
     terms::accept(&own, &manifest, &extra.terms, options.privacy.terms(), output)?;
     host.download(&invitation, (&options.data, &extra.columns), &typed, output).await?;
     kept::keep(&own, &typed, Some(&invitation.to_text()?))?;

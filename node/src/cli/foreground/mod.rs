@@ -372,6 +372,9 @@ impl Foreground {
         self.progress.clear();
         self.node.clone().shutdown().await;
         self.steer().await;
+        self.requests.close();
+        while self.requests.try_recv().is_ok() {}
+        self.server.flush().await;
         let failed =
             std::mem::take(&mut self.sessions).into_values().filter_map(|hosted| hosted.outcome?.err());
         self.failure.take().into_iter().chain(failed).next().map_or(Ok(()), Err)

@@ -2,13 +2,14 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use driftless_platform::{LocalListener, LocalStream, blocking_copy};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::{Question, Request, VERSION, Verb};
@@ -20,6 +21,7 @@ const MAX_REQUEST: u64 = 1 << 20;
 const CLIENTS: usize = 32;
 /// Timeout for a client to send its request, and to take its reply.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
+const LAST_REPLIES: Duration = Duration::from_secs(1);
 
 /// The socket server. Dropping it removes the socket file.
 #[derive(Debug)]
@@ -27,6 +29,8 @@ pub struct Server {
     path: PathBuf,
     task: JoinHandle<()>,
     requests: mpsc::Sender<Request>,
+    /// Each client holds a permit.
+    clients: Arc<Semaphore>,
 }
 
 impl Server {
@@ -42,8 +46,14 @@ impl Server {
         }
         let listener = listener.map_err(|source| StoreError::Io { path: path.clone(), source })?;
         let (requests, receiver) = mpsc::channel(CLIENTS);
-        let task = tokio::spawn(accept(listener, requests.clone()));
-        Ok((Server { path, task, requests }, receiver))
+        let clients = Arc::new(Semaphore::new(CLIENTS));
+        let task = tokio::spawn(accept(listener, requests.clone(), clients.clone()));
+        Ok((Server { path, task, requests, clients }, receiver))
+    }
+
+    /// Waits briefly until all clients have their replies, which an exiting process would otherwise cut off.
+    pub(crate) async fn flush(&self) {
+        let _ = timeout(LAST_REPLIES, self.clients.acquire_many(CLIENTS as u32)).await;
     }
 
     /// The queue of requests, which the dashboard uses too.
@@ -66,21 +76,23 @@ impl Drop for Server {
     }
 }
 
-async fn accept(mut listener: LocalListener, requests: mpsc::Sender<Request>) {
-    let mut clients = JoinSet::new();
+async fn accept(mut listener: LocalListener, requests: mpsc::Sender<Request>, clients: Arc<Semaphore>) {
     loop {
-        tokio::select! {
-            accepted = listener.accept(), if clients.len() < CLIENTS => match accepted {
-                Ok(stream) => drop(clients.spawn(serve(stream, requests.clone()))),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection on the local socket");
-                    // Out of file descriptors, most likely: do not spin.
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-            },
-            Some(served) = clients.join_next() => if let Ok(Err(error)) = served {
-                tracing::debug!(%error, "a local client disconnected");
-            },
+        match listener.accept().await {
+            Ok(stream) => {
+                let (permit, requests) = (clients.clone().acquire_owned().await, requests.clone());
+                tokio::spawn(async move {
+                    if let Err(error) = serve(stream, requests).await {
+                        tracing::debug!(%error, "a local client disconnected");
+                    }
+                    drop(permit);
+                });
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection on the local socket");
+                // Out of file descriptors, most likely: do not spin.
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
         }
     }
 }

@@ -7,6 +7,7 @@
 mod act;
 mod credit;
 mod gossip;
+mod incoming;
 mod invited;
 mod members;
 mod neighbours;
@@ -27,7 +28,6 @@ use driftless_protocol::basics::time::Time;
 use driftless_protocol::session::Session;
 use driftless_protocol::session::credit::DisplayName;
 use driftless_protocol::session::event::{Ending, Input};
-use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
@@ -35,7 +35,7 @@ use tokio::task::AbortHandle;
 use super::node::Traffic;
 use super::wait::Scene;
 use crate::blobs::{BlobEvent, DataPlane};
-use crate::control::{Control, GossipId, ReplyHandle, Verdict};
+use crate::control::{Control, GossipId, ReplyHandle};
 use crate::engine::script::ScriptPort;
 use crate::engine::thread::ComputeWorker;
 use crate::privacy::Site;
@@ -275,80 +275,6 @@ impl Driver {
         self.session.handle_input(now, input);
     }
 
-    fn net_event(&mut self, event: NetEvent) {
-        match event {
-            NetEvent::Message { from, bytes, gossip: Some(id) } => match self.session.decipher(&bytes) {
-                Some(message) => self.message(from, &message, Some(id)),
-                None => self.parts.control.report(id, Verdict::Ignore),
-            },
-            NetEvent::Message { from, bytes, gossip: None } => self.message(from, &bytes, None),
-            NetEvent::Request { from, bytes, reply } => self.serve(from, &bytes, reply),
-            NetEvent::Connected { peer, seen } => {
-                self.addresses.connected(peer, seen);
-                self.greet(peer);
-                // A direct connection has replaced a relayed one, so the peer's address is now known.
-                if self.addresses.has_greeted(&peer) {
-                    self.reach_out(peer);
-                }
-            }
-            NetEvent::Disconnected { peer } => self.disconnected(peer),
-            NetEvent::Restarted { peer, seen, at } => {
-                self.parts.plane.forget_before(&peer, at);
-                self.addresses.disconnected(peer);
-                self.addresses.connected(peer, seen);
-                self.greet(peer);
-                self.feed(Input::Restarted(peer));
-            }
-        }
-    }
-
-    fn disconnected(&mut self, peer: PeerKey) {
-        // The peer may return from a new address long before the data plane notices that the old one is dead.
-        self.parts.plane.forget_before(&peer, Instant::now());
-        self.addresses.disconnected(peer);
-        self.feed(Input::Disconnected(peer));
-    }
-
-    fn message(&mut self, from: PeerKey, bytes: &[u8], gossip: Option<GossipId>) {
-        let message = Message::from_bytes(bytes);
-        let gossiped = gossip.is_some();
-        if let Some(id) = gossip {
-            let verdict = match &message {
-                Ok(message) if self.session.vouches_for(message) => Verdict::Accept,
-                Ok(_) => Verdict::Ignore,
-                Err(_) => Verdict::Reject,
-            };
-            self.parts.control.report(id, verdict);
-        }
-        let admissions = self.parts.members.admissions();
-        match message {
-            Ok(message) if !may_come_unasked(&message, gossiped) => {
-                tracing::debug!(from = %from.short(), "ignoring unrequested blocks");
-            }
-            Ok(Message::Show(shown)) => {
-                if self.parts.members.invite(from, &shown) && !self.addresses.has_greeted(&from) {
-                    self.greet(from);
-                }
-            }
-            Ok(_) if !self.parts.members.hears(&from) => {
-                tracing::debug!(from = %from.short(), "ignoring a non-member's message in a closed session");
-            }
-            Ok(Message::Hello { data, known }) => self.hello(from, &data, known),
-            Ok(Message::DialBack) => self.dial_back(from),
-            Ok(Message::Redeemed { ticket, guest }) => {
-                admissions.inspect(|admissions| admissions.redemption_received(from, (ticket, guest)));
-            }
-            Ok(Message::Revoke(word))
-                if admissions
-                    .is_some_and(|admissions| !admissions.allows_revocation(word.by, word.content.key)) =>
-            {
-                tracing::debug!(from = %from.short(), "ignored a delegate's revocation of a key that is not its own");
-            }
-            Ok(message) => self.feed(Input::Message { from, message }),
-            Err(error) => tracing::debug!(from = %from.short(), %error, "ignoring an invalid message"),
-        }
-    }
-
     fn now(&self) -> Time {
         Time(u64::try_from(self.origin.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
@@ -372,37 +298,9 @@ impl Driver {
     }
 }
 
-/// Whether an unsolicited message is processed. Unsolicited blocks would force many signature checks, and a
-/// block sent to one peer alone would make it believe that the others have it too.
-fn may_come_unasked(message: &Message, gossiped: bool) -> bool {
-    match message {
-        Message::Block(_) => gossiped,
-        Message::Blocks(_) | Message::Snapshot(_) => false,
-        _ => true,
-    }
-}
-
 async fn sleep_until(deadline: Option<tokio::time::Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use driftless_protocol::session::message::BlockReply;
-
-    use super::*;
-
-    #[test]
-    fn blocks_come_as_answers_and_as_gossip() {
-        let blocks = Message::Blocks(BlockReply { blocks: Vec::new(), head: 9 });
-        for gossiped in [false, true] {
-            assert!(
-                !may_come_unasked(&blocks, gossiped) && !may_come_unasked(&Message::Snapshot(None), gossiped)
-            );
-            assert!(may_come_unasked(&Message::Head { height: 9 }, gossiped));
-        }
     }
 }

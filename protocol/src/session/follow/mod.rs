@@ -13,7 +13,7 @@ mod swarm;
 pub use super::machines::{cadence, catch_up, writes};
 
 use super::context::Context;
-use super::machines::credit::Credit;
+use super::message::credit::Credit;
 use crate::basics::holdings::Tell;
 use crate::basics::time::Time;
 use applying::Applying;

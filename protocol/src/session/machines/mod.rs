@@ -6,6 +6,5 @@ pub mod batch;
 pub mod cadence;
 pub mod catch_up;
 pub mod consensus;
-pub mod credit;
 pub mod worker;
 pub mod writes;

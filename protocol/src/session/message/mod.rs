@@ -1,5 +1,7 @@
 //! The messages peers exchange on the control plane, and their sizes.
 
+#[doc(hidden)]
+pub mod credit;
 #[cfg(test)]
 mod tests;
 
@@ -15,7 +17,7 @@ use crate::agreed::limits::{self, check_block, check_certified, check_payload, i
 use crate::agreed::membership::MAX_MEMBERS;
 use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::wire::{WireError, decode, encode};
-use crate::session::machines::credit::{Credit, DisplayName};
+use credit::{Credit, DisplayName};
 
 /// A control-plane message.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]

@@ -221,6 +221,7 @@ pub(crate) async fn run(
     warn_of_bytes(founding.manifest.manifest(), output);
     let own = folder.session(founding.manifest.id());
     let parent = from::parent_folder(options, founding.manifest.manifest(), &folder)?;
+    host.check_inheritance(parent.as_ref())?;
     kept::promise(&own, founding.manifest.manifest(), options.privacy.terms(), parent.as_ref(), output)?;
     let session = create_session(&folder, &founding.manifest, &founding.files)?;
     adopt_texts(&folder, &founding, scratch.path())?;
