@@ -4,9 +4,8 @@ use std::io::{BufRead, BufReader, PipeReader, PipeWriter, Write};
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
-use driftless_tests::peers::program::{TIMEOUT, kill, path, run, text};
+use driftless_tests::peers::program::{eventually, kill, path, run, text};
 use serde_json::Value;
 
 /// A node that is killed when the test ends.
@@ -25,18 +24,6 @@ fn full_pipe() -> (PipeReader, PipeWriter) {
     let capacity = unsafe { libc::fcntl(writer.as_raw_fd(), libc::F_GETPIPE_SZ) };
     writer.write_all(&vec![b'\n'; usize::try_from(capacity).unwrap()]).unwrap();
     (reader, writer)
-}
-
-/// A node that cannot report anything can only be asked.
-fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(answer) = ask() {
-            return answer;
-        }
-        assert!(Instant::now() < end, "{what} did not happen in {TIMEOUT:?}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
 }
 
 /// Starts a session, and returns once `status` shows that it has certified a few blocks.

@@ -11,6 +11,7 @@ use super::commands::sessions::text_of;
 use super::download::{Inspection, download, inspect};
 use super::error::CommandError;
 use super::foreground::{Foreground, Opening};
+use super::kept::no_privacy;
 use super::local_socket::{Handover, Question, Verb, ask};
 use super::output::{Output, Progress};
 use super::report::short;
@@ -151,7 +152,7 @@ impl Host {
     /// Checks that a new session can take over its parent's privacy budget, if there is one. A running node might spend it too.
     pub(super) fn check_inheritance(&self, parent: Option<&SessionFolder>) -> Result<(), CommandError> {
         match (self, parent) {
-            (Host::Other(_), Some(parent)) if Ledger::open(parent)?.is_some() => Err(CommandError::Failed(
+            (Host::Other(_), Some(parent)) if Ledger::open(parent).map_err(no_privacy)?.is_some() => Err(CommandError::Failed(
                 "this session takes over another one's privacy budget, so end the running node first with `driftless stop`".into(),
             )),
             _ => Ok(()),

@@ -248,6 +248,19 @@ impl Drop for Running {
     }
 }
 
+/// Repeats a question about something that no event reports.
+#[track_caller]
+pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
+    let end = Instant::now() + TIMEOUT;
+    loop {
+        if let Some(answer) = ask() {
+            return answer;
+        }
+        assert!(Instant::now() < end, "{what} did not happen in {TIMEOUT:?}");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
 /// Sends a signal to a process that a test started, directly or through the program.
 pub fn kill(pid: u32, signal: i32) {
     // SAFETY: a plain system call.

@@ -10,9 +10,8 @@ mod terminal;
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
-use driftless_tests::peers::program::{Outcome, Running, SMALL, TIMEOUT, folder_with_text, path};
+use driftless_tests::peers::program::{Outcome, Running, SMALL, eventually, folder_with_text, path};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -76,19 +75,6 @@ impl User {
 /// The command that creates a small session. Its steps sleep, which leaves the cores to other tests.
 fn new(name: &str) -> String {
     format!("new '{name}' --data text.txt --model {SMALL} --period 2 --batch 2 --least-step 100000")
-}
-
-/// Repeats a question about something that no event reports.
-#[track_caller]
-fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(answer) = ask() {
-            return answer;
-        }
-        assert!(Instant::now() < end, "{what} did not happen in {TIMEOUT:?}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
 }
 
 /// Reads until this peer waits for a reason that contains `phrase`.

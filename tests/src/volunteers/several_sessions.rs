@@ -1,6 +1,6 @@
 //! `new`, `join` and `run NAME` hand their session to the running node, and `remove` deletes one.
 
-use super::{User, both_are_counted, new};
+use super::{User, both_are_counted, eventually, new};
 
 #[test]
 fn a_waiting_node_takes_over_sessions_and_outlasts_them() {
@@ -37,6 +37,21 @@ fn a_waiting_node_takes_over_sessions_and_outlasts_them() {
     assert_eq!(node.wait(), Some(0));
     let log = std::fs::read_to_string(user.dir().join("logs/driftless.log")).unwrap();
     assert!(log.contains("theirs: left the session") && !log.contains("driftless1-"), "{log}");
+}
+
+#[test]
+fn interrupting_a_join_ends_its_download_in_the_running_node() {
+    let (creator, user) = (User::new(), User::new());
+    let (_first, invitation) = creator.creates("theirs");
+    let mut node = user.starts("run --wait");
+    node.event("started");
+    let join = user.starts(&format!("join {invitation} --down 2kbit"));
+    let states =
+        || user.objects("status").iter().map(|status| status["state"].to_string()).collect::<String>();
+    eventually("the download", || states().contains("fetching").then_some(()));
+    drop(join);
+    eventually("its end", || states().is_empty().then_some(()));
+    assert_eq!(user.objects("list")[0]["sessions"], serde_json::json!([]));
 }
 
 #[test]

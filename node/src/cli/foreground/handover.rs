@@ -17,7 +17,7 @@ use crate::session::node::{Node, Reading};
 
 impl Foreground {
     /// Starts an `inspect` or `fetch`, which answers when it is done.
-    pub(super) async fn start_errand(&mut self, request: Request) {
+    pub(super) async fn start_errand(&mut self, mut request: Request) {
         let handover = request.question.handover.clone().unwrap_or_default();
         let invitation = Invitation::from_text(&handover.invitation).map_err(|error| error.to_string());
         let invitation = match self.go_online().await.and(invitation) {
@@ -43,7 +43,10 @@ impl Foreground {
         tokio::spawn(async move {
             let answer = match request.question.command {
                 Verb::Inspect => inspect(&node, &invitation).await.map(|inspection| json!(inspection)),
-                _ => fetch(&node, &invitation, &handover, &progress).await,
+                _ => tokio::select! {
+                    answer = fetch(&node, &invitation, &handover, &progress) => answer,
+                    () = request.abandoned() => return,
+                },
             };
             drop((progress, errand));
             request.answer(answer.map(|object| vec![object]).map_err(|error| error.to_string()));

@@ -199,6 +199,11 @@ impl Request {
         answered.await.unwrap_or_else(|_| Err("the node is stopping".into()))
     }
 
+    /// Resolves when the client no longer waits for the answer.
+    pub(crate) async fn abandoned(&mut self) {
+        self.answer.closed().await;
+    }
+
     /// Replies with objects or an error message.
     pub fn answer(self, result: Result<Vec<Value>, String>) {
         // The client may have disconnected.

@@ -109,6 +109,11 @@ async fn serve(mut stream: LocalStream, requests: mpsc::Sender<Request>) -> io::
             }
             attached
         }
+        // The user may interrupt a download.
+        Ok(question) if question.command == Verb::Fetch => tokio::select! {
+            result = Request::submit(&requests, question, None) => result,
+            _ = stream.read_u8() => return Ok(()),
+        },
         Ok(question) => Request::submit(&requests, question, None).await,
     };
     timeout(CLIENT_TIMEOUT, stream.write_all(reply_text(result).as_bytes())).await??;
