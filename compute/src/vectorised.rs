@@ -4,6 +4,8 @@
 //! function's body with AVX2 and with AVX-512, and calls the widest version that the CPU supports. Inside the body,
 //! the constant `FMA` says whether [`fused`](crate::cpu::math::fused) may use the instruction.
 
+#![cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "only x86-64 has several levels"))]
+
 /// The vector instructions that the kernels are compiled for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Level {
