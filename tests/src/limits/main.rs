@@ -27,7 +27,7 @@ struct Arguments {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Check {
-    /// The busiest ten seconds in five minutes, after `set` has lowered the caps of a running member.
+    /// The busiest ten seconds in five minutes, after `set` has capped a running member's upload or download.
     Bandwidth,
     /// The CPU time under `set --cpu`.
     Cpu,
@@ -116,7 +116,7 @@ fn main() -> ExitCode {
     exit_code(checks.iter().try_fold(true, |all, check| {
         Ok(all
             & match check {
-                Check::Bandwidth => bandwidth()?,
+                Check::Bandwidth => bandwidth("up", 0)? & bandwidth("down", 1)?,
                 Check::Cpu => cpu()?,
                 Check::Pause => pause()?,
                 Check::Disk => disk(arguments.heights)?,
@@ -124,27 +124,23 @@ fn main() -> ExitCode {
     }))
 }
 
-fn bandwidth() -> Result<bool, Failure> {
+/// Caps one direction only, since a capped download also holds back the upload.
+fn bandwidth(direction: &str, counter: usize) -> Result<bool, Failure> {
     let mut pair = Pair::start("--method streaming-diloco --codec f32 --period 4 --batch 1", "")?;
-    pair.user.asks("set --up 2Mbit --down 2Mbit").done();
+    pair.user.asks(&format!("set --{direction} 2Mbit")).done();
     pair.pass(Duration::from_secs(10));
     let mut sample = || {
         pair.pass(Duration::from_millis(250));
-        (Instant::now(), pair.traffic())
+        (Instant::now(), pair.traffic()[counter])
     };
     let samples: Vec<_> = (0..1200).map(|_| sample()).collect();
-    let rate = |samples: &[(Instant, [f64; 2])], way: usize| {
+    let rate = |samples: &[(Instant, f64)]| {
         let (first, last) = (samples[0], samples[samples.len() - 1]);
-        (last.1[way] - first.1[way]) / (last.0 - first.0).as_secs_f64() / CAP
+        (last.1 - first.1) / (last.0 - first.0).as_secs_f64() / CAP
     };
-    let [up, down] =
-        [0, 1].map(|way| samples.windows(41).map(|window| rate(window, way)).fold(0.0, f64::max));
-    println!(
-        "busiest 10 s: {up:.3} of the cap up, {down:.3} down; on average {:.3} and {:.3}",
-        rate(&samples, 0),
-        rate(&samples, 1)
-    );
-    Ok(up.max(down) <= 1.05)
+    let busiest = samples.windows(41).map(rate).fold(0.0, f64::max);
+    println!("{direction}: {busiest:.3} of the cap in the busiest 10 s, {:.3} on average", rate(&samples));
+    Ok(busiest <= 1.05)
 }
 
 fn cpu() -> Result<bool, Failure> {
@@ -163,7 +159,8 @@ fn pause() -> Result<bool, Failure> {
     pair.pass(Duration::from_secs(320));
     let [cores, memory, _] = pair.cost("paused while the session trains");
     pair.owner.asks("pause").done();
-    pair.pass(Duration::from_secs(10));
+    // The last state is still saved after the session has come to rest.
+    pair.pass(2 * MINUTE);
     pair.cost("paused in an idle session");
     pair.user.asks("pause --offline").done();
     pair.pass(Duration::from_secs(5));

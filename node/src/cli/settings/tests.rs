@@ -63,6 +63,6 @@ fn limits_of_the_whole_machine_point_to_set() {
     );
     assert_eq!(
         refused(NetworkArguments { hours: Some("22-7".into()), ..none() }),
-        "--hours is not available yet"
+        "--hours limits the whole machine; use `driftless set --hours`"
     );
 }
