@@ -63,8 +63,14 @@ class Node:
             code = None if self._process is None else self._process.poll()
             status = self.status()
             if status is not None and "socket" in status:
-                with contextlib.suppress(EOFError):
+                try:
                     return Connection(status["socket"], self.session)
+                except EOFError:
+                    pass
+                except DriftlessError:
+                    # A session that has just ended refuses scripts, and its exit code tells whether that is an error.
+                    if self.status() is not None:
+                        raise
             if self._process is None and status is None:
                 raise self.failure()
             if code is not None and (code != 0 or status is None):

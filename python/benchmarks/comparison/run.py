@@ -22,7 +22,7 @@ HERE = Path(__file__).parent
 CONTENDERS = [
     "driftless {}",
     'driftless {"method": "tern-loco"}',
-    'torchft {"outer_learning_rate": 0.7, "outer_momentum": 0.9}',
+    'torchft {"outer_learning_rate": 1.0, "outer_momentum": 0.5}',
     'hivemind {"compression": "Float16Compression"}',
 ]
 

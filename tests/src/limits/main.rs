@@ -180,28 +180,33 @@ fn size(folder: &Path) -> u64 {
         .sum()
 }
 
+/// The session has one member, since a second one makes each block cost six times as much CPU time.
 fn disk(heights: u64) -> Result<bool, Failure> {
-    let mut pair = Pair::start("--model gpt:1-1-8-4 --period 2 --batch 1", "")?;
+    let internet = Internet::build()?;
+    let link = internet.link(Families::V4)?;
+    let user = Person::at(&link.end);
+    let (mut member, _) = user.creates_at("--model gpt:1-1-8-4 --period 2 --batch 1", "");
     let mut sizes = Vec::new();
     for height in [heights / 10, heights] {
-        while pair.user.height() < height {
-            pair.pass(Duration::from_secs(1));
+        while user.height() < height {
+            member.within(Duration::from_secs(1), |_| false);
+            member.said.clear();
         }
-        pair.owner.asks("pause").done();
-        pair.member.interrupt();
-        sizes.push(size(&pair.user.dir()));
+        member.interrupt();
+        let bytes = size(&user.dir());
         let begun = Instant::now();
-        pair.member = pair.user.starts("run");
-        pair.member.event("trained");
+        member = user.starts("run");
+        member.event("trained");
         let restart = begun.elapsed();
-        let reached = pair.user.height();
+        let reached = user.height();
         let status = begun.elapsed() - restart;
         println!(
             "height {reached}: {:.1} MB, restart {restart:.2?}, status {status:.2?}",
-            sizes[sizes.len() - 1] as f64 / 1e6
+            bytes as f64 / 1e6
         );
-        pair.owner.asks("resume").done();
+        sizes.push(bytes);
     }
-    println!("{}", pair.user.asks("verify --replay").done().trim());
+    member.interrupt();
+    println!("{}", user.asks("verify --replay").done().trim());
     Ok(sizes[1] <= 2 * sizes[0])
 }
