@@ -22,16 +22,16 @@ def train(options: list[str], joiner: list[str]) -> str:
             assert creator.stdout is not None
             events = map(json.loads, creator.stdout)
             invitation = next(event["invitation"] for event in events if event["event"] == "founded")
-            # The creator waits for the joiner's first steps, since Python takes long to start.
+            # The creator waits for the joiner, since Python takes long to start.
             ask(first, "pause")
             with subprocess.Popen([*joiner, "join", invitation, f"--dir={second}", *NODE], stdout=subprocess.DEVNULL):
-                next(event for event in events if event["event"] == "block" and event["tokens"] > 0)
+                next(event for event in events if event["event"] == "block" and len(ask(first, "members")) == 2)
                 ask(first, "resume")
                 list(events)
         one, other = (ask(folder, "eval")[-1] for folder in (first, second))
         assert one["digest"] == other["digest"]
         tokens = [member["total_tokens"] for member in ask(first, "members", "--former")]
-        return f"one digest, loss {one['loss']:.4f} from {one['loss_before']:.4f}, tokens per peer {tokens}"
+        return f"one digest, loss {one['loss']:.4f}, tokens per peer {tokens}"
 
 
 def main() -> None:
