@@ -1,4 +1,4 @@
-//! The machine's memory, disk, processors and battery.
+//! The machine's memory, disk, CPUs and battery.
 
 use std::io;
 use std::path::Path;
