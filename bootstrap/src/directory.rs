@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use driftless_network::control::Control;
 use driftless_network::directory::{Listed, to_bytes};
 use driftless_protocol::agreed::charter::Charter;
-use driftless_protocol::agreed::manifest::SignedManifest;
+use driftless_protocol::agreed::manifest::{Manifest, SignedManifest};
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
@@ -114,6 +114,10 @@ async fn ask(control: Control, known: Arc<Mutex<BTreeMap<Hash, Entry>>>, session
 
 fn read(session: Hash, reply: &[u8]) -> Option<Entry> {
     let Ok(Message::Manifest(manifest)) = Message::from_reply_bytes(reply) else { return None };
+    // Any peer can have a session listed, so its manifest must be small.
+    if manifest.len() > Manifest::MAX_BYTES {
+        return None;
+    }
     let signed = SignedManifest::open(&manifest, session).ok()?;
     let charter = Charter::new(signed.manifest().clone()).ok()?;
     Some(match charter.token_issuer() {

@@ -7,6 +7,7 @@ use crate::cpu::Buffer;
 use crate::cpu::CpuEngine;
 use crate::cpu::matmul::{Matrix, Write, multiply};
 use crate::engine::{Batch, EngineError, EngineOptions};
+use crate::huggingface::MappedModel;
 use crate::model::{Family, Shape};
 use crate::optimizer::Optimizer;
 use crate::rng;
@@ -77,11 +78,28 @@ pub fn run(
     threads: usize,
     seconds: f64,
 ) -> Result<BenchReport, EngineError> {
-    let shape = shape.into();
+    run_with_base(shape.into(), None, batch, threads, seconds)
+}
+
+/// As [`run`], with the frozen base model of a shape that has LoRA adapters.
+///
+/// # Errors
+/// As [`run`].
+#[doc(hidden)]
+pub fn run_with_base(
+    shape: Shape,
+    base: Option<MappedModel>,
+    batch: usize,
+    threads: usize,
+    seconds: f64,
+) -> Result<BenchReport, EngineError> {
     let work = Work::of(&shape)?;
     let mut engine =
         CpuEngine::new(shape, EngineOptions { threads, batch, optimizer: Optimizer::default() })?;
     engine.write(0..engine.parameter_count(), &rng::initialise(shape, 1));
+    if let Some(base) = base {
+        engine.map_base(base.into());
+    }
     let mut random = rng::stream([2; 32], 0);
     let mut losses = Vec::new();
     let mut step = || {

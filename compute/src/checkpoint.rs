@@ -14,10 +14,12 @@
 //!   hidden and context; vocabulary x 2 (plus 1 if the head is tied) and theta.
 //! - 5: any other language model. The other four numbers are a hash of its settings.
 
+use crate::engine::EngineOptions;
 use crate::model::{
     CnnShape, DecoderShape, Family, GptShape, LanguageShape, LlamaShape, LogisticShape, MlpShape,
-    RopeScaling, Shape,
+    RopeScaling, Shape, TrainedShape,
 };
+use std::ops::Range;
 use thiserror::Error;
 
 const MAGIC: [u8; 8] = *b"drftless";
@@ -123,79 +125,127 @@ fn llama(shape: &LlamaShape) -> [u64; 5] {
     ]
 }
 
-/// The number of values written at a time.
+/// The number of values that are written or read at a time.
 const PART: usize = 1 << 18;
 
-/// Encodes the optimizer's step count, the parameters and both moments, which may be empty.
-pub(crate) fn save(shape: &Shape, steps: u64, arrays: [&[f32]; 3]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(length(arrays));
-    save_to(shape, steps, arrays, &mut |part| bytes.extend_from_slice(part));
-    bytes
+/// Gets the values of a range of an array.
+type Visitor<'a> = dyn FnMut(usize, Range<usize>, &[f32]) + 'a;
+
+/// The contents of one engine's checkpoints. Array 0 is the parameters, and 1 and 2 are the moments.
+pub(crate) struct Layout {
+    shape: Shape,
+    lengths: [usize; 3],
 }
 
-/// Passes the bytes of [`save`] to `put` in pieces.
-pub(crate) fn save_to(shape: &Shape, steps: u64, arrays: [&[f32]; 3], put: &mut dyn FnMut(&[u8])) {
-    let mut hasher = blake3::Hasher::new();
-    let mut put_hashed = |part: &[u8]| {
-        hasher.update(part);
-        put(part);
-    };
-    let (version, numbers) = header(shape);
-    put_hashed(&MAGIC);
-    put_hashed(&version.to_le_bytes());
-    put_hashed(&steps.to_le_bytes());
-    put_hashed(&numbers.map(u64::to_le_bytes).concat());
-    let mut bytes = Vec::with_capacity(4 * PART);
-    for part in arrays.into_iter().flat_map(|values| values.chunks(PART)) {
-        bytes.clear();
-        bytes.extend(part.iter().flat_map(|value| value.to_le_bytes()));
-        put_hashed(&bytes);
+impl Layout {
+    pub(crate) fn of(trained: &TrainedShape, options: &EngineOptions) -> Layout {
+        let all = trained.parameter_count();
+        let moments = if options.optimizer.has_moments() { all } else { 0 };
+        Layout { shape: *trained.shape(), lengths: [all, moments, moments] }
     }
-    let hash = hasher.finalize();
-    put(hash.as_bytes());
-}
 
-/// Reads the arrays that [`save`] wrote; returns the optimizer's steps.
-pub(crate) fn load(shape: &Shape, arrays: [&mut [f32]; 3], bytes: &[u8]) -> Result<u64, CheckpointError> {
-    let expected = length(arrays.each_ref().map(|values| &**values));
-    let wrong_length = CheckpointError::Length { expected, got: bytes.len() };
-    let Some((magic, rest)) = bytes.split_first_chunk::<8>() else { return Err(wrong_length) };
-    if *magic != MAGIC {
-        return Err(CheckpointError::Magic);
+    /// The length of a checkpoint.
+    pub(crate) fn bytes(&self) -> usize {
+        HEADER + 4 * self.lengths.iter().sum::<usize>() + HASH
     }
-    let Some((version, rest)) = rest.split_first_chunk::<4>() else { return Err(wrong_length) };
-    let version = u32::from_le_bytes(*version);
-    if !VERSIONS.contains(&version) {
-        return Err(CheckpointError::Version(version));
+
+    /// The pieces of the arrays, in the order of a checkpoint.
+    fn parts(&self) -> impl Iterator<Item = (usize, Range<usize>)> {
+        self.lengths.into_iter().enumerate().flat_map(|(array, len)| {
+            (0..len).step_by(PART).map(move |start| (array, start..len.min(start + PART)))
+        })
     }
-    let Some((steps, rest)) = rest.split_first_chunk::<8>() else { return Err(wrong_length) };
-    let Some((numbers, rest)) = rest.split_first_chunk::<40>() else { return Err(wrong_length) };
-    let (numbers, _) = numbers.as_chunks::<8>();
-    let (own_version, own_numbers) = header(shape);
-    if version != own_version || !numbers.iter().map(|n| u64::from_le_bytes(*n)).eq(own_numbers) {
-        return Err(CheckpointError::Shape);
-    }
-    if bytes.len() != expected {
-        return Err(wrong_length);
-    }
-    let Some((content, hash)) = bytes.split_last_chunk::<HASH>() else { return Err(wrong_length) };
-    if blake3::hash(content) != blake3::Hash::from_bytes(*hash) {
-        return Err(CheckpointError::Hash);
-    }
-    let (values, _) = rest[..rest.len() - HASH].as_chunks::<4>();
-    if values.iter().any(|value| !f32::from_le_bytes(*value).is_finite()) {
-        return Err(CheckpointError::NonFinite);
-    }
-    let mut from = values.iter();
-    for into in arrays {
-        for (into, from) in into.iter_mut().zip(&mut from) {
-            *into = f32::from_le_bytes(*from);
+
+    /// Passes a checkpoint to `put` in pieces. `read` copies a range of an array.
+    pub(crate) fn save<E>(
+        &self,
+        steps: u64,
+        mut read: impl FnMut(usize, Range<usize>, &mut [f32]) -> Result<(), E>,
+        put: &mut dyn FnMut(&[u8]),
+    ) -> Result<(), E> {
+        let mut hasher = blake3::Hasher::new();
+        let mut put_hashed = |part: &[u8]| {
+            hasher.update(part);
+            put(part);
+        };
+        let (version, numbers) = header(&self.shape);
+        put_hashed(&MAGIC);
+        put_hashed(&version.to_le_bytes());
+        put_hashed(&steps.to_le_bytes());
+        put_hashed(&numbers.map(u64::to_le_bytes).concat());
+        let mut values = vec![0.0; PART.min(self.lengths[0])];
+        for (array, range) in self.parts() {
+            let values = &mut values[..range.len()];
+            read(array, range, values)?;
+            put_hashed(bytemuck::cast_slice(values));
         }
+        put(hasher.finalize().as_bytes());
+        Ok(())
     }
-    Ok(u64::from_le_bytes(*steps))
+
+    /// Reads a checkpoint of `length` bytes twice: to check it, and then to pass each range of an array to `write`.
+    /// `read` copies its bytes from an offset on. Returns the optimizer's step count.
+    pub(crate) fn load<E: From<CheckpointError>>(
+        &self,
+        length: usize,
+        mut read: impl FnMut(usize, &mut [u8]) -> Result<(), E>,
+        mut write: impl FnMut(usize, Range<usize>, &[f32]),
+    ) -> Result<u64, E> {
+        let (mut start, mut hash) = (vec![0; HEADER.min(length)], [0; HASH]);
+        read(0, &mut start)?;
+        let steps = self.check_header(&start, length)?;
+        read(length - HASH, &mut hash)?;
+        let mut values = vec![0.0_f32; PART.min(self.lengths[0])];
+        let mut visit = |each: &mut Visitor<'_>| {
+            self.parts().try_fold(HEADER, |at, (array, range)| {
+                let values = &mut values[..range.len()];
+                read(at, bytemuck::cast_slice_mut(values))?;
+                each(array, range, values);
+                Ok::<_, E>(at + 4 * values.len())
+            })
+        };
+        let (mut hasher, mut are_finite) = (blake3::Hasher::new(), true);
+        hasher.update(&start);
+        visit(&mut |_, _, values| {
+            hasher.update(bytemuck::cast_slice(values));
+            are_finite &= values.iter().all(|value| value.is_finite());
+        })?;
+        if hasher.finalize() != hash {
+            return Err(CheckpointError::Hash.into());
+        }
+        if !are_finite {
+            return Err(CheckpointError::NonFinite.into());
+        }
+        visit(&mut write)?;
+        Ok(steps)
+    }
+
+    /// Checks the first bytes of a checkpoint of `length` bytes, and returns its step count.
+    fn check_header(&self, bytes: &[u8], length: usize) -> Result<u64, CheckpointError> {
+        let wrong_length = CheckpointError::Length { expected: self.bytes(), got: length };
+        let Some((magic, rest)) = bytes.split_first_chunk::<8>() else { return Err(wrong_length) };
+        if *magic != MAGIC {
+            return Err(CheckpointError::Magic);
+        }
+        let Some((version, rest)) = rest.split_first_chunk::<4>() else { return Err(wrong_length) };
+        let version = u32::from_le_bytes(*version);
+        if !VERSIONS.contains(&version) {
+            return Err(CheckpointError::Version(version));
+        }
+        let Some((steps, rest)) = rest.split_first_chunk::<8>() else { return Err(wrong_length) };
+        let Some(numbers) = rest.first_chunk::<40>() else { return Err(wrong_length) };
+        let (own_version, own_numbers) = header(&self.shape);
+        if version != own_version || numbers[..] != own_numbers.map(u64::to_le_bytes).concat() {
+            return Err(CheckpointError::Shape);
+        }
+        if length == self.bytes() { Ok(u64::from_le_bytes(*steps)) } else { Err(wrong_length) }
+    }
 }
 
-/// Bytes of a checkpoint of these arrays.
-fn length(arrays: [&[f32]; 3]) -> usize {
-    HEADER + 4 * arrays.iter().map(|values| values.len()).sum::<usize>() + HASH
+/// Reads a checkpoint from memory, for [`Layout::load`].
+pub(crate) fn reader(bytes: &[u8]) -> impl FnMut(usize, &mut [u8]) -> Result<(), CheckpointError> {
+    |at, into| {
+        into.copy_from_slice(&bytes[at..at + into.len()]);
+        Ok(())
+    }
 }

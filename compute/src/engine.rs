@@ -10,9 +10,10 @@ pub(crate) use batch::check_tokens;
 pub use error::EngineError;
 pub use options::EngineOptions;
 
-use crate::checkpoint::CheckpointError;
+use crate::checkpoint::{self, CheckpointError, Layout};
 use crate::cpu::{CpuEngine, Score};
 use crate::gpu::GpuEngine;
+use crate::huggingface::MappedModel;
 use crate::model::{Shape, Tensor, TrainedShape};
 use std::ops::Range;
 use std::sync::Arc;
@@ -193,15 +194,39 @@ impl Engine {
         }
     }
 
+    /// As [`Engine::set_base`], for a model in its file. The CPU reads it from there.
+    ///
+    /// # Panics
+    /// If `base` has the wrong number of parameters.
+    #[doc(hidden)]
+    pub fn map_base(&mut self, base: MappedModel) {
+        match self {
+            Engine::Cpu(engine) => engine.map_base(base.into()),
+            Engine::Gpu(engine) => engine.map_base(&base),
+        }
+    }
+
     /// Saves the parameters and the optimizer as a checkpoint, which either engine can load.
     ///
     /// # Errors
     /// Fails if the GPU is lost.
     pub fn save(&mut self) -> Result<Vec<u8>, EngineError> {
+        let mut bytes = Vec::with_capacity(Layout::of(self.trained(), self.options()).bytes());
+        self.save_to(&mut |part| bytes.extend_from_slice(part))?;
+        Ok(bytes)
+    }
+
+    /// Passes the bytes of [`Engine::save`] to `put` in pieces.
+    ///
+    /// # Errors
+    /// Fails if the GPU is lost.
+    #[doc(hidden)]
+    pub fn save_to(&self, put: &mut dyn FnMut(&[u8])) -> Result<(), EngineError> {
         match self {
-            Engine::Cpu(engine) => Ok(engine.save()),
-            Engine::Gpu(engine) => engine.save(),
+            Engine::Cpu(engine) => engine.save_to(put),
+            Engine::Gpu(engine) => engine.save_to(put)?,
         }
+        Ok(())
     }
 
     /// Restores a checkpoint that [`Engine::save`] wrote for a model of this shape.
@@ -209,9 +234,30 @@ impl Engine {
     /// # Errors
     /// Fails if it is truncated, too long, corrupt, or of another version or model. The engine is then unchanged.
     pub fn load(&mut self, bytes: &[u8]) -> Result<(), CheckpointError> {
+        self.load_from(bytes.len(), checkpoint::reader(bytes))
+    }
+
+    /// As [`Engine::load`] for a checkpoint of `length` bytes, which `read` copies from an offset on.
+    ///
+    /// # Errors
+    /// Those of [`Engine::load`] and of `read`.
+    #[doc(hidden)]
+    pub fn load_from<E: From<CheckpointError>>(
+        &mut self,
+        length: usize,
+        read: impl FnMut(usize, &mut [u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
         match self {
-            Engine::Cpu(engine) => engine.load(bytes),
-            Engine::Gpu(engine) => engine.load(bytes),
+            Engine::Cpu(engine) => engine.load_from(length, read),
+            Engine::Gpu(engine) => engine.load_from(length, read),
+        }
+    }
+
+    /// Frees memory that only a step needs, before work that needs memory of its own.
+    #[doc(hidden)]
+    pub fn make_room(&mut self) {
+        if let Engine::Cpu(engine) = self {
+            engine.free_gradient();
         }
     }
 }

@@ -58,6 +58,8 @@ pub use cpu::{CpuEngine, SHARDS, merged};
 #[doc(hidden)]
 pub use data::sequences;
 #[doc(hidden)]
+pub use data::shards;
+#[doc(hidden)]
 pub use data::shuffled_index;
 pub use data::{
     CHATS, Corpus, Data, DataError, Evaluation, Example, IdxError, LineError, MAX_TOKENIZER_BYTES, Mismatch,

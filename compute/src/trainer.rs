@@ -127,6 +127,18 @@ impl Trainer {
         self.engine.gradient(self.sample_buffer.batch(), into)
     }
 
+    /// Like [`Trainer::gradient`], for one [record](crate::Table::record) of a table.
+    ///
+    /// # Errors
+    /// Fails for a language model, or if the loss or gradient is not finite.
+    #[doc(hidden)]
+    pub fn record_gradient(&mut self, record: usize, into: &mut [f32]) -> Result<f32, EngineError> {
+        match &self.data {
+            Data::Rows(table) => self.engine.gradient(table.record(record), into),
+            Data::Texts(_) => Err(EngineError::Kind { model: self.engine.shape().name() }),
+        }
+    }
+
     /// The mean loss of the samples at any number of positions, at the present parameters: forward passes only.
     ///
     /// # Errors

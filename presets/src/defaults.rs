@@ -35,7 +35,8 @@ pub fn deadline_for(method: Option<MethodName>, usual: DeadlineBounds) -> Deadli
 /// non-members, and open sessions those that screen contributions.
 pub fn rules_for(manifest: &Manifest) -> u32 {
     match manifest.data.is_private() || manifest.is_for_members() {
-        _ if manifest.averages_unknown_members() => STRICT_RULES,
+        // The rules of a table also decide how it is split, so only the code that has split it raises them.
+        _ if manifest.averages_unknown_members() && manifest.data.schema().is_none() => STRICT_RULES,
         true => manifest.needed_rules().max(TABLE_RULES),
         false => manifest.needed_rules(),
     }

@@ -4,9 +4,11 @@
 use std::path::PathBuf;
 
 use driftless_compute::{Data, DataError, RowShape, Split, Table};
-use driftless_protocol::agreed::manifest::{Kind, Schema, Target};
+use driftless_protocol::agreed::manifest::{Kind, Optimizer, Preset, Schema, Target, Training};
+use driftless_protocol::method::Method;
+use driftless_protocol::method::codec::Codec;
 use driftless_protocol::model::{DenseShape, MlpShape, Model, ModelError};
-use driftless_tables::{Scaling, is_idx};
+use driftless_tables::{Dialect, Reading, Repeats, Scaling, is_idx, looks_like_table};
 
 /// Default number of hidden units.
 const HIDDEN: u32 = 32;
@@ -75,8 +77,8 @@ impl Wanted {
     }
 }
 
-/// Whether the files are tables with a schema, judging by their names or the model. IDX images have no
-/// schema.
+/// Whether the files are tables with a schema, judging by the model, or else by their names and content. IDX images
+/// have no schema.
 pub fn are_described(paths: &[PathBuf], model: Option<&str>) -> bool {
     let Some(first) = paths.first() else { return false };
     let is_table = match model {
@@ -85,12 +87,13 @@ pub fn are_described(paths: &[PathBuf], model: Option<&str>) -> bool {
             let name = first.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
             let name = name.strip_suffix(".gz").unwrap_or(&name);
             EXTENSIONS.iter().any(|extension| name.ends_with(&format!(".{extension}")))
+                || looks_like_table(first)
         }
     };
     is_table && !paths.iter().any(|path| is_idx(path))
 }
 
-/// Reads the rows of table files as the schema describes them.
+/// Reads and splits the rows of table files as sessions under rules 5 do.
 pub fn open(paths: &[PathBuf], schema: &Schema, seed: [u8; 32]) -> Result<Data, DataError> {
     let rows = driftless_tables::read(paths, schema).map_err(|error| DataError::Other(Box::new(error)))?;
     let shape = RowShape { inputs: schema.inputs(), classes: schema.outputs() };
@@ -98,6 +101,69 @@ pub fn open(paths: &[PathBuf], schema: &Schema, seed: [u8; 32]) -> Result<Data, 
     let named = |error| DataError::Table { path: paths.first().cloned().unwrap_or_default(), error };
     let table = table.map_err(named)?;
     Ok(if schema.balanced { table.balanced() } else { table }.into())
+}
+
+/// Like [`open`], for any session.
+#[doc(hidden)]
+pub fn open_as(
+    paths: &[PathBuf],
+    schema: &Schema,
+    reading: &Reading,
+    seed: [u8; 32],
+    repeats: Repeats,
+) -> Result<Data, DataError> {
+    if reading.dialect == Dialect::Rules5 {
+        return open(paths, schema, seed);
+    }
+    let split = driftless_tables::split(paths, schema, reading, seed, repeats);
+    let driftless_tables::Split { rows, record_ends } =
+        split.map_err(|error| DataError::Other(Box::new(error)))?;
+    let shape = RowShape { inputs: schema.inputs(), classes: schema.outputs() };
+    let table = Table::of_records(rows.features, rows.labels, record_ends, shape, seed);
+    Ok(if schema.balanced { table.balanced() } else { table }.into())
+}
+
+/// Adapts a preset to sites with their own rows, of which the creator has `rows`, and to its record-level `epsilon`.
+///
+/// AdamW scales each site's gradient by that site's own history, so the mean of the updates vanishes elsewhere than the gradient
+/// of the pooled rows. Plain SGD with a learning rate that ends near zero has no such bias.
+#[doc(hidden)]
+#[must_use]
+pub fn for_sites(preset: Preset, rows: u64, epsilon: Option<f64>) -> Preset {
+    let (Method::StreamingDiLoCo(method), Some((inputs, outputs))) = (&preset.method, preset.model.row())
+    else {
+        return preset;
+    };
+    let steps = preset.training.budget_tokens as f32 / preset.training.batch as f32;
+    // Outer momentum lengthens the steps.
+    let gain = method.eta / (1.0 - method.mu);
+    let usual = 0.05 / gain.sqrt() * (32.0 / inputs as f32).sqrt().min(1.0);
+    let (learning_rate, weight_decay, clip) = match epsilon {
+        // The noise in the parameters grows with the sum of the learning rates, and so does the fit. Each class
+        // gets only a part of a clipped gradient.
+        Some(epsilon) => {
+            let sum = 12.0 * (rows as f32 * epsilon as f32 * (outputs.max(2) / 2) as f32).sqrt();
+            ((sum / (gain * steps)).min(0.1 / gain.sqrt()), 0.0, 1e6)
+        }
+        // An L2 penalty like that of scikit-learn's logistic regression, and a stronger one for hidden layers.
+        None => (usual, (if preset.model.layers() == 1 { 1.0 } else { 4.0 } / rows as f32).min(0.03), 5.0),
+    };
+    let training = Training {
+        optimizer: Optimizer::Sgd,
+        learning_rate,
+        weight_decay,
+        clip,
+        final_share: 0.02,
+        ..preset.training
+    };
+    Preset { training, ..preset }
+}
+
+/// The codec of a small model between sites, whose updates are hardly longer than their signatures.
+#[doc(hidden)]
+#[must_use]
+pub fn site_codec(model: &Model) -> Option<Codec> {
+    (model.parameters() <= 4096).then_some(Codec::F32)
 }
 
 /// The schema as lines of text.
@@ -115,6 +181,8 @@ pub fn lines(schema: &Schema) -> Vec<String> {
                 format!("date, mean {day}, standard deviation {} days", scale.spread)
             }
             Kind::Category(words) => words.join(", "),
+            Kind::Group => "group: its rows are validated together; not an input".into(),
+            Kind::Ignored => "not an input".into(),
         };
         line(&column.name, holds)
     });

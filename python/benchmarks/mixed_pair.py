@@ -21,11 +21,13 @@ def train(options: list[str], joiner: list[str]) -> str:
         with subprocess.Popen(new, stdout=subprocess.PIPE) as creator:
             assert creator.stdout is not None
             events = map(json.loads, creator.stdout)
+            own = next(event["key"] for event in events if event["event"] == "started")
             invitation = next(event["invitation"] for event in events if event["event"] == "founded")
             # The creator waits for the joiner, since Python takes long to start.
             ask(first, "pause")
             with subprocess.Popen([*joiner, "join", invitation, f"--dir={second}", *NODE], stdout=subprocess.DEVNULL):
-                next(event for event in events if event["event"] == "block" and len(ask(first, "members")) == 2)
+                blocks = (event for event in events if event["event"] == "block")
+                next(block for block in blocks if any(member["member"] != own for member in ask(first, "members")))
                 ask(first, "resume")
                 list(events)
         one, other = (ask(folder, "eval")[-1] for folder in (first, second))

@@ -5,11 +5,11 @@ from typing import Any
 
 import torch
 from peft import LoraConfig, inject_adapter_in_model
-from safetensors.torch import load_file
 from torch import nn
 from torch.nn.utils.rnn import pad_sequence
 from transformers import AutoConfig, AutoModelForCausalLM
 
+from driftless._base import read_base
 from driftless._errors import DriftlessError
 from driftless._member import Member
 from driftless._parameters import Parameters
@@ -52,7 +52,7 @@ def _model(settings: dict[str, Any], names: list[str], device: torch.device) -> 
     prefix = "transformer." if is_gpt2 else ""
     rows: dict[str, torch.Tensor] = {}
     if lora := settings["lora"]:
-        base = {prefix + name: tensor for name, tensor in load_file(lora["base"]).items()}
+        base = read_base(lora["base"], {name: tensor.shape for name, tensor in model.named_parameters()})
         if missing := {name for name, _ in model.named_parameters()} - set(base):
             raise DriftlessError(f"the session's base model lacks {min(missing)}, which transformers expects")
         model.load_state_dict(base, strict=False)

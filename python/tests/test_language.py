@@ -8,6 +8,7 @@ import subprocess
 import pytest
 import torch
 from helpers import command, in_background, python
+from transformers import AutoTokenizer, GPT2Config, GPT2LMHeadModel
 
 from driftless import __main__ as main
 from driftless._language import _sequences
@@ -32,13 +33,32 @@ def conversations(folder):
     return folder / "chats.jsonl"
 
 
-@pytest.mark.parametrize("kind", ["gpt with muon", "llama", "lora on conversations"])
+def gpt2(folder, pretrained):
+    """A tiny GPT-2 with the tokenizer of `pretrained`. Its tensors have a prefix that the session's names lack."""
+    AutoTokenizer.from_pretrained(pretrained).save_pretrained(folder / "gpt2")
+    torch.manual_seed(0)
+    sizes = {"n_positions": 64, "n_embd": 32, "n_layer": 2, "n_head": 2, "initializer_range": 0.1}
+    model = GPT2LMHeadModel(GPT2Config(vocab_size=257, bos_token_id=256, eos_token_id=256, **sizes))
+    model.save_pretrained(folder / "gpt2")
+    return folder / "gpt2"
+
+
+@pytest.mark.parametrize("kind", ["gpt with muon", "llama", "lora on conversations", "lora on 4-bit gpt-2"])
 def test_pytorch_takes_the_steps_of_the_built_in_engine(folders, pretrained, text, tmp_path, kind):
     tuning = ["--from", pretrained, "--learning-rate", 3e-3]
     settings = {
         "gpt with muon": ["--model", "gpt:1-2-32-32", "--method", "muloco", "--data", text],
         "llama": [*tuning, "--data", text],
-        "lora on conversations": [*tuning, "--lora", "--data", conversations(tmp_path)],
+        "lora on conversations": [*tuning, "--lora", "--base-bits=8", "--data", conversations(tmp_path)],
+        "lora on 4-bit gpt-2": [
+            "--from",
+            gpt2(tmp_path, pretrained),
+            *tuning[2:],
+            "--lora",
+            "--base-bits=4",
+            "--data",
+            text,
+        ],
     }[kind]
     # With more than one update, the result would depend on the step at which each is merged.
     one_update = ["--period", 80, "--stop-at", 1, "--tokens", 50_000, "--codec", "f32"]

@@ -13,7 +13,8 @@ fn probabilities(products: vec4<f32>, logarithm: vec4<f32>, key: u32, query: u32
 }
 
 @compute @workgroup_size(THREADS)
-fn main(@builtin(local_invocation_index) index: u32, @builtin(workgroup_id) id: vec3<u32>) {
+fn main(@builtin(local_invocation_index) index: u32, @builtin(workgroup_id) dispatched: vec3<u32>) {
+    let id = first_group() + dispatched;
     locate(index, id.z);
     let first = id.x * 4u * GROUPS;
     let row = first + 4u * group;

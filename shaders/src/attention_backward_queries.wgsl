@@ -23,7 +23,8 @@ fn probabilities(products: vec4<f32>, logarithm: f32, query: u32, key: u32) -> v
 }
 
 @compute @workgroup_size(THREADS)
-fn main(@builtin(local_invocation_index) index: u32, @builtin(workgroup_id) id: vec3<u32>) {
+fn main(@builtin(local_invocation_index) index: u32, @builtin(workgroup_id) dispatched: vec3<u32>) {
+    let id = first_group() + dispatched;
     locate(index, id.z);
     // The last queries attend to the most keys, so they are scheduled first.
     let first = (TILES - 1u - id.x) * 4u * GROUPS;

@@ -41,7 +41,8 @@ fn store(row: u32, column: u32, value: vec4<f32>) {
 }
 
 @compute @workgroup_size(THREADS)
-fn main(@builtin(local_invocation_index) index: u32, @builtin(workgroup_id) id: vec3<u32>) {
+fn main(@builtin(local_invocation_index) index: u32, @builtin(workgroup_id) dispatched: vec3<u32>) {
+    let id = first_group() + dispatched;
     locate(index, id.z);
     // The last queries attend to the most keys, so they are scheduled first.
     let first = (TILES - 1u - id.x) * 4u * GROUPS;

@@ -43,6 +43,7 @@ kernels! {
     ATTENTION_PRODUCTS: "attention_products.wgsl",
     CLEAR: "clear.wgsl",
     COLUMN_SUMS: "column_sums.wgsl",
+    COUNT: "count.wgsl",
     CROSS_ENTROPY: "cross_entropy.wgsl",
     DIFFERENCE: "difference.wgsl",
     EMBED: "embed.wgsl",
@@ -83,6 +84,7 @@ kernels! {
     NORM_GRADIENTS: "norm_gradients.wgsl",
     NUMBERS: "numbers.wgsl",
     OUTCOME: "outcome.wgsl",
+    PART_OF_GRID: "part_of_grid.wgsl",
     PERTURB: "perturb.wgsl",
     POSITIONS: "positions.wgsl",
     POSITIONS_BACKWARD: "positions_backward.wgsl",
@@ -93,4 +95,6 @@ kernels! {
     TOKEN_ROWS_EMBEDDING: "token_rows_embedding.wgsl",
     TOKEN_ROWS_HEAD: "token_rows_head.wgsl",
     TOKEN_ROWS_MERGE: "token_rows_merge.wgsl",
+    UNPACK: "unpack.wgsl",
+    WHOLE_GRID: "whole_grid.wgsl",
 }

@@ -209,7 +209,8 @@ fn finish_columns(group: vec3u, total: vec4f, index: u32) {
 }
 
 @compute @workgroup_size(THREADS)
-fn main(@builtin(workgroup_id) group: vec3u, @builtin(local_invocation_index) index: u32) {
+fn main(@builtin(workgroup_id) dispatched: vec3u, @builtin(local_invocation_index) index: u32) {
+    let group = first_group() + dispatched;
     let at = place_of(index);
     let of_a = source(index, group.y * SIDE, A_VECTORS, A_DEEP, 0u);
     let of_b = source(index, group.x * SIDE, B_VECTORS, B_DEEP, PAIRED);

@@ -87,7 +87,7 @@ impl SessionFolder {
     pub fn read(path: &Path) -> Result<SessionFolder, FolderError> {
         let path = find(path)?;
         let file = path.join("manifest");
-        let bytes = read_at_most(&file, Manifest::MAX_BYTES as u64)?;
+        let bytes = read_at_most(&file, Manifest::MAX_SIGNED_BYTES as u64)?;
         let wrong = |source| FolderError::Manifest { path: file.clone(), source };
         let manifest = SignedManifest::from_bytes(&bytes).map_err(wrong)?;
         let charter = Charter::new(manifest.manifest().clone()).map_err(wrong)?;

@@ -1,6 +1,7 @@
 //! The value of one table cell, and the detection of missing values.
 
 use crate::number;
+use crate::reading::Dialect;
 
 /// One cell; texts are trimmed.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -19,15 +20,36 @@ pub enum Cell<'a> {
 const MISSING: [&str; 15] =
     ["NA", "N/A", "#N/A", "NaN", "nan", "n/a", "na", "null", "NULL", "Null", "None", "<NA>", "?", "-", "."];
 
+/// The markers that rules 6 keeps as text. `None` and `-` may be categories, and `?` sets the default for missing values.
+const PLACEHOLDERS: [&str; 3] = ["None", "-", "?"];
+
 impl<'a> Cell<'a> {
     /// A cell of a text file.
-    pub(crate) fn written(text: &'a str) -> Cell<'a> {
+    pub(crate) fn written(text: &'a str, dialect: Dialect) -> Cell<'a> {
         // Most cells are bare numbers.
         if let [b'0'..=b'9' | b'-', .., b'0'..=b'9'] | [b'0'..=b'9'] = text.as_bytes() {
             return Cell::Text(text);
         }
         let text = text.trim();
-        if text.is_empty() || MISSING.contains(&text) { Cell::Empty } else { Cell::Text(text) }
+        let is_kept = || dialect == Dialect::Rules6 && PLACEHOLDERS.contains(&text);
+        if text.is_empty() || (MISSING.contains(&text) && !is_kept()) {
+            Cell::Empty
+        } else {
+            Cell::Text(text)
+        }
+    }
+
+    /// Whether it is a missing value in a column of numbers or dates.
+    pub(crate) fn is_blank(&self) -> bool {
+        match self {
+            Cell::Text(text) => matches!(text.as_bytes(), [b'-' | b'?'] | b"None"),
+            other => *other == Cell::Empty,
+        }
+    }
+
+    /// Whether it is a missing value in a column of categories too.
+    pub(crate) fn is_missing(&self) -> bool {
+        matches!(self, Cell::Empty | Cell::Text("?"))
     }
 
     /// Whether it is a value rather than a word that could name a column.
@@ -67,9 +89,9 @@ mod tests {
     #[test]
     fn what_is_missing_is_written_in_many_ways() {
         for text in ["", "  ", "NA", "n/a", "#N/A", "NaN", "?", "\u{a0}"] {
-            assert_eq!(Cell::written(text), Cell::Empty, "{text:?}");
+            assert_eq!(Cell::written(text, Dialect::Rules5), Cell::Empty, "{text:?}");
         }
-        assert_eq!(Cell::written(" none of them "), Cell::Text("none of them"));
+        assert_eq!(Cell::written(" none of them ", Dialect::Rules5), Cell::Text("none of them"));
         assert!(Cell::Text("TRUE").is_value() && Cell::Text("-6,9").is_value());
         assert!(!Cell::Text("age").is_value() && !Cell::Text("2nd visit").is_value());
     }

@@ -93,6 +93,38 @@ pub fn is_idx(path: &Path) -> bool {
     starts_of(path).is_ok_and(|start| start.starts_with(&[0, 0, 8]))
 }
 
+/// Whether a file's content is a table that [`crate::Sheet`] reads, as opposed to a text. Only its start is inspected.
+#[doc(hidden)]
+#[must_use]
+pub fn looks_like_table(path: &Path) -> bool {
+    const SAMPLE: u64 = 1 << 18;
+    let sample = || {
+        let start = starts_of(path).ok()?;
+        let mut raw = [0; 4];
+        File::open(path).and_then(|mut file| file.read_exact(&mut raw)).ok()?;
+        let encoding = wide(&start).unwrap_or(UTF_8);
+        let text =
+            Text { compression: Compression::of(&raw), returns: true, encoding, quotes: true, lines: 0 };
+        let mut sample = Vec::new();
+        text.open(path).ok()?.take(SAMPLE).read_to_end(&mut sample).ok()?;
+        Some((start, sample))
+    };
+    // A pipe must not be read here.
+    let Some((start, sample)) = path.is_file().then(sample).flatten() else { return false };
+    match (&start[..], sample.trim_ascii_start()) {
+        ([b'P', b'K', 3, 4, ..], _) => {
+            [&b"xl/"[..], b"spreadsheet"].iter().any(|part| memchr::memmem::find(&start, part).is_some())
+        }
+        (_, [b'{' | b'[', ..]) => false,
+        _ if start.contains(&0) && wide(&start).is_none() => false,
+        _ => {
+            let lines: Vec<String> =
+                String::from_utf8_lossy(&sample).lines().take(20).map(str::to_owned).collect();
+            crate::sparse::is_sparse(&lines) || crate::delimited::is_tabular(&sample)
+        }
+    }
+}
+
 /// The first bytes of a file, after decompression.
 pub(crate) fn starts_of(path: &Path) -> Result<Vec<u8>, TableError> {
     let start = |compression| {

@@ -62,6 +62,21 @@ pub(crate) fn date(text: &str) -> Option<Reading> {
     compact(day).map(|days| Reading::Sure(days + time))
 }
 
+/// Splits a time zone such as -05:00, +0530, +01 or UTC off a date with a time. Returns its offset in days.
+pub(crate) fn without_zone(text: &str) -> (&str, f64) {
+    let Some(colon) = text.find(':') else { return (text, 0.0) };
+    let offset = |at: usize| {
+        let digits = text[at + 1..].replace(':', "");
+        let number: u16 = digits.parse().ok()?;
+        let (hours, minutes) = if digits.len() <= 2 { (number, 0) } else { (number / 100, number % 100) };
+        let sign = if text[at..].starts_with('-') { -1.0 } else { 1.0 };
+        (hours <= 14 && minutes < 60).then(|| (&text[..at], sign * f64::from(60 * hours + minutes) / 1440.0))
+    };
+    let (local, offset) =
+        text.rfind(['+', '-']).filter(|at| *at > colon).and_then(offset).unwrap_or((text, 0.0));
+    (local.trim_end().trim_end_matches("UTC").trim_end_matches("GMT").trim_end(), offset)
+}
+
 /// Date and time of day.
 fn split(text: &str) -> (&str, Option<&str>) {
     let at = text.find('T').filter(|at| text[..*at].ends_with(|one: char| one.is_ascii_digit()));

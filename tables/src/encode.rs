@@ -1,16 +1,18 @@
 //! Encodes rows as a model's numeric inputs, according to a schema.
 
-use std::collections::HashMap;
 use std::path::PathBuf;
 
+use driftless_protocol::Hash;
 use driftless_protocol::agreed::manifest::{Gaps, Kind, Schema, Target};
 
-use crate::cell::{Cell, truth};
+use crate::categories::Categories;
+use crate::cell::Cell;
 use crate::content::MAX_VALUES;
 use crate::error::{CellError, TableError, some};
 use crate::marks::Mark;
+use crate::matching;
+use crate::reading::Reading;
 use crate::sheet::Sheet;
-use crate::{matching, spelling};
 
 /// Standardized inputs are clamped to this magnitude, so that one misplaced decimal point cannot ruin the shared
 /// model.
@@ -25,17 +27,35 @@ pub struct Encoded {
     pub labels: Vec<u32>,
 }
 
-/// Reads and encodes the rows of some files, which form one table.
+/// Reads and encodes the rows of some files, which form one table, as sessions under rules 5 do.
 ///
 /// # Errors
 /// Fails if a value does not fit the schema. The error names the file, line and column.
 pub fn read(paths: &[PathBuf], schema: &Schema) -> Result<Encoded, TableError> {
+    read_as(paths, schema, &Reading::RULES_5)
+}
+
+/// Like [`read`], for any session.
+///
+/// # Errors
+/// As [`read`].
+#[doc(hidden)]
+pub fn read_as(paths: &[PathBuf], schema: &Schema, reading: &Reading) -> Result<Encoded, TableError> {
+    Ok(read_with_groups(paths, schema, reading)?.0)
+}
+
+/// Also returns the group of each row, or nothing if the schema has no group column.
+pub(crate) fn read_with_groups(
+    paths: &[PathBuf],
+    schema: &Schema,
+    reading: &Reading,
+) -> Result<(Encoded, Vec<Option<u64>>), TableError> {
     if paths.is_empty() {
         return Err(TableError::NoFiles);
     }
-    let mut encoded = Encoded::default();
+    let (mut encoded, mut groups) = (Encoded::default(), Vec::new());
     for path in paths {
-        let sheet = Sheet::open(path)?;
+        let sheet = Sheet::open_as(path, reading)?;
         let inputs = schema.inputs();
         let values = sheet.most_rows().saturating_mul(inputs as u64);
         let encoder = Encoder::new(&sheet, schema)?;
@@ -46,52 +66,33 @@ pub fn read(paths: &[PathBuf], schema: &Schema) -> Result<Encoded, TableError> {
             let label = encoder.label(line, cells)?;
             let whole = encoder.features(line, cells, &mut encoded.features)?;
             match label {
-                Some(label) if whole => encoded.labels.push(label),
+                Some(label) if whole => {
+                    encoded.labels.push(label);
+                    groups.extend(encoder.group_column.map(|_| encoder.group(cells)));
+                }
                 _ => encoded.features.truncate(encoded.labels.len() * inputs),
             }
             if encoded.features.len() as u64 > MAX_VALUES { Err(TableError::too_large(path)) } else { Ok(()) }
         })?;
     }
-    Ok(encoded)
+    Ok((encoded, groups))
 }
 
-/// Looks up the values of a category, tolerating different spellings.
-#[derive(Debug, Default)]
-struct Words {
-    exact: HashMap<String, u32>,
-    /// Indices by normalized spelling.
-    folded: HashMap<String, u32>,
-    /// Numbers by their bits: 1.0 is 1, and so is true.
-    numbers: HashMap<u32, u32>,
+/// The first 64 bits of a hash.
+pub(crate) fn short_hash(bytes: &[u8]) -> u64 {
+    Hash::of(bytes).0.first_chunk().map_or(0, |first| u64::from_le_bytes(*first))
 }
 
-fn bits(number: f32) -> u32 {
-    // Treats -0 as 0.
-    (number + 0.0).to_bits()
-}
-
-impl Words {
-    fn new(words: &[String]) -> Words {
-        let mut all = Words::default();
-        for (word, position) in words.iter().zip(0..) {
-            all.exact.insert(word.clone(), position);
-            all.folded.entry(spelling::key(word)).or_insert(position);
-            let number = word.parse().ok().or_else(|| truth(word).map(|truth| f32::from(u8::from(truth))));
-            number.map(|number| all.numbers.entry(bits(number)).or_insert(position));
-        }
-        all
-    }
-
-    fn find(&self, cell: &Cell<'_>, mark: Mark) -> Option<u32> {
-        if let Cell::Text(text) = cell {
-            let word = self.exact.get(*text).or_else(|| self.folded.get(&spelling::key(text)));
-            if word.is_some() {
-                return word.copied();
-            }
-        }
-        let number = mark.number(cell, "").ok()??;
-        self.numbers.get(&bits(number)).copied()
-    }
+/// What a cell means in its column.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Value {
+    Missing,
+    /// A number, or a date in days.
+    Number(f32),
+    /// The index of a listed category.
+    Listed(u32),
+    /// A category that is not listed.
+    Unlisted,
 }
 
 /// Encodes one file's rows.
@@ -100,12 +101,13 @@ pub struct Encoder<'s> {
     sheet: &'s Sheet,
     schema: &'s Schema,
     /// The file's column index for each of the schema's columns.
-    positions: Vec<usize>,
+    positions: Vec<Option<usize>>,
     label: Option<usize>,
+    /// The index of the schema's group column.
+    group_column: Option<usize>,
     marks: Vec<Mark>,
-    /// The lookup table of each categorical column.
-    words: Vec<Words>,
-    classes: Words,
+    categories: Vec<Categories>,
+    classes: Categories,
 }
 
 impl<'s> Encoder<'s> {
@@ -115,21 +117,24 @@ impl<'s> Encoder<'s> {
     /// Fails if a feature column is missing.
     pub fn new(sheet: &'s Sheet, schema: &'s Schema) -> Result<Encoder<'s>, TableError> {
         let (positions, label) = matching::positions(sheet, schema)?;
-        let words = schema.columns.iter().map(|column| match &column.holds {
-            Kind::Category(words) => Words::new(words),
-            Kind::Number(_) | Kind::Date(_) => Words::default(),
+        let categories = schema.columns.iter().map(|column| match &column.holds {
+            Kind::Category(names) => Categories::new(names),
+            _ => Categories::default(),
         });
         let classes = match &schema.label.holds {
-            Target::Classes(names) => Words::new(names),
-            Target::Value(_) => Words::default(),
+            Target::Classes(names) => Categories::new(names),
+            Target::Value(_) => Categories::default(),
         };
+        let group_column = schema.columns.iter().position(|column| column.holds == Kind::Group);
+        let marks = Mark::all(sheet)?;
         Ok(Encoder {
             sheet,
             schema,
             positions,
             label,
-            marks: Mark::all(sheet)?,
-            words: words.collect(),
+            group_column,
+            marks,
+            categories: categories.collect(),
             classes,
         })
     }
@@ -140,8 +145,14 @@ impl<'s> Encoder<'s> {
     /// Fails if it does not, and names the column.
     pub fn needs_label(&self) -> Result<(), TableError> {
         let name = &self.schema.label.name;
-        let missing =
-            || format!("the label column {name} is missing; the columns are {}", some(self.sheet.names()));
+        let missing = || match self.sheet.has_header() {
+            true => {
+                format!("the label column {name} is missing; the columns are {}", some(self.sheet.names()))
+            }
+            false => {
+                format!("the table has {0} columns, but the label makes it {0} + 1", self.sheet.names().len())
+            }
+        };
         if self.label.is_some() { Ok(()) } else { Err(TableError::file(self.sheet.path(), missing())) }
     }
 
@@ -151,38 +162,51 @@ impl<'s> Encoder<'s> {
     /// # Errors
     /// Fails if a cell does not fit its column's type.
     pub fn features(&self, line: u64, cells: &[Cell<'_>], into: &mut Vec<f32>) -> Result<bool, TableError> {
-        for ((column, position), words) in self.schema.columns.iter().zip(&self.positions).zip(&self.words) {
-            let (cell, mark, name) = (&cells[*position], self.marks[*position], &column.name);
-            let wrong = |error| TableError::cell(self.sheet.path(), line, error);
-            if *cell == Cell::Empty {
-                match self.schema.gaps {
-                    Gaps::Refused => return Err(wrong(CellError::Gap { column: name.clone() })),
-                    Gaps::Dropped => return Ok(false),
-                    Gaps::Filled => into.resize(into.len() + column.holds.inputs(), 0.0),
+        for (at, column) in self.schema.columns.iter().enumerate() {
+            let one_hot = |found: Option<u32>| {
+                (0..column.holds.inputs() as u32).map(move |one| f32::from(u8::from(Some(one) == found)))
+            };
+            match (self.value(at, line, cells)?, &column.holds) {
+                (_, Kind::Group | Kind::Ignored) => {}
+                (Value::Number(number), Kind::Number(scale) | Kind::Date(scale)) => {
+                    into.push(scale.apply(number).clamp(-LIMIT, LIMIT));
                 }
-                continue;
-            }
-            let text = || cell.to_text();
-            match &column.holds {
-                Kind::Number(scale) => {
-                    let number = mark.number(cell, name).map_err(wrong)?;
-                    let none = || wrong(CellError::Number { column: name.clone(), text: text() });
-                    into.push(scale.apply(number.ok_or_else(none)?).clamp(-LIMIT, LIMIT));
-                }
-                Kind::Date(scale) => {
-                    let days = mark.date(cell, name).map_err(wrong)?;
-                    let none = || wrong(CellError::Date { column: name.clone(), text: text() });
-                    into.push(scale.apply(days.ok_or_else(none)?).clamp(-LIMIT, LIMIT));
-                }
-                Kind::Category(known) => {
-                    let unknown =
-                        || CellError::Word { column: name.clone(), text: text(), known: some(known) };
-                    let found = words.find(cell, mark).ok_or_else(|| wrong(unknown()))?;
-                    into.extend((0..known.len() as u32).map(|word| f32::from(u8::from(word == found))));
-                }
+                (Value::Listed(found), _) => into.extend(one_hot(Some(found))),
+                (Value::Unlisted, _) => into.extend(one_hot(self.categories[at].other)),
+                _ if self.schema.gaps == Gaps::Dropped => return Ok(false),
+                _ => into.extend(one_hot(None)),
             }
         }
         Ok(true)
+    }
+
+    /// A row's value in the schema's column `at`. A column that is not an input has none.
+    pub(crate) fn value(&self, at: usize, line: u64, cells: &[Cell<'_>]) -> Result<Value, TableError> {
+        let column = &self.schema.columns[at];
+        let Some(position) = self.positions[at] else { return Ok(Value::Missing) };
+        let (cell, mark, name) = (&cells[position], self.marks[position], &column.name);
+        let value = match &column.holds {
+            Kind::Group | Kind::Ignored => return Ok(Value::Missing),
+            Kind::Number(_) | Kind::Date(_) if cell.is_blank() => Ok(Value::Missing),
+            Kind::Number(_) => number(cell, mark, name),
+            Kind::Date(_) => mark.date(cell, name).and_then(|days| {
+                days.map(Value::Number)
+                    .ok_or_else(|| CellError::Date { column: name.clone(), text: cell.to_text() })
+            }),
+            Kind::Category(known) => match category(&self.categories[at], cell, mark) {
+                Value::Unlisted if mark.is_rules_5() && self.categories[at].other.is_none() => {
+                    Err(CellError::Word { column: name.clone(), text: cell.to_text(), known: some(known) })
+                }
+                value => Ok(value),
+            },
+        };
+        let value = match value {
+            Ok(Value::Missing) if self.schema.gaps == Gaps::Refused => {
+                Err(CellError::Gap { column: name.clone() })
+            }
+            value => value,
+        };
+        value.map_err(|error| TableError::cell(self.sheet.path(), line, error))
     }
 
     /// A row's label in the engine's encoding, if it has one.
@@ -190,25 +214,63 @@ impl<'s> Encoder<'s> {
     /// # Errors
     /// Fails for an unknown class, or a regression target that is not a number.
     pub fn label(&self, line: u64, cells: &[Cell<'_>]) -> Result<Option<u32>, TableError> {
-        let Some(position) = self.label else { return Ok(None) };
-        let (cell, mark, column) = (&cells[position], self.marks[position], self.schema.label.name.clone());
-        let wrong = |error| TableError::cell(self.sheet.path(), line, error);
-        if *cell == Cell::Empty {
-            return match self.schema.gaps {
-                Gaps::Refused => Err(wrong(CellError::NoLabel { column })),
-                Gaps::Filled | Gaps::Dropped => Ok(None),
-            };
-        }
-        let text = cell.to_text();
-        match &self.schema.label.holds {
-            Target::Classes(known) => match self.classes.find(cell, mark) {
-                Some(class) => Ok(Some(class)),
-                None => Err(wrong(CellError::Word { column, text, known: some(known) })),
+        Ok(match (self.label_value(line, cells)?, &self.schema.label.holds) {
+            (Value::Number(number), Target::Value(scale)) => Some(scale.apply(number).to_bits()),
+            (Value::Listed(class), _) => Some(class),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn label_value(&self, line: u64, cells: &[Cell<'_>]) -> Result<Value, TableError> {
+        let Some(position) = self.label else { return Ok(Value::Missing) };
+        let (cell, mark, name) = (&cells[position], self.marks[position], &self.schema.label.name);
+        let value = match &self.schema.label.holds {
+            Target::Value(_) if cell.is_blank() => Ok(Value::Missing),
+            Target::Value(_) => number(cell, mark, name),
+            Target::Classes(known) => match category(&self.classes, cell, mark) {
+                Value::Unlisted => self.classes.other.map(Value::Listed).ok_or_else(|| CellError::Word {
+                    column: name.clone(),
+                    text: cell.to_text(),
+                    known: some(known),
+                }),
+                value => Ok(value),
             },
-            Target::Value(scale) => match mark.number(cell, &column).map_err(wrong)? {
-                Some(value) => Ok(Some(scale.apply(value).to_bits())),
-                None => Err(wrong(CellError::Number { column, text })),
-            },
-        }
+        };
+        let value = match value {
+            Ok(Value::Missing) if self.schema.gaps == Gaps::Refused => {
+                Err(CellError::NoLabel { column: name.clone() })
+            }
+            value => value,
+        };
+        value.map_err(|error| TableError::cell(self.sheet.path(), line, error))
+    }
+
+    /// The hash of a row's value in the group column, if it has one.
+    pub(crate) fn group(&self, cells: &[Cell<'_>]) -> Option<u64> {
+        let position = self.positions[self.group_column?]?;
+        group_of(&cells[position], self.marks[position])
+    }
+
+    /// The text of a row's cell in the schema's column `at`.
+    pub(crate) fn text(&self, at: usize, cells: &[Cell<'_>]) -> String {
+        self.positions[at].map(|position| cells[position].to_text()).unwrap_or_default()
+    }
+}
+
+pub(crate) fn group_of(cell: &Cell<'_>, mark: Mark) -> Option<u64> {
+    (!cell.is_blank()).then(|| short_hash(mark.code(cell).0.as_bytes()))
+}
+
+fn number(cell: &Cell<'_>, mark: Mark, name: &str) -> Result<Value, CellError> {
+    let none = || CellError::Number { column: name.to_owned(), text: cell.to_text() };
+    mark.number(cell, name)?.map(Value::Number).ok_or_else(none)
+}
+
+fn category(categories: &Categories, cell: &Cell<'_>, mark: Mark) -> Value {
+    let is_word = categories.has_words && categories.other.is_some() && !cell.is_missing();
+    match (*cell != Cell::Empty).then(|| categories.find(cell, mark)).flatten() {
+        Some(found) => Value::Listed(found),
+        None if cell.is_blank() && !is_word => Value::Missing,
+        None => Value::Unlisted,
     }
 }

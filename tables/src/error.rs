@@ -94,6 +94,18 @@ pub enum CellError {
         /// The cell's text.
         text: String,
     },
+    /// A column has both numbers and words.
+    #[error(
+        "{column} is {text:?}, which is not a number: replace it by the number that it should count as. If the column holds codes, \
+         name it with --categorical; to leave it out, name it with --ignore"
+    )]
+    #[doc(hidden)]
+    Mixed {
+        /// The column.
+        column: String,
+        /// The first word.
+        text: String,
+    },
     /// A cell of a date column is not a date.
     #[error("{column} is {text:?}, which is not a date: write dates as 2024-02-01")]
     Date {
@@ -187,4 +199,9 @@ pub(crate) fn some(names: &[String]) -> String {
     let rest = names.len().saturating_sub(SHOWN);
     let shown = names[..names.len().min(SHOWN)].join(", ");
     if rest == 0 { shown } else { format!("{shown} and {rest} more") }
+}
+
+/// A number with its noun, such as "1 row" or "2 rows".
+pub(crate) fn count(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }

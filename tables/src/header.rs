@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::cell::Cell;
+use crate::reading::Dialect;
 use crate::sheet::Stop;
 use crate::spelling;
 
@@ -18,11 +19,13 @@ pub(crate) struct Layout {
     pub has_header: bool,
     /// The last line above the first row.
     pub above: u64,
+    /// The rows at the top that are neither header nor data.
+    pub titles: usize,
 }
 
 impl Layout {
     pub(crate) fn named(names: Vec<String>) -> Layout {
-        Layout { names, has_header: true, above: 0 }
+        Layout { names, has_header: true, above: 0, titles: 0 }
     }
 
     pub(crate) fn unnamed(width: usize) -> Layout {
@@ -30,6 +33,7 @@ impl Layout {
             names: (1..=width).map(|column| format!("x{column}")).collect(),
             has_header: false,
             above: 0,
+            titles: 0,
         }
     }
 }
@@ -51,7 +55,7 @@ pub(crate) struct Sample {
 impl Sample {
     pub(crate) fn add(&mut self, line: u64, cells: &[Cell<'_>]) -> Result<(), Stop> {
         let see = |cell: &Cell<'_>| {
-            (*cell != Cell::Empty).then(|| Seen { text: cell.to_text(), is_value: cell.is_value() })
+            (!cell.is_blank()).then(|| Seen { text: cell.to_text(), is_value: cell.is_value() })
         };
         let mut row: Vec<Option<Seen>> = cells.iter().map(see).collect();
         row.truncate(row.iter().rposition(Option::is_some).map_or(0, |last| last + 1));
@@ -65,7 +69,7 @@ impl Sample {
     }
 
     /// The layout, if this is a table.
-    pub(crate) fn layout(self) -> Option<Layout> {
+    pub(crate) fn layout(self, dialect: Dialect) -> Option<Layout> {
         let width = self.width();
         if width < 2 {
             return None;
@@ -78,9 +82,9 @@ impl Sample {
         let titles = self.rows.iter().take_while(|(_, row)| title(row)).count();
         let above = titles.checked_sub(1).map_or(0, |last| self.rows[last].0);
         let (line, first) = self.rows.get(titles)?;
-        match names(first, &self.rows[titles + 1..], width) {
-            Some(names) => Some(Layout { names, has_header: true, above: *line }),
-            None => Some(Layout { above, ..Layout::unnamed(width) }),
+        match names(first, &self.rows[titles + 1..], width, dialect) {
+            Some(names) => Some(Layout { names, has_header: true, above: *line, titles }),
+            None => Some(Layout { above, titles, ..Layout::unnamed(width) }),
         }
     }
 
@@ -93,8 +97,14 @@ impl Sample {
     }
 }
 
-/// The column names, if `first` is a header: it has no values, and none of its cells recurs below.
-fn names(first: &[Option<Seen>], rest: &[(u64, Vec<Option<Seen>>)], width: usize) -> Option<Vec<String>> {
+/// The column names, if `first` is a header: it has no values, and either none of its cells recurs below or it has a word above a
+/// column of values.
+fn names(
+    first: &[Option<Seen>],
+    rest: &[(u64, Vec<Option<Seen>>)],
+    width: usize,
+    dialect: Dialect,
+) -> Option<Vec<String>> {
     let numbered = |from: usize| {
         let counts = |(at, cell): (usize, &Option<Seen>)| {
             cell.as_ref().is_none_or(|cell| cell.text == (at + from).to_string())
@@ -109,7 +119,18 @@ fn names(first: &[Option<Seen>], rest: &[(u64, Vec<Option<Seen>>)], width: usize
     };
     let filled: Vec<&Seen> = first.iter().flatten().collect();
     let distinct = filled.iter().collect::<BTreeSet<_>>().len() == filled.len();
-    let words = !filled.iter().any(|cell| cell.is_value) && distinct && !first.iter().enumerate().any(again);
+    let heads_values = |(at, cell): (usize, &Option<Seen>)| {
+        let below = || others().filter_map(|(_, row)| row.get(at)?.as_ref());
+        cell.is_some() && below().count() >= 2 && below().all(|cell| cell.is_value)
+    };
+    let recurring = first.iter().enumerate().filter(|cell| again(*cell)).count();
+    let is_header = match dialect {
+        Dialect::Rules5 => distinct && recurring == 0,
+        Dialect::Rules6 => {
+            (distinct && 3 * recurring <= filled.len()) || first.iter().enumerate().any(heads_values)
+        }
+    };
+    let words = is_header && !filled.iter().any(|cell| cell.is_value);
     // What pandas writes for columns without names: 0, 1, 2, ..., behind an index or not.
     if !(words
         || numbered(0)
@@ -125,7 +146,11 @@ fn names(first: &[Option<Seen>], rest: &[(u64, Vec<Option<Seen>>)], width: usize
         cell.map_or_else(|| format!("column {}", at + 1), |cell| clean(&cell.text))
     };
     // A column with a name and no values still counts.
-    Some((0..width.max(first.len())).map(name).collect())
+    let mut seen = BTreeSet::new();
+    let unique = |at: usize| {
+        if seen.insert(name(at)) { name(at) } else { format!("{} (column {})", name(at), at + 1) }
+    };
+    Some((0..width.max(first.len())).map(unique).collect())
 }
 
 fn numbered_after(first: &[Option<Seen>]) -> bool {

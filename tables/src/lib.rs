@@ -33,8 +33,12 @@
 //! | `cell`, `number`, `date`, `spelling`, `marks` | parsing of cells, and each column's number and date conventions |
 //! | `datasets` | the files, records and formats of a language model's dataset |
 //! | `survey`, `describe` | column statistics and schema inference |
-//! | `matching`, `encode` | matching a file to a schema, and encoding its rows |
+//! | `matching`, `categories`, `encode` | matching a file to a schema, and encoding its rows |
+//! | `reading` | the differences between the rules of sessions |
+//! | `profile` | what a site is told about its table |
+//! | `split` | training and validation rows |
 
+mod categories;
 mod cell;
 mod columnar;
 mod content;
@@ -55,9 +59,12 @@ mod marks;
 mod matching;
 mod number;
 mod onnx;
+mod profile;
+mod reading;
 mod sheet;
 mod sparse;
 mod spelling;
+mod split;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -71,6 +78,17 @@ pub use encode::{Encoded, Encoder, LIMIT, read};
 pub use error::{CellError, Place, TableError};
 pub use onnx::{Layer, onnx};
 pub use sheet::{Sheet, TakeRow};
+
+#[doc(hidden)]
+pub use {
+    content::looks_like_table,
+    describe::{Choices, describe_as},
+    encode::read_as,
+    onnx::output_name,
+    profile::{Profile, column_values},
+    reading::{Dialect, Reading},
+    split::{Repeats, Split, split},
+};
 
 /// The options of schema inference. This is another name for [`Wishes`].
 pub type SchemaOptions = Wishes;

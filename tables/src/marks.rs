@@ -6,7 +6,9 @@ use crate::cell::{Cell, truth};
 use crate::date::{self, Order, Reading};
 use crate::error::{CellError, TableError};
 use crate::number::{self, Decimal, Evidence};
+use crate::reading::Dialect;
 use crate::sheet::{Sheet, Stop};
+use crate::spelling;
 
 /// The number of rows that are inspected for dates.
 const SAMPLE: usize = 200;
@@ -16,6 +18,7 @@ const SAMPLE: usize = 200;
 pub(crate) struct Mark {
     decimal: Option<Decimal>,
     order: Option<Order>,
+    dialect: Dialect,
 }
 
 /// The evidence from a column's cells.
@@ -29,7 +32,7 @@ struct Said {
 }
 
 impl Said {
-    fn hear(&mut self, text: &str) {
+    fn hear(&mut self, text: &str, dialect: Dialect) {
         match number::evidence(text) {
             Evidence::Only(Decimal::Point) => self.point = true,
             Evidence::Only(Decimal::Comma) => self.comma = true,
@@ -38,7 +41,7 @@ impl Said {
         if !text.contains(['/', '-']) {
             return;
         }
-        match date::date(text) {
+        match date::date(local_time(text, dialect).0) {
             Some(Reading::Ordered(_, Order::Day)) => (self.day, self.dates) = (true, true),
             Some(Reading::Ordered(_, Order::Month)) => (self.month, self.dates) = (true, true),
             Some(Reading::Either(..)) => self.dates = true,
@@ -63,7 +66,20 @@ impl Said {
     }
 }
 
+/// A date without its time zone, and the days by which that zone is ahead of UTC.
+fn local_time(text: &str, dialect: Dialect) -> (&str, f64) {
+    if dialect == Dialect::Rules6 { date::without_zone(text) } else { (text, 0.0) }
+}
+
 impl Mark {
+    /// The conventions of a schema's own names.
+    pub(crate) const PLAIN: Mark =
+        Mark { decimal: Some(Decimal::Point), order: None, dialect: Dialect::Rules5 };
+
+    pub(crate) fn is_rules_5(self) -> bool {
+        self.dialect == Dialect::Rules5
+    }
+
     /// How each column of a file is written.
     pub(crate) fn all(sheet: &Sheet) -> Result<Vec<Mark>, TableError> {
         let plain = sheet.is_plain();
@@ -74,7 +90,7 @@ impl Mark {
                 if let Cell::Text(text) = cell
                     && !(plain && number::plain(text).is_some())
                 {
-                    said.hear(text);
+                    said.hear(text, sheet.dialect);
                 }
             }
             rows += 1;
@@ -93,6 +109,7 @@ impl Mark {
         let mark = |said: &Said| Mark {
             decimal: if plain { usual } else { said.decimal().or(usual) },
             order: said.order().or(order),
+            dialect: sheet.dialect,
         };
         Ok(said.iter().map(mark).collect())
     }
@@ -118,7 +135,29 @@ impl Mark {
             let readings = (read(Decimal::Point), read(Decimal::Comma));
             return Err(CellError::TwoNumbers { column: column.into(), text: text.into(), readings });
         }
-        Ok(number::number(text, self.decimal.unwrap_or(Decimal::Point)))
+        let number = number::number(text, self.decimal.unwrap_or(Decimal::Point));
+        Ok(match self.dialect == Dialect::Rules6 && text.ends_with(['%', '\u{ff05}']) {
+            // Moving the decimal point gives exactly the fraction that a spreadsheet stores.
+            true => number.and_then(|percent| format!("{percent}e-2").parse().ok()),
+            false => number,
+        })
+    }
+
+    /// A cell as a category: the key that all its spellings share, and this spelling. 007, 7 and 7.0 have the same key.
+    pub(crate) fn code(self, cell: &Cell<'_>) -> (String, String) {
+        let same = |text: String| (text.clone(), text);
+        match (cell, self.number(cell, "")) {
+            (Cell::Text(text), _) if text.bytes().all(|byte| byte.is_ascii_digit()) => {
+                let digits = text.trim_start_matches('0');
+                (if digits.is_empty() { "0" } else { digits }.to_owned(), (*text).to_owned())
+            }
+            (Cell::Number(number), _) if number.fract() == 0.0 => same(number.to_string()),
+            (Cell::Text(text), Ok(Some(number))) if truth(text).is_some() => {
+                (number.to_string(), (*text).to_owned())
+            }
+            (_, Ok(Some(number))) => same(number.to_string()),
+            _ => (spelling::key(&cell.to_text()), spelling::in_one_line(&cell.to_text())),
+        }
     }
 
     /// The date in a cell, if there is one, in days since 1970.
@@ -128,7 +167,8 @@ impl Mark {
             Cell::Text(text) => *text,
             Cell::Empty | Cell::Number(_) => return Ok(None),
         };
-        let days = match (date::date(text), self.order) {
+        let (local, offset) = local_time(text, self.dialect);
+        let days = match (date::date(local), self.order) {
             (Some(Reading::Sure(days) | Reading::Ordered(days, _)), _) => days,
             (Some(Reading::Either(days, _)), Some(Order::Day)) => days,
             (Some(Reading::Either(_, days)), Some(Order::Month)) => days,
@@ -137,6 +177,6 @@ impl Mark {
             }
             (None, _) => return Ok(None),
         };
-        Ok(Some(days as f32))
+        Ok(Some((days - offset) as f32))
     }
 }

@@ -1,8 +1,11 @@
 //! Matches a file's columns to the schema's: by name, or by position if the file has no header.
 
+use std::cmp::Ordering;
+
 use driftless_protocol::agreed::manifest::Schema;
 
 use crate::error::{TableError, some};
+use crate::reading::Dialect;
 use crate::sheet::Sheet;
 use crate::spelling::key;
 
@@ -23,58 +26,79 @@ pub(crate) fn usual_labels(sheet: &Sheet) -> Vec<usize> {
     found.filter(|(label, at)| *label != "y" || *at == 0 || *at == last).map(|(_, at)| at).collect()
 }
 
-/// The file's indices of the schema's columns, and of the label if it has one.
-pub(crate) fn positions(sheet: &Sheet, schema: &Schema) -> Result<(Vec<usize>, Option<usize>), TableError> {
-    let by_position = |name: &String| name.strip_prefix('x')?.parse::<usize>().ok()?.checked_sub(1);
-    let numbered: Option<Vec<usize>> =
-        schema.columns.iter().map(|column| by_position(&column.name)).collect();
+/// The index of a column that the user named with `flag`.
+pub(crate) fn named(sheet: &Sheet, name: &str, flag: &str) -> Result<usize, TableError> {
+    let missing = || format!("it has no column {name:?} for {flag}; it has {}", some(sheet.names()));
+    find(sheet, name).ok_or_else(|| TableError::file(sheet.path(), missing()))
+}
+
+/// A file's indices of the schema's columns, and of the label. Every input column has one.
+pub(crate) type Positions = (Vec<Option<usize>>, Option<usize>);
+
+pub(crate) fn positions(sheet: &Sheet, schema: &Schema) -> Result<Positions, TableError> {
+    let inputs =
+        || schema.columns.iter().filter(|column| column.holds.inputs() > 0).map(|column| &column.name);
+    let missing: Vec<String> =
+        inputs().filter(|name| !sheet.has_header() || find(sheet, name).is_none()).cloned().collect();
+    let numbered: Option<Vec<usize>> = schema.columns.iter().map(|column| number_of(&column.name)).collect();
+    let reason = match numbered {
+        _ if missing.is_empty() => {
+            let positions = schema.columns.iter().map(|column| find(sheet, &column.name)).collect();
+            return Ok((positions, find(sheet, &schema.label.name)));
+        }
+        Some(numbered) => return by_position(sheet, &numbered, number_of(&schema.label.name)),
+        None if sheet.has_header() => {
+            format!("it has no column {}; it has {}", some(&missing), some(sheet.names()))
+        }
+        None => format!("it has no header; the session's columns are {}", some(&missing)),
+    };
+    Err(TableError::file(sheet.path(), reason))
+}
+
+/// The index of a column of a table without a header: 0 for `x1`.
+fn number_of(name: &str) -> Option<usize> {
+    name.strip_prefix('x')?.parse::<u16>().ok()?.checked_sub(1).map(usize::from)
+}
+
+/// Matches a file to a schema whose creator's table had its `columns` and `label` at these indices.
+fn by_position(sheet: &Sheet, columns: &[usize], label: Option<usize>) -> Result<Positions, TableError> {
+    let is_exact = sheet.dialect == Dialect::Rules6 && !sheet.is_sparse();
+    let label = label.filter(|_| is_exact);
+    // Indices among the columns other than the label.
+    let columns: Vec<usize> =
+        columns.iter().map(|at| at - usize::from(label.is_some_and(|label| label < *at))).collect();
+    let others = columns.iter().map(|at| at + 1).chain(label).max().unwrap_or(0);
     let width = sheet.names().len();
-    if let Some(positions) = &numbered
-        && !schema.columns.iter().all(|column| find(sheet, &column.name).is_some() && sheet.has_header())
-    {
-        // The creator's label was the last column.
-        let label = if sheet.has_header() {
-            usual_labels(sheet).first().copied().unwrap_or(width - 1)
-        } else {
-            width - 1
-        };
-        let without: Vec<usize> = (0..width).filter(|position| *position != label).collect();
-        let found: Option<Vec<usize>> =
-            positions.iter().map(|position| without.get(*position).copied()).collect();
-        let needed = positions.iter().max().map_or(0, |last| last + 1);
-        return match found {
-            Some(found) => Ok((found, Some(label))),
-            // Rows to predict have no label.
-            None if width == needed => Ok((positions.clone(), None)),
-            None => Err(TableError::file(
-                sheet.path(),
-                format!("the table has {width} columns, but {} are needed", needed + 1),
-            )),
-        };
-    }
-    if !sheet.has_header() {
-        let names: Vec<String> = schema.columns.iter().map(|column| column.name.clone()).collect();
-        let reason = format!("it has no header; the session's columns are {}", some(&names));
-        return Err(TableError::file(sheet.path(), reason));
-    }
-    let missing: Vec<String> = schema
-        .columns
-        .iter()
-        .map(|column| column.name.clone())
-        .filter(|name| find(sheet, name).is_none())
-        .collect();
-    if !missing.is_empty() {
-        let reason = format!("it has no column {}; it has {}", some(&missing), some(sheet.names()));
-        return Err(TableError::file(sheet.path(), reason));
-    }
-    let positions = schema.columns.iter().filter_map(|column| find(sheet, &column.name)).collect();
-    Ok((positions, find(sheet, &schema.label.name)))
+    let own_label = match width.cmp(&(others + 1)) {
+        // Rows to predict have no label.
+        Ordering::Less if width == others => None,
+        Ordering::Less => return Err(other_width(sheet, others + 1)),
+        Ordering::Greater if is_exact => return Err(other_width(sheet, others + 1)),
+        _ => usual_labels(sheet).first().copied().or(label).or(Some(width - 1)),
+    };
+    let position = |at: &usize| Some(at + usize::from(own_label.is_some_and(|label| label <= *at)));
+    Ok((columns.iter().map(position).collect(), own_label))
+}
+
+fn other_width(sheet: &Sheet, needed: usize) -> TableError {
+    let width = sheet.names().len();
+    let reason = format!(
+        "the table has {width} columns, but {needed} are needed; this session matches columns by their position"
+    );
+    TableError::file(sheet.path(), reason)
 }
 
 /// The indices of the first file's columns in another file.
 pub(crate) fn same_columns(first: &Sheet, other: &Sheet) -> Result<Vec<usize>, TableError> {
     let position = |name: &String| match first.has_header() && other.has_header() {
         true => find(other, name),
+        false
+            if other.dialect == Dialect::Rules6
+                && !other.is_sparse()
+                && other.names().len() != first.names().len() =>
+        {
+            None
+        }
         false => first.names().iter().position(|known| known == name).filter(|at| *at < other.names().len()),
     };
     let positions: Option<Vec<usize>> = first.names().iter().map(position).collect();

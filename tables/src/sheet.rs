@@ -8,8 +8,9 @@ use crate::cell::Cell;
 use crate::columnar::Columnar;
 use crate::content::{Content, MAX_VALUES};
 use crate::delimited::Delimited;
-use crate::error::{CellError, TableError};
+use crate::error::{CellError, TableError, count};
 use crate::header::{self, Layout};
+use crate::reading::{Dialect, Reading};
 use crate::sparse::Sparse;
 use crate::spelling;
 use crate::workbook::Workbook;
@@ -47,7 +48,7 @@ enum Source {
     Delimited(Delimited),
     Sparse(Sparse),
     Workbook(Workbook),
-    Columnar(Columnar),
+    Columnar(Columnar, Dialect),
 }
 
 impl Source {
@@ -56,7 +57,7 @@ impl Source {
             Source::Delimited(source) => source.each(with),
             Source::Sparse(source) => source.each(with),
             Source::Workbook(source) => source.each(with),
-            Source::Columnar(source) => source.each(with),
+            Source::Columnar(source, dialect) => source.each(*dialect, with),
         };
         match done {
             Ok(()) | Err(Stop::Enough) => Ok(()),
@@ -71,6 +72,7 @@ pub struct Sheet {
     path: PathBuf,
     source: Source,
     layout: Layout,
+    pub(crate) dialect: Dialect,
 }
 
 impl Sheet {
@@ -80,28 +82,45 @@ impl Sheet {
     /// # Errors
     /// Fails if the file cannot be read or is not a table.
     pub fn open(path: &Path) -> Result<Sheet, TableError> {
+        Sheet::open_as(path, &Reading::RULES_5)
+    }
+
+    /// Like [`Sheet::open`], which reads as sessions under rules 5 do.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read or is not a table.
+    #[doc(hidden)]
+    pub fn open_as(path: &Path, reading: &Reading) -> Result<Sheet, TableError> {
+        let dialect = reading.dialect;
         let source = match Content::of(path)? {
-            Content::Parquet => Source::Columnar(Columnar::open(path)?),
-            Content::Workbook => Source::Workbook(Workbook::open(path)?),
+            Content::Parquet => Source::Columnar(Columnar::open(path)?, dialect),
+            Content::Workbook => Source::Workbook(Workbook::open(path, reading)?),
             Content::Text(text) => match Sparse::open(path, text)? {
                 Some(sparse) => Source::Sparse(sparse),
-                None => Source::Delimited(Delimited::open(path, text)?),
+                None => Source::Delimited(Delimited::open(path, text, dialect)?),
             },
         };
+        if reading.sheet.is_some() && !matches!(source, Source::Workbook(_)) {
+            return Err(TableError::file(
+                path,
+                "it is not a workbook, so it has no sheets; leave out --sheet",
+            ));
+        }
         let layout = match &source {
-            Source::Columnar(source) => Layout::named(source.names()),
+            Source::Columnar(source, _) => Layout::named(source.table_names(dialect)),
             Source::Sparse(source) => Layout::unnamed(source.features + 1),
             Source::Delimited(_) | Source::Workbook(_) => {
                 let mut sample = header::Sample::default();
                 source.each(&mut |line, cells| sample.add(line, cells))?;
                 sample
-                    .layout()
+                    .layout(dialect)
                     .ok_or_else(|| TableError::file(path, "not a table: no row has more than one cell"))?
             }
         };
-        let sheet = Sheet { path: path.to_owned(), source, layout };
+        let sheet = Sheet { path: path.to_owned(), source, layout, dialect };
         // Its last column is the label.
-        let found = sheet.names().len() - 1;
+        let found =
+            sheet.names().len().checked_sub(1).ok_or_else(|| TableError::file(path, "it has no columns"))?;
         if found > Schema::MAX_COLUMNS {
             return Err(TableError::too_wide(path, found));
         }
@@ -136,7 +155,7 @@ impl Sheet {
             Source::Delimited(source) => source.most_rows(),
             Source::Sparse(source) => source.most_rows(),
             Source::Workbook(source) => source.most_rows(),
-            Source::Columnar(source) => source.most_rows(),
+            Source::Columnar(source, _) => source.most_rows(),
         }
     }
 
@@ -144,9 +163,32 @@ impl Sheet {
     pub(crate) fn is_plain(&self) -> bool {
         match &self.source {
             Source::Delimited(source) => source.is_plain(),
-            Source::Sparse(_) | Source::Columnar(_) => true,
+            Source::Sparse(_) | Source::Columnar(..) => true,
             Source::Workbook(_) => false,
         }
+    }
+
+    /// Whether trailing columns of zeros may be absent.
+    pub(crate) fn is_sparse(&self) -> bool {
+        matches!(self.source, Source::Sparse(_))
+    }
+
+    /// Why a column may have no values.
+    pub(crate) fn why_empty(&self) -> &'static str {
+        match self.source {
+            Source::Workbook(_) => "it is empty, or holds formulas without saved results",
+            Source::Columnar(..) => "it is empty, or holds lists, times of day or binary values",
+            Source::Delimited(_) | Source::Sparse(_) => "it is empty",
+        }
+    }
+
+    /// What is not read, apart from the last line.
+    pub(crate) fn remarks(&self) -> impl Iterator<Item = String> {
+        let sheet = if let Source::Workbook(book) = &self.source { book.note.clone() } else { None };
+        let titles = self.layout.titles;
+        sheet
+            .into_iter()
+            .chain((titles > 0).then(|| format!("skipped {} above the table", count(titles as u64, "line"))))
     }
 
     /// Passes each row to `with`: its line number, and one cell per column.
@@ -170,14 +212,14 @@ impl Sheet {
         self.layout.has_header && cells.iter().zip(&self.layout.names).all(is_name)
     }
 
-    /// Like [`Sheet::rows`], but `with` can stop early.
-    pub(crate) fn scan(&self, with: &mut Each<'_>) -> Result<(), TableError> {
+    /// Like [`Sheet::rows`], but `with` can stop early. Returns the last line if it was skipped as a note or a total.
+    pub(crate) fn scan(&self, with: &mut Each<'_>) -> Result<Option<u64>, TableError> {
         let width = self.layout.names.len();
         let wrong = |line, error| Err(Stop::Error(TableError::cell(&self.path, line, error)));
         // A note or a total below the table is not a row, but only the following rows show whether this is the end.
         let mut last: Option<(u64, Vec<Kept>)> = None;
         self.source.each(&mut |line, cells| {
-            let filled = cells.iter().rposition(|cell| *cell != Cell::Empty).map_or(0, |last| last + 1);
+            let filled = cells.iter().rposition(|cell| !cell.is_blank()).map_or(0, |last| last + 1);
             if line <= self.layout.above || filled == 0 || self.are_names(cells) {
                 return Ok(());
             }
@@ -197,14 +239,15 @@ impl Sheet {
                 return Ok(());
             }
             with(line, cells)
-        })
+        })?;
+        Ok(last.map(|(line, _)| line))
     }
 }
 
 /// A lone text in a table of several columns.
 fn is_note(cells: &[Cell<'_>], width: usize) -> bool {
     let [first, others @ ..] = cells else { return false };
-    width > 2 && others.iter().all(|cell| *cell == Cell::Empty) && *first != Cell::Empty && !first.is_value()
+    width > 2 && others.iter().all(|cell| *cell == Cell::Empty) && !first.is_blank() && !first.is_value()
 }
 
 /// Whether a row starts like a spreadsheet's total.

@@ -39,7 +39,7 @@ fn content(line: &str) -> Option<&str> {
 }
 
 /// Whether these lines are of this form.
-fn is_sparse(lines: &[String]) -> bool {
+pub(crate) fn is_sparse(lines: &[String]) -> bool {
     let lines = lines.iter().filter_map(|line| content(line));
     let mut entries = 0;
     for line in lines {
@@ -84,7 +84,10 @@ impl Sparse {
         self.lines(&mut |line, label, entries| {
             row.fill(0.0);
             entries.iter().for_each(|(index, value)| row[index - self.first] = *value);
-            let cells = row.iter().map(|value| Cell::Number(*value)).chain([Cell::written(label)]);
+            let cells = row
+                .iter()
+                .map(|value| Cell::Number(*value))
+                .chain([Cell::written(label, crate::reading::Dialect::Rules5)]);
             with(line, &cells.collect::<Vec<_>>())
         })
     }

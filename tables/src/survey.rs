@@ -20,6 +20,16 @@ pub(crate) struct Column {
     pub filled: u64,
     /// The first line with a missing value.
     pub first_missing: Option<u64>,
+    /// The first line with `None` or `-`, which are missing values unless the column has words.
+    pub first_placeholder: Option<u64>,
+    /// Which of those two occur.
+    pub placeholders: Vec<String>,
+    /// Whether a missing value is written as `?`.
+    pub has_question_marks: bool,
+    pub has_fractions: bool,
+    /// Words that begin with a letter, and those of them that contain a digit.
+    pub wordy: u64,
+    pub code_like: u64,
     pub numbers: Moments,
     pub dates: Moments,
     /// Cells that are true or false.
@@ -49,7 +59,7 @@ pub(crate) struct Moments {
 }
 
 impl Moments {
-    fn add(&mut self, value: f32) {
+    pub(crate) fn add(&mut self, value: f32) {
         if self.count == 0 {
             (self.origin, self.least, self.most) = (f64::from(value), value, value);
         }
@@ -76,8 +86,16 @@ impl Column {
     }
 
     fn see(&mut self, line: u64, cell: &Cell<'_>, mark: Mark, name: &str) -> Result<(), CellError> {
-        if *cell == Cell::Empty {
+        if cell.is_missing() {
             self.first_missing.get_or_insert(line);
+            self.has_question_marks |= *cell != Cell::Empty;
+            return Ok(());
+        }
+        if cell.is_blank() {
+            self.first_placeholder.get_or_insert(line);
+            if !self.placeholders.contains(&cell.to_text()) {
+                self.placeholders.push(cell.to_text());
+            }
             return Ok(());
         }
         self.filled += 1;
@@ -89,7 +107,8 @@ impl Column {
                 self.note(text);
             }
             self.numbers.add(number);
-            self.counts &= self.last.is_none_or(|last| number == last + 1.0);
+            self.has_fractions |= number.fract() != 0.0;
+            self.counts &= self.last.is_none_or(|last| number - last == 1.0);
             self.last = Some(number);
             if let Some(few) = &mut self.few
                 && let Err(at) = few.binary_search_by(|known| known.total_cmp(&number))
@@ -108,6 +127,10 @@ impl Column {
             return Err(CellError::Control { column: name.to_owned(), text });
         }
         self.others += 1;
+        if text.starts_with(char::is_alphabetic) {
+            self.wordy += 1;
+            self.code_like += u64::from(text.contains(|one: char| one.is_ascii_digit()));
+        }
         self.note(&text);
         self.odd.get_or_insert((line, text));
         Ok(())
@@ -138,18 +161,19 @@ impl Column {
     }
 }
 
-/// All columns of some sheets, whose columns are those of the first.
-pub(crate) fn survey(sheets: &[Sheet]) -> Result<(u64, Vec<Column>), TableError> {
+/// The columns of some sheets, which are those of the first. Those that are `skipped` are left empty.
+pub(crate) fn survey(sheets: &[Sheet], skipped: &[usize]) -> Result<(u64, Vec<Column>), TableError> {
     let Some(first) = sheets.first() else { return Err(TableError::NoFiles) };
     let mut columns: Vec<Column> = first.names().iter().map(|_| Column::new()).collect();
     let mut rows = 0;
+    let wanted: Vec<usize> = (0..columns.len()).filter(|at| !skipped.contains(at)).collect();
     for sheet in sheets {
         let positions = crate::matching::same_columns(first, sheet)?;
         let marks = Mark::all(sheet)?;
         sheet.rows::<TableError>(&mut |line, cells| {
             rows += 1;
-            for ((column, position), name) in columns.iter_mut().zip(&positions).zip(first.names()) {
-                let seen = column.see(line, &cells[*position], marks[*position], name);
+            for (at, position) in wanted.iter().map(|at| (*at, positions[*at])) {
+                let seen = columns[at].see(line, &cells[position], marks[position], &first.names()[at]);
                 seen.map_err(|error| TableError::cell(sheet.path(), line, error))?;
             }
             Ok(())

@@ -124,3 +124,79 @@ fn chats_need_a_model_that_says_how_it_reads_them() {
     new("hf").refused(1, &["chat template cannot be read"]);
     run(["new", "tune", "--lora", "--data", &at("chats.jsonl"), "--dir", &at("dir")]).refused(2, &["--from"]);
 }
+
+#[test]
+fn a_quantized_base_is_smaller_needs_new_rules_and_keeps_its_loss() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = |name: &str| text(&folder.path().join(name)).to_owned();
+    std::fs::create_dir(at("hf")).unwrap();
+    write_model(at("hf").as_ref());
+    std::fs::write(at("text.txt"), "w1 w2 w3 w5 w8 w13 w21 ".repeat(500)).unwrap();
+    let (from, data) = (at("hf"), at("text.txt"));
+    let created = |name: &str, bits: &[&str]| {
+        let dir = at(name);
+        let new =
+            [&["new", "tune", "--from", &from, "--data", &data, "--dir", &dir, "--lora"], bits].concat();
+        let manifest = run([&new[..], &["--print-manifest"]].concat()).done();
+        let base = manifest.split_once("[origin.model.base]").unwrap().1;
+        let length: usize =
+            base.lines().find_map(|line| line.strip_prefix("length = ")).unwrap().parse().unwrap();
+        run([&new[..], &["--stop-at", "1", "--listen", "127.0.0.1:0"]].concat()).done();
+        let loss =
+            run(["eval", "--json", "--data", &data, "--dir", &dir]).object()["loss_before"].as_f64().unwrap();
+        (manifest.contains("rules = 6"), length, loss)
+    };
+    let (_, whole, loss) = created("whole", &[]);
+    // The blocks have 24,576 values in matrices, which take 4 bytes each before, and a scale for every 64 after.
+    for (bits, bytes, near) in [("8", 24_576 + 1536, 0.02), ("4", 12_288 + 1536, 0.5)] {
+        let (has_new_rules, length, quantized) = created(bits, &["--base-bits", bits]);
+        assert!(has_new_rules && length.abs_diff(whole - 4 * 24_576 + bytes) < 1000, "{length} of {whole}");
+        assert!(quantized != loss && (quantized - loss).abs() < near, "{quantized} against {loss}");
+    }
+    run(["new", "tune", "--from", &from, "--base-bits", "4"]).refused(2, &["--lora"]);
+}
+
+#[test]
+fn plan_and_bench_take_a_pretrained_model() {
+    let folder = tempfile::tempdir().unwrap();
+    let from = text(folder.path());
+    write_model(folder.path());
+    let measured =
+        run(["bench", "--json", "--from", from, "--lora", "--context", "8", "--seconds", "0.01"]).object();
+    assert!(measured["model"] == from && measured["tokens_per_second"].as_f64().unwrap() > 0.0);
+
+    // Qwen2.5-1.5B has 3.1 GB of weights in 16 bits, and PEFT counts 18,464,768 parameters in its adapters.
+    let config = json!({ "model_type": "qwen2", "num_hidden_layers": 28, "hidden_size": 1536, "intermediate_size": 8960,
+        "num_attention_heads": 12, "num_key_value_heads": 2, "vocab_size": 151_936, "max_position_embeddings": 32_768,
+        "tie_word_embeddings": true });
+    std::fs::write(folder.path().join("config.json"), config.to_string()).unwrap();
+    assert!(
+        run(["plan", "--from", from, "--lora", "--memory", "8GB"]).done().contains("18464768 parameters")
+    );
+    assert!(misfit(&["plan", "--from", from, "--memory", "8GB"]).contains("With --lora it fits"));
+    assert!(
+        misfit(&["plan", "--from", from, "--lora", "--memory", "3GB"]).contains("With --base-bits 4 it fits")
+    );
+}
+
+#[test]
+fn options_of_a_pretrained_model_are_refused_with_a_built_in_one() {
+    for option in ["--lora=8", "--context=8", "--base-bits=4"] {
+        let outcome = run(["plan", "--model", "gpt:tiny", option]);
+        assert!(outcome.code == Some(2) && outcome.stderr.contains("cannot be used with"), "{outcome:?}");
+    }
+}
+
+/// The error of a plan that does not fit.
+fn misfit(plan: &[&str]) -> String {
+    let outcome = run(plan);
+    assert_eq!(outcome.code, Some(1), "{outcome:?}");
+    outcome.stderr
+}
+
+#[test]
+fn the_planner_does_not_recommend_forward_passes_for_pretraining() {
+    let plan = ["plan", "--model", "gpt:small", "--memory", "540MB"];
+    run([&plan[..], &["--method", "spsa"]].concat()).done();
+    assert!(misfit(&plan).contains("does not fit"));
+}

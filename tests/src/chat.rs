@@ -73,5 +73,5 @@ fn a_model_that_does_not_fit_is_refused_before_its_weights_are_read() {
     let new = "ulimit -d 8000000; \"$0\" new t --dir d --from model --data text.txt --lora --no-upnp --listen 127.0.0.1:0";
     let mut shell = Command::new("sh");
     Outcome::of(shell.current_dir(folder.path()).args(["-c", new]).arg(path()))
-        .refused(1, &["does not fit", "34 GB"]);
+        .refused(1, &["does not fit", "--base-bits 4"]);
 }

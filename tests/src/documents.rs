@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 
 use driftless_compute::TINY_SHAKESPEARE;
 use driftless_tests::peers::program::{Outcome, Running, path};
+use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::adapters::{chats, write_model};
@@ -113,10 +114,17 @@ impl Reader {
                     .unwrap();
                 }
                 if !is_last {
-                    creator.event("block");
+                    let is_ready =
+                        |line: &Value| line["event"] == "block" || line["wait"]["matter"] == "beginning";
+                    creator.until("a block, or a wait for other sites", is_ready);
                 }
             }
-            _ => drop(Outcome::of(&mut command).done()),
+            _ => {
+                if let Some(creator) = self.creator.as_mut().filter(|_| words.contains(&"--best".into())) {
+                    creator.event("validated");
+                }
+                Outcome::of(&mut command).done();
+            }
         }
     }
 }

@@ -13,6 +13,7 @@
 //! | `joining` | a fifth process joins a running session by the invitation alone |
 //! | `bootstrap_nodes` | bootstrap nodes list open sessions and relay; two of three may fail |
 //! | `elected` | a committee grows from its creator and continues without it |
+//! | `large` | a large dataset is fetched shard by shard; a large model's checkpoint is streamed |
 //! | `life_cycle` | `new`, the local socket, stop, `run`, `leave` |
 //! | `help` | the help uses standard terms; the earlier spellings of options still work |
 //! | `sites` | three sites train on private tables; a table moves; a manifest names another creator |
@@ -61,6 +62,7 @@ mod fuzz_targets;
 mod help;
 mod invitations;
 mod joining;
+mod large;
 mod life_cycle;
 mod models;
 mod outputs;

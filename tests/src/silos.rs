@@ -47,7 +47,7 @@ fn a_coordinator_that_is_killed_loses_and_repeats_no_update() {
     assert!(reported.count() >= 2, "{members:?}");
     coordinator.asks("members --page ward.html").done();
     let page = String::from_utf8(coordinator.holds("ward.html").unwrap()).unwrap();
-    assert!(page.contains(" sites, worst for "), "{page}");
+    assert!(page.contains("Validation on "), "{page}");
 }
 
 #[test]

@@ -104,12 +104,12 @@ fn a_late_joiner_is_warned_and_a_table_that_moved_is_found() {
     let other = Site::new(&patients(["age", "dose", "risk"], 100..200, 40));
     let found = ["new", "ward", "--data", text(&creator.table), "--dir", text(&creator.dir), "--private"];
     // The learning rate schedule ends after the first round.
-    let mut first = Running::start(found.iter().chain(&["--tokens", "100"]).chain(&NODE));
+    let mut first = Running::start(found.iter().chain(&["--tokens", "100", "--stop-at", "1G"]).chain(&NODE));
     let invitation = first.event("founded")["invitation"].as_str().unwrap().to_owned();
     first.event("block");
     let mut second = other.joins(&invitation, &other.table);
     second.until("a word on that", |line| {
-        line.to_string().contains("learning rate has fully decayed: 10% is left")
+        line.to_string().contains("learning rate has fully decayed: 2% is left")
     });
     second.signal(libc::SIGINT);
     assert_eq!(second.wait(), Some(0));

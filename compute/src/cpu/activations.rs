@@ -2,12 +2,17 @@
 //! allocated once.
 
 use super::Buffer;
-use super::attention::{HeadShape, Heads, Scratch, attention, attention_backward};
+use super::attention::{HeadShape, Heads, Scratch, attention, attention_backward, by_head};
 use super::head::{Head, HeadWeights};
 use super::kv_cache::KvCache;
 use super::products::Products;
+use super::tasks;
 use crate::model::{DecoderShape, Family, GptShape, LanguageShape};
 use std::ops::Range;
+
+/// The most values (1 GiB) that the blocks keep for a backward pass. Beyond it they are recomputed, which gives the same
+/// bits. The planner in `driftless-protocol` has a copy of this constant.
+const MOST_KEPT: usize = 1 << 28;
 
 /// The rows of one pass: sequences that follow each other, each at most as long as the model's context.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +59,8 @@ pub(crate) struct Targets {
 pub(crate) enum Keep {
     /// Everything that a backward pass needs.
     Everything,
+    /// As [`Keep::Latest`], and each block's input, from which the backward pass recomputes the rest.
+    Inputs,
     /// Only what the next stage and the head need. Two stages and one block are reused, and the other buffers are
     /// never touched.
     Latest,
@@ -120,14 +127,27 @@ impl From<&LanguageShape> for Sizes {
     }
 }
 
+impl Sizes {
+    /// What a training pass over `rows` rows keeps.
+    pub(crate) fn keep_for_training(self, rows: usize) -> Keep {
+        let Sizes { layers, width, heads, expanded, .. } = self;
+        let block = 4 * width + heads.row() + heads.width() + expanded;
+        if (layers * block).saturating_mul(rows) > MOST_KEPT { Keep::Inputs } else { Keep::Everything }
+    }
+}
+
 /// Buffers of one worker. A *stage* is a point of the residual stream with its norm: 2l before attention of block l,
-/// 2l + 1 before its feed-forward part, 2L before the head.
+/// 2l + 1 before its feed-forward part, 2L before the head. If activations are recomputed, the buffers hold only two
+/// stages and one block.
 pub(crate) struct Activations {
     layers: usize,
     /// Rows that the buffers hold.
     pub rows: usize,
     /// Which activations the last forward pass kept.
     pub keep: Keep,
+    pub keep_for_training: Keep,
+    /// (L, R, C): each block's input, if activations are recomputed.
+    inputs: Buffer,
     /// (2L + 1, R, C): the residual stream at each stage.
     pub residual: Buffer,
     /// (2L + 1, R, C): its norm.
@@ -158,7 +178,7 @@ pub(crate) struct Activations {
     pub narrow: Buffer,
     /// (R, C): the gradient of the residual stream.
     pub running: Buffer,
-    /// (E or (H + 2K) D, R): a transposed operand of a weight's gradient.
+    /// (E or 3 H D, R): a transposed operand of a weight's gradient, or attention's results by head.
     pub transposed: Buffer,
     /// (R, r): the activation between a LoRA adapter's two matrices.
     pub low: Buffer,
@@ -175,15 +195,20 @@ pub(crate) struct Activations {
 
 impl Activations {
     /// Buffers for `rows` rows of a model.
-    pub(crate) fn new(sizes: Sizes, rows: usize) -> Activations {
-        let Sizes { layers: l, width: c, heads, expanded, active, .. } = sizes;
-        let stages = 2 * l + 1;
+    pub(crate) fn new(sizes: Sizes, rows: usize, keep_for_training: Keep) -> Activations {
+        let Sizes { layers, width: c, heads, expanded, active, .. } = sizes;
+        let (l, stages, inputs) = match keep_for_training {
+            Keep::Everything => (layers, 2 * layers + 1, 0),
+            Keep::Inputs | Keep::Latest => (1, 2, layers),
+        };
         let wide = expanded.max(heads.row());
         let normed_heads = if sizes.head_norms { l * rows * (heads.heads + heads.kv_heads) } else { 0 };
         Activations {
-            layers: l,
+            layers,
             rows,
-            keep: Keep::Everything,
+            keep: keep_for_training,
+            keep_for_training,
+            inputs: Buffer::zeros(inputs * rows * c),
             residual: Buffer::zeros(stages * rows * c),
             normed: Buffer::zeros(stages * rows * c),
             mean: Buffer::zeros(if sizes.centred { stages * rows } else { 0 }),
@@ -199,7 +224,7 @@ impl Activations {
             wide_gradient: Buffer::zeros(rows * wide),
             narrow: Buffer::zeros(rows * c.max(heads.width())),
             running: Buffer::zeros(rows * c),
-            transposed: Buffer::zeros(rows * wide),
+            transposed: Buffer::zeros(rows * expanded.max(3 * heads.width())),
             low: Buffer::zeros(rows * sizes.rank),
             scratch: Scratch::new(heads, sizes.context),
             heads,
@@ -207,6 +232,18 @@ impl Activations {
             products: Products::Training,
             cache: None,
         }
+    }
+
+    /// Keeps the `len` values of a block's input, if the backward pass will recompute the block.
+    pub(super) fn keep_input(&mut self, layer: usize, len: usize) {
+        if self.keep == Keep::Inputs {
+            self.inputs[part(layer, len)].copy_from_slice(&self.residual[..len]);
+        }
+    }
+
+    /// Puts a block's input back into the first stage's buffer.
+    pub(super) fn restore_input(&mut self, layer: usize, len: usize) {
+        self.residual[..len].copy_from_slice(&self.inputs[part(layer, len)]);
     }
 
     /// Moves the last norm's output for the targets to the front of its stage, and returns where that begins.
@@ -274,12 +311,17 @@ impl Activations {
             scratch: &mut self.scratch,
             shape: self.heads,
         };
-        attention(heads, rows, out);
+        if tasks::are_split() {
+            by_head::attention(heads, rows, out, &mut self.transposed);
+        } else {
+            attention(heads, rows, out);
+        }
     }
 
     /// From `narrow`, the gradient of a layer's `attended`, to `wide_gradient`, that of its queries, keys and values.
     pub(super) fn attend_backward(&mut self, layer: usize, rows: Rows) {
         let (r, row, width) = (rows.count(), self.heads.row(), self.heads.width());
+        let layer = self.keep.layer(layer);
         let kept = part(layer, self.heads.heads * self.rows);
         let heads = Heads {
             qkv: &self.qkv[layer * self.rows * row..][..r * row],
@@ -289,7 +331,12 @@ impl Activations {
             shape: self.heads,
         };
         let outputs = &self.attended[layer * self.rows * width..][..r * width];
-        attention_backward(heads, rows, outputs, &self.narrow, &mut self.wide_gradient[..r * row]);
+        let into = &mut self.wide_gradient[..r * row];
+        if tasks::are_split() {
+            by_head::attention_backward(heads, rows, [outputs, &self.narrow], into, &mut self.transposed);
+        } else {
+            attention_backward(heads, rows, outputs, &self.narrow, into);
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use super::gradients::Gradients;
 use super::matmul::{Matrix, Write, multiply};
 use super::token_rows::TokenRows;
 use crate::model::{Adapter, BlockAdapters, Family, LanguageShape};
+use std::ops::Range;
 
 /// LoRA adapters and their parameters.
 #[derive(Clone, Copy)]
@@ -111,7 +112,13 @@ impl<'a> Adapted<'a> {
 #[must_use]
 pub fn merged(shape: &LanguageShape, mut model: Vec<f32>, adapters: &[f32]) -> Vec<f32> {
     assert_eq!((model.len(), adapters.len()), (shape.family.parameter_count(), shape.parameter_count()));
-    let Some(of) = shape.adapters else { return model };
+    merge_into(shape, 0, &mut model, adapters);
+    model
+}
+
+/// Merges the adapters of those matrices that lie in `values`, which are the model's parameters from `start` on.
+pub(super) fn merge_into(shape: &LanguageShape, start: usize, values: &mut [f32], adapters: &[f32]) {
+    let Some(of) = shape.adapters else { return };
     let blocks = shape.adapter_blocks();
     let adapted =
         Adapted { blocks: &blocks, values: adapters, rank: of.rank, scale: of.scale(), embedding: None };
@@ -120,18 +127,23 @@ pub fn merged(shape: &LanguageShape, mut model: Vec<f32>, adapters: &[f32]) -> V
         for (adapters, range) in products.into_iter().zip(matrices) {
             for adapter in adapters {
                 let (a, b) = (adapted.a(adapter), adapted.b(adapter));
-                let matrix = &mut model[range.clone()];
-                if let Family::Gpt(_) = shape.family {
-                    let outputs = adapter.outputs.len();
-                    multiply(matrix, outputs, Write::Add, adapted.scale, a.transposed(), b.transposed());
-                } else {
-                    let matrix = &mut matrix[adapter.outputs.start * adapter.inputs..];
-                    multiply(matrix, adapter.inputs, Write::Add, adapted.scale, b, a);
+                let (is_gpt, outputs) = (matches!(shape.family, Family::Gpt(_)), adapter.outputs.len());
+                let first = range.start + if is_gpt { 0 } else { adapter.outputs.start * adapter.inputs };
+                match within(values, start, first..first + outputs * adapter.inputs) {
+                    Some(matrix) if is_gpt => {
+                        multiply(matrix, outputs, Write::Add, adapted.scale, a.transposed(), b.transposed());
+                    }
+                    Some(matrix) => multiply(matrix, adapter.inputs, Write::Add, adapted.scale, b, a),
+                    None => {}
                 }
             }
         }
     }
-    model
+}
+
+/// A range of a model's parameters, if it lies in `values`, which are those from `start` on.
+pub(super) fn within(values: &mut [f32], start: usize, range: Range<usize>) -> Option<&mut [f32]> {
+    values.get_mut(range.start.checked_sub(start)?..range.end - start)
 }
 
 #[cfg(test)]

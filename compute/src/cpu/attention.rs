@@ -2,10 +2,12 @@
 //!
 //! Only the softmax's largest score and sum are kept: the backward pass recomputes the probabilities.
 
+pub(super) mod by_head;
+
 use super::Buffer;
 use super::activations::Rows;
 use super::math::{dot, exp, max, sum};
-use super::matmul::{Matrix, Write, multiply};
+use super::matmul::{Matrix, Write, multiply_here};
 use super::transpose::transpose;
 use std::ops::Range;
 
@@ -223,12 +225,12 @@ pub(crate) fn attention(heads: Heads<'_>, rows: Rows, out: &mut [f32]) {
         }
         let queries = tile.part(qkv, 0, tile.start, tile.end);
         let transposed_keys = Matrix::new(transposed, depth, keys, tile.length);
-        multiply(scores, keys, Write::Replace, tile.scale(), queries, transposed_keys);
+        multiply_here(scores, keys, Write::Replace, tile.scale(), queries, transposed_keys);
         let kept = tile.kept(rows);
         softmax(scores, keys, tile.start, &mut largest[kept.clone()], &mut inverse_sum[kept]);
         let probabilities = Matrix::new(scores, tile.rows(), keys, keys);
         let values = tile.part(qkv, 2, 0, keys);
-        multiply(&mut out[tile.output_offset()..], width, Write::Replace, 1.0, probabilities, values);
+        multiply_here(&mut out[tile.output_offset()..], width, Write::Replace, 1.0, probabilities, values);
     });
 }
 
@@ -253,14 +255,14 @@ pub(crate) fn attention_backward(
 
         transpose(&qkv[tile.part_offset(0, tile.start)..], queries, depth, stride, transposed, queries);
         let transposed_queries = Matrix::new(transposed, depth, queries, queries);
-        multiply(scores, queries, Write::Replace, tile.scale(), all_keys, transposed_queries);
+        multiply_here(scores, queries, Write::Replace, tile.scale(), all_keys, transposed_queries);
         let kept = tile.kept(rows);
         softmax_again(scores, queries, tile.start, &largest[kept.clone()], &inverse_sum[kept]);
 
         let place = tile.output_offset();
         let out_gradient = &output_gradients[place..];
         transpose(out_gradient, queries, depth, width, transposed, queries);
-        multiply(
+        multiply_here(
             gradient,
             queries,
             Write::Replace,
@@ -283,13 +285,13 @@ pub(crate) fn attention_backward(
                 if from < to {
                     let left = Matrix::new(&left[from * queries..], to - from, queries, queries);
                     let into = &mut qkv_gradient[tile.part_offset(part, from)..];
-                    multiply(into, stride, write, scale, left, right);
+                    multiply_here(into, stride, write, scale, left, right);
                 }
             }
         }
         transpose(gradient, keys, queries, queries, scores, keys);
         let gradient = Matrix::new(scores, queries, keys, keys);
         let into = &mut qkv_gradient[tile.part_offset(0, tile.start)..];
-        multiply(into, stride, Write::Replace, tile.scale(), gradient, all_keys);
+        multiply_here(into, stride, Write::Replace, tile.scale(), gradient, all_keys);
     });
 }

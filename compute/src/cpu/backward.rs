@@ -2,29 +2,26 @@
 
 use super::activations::{Activations, Keep, Rows};
 use super::adapters::Outputs;
-use super::forward::{Model, norm_ranges};
+use super::forward::{Model, norm_ranges, recompute};
 use super::gelu::bias_gelu_backward;
 use super::gradients::Gradients;
 use super::matmul::{Matrix, Write, multiply};
 use super::norm::{NormGradients, norm_backward};
 use super::reduce::add_column_sums;
-use super::transpose::transpose;
+use super::transpose::transpose_dense;
 use crate::model::BlockAdapters;
 use std::ops::Range;
 
-/// Computes the gradients from that of the last norm in `narrow`, after a [`forward`](super::forward()) that kept
-/// everything. The embeddings' gradients are left in the rows of `running`.
+/// Computes the gradients from that of the last norm in `narrow`, after a [`forward`](super::forward()) for
+/// training. The embeddings' gradients are left in the rows of `running`.
 pub(crate) fn backward(model: Model<'_>, rows: Rows, a: &mut Activations, gradients: &mut Gradients<'_, '_>) {
     let (c, r, layers) = (model.shape.width, rows.count(), model.shape.layers);
-    debug_assert_eq!(
-        a.keep,
-        Keep::Everything,
-        "the backward pass needs a forward pass that kept all activations"
-    );
+    debug_assert_ne!(a.keep, Keep::Latest, "the forward pass kept too little for a backward pass");
     a.running[..r * c].fill(0.0);
     for layer in (0..layers).rev() {
         let block = &model.layout.blocks[layer];
         stage_backward(model, 2 * layer + 2, &block.contract_bias, r, a, gradients);
+        recompute(model, layer, rows, a);
         feed_forward_branch(model, layer, r, a, gradients);
         stage_backward(model, 2 * layer + 1, &block.projection_bias, r, a, gradients);
         attention_branch(model, layer, rows, a, gradients);
@@ -46,9 +43,9 @@ fn stage_backward(
     let (gain, bias) = norm_ranges(model.layout, stage);
     let [mut of_branch, mut of_gain, mut of_bias] = gradients.of_vectors([branch_bias, &gain, &bias]);
     norm_backward(
-        &a.residual[stage * a.rows * c..][..r * c],
-        &a.mean[stage * a.rows..][..r],
-        &a.inverse[stage * a.rows..][..r],
+        &a.residual[a.keep.stage(stage) * a.rows * c..][..r * c],
+        &a.mean[a.keep.stage(stage) * a.rows..][..r],
+        &a.inverse[a.keep.stage(stage) * a.rows..][..r],
         model.get(&gain),
         &a.narrow[..r * c],
         &mut a.running[..r * c],
@@ -68,7 +65,7 @@ pub(super) fn weight_gradient(
 ) {
     let r = output_gradient.rows();
     let columns = input.len() / r;
-    transpose(input, r, columns, columns, transposed, r);
+    transpose_dense(input, r, columns, transposed);
     multiply(gradient, out, Write::Replace, 1.0, Matrix::new(transposed, columns, r, r), output_gradient);
 }
 
@@ -89,13 +86,13 @@ fn feed_forward_branch(
         let contract = &adapted.blocks[layer].contract;
         adapted.back(contract, Outputs::new(&a.running, r, c), wide, 4 * c, &mut a.low);
     }
-    let expanded = &a.expanded[layer * a.rows * 4 * c..][..r * 4 * c];
+    let expanded = &a.expanded[a.keep.layer(layer) * a.rows * 4 * c..][..r * 4 * c];
     let active = &mut a.active[..r * 4 * c];
     let [mut of_bias] = gradients.of_vectors([&block.expand_bias]);
     bias_gelu_backward(expanded, active, wide, &mut of_bias);
     drop(of_bias);
 
-    let normed = &a.normed[(2 * layer + 1) * a.rows * c..][..r * c];
+    let normed = &a.normed[a.keep.stage(2 * layer + 1) * a.rows * c..][..r * c];
     let product = Matrix::new(wide, r, 4 * c, 4 * c);
     multiply(&mut a.narrow, c, Write::Replace, 1.0, product, model.matrix(&block.expand, c).transposed());
     match model.adapted {
@@ -125,7 +122,7 @@ fn attention_branch(
     let (c, r) = (model.shape.width, rows.count());
     let block = &model.layout.blocks[layer];
     let running = Matrix::new(&a.running, r, c, c);
-    let attended = Matrix::new(&a.attended[layer * a.rows * c..], r, c, c);
+    let attended = Matrix::new(&a.attended[a.keep.layer(layer) * a.rows * c..], r, c, c);
     multiply(&mut a.narrow, c, Write::Replace, 1.0, running, model.matrix(&block.projection, c).transposed());
     match model.adapted {
         Some(adapted) => {
@@ -145,7 +142,7 @@ fn attention_branch(
     add_column_sums(wide, &mut of_bias);
     drop(of_bias);
 
-    let normed = &a.normed[2 * layer * a.rows * c..][..r * c];
+    let normed = &a.normed[a.keep.stage(2 * layer) * a.rows * c..][..r * c];
     let product = Matrix::new(wide, r, 3 * c, 3 * c);
     multiply(&mut a.narrow, c, Write::Replace, 1.0, product, model.matrix(&block.qkv, c).transposed());
     match model.adapted {

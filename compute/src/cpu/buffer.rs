@@ -23,6 +23,14 @@ impl Buffer {
         let start = Some(values.as_ptr().align_offset(LINE_BYTES)).filter(|start| *start < LINE);
         Buffer { values, start: start.unwrap_or(0), len }
     }
+
+    /// The first `len` values, for use as scratch space. The buffer is replaced if it is shorter.
+    pub(crate) fn at_least(&mut self, len: usize) -> &mut [f32] {
+        if self.len < len {
+            *self = Buffer::zeros(len);
+        }
+        &mut self[..len]
+    }
 }
 
 impl Deref for Buffer {

@@ -1,24 +1,29 @@
 //! The CPU training engine: one model's parameters and optimizer, and the passes over them.
 //!
-//! A batch is split into [`SHARDS`] fixed parts. Each runs forward and backward on one thread, and their gradients are
-//! added in a fixed order, so the result does not depend on the number of threads. Idle threads sleep. With one thread
-//! or a small model, the calling thread does the work.
+//! A batch is split into fixed parts, whose gradients are added in a fixed order, so the result does not depend on the
+//! number of threads. A small model has [`SHARDS`] parts, which each run on one thread. A large model runs its parts one
+//! after another on one set of activations, and all threads share each kernel. Idle threads sleep.
 
 mod decoding;
 #[cfg(test)]
 mod gradient_tests;
+#[cfg(test)]
+mod large_tests;
 mod passes;
 mod pool;
+mod saving;
 mod shard;
 mod text;
 #[cfg(test)]
 pub(crate) mod tuning_tests;
 mod update;
 
-use crate::checkpoint::{self, CheckpointError};
-use crate::cpu::{self, Buffer, Values};
+use crate::cpu::matmul::bf16::Bf16;
+use crate::cpu::values::Base;
+use crate::cpu::{self, Buffer};
 use crate::ending;
 use crate::engine::{Batch, EngineError, EngineOptions, StepReport, check_tokens};
+use crate::huggingface::MappedModel;
 use crate::model::{Shape, Tensor, TrainedShape};
 use crate::optimizer::Decay;
 use crate::optimizer::muon::{self, Block, Scratch};
@@ -27,10 +32,20 @@ use passes::Passes;
 use pool::Pool;
 use shard::{Shard, Worker};
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-/// The number of shards that a batch is split into, and so the most threads that can train at once.
+/// The number of shards that a small model's batch is split into, and so the most threads that can train it at once.
 pub const SHARDS: usize = 4;
+
+/// A language model is large from this width on. The planner in `driftless-protocol` has a copy of this and the next
+/// constant.
+const LARGE_WIDTH: usize = 512;
+
+/// A part of a large model's batch has as many samples as fit in this many positions, and at least one.
+const LARGE_ROWS: usize = 1024;
+
+/// The gradient is freed between steps from this many parameters on. The planner has a copy of this constant.
+const FREED_FROM: usize = 1 << 24;
 
 /// The values per task in a pass over the flat buffers. It is fixed so that sums are deterministic.
 const CHUNK: usize = 1 << 15;
@@ -48,8 +63,7 @@ pub struct CpuEngine {
     /// The matrices that Muon updates.
     blocks: Vec<Block>,
     parameters: Buffer,
-    /// The frozen base model if the parameters are LoRA adapters, and otherwise empty.
-    base: Arc<Vec<f32>>,
+    base: Base,
     /// The gradient of the last batch.
     gradients: Buffer,
     first: Buffer,
@@ -62,6 +76,9 @@ pub struct CpuEngine {
     /// Sum of squares of each chunk of the gradient.
     squares: Vec<f64>,
     pool: Pool,
+    /// The kernel of the large products of a gradient. Losses alone are computed in f32, so that peers can compare them
+    /// and zeroth-order methods can subtract them.
+    bf16: Option<Bf16>,
 }
 
 impl std::fmt::Debug for CpuEngine {
@@ -86,8 +103,16 @@ impl CpuEngine {
         options.check(&shape)?;
         let tensors = trained.tensors();
         let len = trained.parameter_count();
-        let pool = Pool::new(&options, len)?;
-        let parts = SHARDS.min(options.batch);
+        let large = shape.language().filter(|model| model.family.width() >= LARGE_WIDTH);
+        let bf16 = Bf16::for_training()?.filter(|_| large.is_some());
+        let (pool, parts, workers) = match large {
+            Some(large) => (
+                Pool::splitting(options.threads)?,
+                options.batch.div_ceil((LARGE_ROWS / large.window).max(1)),
+                1,
+            ),
+            None => (Pool::new(&options, len)?, SHARDS.min(options.batch), SHARDS),
+        };
         let blocks = options.optimizer.muon().map_or_else(Vec::new, |_| muon::blocks(&shape));
         let samples = options.batch.div_ceil(parts);
         let worker = || Worker {
@@ -95,14 +120,14 @@ impl CpuEngine {
             scratch: Scratch::new(&blocks),
             scratch_space: Buffer::zeros(len),
         };
-        let workers = (0..parts.min(pool.threads())).map(|_| worker()).collect();
+        let workers = (0..workers.min(parts).min(pool.threads())).map(|_| worker()).collect();
         let embedded = passes::embedded(&trained) * samples;
         let moments = if options.optimizer.has_moments() { len } else { 0 };
         Ok(CpuEngine {
             decay: Decay::new(&tensors, &blocks),
             blocks,
             parameters: Buffer::zeros(len),
-            base: Arc::new(vec![0.0; shape.base_count()]),
+            base: Base::Unset(shape.base_count(), OnceLock::new()),
             gradients: Buffer::zeros(len),
             first: Buffer::zeros(moments),
             second: Buffer::zeros(moments),
@@ -115,6 +140,7 @@ impl CpuEngine {
             shards: (0..parts).map(|_| Shard { embedded: Buffer::zeros(embedded), nats: 0.0 }).collect(),
             workers,
             pool,
+            bf16,
         })
     }
 
@@ -184,7 +210,18 @@ impl CpuEngine {
             self.shape().base_count(),
             "the base model has the wrong number of parameters"
         );
-        self.base = base;
+        self.base = Base::Floats(base);
+    }
+
+    /// As [`CpuEngine::set_base`], for a model that stays in its file.
+    ///
+    /// # Panics
+    /// If `base` has the wrong number of parameters.
+    #[doc(hidden)]
+    pub fn map_base(&mut self, base: Arc<MappedModel>) {
+        let count = base.shape().parameter_count();
+        assert_eq!(count, self.shape().base_count(), "the base model has the wrong number of parameters");
+        self.base = Base::Mapped(base);
     }
 
     /// The optimizer's step count.
@@ -196,6 +233,13 @@ impl CpuEngine {
     /// Warms up the learning rate by the factor min(1, optimizer steps / `steps`). The default, 0, turns that off.
     pub fn set_ramp(&mut self, steps: u32) {
         self.ramp = steps;
+    }
+
+    /// Returns a large model's gradient to the system until the next step, which leaves room for other work.
+    pub(crate) fn free_gradient(&mut self) {
+        if self.gradients.len() >= FREED_FROM {
+            self.gradients = Buffer::zeros(self.gradients.len());
+        }
     }
 
     /// Takes one training step on a batch of B samples.
@@ -261,7 +305,7 @@ impl CpuEngine {
     /// Fails if the context is empty or too long, a token is outside the vocabulary, the logits are not finite, or
     /// this is not a language model.
     pub fn logits_last(&mut self, context: &[u32]) -> Result<Vec<f32>, EngineError> {
-        let CpuEngine { trained, parameters, base, workers, .. } = self;
+        let CpuEngine { trained, parameters, base, workers, pool, .. } = self;
         let shape = trained.shape();
         let Some(text) = shape.text() else { return Err(EngineError::Kind { model: shape.name() }) };
         if context.is_empty() || context.len() > text.context {
@@ -269,7 +313,7 @@ impl CpuEngine {
             return Err(EngineError::TokenCount { expected, got: context.len() });
         }
         check_tokens(context, text.vocabulary)?;
-        checked_logits(workers[0].passes.last_logits(values(base, parameters), context))
+        checked_logits(pool.install(|| workers[0].passes.last_logits(base.with(parameters), context)))
     }
 
     /// Returns a tabular model's outputs (N, classes): the class logits of each row, or its predicted value.
@@ -285,7 +329,7 @@ impl CpuEngine {
             return Err(EngineError::RowCount { labels: features / inputs, inputs, features });
         }
         let CpuEngine { parameters, base, workers, options, shards, .. } = self;
-        let values = values(base, parameters);
+        let values = base.with(parameters);
         // As many rows as the buffers hold.
         let group = options.batch.div_ceil(shards.len());
         let groups = features.chunks(group * shape.inputs);
@@ -298,27 +342,6 @@ impl CpuEngine {
             false => Err(EngineError::NonFinite("predictions")),
         }
     }
-
-    /// Parameters and optimizer as a checkpoint: versioned, with a BLAKE3 hash over everything.
-    #[must_use]
-    pub fn save(&self) -> Vec<u8> {
-        checkpoint::save(self.shape(), self.steps, [&self.parameters, &self.first, &self.second])
-    }
-
-    /// Passes the bytes of [`CpuEngine::save`] to `put` in pieces.
-    pub fn save_to(&self, put: &mut dyn FnMut(&[u8])) {
-        checkpoint::save_to(self.shape(), self.steps, [&self.parameters, &self.first, &self.second], put);
-    }
-
-    /// Restores a checkpoint that [`CpuEngine::save`] wrote for a model of this shape.
-    ///
-    /// # Errors
-    /// Fails if it is truncated, too long, corrupt, or of another version or model. The engine is then unchanged.
-    pub fn load(&mut self, bytes: &[u8]) -> Result<(), CheckpointError> {
-        let arrays = [&mut self.parameters[..], &mut self.first, &mut self.second];
-        self.steps = checkpoint::load(self.trained.shape(), arrays, bytes)?;
-        Ok(())
-    }
 }
 
 /// Rejects the logits of a cancelled pass, and those that are not finite.
@@ -328,13 +351,5 @@ fn checked_logits(logits: Vec<f32>) -> Result<Vec<f32>, EngineError> {
         Ok(logits)
     } else {
         Err(EngineError::NonFinite("logits"))
-    }
-}
-
-/// The values that a pass reads: the parameters, or with LoRA the base model and the adapters.
-fn values<'a>(base: &'a [f32], parameters: &'a [f32]) -> Values<'a> {
-    match base.is_empty() {
-        true => Values { parameters, adapters: &[] },
-        false => Values { parameters: base, adapters: parameters },
     }
 }

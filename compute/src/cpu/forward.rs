@@ -1,12 +1,12 @@
 //! The forward pass of a GPT, up to the final norm.
 
 use super::Values;
-use super::activations::{Activations, Keep, Rows, part, two_parts};
+use super::activations::{Activations, Keep, Rows, two_parts};
 use super::adapters::Adapted;
 use super::gelu::bias_gelu;
 use super::matmul::Matrix;
 use super::norm::{norm, residual_norm};
-use super::reduce::add_bias;
+use super::reduce::{add, add_bias};
 use crate::model::{GptShape, Layout};
 use std::ops::Range;
 
@@ -21,13 +21,12 @@ pub(crate) struct Model<'a> {
 
 impl<'a> Model<'a> {
     pub(crate) fn get(&self, range: &Range<usize>) -> &'a [f32] {
-        &self.values.parameters[range.clone()]
+        self.values.vector(range)
     }
 
     /// A weight matrix (in, out).
     pub(crate) fn matrix(&self, range: &Range<usize>, rows: usize) -> Matrix<'a> {
-        let columns = range.len() / rows;
-        Matrix::new(self.get(range), rows, columns, columns)
+        self.values.matrix(range, range.len() / rows)
     }
 
     /// Gain and bias of the norm of a stage.
@@ -50,28 +49,41 @@ pub(crate) fn norm_ranges(layout: &Layout, stage: usize) -> (Range<usize>, Range
 /// asks for.
 pub(crate) fn forward(model: Model<'_>, tokens: &[u32], rows: Rows, keep: Keep, a: &mut Activations) {
     a.keep = keep;
-    let c = model.shape.width;
     embed(model, tokens, rows, a);
-    let (gain, bias) = model.norm_of_stage(0);
-    let r = rows.count();
-    norm(&a.residual[..r * c], gain, bias, &mut a.normed[..r * c], &mut a.mean[..r], &mut a.inverse[..r]);
+    normalise_input(model, 0, rows.count(), a);
     for layer in 0..model.shape.layers {
+        a.keep_input(layer, rows.count() * model.shape.width);
         attention_branch(model, layer, rows, a);
-        feed_forward_branch(model, layer, rows, a);
+        expand(model, layer, rows.count(), a);
+        contract(model, layer, rows.count(), a);
     }
+}
+
+/// Restores what the backward pass needs of a block, if only its input was kept.
+pub(super) fn recompute(model: Model<'_>, layer: usize, rows: Rows, a: &mut Activations) {
+    if a.keep == Keep::Inputs {
+        a.restore_input(layer, rows.count() * model.shape.width);
+        normalise_input(model, layer, rows.count(), a);
+        attention_branch(model, layer, rows, a);
+        expand(model, layer, rows.count(), a);
+    }
+}
+
+/// Normalises a block's input, which is in the first stage's buffer.
+fn normalise_input(model: Model<'_>, layer: usize, r: usize, a: &mut Activations) {
+    let (c, (gain, bias)) = (model.shape.width, model.norm_of_stage(2 * layer));
+    norm(&a.residual[..r * c], gain, bias, &mut a.normed[..r * c], &mut a.mean[..r], &mut a.inverse[..r]);
 }
 
 /// Stage 0 of the residual stream: token plus position embedding.
 fn embed(model: Model<'_>, tokens: &[u32], rows: Rows, a: &mut Activations) {
     let c = model.shape.width;
-    let table = model.get(&model.layout.tokens);
-    let positions = model.get(&model.layout.positions);
+    let [table, positions] =
+        [&model.layout.tokens, &model.layout.positions].map(|range| model.values.matrix(range, c));
     for ((&token, position), out) in tokens.iter().zip(rows.positions()).zip(a.residual.chunks_exact_mut(c)) {
-        let token = &table[part(token as usize, c)];
-        let position = &positions[part(position, c)];
-        for i in 0..c {
-            out[i] = token[i] + position[i];
-        }
+        table.copy_row(token as usize, out);
+        positions.copy_row(position, &mut a.narrow[..c]);
+        add(out, &a.narrow);
     }
     if let Some(added) = model.adapted.and_then(|adapted| adapted.embedding) {
         added.embed(tokens, &mut a.residual);
@@ -101,9 +113,9 @@ fn attention_branch(model: Model<'_>, layer: usize, rows: Rows, a: &mut Activati
     add_branch(model, stage + 1, &block.projection_bias, r, a);
 }
 
-fn feed_forward_branch(model: Model<'_>, layer: usize, rows: Rows, a: &mut Activations) {
-    let (c, r) = (model.shape.width, rows.count());
-    let block = &model.layout.blocks[layer];
+/// The feed-forward part up to its activation.
+fn expand(model: Model<'_>, layer: usize, r: usize, a: &mut Activations) {
+    let (c, block) = (model.shape.width, &model.layout.blocks[layer]);
     let stage = 2 * layer + 1;
     let expanded = &mut a.expanded[a.keep.layer(layer) * a.rows * 4 * c..][..r * 4 * c];
     let normed = Matrix::new(&a.normed[a.keep.stage(stage) * a.rows * c..], r, c, c);
@@ -112,13 +124,17 @@ fn feed_forward_branch(model: Model<'_>, layer: usize, rows: Rows, a: &mut Activ
         adapted.forward(&adapted.blocks[layer].expand, normed, expanded, 4 * c, &mut a.low);
     }
     bias_gelu(expanded, model.get(&block.expand_bias), &mut a.active[..r * 4 * c]);
+}
 
+/// The rest of the feed-forward part.
+fn contract(model: Model<'_>, layer: usize, r: usize, a: &mut Activations) {
+    let (c, block) = (model.shape.width, &model.layout.blocks[layer]);
     let active = Matrix::new(&a.active, r, 4 * c, 4 * c);
     a.products.multiply(&mut a.narrow, active, model.matrix(&block.contract, 4 * c));
     if let Some(adapted) = model.adapted {
         adapted.forward(&adapted.blocks[layer].contract, active, &mut a.narrow, c, &mut a.low);
     }
-    add_branch(model, stage + 1, &block.contract_bias, r, a);
+    add_branch(model, 2 * layer + 2, &block.contract_bias, r, a);
 }
 
 /// Adds the branch in `narrow` to the residual stream before `stage` and normalises the result.

@@ -3,6 +3,8 @@
 //! 0.5 x (1 + tanh u) with u = sqrt(2/pi) (x + 0.044715 x^3) is x sigmoid(2u): one exponential and one division.
 
 use super::math::{fused, sigmoid};
+use super::reduce::add_column_sums;
+use super::tasks;
 
 const TWO_ROOT_TWO_OVER_PI: f32 = 1.595_769;
 const CUBIC: f32 = 0.044_715;
@@ -14,9 +16,32 @@ fn gate<const FMA: bool>(x: f32) -> f32 {
     sigmoid::<FMA>(TWO_ROOT_TWO_OVER_PI * inner)
 }
 
+/// `x` (R, N) += `bias` (N), and `out` (R, N) = gelu(x).
+pub(crate) fn bias_gelu(x: &mut [f32], bias: &[f32], out: &mut [f32]) {
+    let each = tasks::rows_each(x.len() / bias.len()) * bias.len();
+    tasks::run(x.chunks_mut(each).zip(out.chunks_mut(each)), |(x, out)| forward_rows(x, bias, out));
+}
+
+/// Recomputes `out` = gelu(`x`) and turns `gradient` of `out` into that of `x` (all (R, N)), adding its column sums to
+/// `bias_gradient` (N).
+pub(crate) fn bias_gelu_backward(
+    x: &[f32],
+    out: &mut [f32],
+    gradient: &mut [f32],
+    bias_gradient: &mut [f32],
+) {
+    let n = bias_gradient.len();
+    let rows = tasks::rows_each(x.len() / n);
+    let mut sums = vec![0.0; x.len().div_ceil(rows * n) * n];
+    let pieces = x.chunks(rows * n).zip(out.chunks_mut(rows * n)).zip(gradient.chunks_mut(rows * n));
+    tasks::run(pieces.zip(sums.chunks_mut(n)), |(((x, out), gradient), sums)| {
+        backward_rows(x, out, gradient, sums)
+    });
+    add_column_sums(&sums, bias_gradient);
+}
+
 vectorised! {
-    /// `x` (R, N) += `bias` (N), and `out` (R, N) = gelu(x).
-    pub(crate) fn bias_gelu(x: &mut [f32], bias: &[f32], out: &mut [f32]) {
+    fn forward_rows(x: &mut [f32], bias: &[f32], out: &mut [f32]) {
         let n = bias.len();
         for (x, out) in x.chunks_exact_mut(n).zip(out.chunks_exact_mut(n)) {
             for i in 0..n {
@@ -29,9 +54,7 @@ vectorised! {
 }
 
 vectorised! {
-    /// Recomputes `out` = gelu(`x`) and turns `gradient` of `out` into that of `x` (all (R, N)), adding its column sums
-    /// to `bias_gradient` (N).
-    pub(crate) fn bias_gelu_backward(x: &[f32], out: &mut [f32], gradient: &mut [f32], bias_gradient: &mut [f32]) {
+    fn backward_rows(x: &[f32], out: &mut [f32], gradient: &mut [f32], bias_gradient: &mut [f32]) {
         let n = bias_gradient.len();
         let rows = x.chunks_exact(n).zip(out.chunks_exact_mut(n)).zip(gradient.chunks_exact_mut(n));
         for ((x, out), gradient) in rows {

@@ -2,9 +2,13 @@
 //! no more memory and give the same bits.
 
 use super::reduce::add;
+use super::tasks;
 use crate::model::Tensor;
 use std::ops::{Deref, DerefMut, Range};
 use std::sync::{Condvar, Mutex, PoisonError};
+
+/// Threads share a tensor's sum in rows of this length.
+const ROW: usize = 2048;
 
 /// A batch's gradient.
 pub(crate) struct Sum<'v>(Vec<TensorSum<'v>>);
@@ -40,10 +44,10 @@ impl<'v> Sum<'v> {
             let mut sum = sum.unwrap_or_else(PoisonError::into_inner);
             let (next, values) = &mut *sum;
             let (own, behind) = gradients.split_at(values.len());
-            match part {
+            tasks::by_rows((own, ROW), (values, ROW), |own, values| match part {
                 0 => values.copy_from_slice(own),
                 _ => add(values, own),
-            }
+            });
             *next += 1;
             tensor.added.notify_all();
             gradients = behind;

@@ -4,8 +4,9 @@ use super::Buffer;
 use super::cross_entropy::{loss_and_gradient, loss_only};
 use super::matmul::{Matrix, Write, multiply};
 use super::products::Products;
+use super::tasks;
 use super::token_rows::TokenRows;
-use super::transpose::transpose;
+use super::transpose::transpose_dense;
 
 /// The rows per block, chosen so that the logits stay in cache for a small vocabulary and bounded in size for a large
 /// one.
@@ -56,7 +57,7 @@ impl Head {
         for (targets, normed) in targets.chunks(block_rows(v)).zip(normed.chunks(block_rows(v) * c)) {
             let logits = &mut self.logits[..targets.len() * v];
             weights.logits(Products::Training, normed, targets.len(), logits);
-            total += loss_only(logits, v, targets);
+            total += sum_by_rows(logits, targets, |logits, targets| loss_only(logits, v, targets));
         }
         total
     }
@@ -81,13 +82,14 @@ impl Head {
                 (&normed[index * step * c..], &mut normed_gradient[index * step * c..]);
             let logits = &mut self.logits[..n * v];
             weights.logits(Products::Training, normed, n, logits);
-            total += loss_and_gradient(logits, v, targets, scale);
+            total +=
+                sum_by_rows(logits, targets, |logits, targets| loss_and_gradient(logits, v, targets, scale));
             multiply(normed_gradient, c, Write::Replace, 1.0, Matrix::new(logits, n, v, v), weights.table);
             let Some(trained) = &mut trained else { continue };
             let normed = Matrix::new(normed, n, c, c);
             let write = if index == 0 { Write::Replace } else { Write::Add };
             let Some(added) = weights.added else {
-                transpose(logits, n, v, v, &mut self.transposed_logits, n);
+                transpose_dense(logits, n, v, &mut self.transposed_logits);
                 multiply(trained, c, write, 1.0, Matrix::new(&self.transposed_logits, v, n, n), normed);
                 continue;
             };
@@ -99,4 +101,13 @@ impl Head {
         }
         total
     }
+}
+
+/// The sum of `loss` over pieces of the logits (R, V) and their targets (R).
+fn sum_by_rows(logits: &mut [f32], targets: &[u32], loss: impl Fn(&mut [f32], &[u32]) -> f64 + Sync) -> f64 {
+    let (rows, vocabulary) = (tasks::rows_each(targets.len()), logits.len() / targets.len());
+    let mut sums = vec![0.0; targets.len().div_ceil(rows)];
+    let pieces = logits.chunks_mut(rows * vocabulary).zip(targets.chunks(rows)).zip(&mut sums);
+    tasks::run(pieces, |((logits, targets), sum)| *sum = loss(logits, targets));
+    sums.iter().sum()
 }

@@ -1,10 +1,15 @@
-//! Single-threaded matrix products: a bounds-checked wrapper around the `gemm` crate.
+//! Matrix products: a bounds-checked wrapper around the `gemm` crate.
 
-use super::Buffer;
+pub(super) mod bf16;
+mod tiles;
+
 use super::transpose::transpose;
+use super::{Buffer, tasks};
 use crate::ending;
+use crate::huggingface::MappedModel;
 use gemm::{Parallelism, gemm};
 use std::cell::RefCell;
+use std::marker::PhantomData;
 use std::ops::RangeInclusive;
 
 /// Rows of a, and values of b, with which the library's packing of a transposed b takes about as long as the product.
@@ -14,14 +19,22 @@ const LARGE: usize = 1 << 18;
 const BAND: usize = 384;
 
 thread_local! {
-    /// Scratch space for [`multiply_transposes`]. It grows to the largest size that the thread needs.
+    /// Scratch space for [`Target::multiply_transposes`]. It grows to the largest size that the thread needs.
     static SCRATCH: RefCell<Buffer> = RefCell::new(Buffer::zeros(0));
 }
 
-/// A view of a matrix inside a slice.
+/// Where a matrix's values begin.
+#[derive(Clone, Copy)]
+enum Data<'a> {
+    Floats(&'a [f32]),
+    /// At this parameter of a model that is widened to f32 piece by piece. Only a product's second operand can be.
+    Mapped(&'a MappedModel, usize),
+}
+
+/// A view of a matrix.
 #[derive(Clone, Copy)]
 pub(crate) struct Matrix<'a> {
-    data: &'a [f32],
+    data: Data<'a>,
     rows: usize,
     columns: usize,
     row_stride: usize,
@@ -41,7 +54,29 @@ impl<'a> Matrix<'a> {
     #[inline]
     pub(crate) fn new(data: &'a [f32], rows: usize, columns: usize, stride: usize) -> Matrix<'a> {
         assert!(extent(rows, columns, stride, 1) <= data.len(), "matrix view beyond its slice");
-        Matrix { data, rows, columns, row_stride: stride, column_stride: 1 }
+        Matrix { data: Data::Floats(data), rows, columns, row_stride: stride, column_stride: 1 }
+    }
+
+    /// A row-major view of a mapped model's parameters from `start` on.
+    pub(crate) fn mapped(model: &'a MappedModel, start: usize, rows: usize, columns: usize) -> Matrix<'a> {
+        Matrix { data: Data::Mapped(model, start), rows, columns, row_stride: columns, column_stride: 1 }
+    }
+
+    /// # Panics
+    /// If the matrix is mapped.
+    #[inline]
+    fn floats(&self) -> &'a [f32] {
+        let Data::Floats(data) = self.data else { panic!("a mapped matrix must be widened first") };
+        data
+    }
+
+    /// Copies one row of a row-major matrix.
+    pub(crate) fn copy_row(&self, row: usize, into: &mut [f32]) {
+        debug_assert!(self.column_stride == 1 && into.len() == self.columns);
+        match self.band(row, 1).data {
+            Data::Floats(data) => into.copy_from_slice(&data[..self.columns]),
+            Data::Mapped(model, start) => model.read(start, into),
+        }
     }
 
     /// Number of rows.
@@ -62,13 +97,18 @@ impl<'a> Matrix<'a> {
     /// If they are not all in this view.
     pub(crate) fn band(self, first: usize, rows: usize) -> Matrix<'a> {
         assert!(first + rows <= self.rows, "rows beyond their matrix");
-        Matrix { data: &self.data[first * self.row_stride..], rows, ..self }
+        let data = match self.data {
+            Data::Floats(data) => Data::Floats(&data[first * self.row_stride..]),
+            Data::Mapped(model, start) => Data::Mapped(model, start + first * self.row_stride),
+        };
+        Matrix { data, rows, ..self }
     }
 
-    /// All values, if they are stored row by row without gaps.
+    /// All values, if they are stored as f32, row by row without gaps.
     pub(crate) fn contiguous(self) -> Option<&'a [f32]> {
         let is_dense = self.column_stride == 1 && self.row_stride == self.columns;
-        is_dense.then(|| &self.data[..self.rows * self.columns])
+        let Data::Floats(data) = self.data else { return None };
+        is_dense.then(|| &data[..self.rows * self.columns])
     }
 
     /// The transposed view.
@@ -93,7 +133,7 @@ pub(crate) enum Write {
     Add,
 }
 
-/// `into` (row-major, rows `stride` apart) = or += scale x a b.
+/// `into` (row-major, rows `stride` apart) = or += scale x a b. The threads of a large model's pool share the work.
 ///
 /// # Panics
 /// If the inner dimensions differ or the product does not fit the slice.
@@ -106,60 +146,135 @@ pub(crate) fn multiply(
     a: Matrix<'_>,
     b: Matrix<'_>,
 ) {
-    assert_eq!(a.columns, b.rows, "inner dimensions of a matrix product");
-    assert!(b.columns <= stride || a.rows <= 1, "rows of a matrix product overlap");
-    assert!(extent(a.rows, b.columns, stride, 1) <= into.len(), "matrix product beyond its slice");
-    if ending::is_near() {
-        return;
-    }
-    let is_transposed = a.column_stride == 1 && b.column_stride > 1;
-    if is_transposed && write == Write::Replace && FEW_ROWS.contains(&a.rows) && b.rows * b.columns >= LARGE {
-        return multiply_transposes(into, stride, scale, a, b.transposed());
-    }
-    // SAFETY: the assertions here and in `Matrix::new` keep every element of the three views inside its slice (strides
-    // are not negative); `into` is borrowed exclusively, so it overlaps neither operand, and its elements are
-    // distinct. `gemm` reads and writes nothing else.
-    unsafe {
-        gemm::<f32>(
-            a.rows,
-            b.columns,
-            a.columns,
-            into.as_mut_ptr(),
-            1,
-            stride as isize,
-            write == Write::Add,
-            a.data.as_ptr(),
-            a.column_stride as isize,
-            a.row_stride as isize,
-            b.data.as_ptr(),
-            b.column_stride as isize,
-            b.row_stride as isize,
-            1.0,
-            scale,
-            false,
-            false,
-            false,
-            Parallelism::None,
-        );
+    if tasks::are_split() || matches!(b.data, Data::Mapped(..)) {
+        tiles::multiply(Target::new(into, stride, a, b), write, scale, a, b);
+    } else {
+        multiply_here(into, stride, write, scale, a, b);
     }
 }
 
-/// `into` = scale x a w^T, computed as (w a^T)^T so that the library reads the weights without packing them.
-fn multiply_transposes(into: &mut [f32], stride: usize, scale: f32, a: Matrix<'_>, weights: Matrix<'_>) {
-    let (rows, depth) = (a.rows, a.columns);
-    SCRATCH.with_borrow_mut(|scratch_space| {
-        if scratch_space.len() < (depth + BAND) * rows {
-            *scratch_space = Buffer::zeros((depth + BAND) * rows);
+/// As [`multiply`], on the calling thread and for operands in f32.
+#[inline]
+pub(crate) fn multiply_here(
+    into: &mut [f32],
+    stride: usize,
+    write: Write,
+    scale: f32,
+    a: Matrix<'_>,
+    b: Matrix<'_>,
+) {
+    Target::new(into, stride, a, b).multiply(write, scale, a, b);
+}
+
+/// Exclusive access to a row-major matrix. Unlike a slice, it does not cover the gaps between its rows, so it can be
+/// split by columns.
+struct Target<'a> {
+    start: *mut f32,
+    rows: usize,
+    columns: usize,
+    stride: usize,
+    borrowed: PhantomData<&'a mut [f32]>,
+}
+
+// SAFETY: a target is an exclusive borrow of f32 values, like `&mut [f32]`.
+unsafe impl Send for Target<'_> {}
+
+impl<'a> Target<'a> {
+    /// Space for the product a b.
+    #[inline]
+    fn new(into: &'a mut [f32], stride: usize, a: Matrix<'_>, b: Matrix<'_>) -> Target<'a> {
+        assert!(b.columns <= stride || a.rows <= 1, "rows of a matrix product overlap");
+        assert!(extent(a.rows, b.columns, stride, 1) <= into.len(), "matrix product beyond its slice");
+        Target { start: into.as_mut_ptr(), rows: a.rows, columns: b.columns, stride, borrowed: PhantomData }
+    }
+
+    /// Disjoint tiles of at most this size, each with its first row and column.
+    fn tiles(self, height: usize, width: usize) -> impl Iterator<Item = (usize, usize, Target<'a>)> {
+        let Target { start, rows, columns, stride, borrowed } = self;
+        (0..rows).step_by(height).flat_map(move |row| {
+            (0..columns).step_by(width).map(move |column| {
+                let (rows, columns) = (height.min(rows - row), width.min(columns - column));
+                let start = start.wrapping_add(row * stride + column);
+                (row, column, Target { start, rows, columns, stride, borrowed })
+            })
+        })
+    }
+
+    fn row(&mut self, row: usize) -> &mut [f32] {
+        assert!(row < self.rows, "a row beyond its matrix");
+        // SAFETY: the row is part of this target, which is borrowed exclusively.
+        unsafe { std::slice::from_raw_parts_mut(self.start.add(row * self.stride), self.columns) }
+    }
+
+    /// This = or += scale x a b.
+    #[inline]
+    fn multiply(&mut self, write: Write, scale: f32, a: Matrix<'_>, b: Matrix<'_>) {
+        assert_eq!(a.columns, b.rows, "inner dimensions of a matrix product");
+        assert_eq!((a.rows, b.columns), (self.rows, self.columns), "outer dimensions of a matrix product");
+        if ending::is_near() {
+            return;
         }
-        let (product, transposed) = scratch_space.split_at_mut(BAND * rows);
-        transpose(a.data, rows, depth, a.row_stride, transposed, rows);
-        for first in (0..weights.rows).step_by(BAND) {
-            let data = &weights.data[first * weights.row_stride..];
-            let band = Matrix::new(data, BAND.min(weights.rows - first), depth, weights.row_stride);
-            multiply(product, rows, Write::Replace, scale, band, Matrix::new(transposed, depth, rows, rows));
-            transpose(product, band.rows, rows, rows, &mut into[first..], stride);
+        let is_transposed = a.column_stride == 1 && b.column_stride > 1;
+        if is_transposed
+            && write == Write::Replace
+            && FEW_ROWS.contains(&a.rows)
+            && b.rows * b.columns >= LARGE
+        {
+            return self.multiply_transposes(scale, a, b.transposed());
         }
-    });
+        // SAFETY: the assertions here, in `Target::new` and in `Matrix::new` keep every element of the three views inside
+        // its slice (strides are not negative). The target is borrowed exclusively, so it overlaps neither operand, and its
+        // elements are distinct. `gemm` reads and writes nothing else.
+        unsafe {
+            gemm::<f32>(
+                a.rows,
+                b.columns,
+                a.columns,
+                self.start,
+                1,
+                self.stride as isize,
+                write == Write::Add,
+                a.floats().as_ptr(),
+                a.column_stride as isize,
+                a.row_stride as isize,
+                b.floats().as_ptr(),
+                b.column_stride as isize,
+                b.row_stride as isize,
+                1.0,
+                scale,
+                false,
+                false,
+                false,
+                Parallelism::None,
+            );
+        }
+    }
+
+    /// This = scale x a w^T, computed as (w a^T)^T so that the library reads the weights without packing them.
+    fn multiply_transposes(&mut self, scale: f32, a: Matrix<'_>, weights: Matrix<'_>) {
+        let (rows, depth) = (a.rows, a.columns);
+        SCRATCH.with_borrow_mut(|scratch_space| {
+            let (products, transposed) =
+                scratch_space.at_least((depth + 2 * BAND) * rows).split_at_mut(2 * BAND * rows);
+            let (product, result) = products.split_at_mut(BAND * rows);
+            transpose(a.floats(), rows, depth, a.row_stride, transposed, rows);
+            for first in (0..weights.rows).step_by(BAND) {
+                let band = weights.band(first, BAND.min(weights.rows - first));
+                multiply_here(
+                    product,
+                    rows,
+                    Write::Replace,
+                    scale,
+                    band,
+                    Matrix::new(transposed, depth, rows, rows),
+                );
+                transpose(product, band.rows, rows, rows, result, BAND);
+                for (row, result) in result.chunks_exact(BAND).enumerate() {
+                    self.row(row)[first..][..band.rows].copy_from_slice(&result[..band.rows]);
+                }
+            }
+        });
+    }
 }
 
 #[cfg(test)]

@@ -31,8 +31,10 @@ pub(crate) mod rotary;
 mod score;
 mod squared_error;
 pub(crate) mod swiglu;
+mod tasks;
 mod token_rows;
 pub(crate) mod transpose;
+mod values;
 
 pub(crate) use activations::{Activations, Keep, Rows, Sizes, Targets};
 pub(crate) use adapters::Adapted;
@@ -52,11 +54,4 @@ pub(crate) use logistic::{Logistic, add_penalty_gradient, penalty};
 pub(crate) use mlp::Mlp;
 pub(crate) use rotary::Rotary;
 pub(crate) use score::Score;
-
-/// A model's parameters.
-#[derive(Clone, Copy)]
-pub(crate) struct Values<'a> {
-    pub parameters: &'a [f32],
-    /// The LoRA adapters, if the parameters are frozen.
-    pub adapters: &'a [f32],
-}
+pub(crate) use values::Values;

@@ -7,7 +7,7 @@ use rayon::prelude::*;
 /// How a forward pass multiplies by the weights.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Products {
-    /// On the calling thread, since the others have their own samples.
+    /// As every other product of a training step.
     Training,
     /// There is one sequence, so each product is shared among this many threads of the current pool.
     Generation { threads: usize },

@@ -1,6 +1,53 @@
 //! RMS norm (Zhang and Sennrich 2019, arXiv 1910.07467), fused with the residual addition before it.
 
 use super::math::{dot, fused};
+use super::tasks;
+
+/// `out` (R, C) = norm of `x` (R, C); `inverse` (R) is kept for the backward pass.
+pub(crate) fn rms_norm(x: &[f32], gain: &[f32], epsilon: f32, out: &mut [f32], inverse: &mut [f32]) {
+    let rows = tasks::rows_each(inverse.len());
+    let each = rows * gain.len();
+    let pieces = x.chunks(each).zip(out.chunks_mut(each)).zip(inverse.chunks_mut(rows));
+    tasks::run(pieces, |((x, out), inverse)| forward_rows(x, gain, epsilon, out, inverse));
+}
+
+/// `sum_out` = `residual` + `branch`, and `out` = norm of it: one pass over (R, C).
+pub(crate) fn residual_rms_norm(
+    residual: &[f32],
+    branch: &[f32],
+    sum_out: &mut [f32],
+    gain: &[f32],
+    epsilon: f32,
+    out: &mut [f32],
+    inverse: &mut [f32],
+) {
+    let rows = tasks::rows_each(inverse.len());
+    let each = rows * gain.len();
+    let inputs = residual.chunks(each).zip(branch.chunks(each));
+    let outputs = sum_out.chunks_mut(each).zip(out.chunks_mut(each)).zip(inverse.chunks_mut(rows));
+    tasks::run(inputs.zip(outputs), |((residual, branch), ((sum_out, out), inverse))| {
+        residual_rows(residual, branch, sum_out, gain, epsilon, out, inverse);
+    });
+}
+
+/// Adds the gradient of `x` to `running` (R, C) and that of the gain to `gain_gradient` (C), given `out_gradient` (R, C)
+/// of the norm's output.
+pub(crate) fn rms_norm_backward(
+    x: &[f32],
+    inverse: &[f32],
+    gain: &[f32],
+    out_gradient: &[f32],
+    running: &mut [f32],
+    gain_gradient: &mut [f32],
+) {
+    let rows = tasks::rows_each(inverse.len());
+    let each = rows * gain.len();
+    let pieces =
+        x.chunks(each).zip(inverse.chunks(rows)).zip(out_gradient.chunks(each).zip(running.chunks_mut(each)));
+    tasks::run_adding(pieces, gain_gradient, |((x, inverse), (out_gradient, running)), gain_gradient| {
+        backward_rows(x, inverse, gain, out_gradient, running, gain_gradient);
+    });
+}
 
 /// Scales one row of C values into `out` and returns 1 / root mean square, to which `epsilon` is added under the root.
 #[inline(always)]
@@ -15,8 +62,7 @@ fn scale_row<const FMA: bool>(x: &[f32], gain: &[f32], epsilon: f32, out: &mut [
 }
 
 vectorised! {
-    /// `out` (R, C) = norm of `x` (R, C); `inverse` (R) is kept for the backward pass.
-    pub(crate) fn rms_norm(x: &[f32], gain: &[f32], epsilon: f32, out: &mut [f32], inverse: &mut [f32]) {
+    fn forward_rows(x: &[f32], gain: &[f32], epsilon: f32, out: &mut [f32], inverse: &mut [f32]) {
         let c = gain.len();
         for ((x, out), inverse) in x.chunks_exact(c).zip(out.chunks_exact_mut(c)).zip(inverse) {
             *inverse = scale_row::<FMA>(x, gain, epsilon, out);
@@ -25,8 +71,7 @@ vectorised! {
 }
 
 vectorised! {
-    /// `sum_out` = `residual` + `branch`, and `out` = norm of it: one pass over (R, C).
-    pub(crate) fn residual_rms_norm(
+    fn residual_rows(
         residual: &[f32],
         branch: &[f32],
         sum_out: &mut [f32],
@@ -48,9 +93,7 @@ vectorised! {
 }
 
 vectorised! {
-    /// Adds the gradient of `x` to `running` (R, C) and that of the gain to `gain_gradient` (C), given `out_gradient`
-    /// (R, C) of the norm's output.
-    pub(crate) fn rms_norm_backward(
+    fn backward_rows(
         x: &[f32],
         inverse: &[f32],
         gain: &[f32],

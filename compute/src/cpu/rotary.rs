@@ -2,7 +2,7 @@
 //! D / 2 of a head are rotated by an angle that grows with the position.
 
 use super::math::{cos_pi, fused, power};
-use super::{Buffer, Rows};
+use super::{Buffer, Rows, tasks};
 use crate::model::{Rope, RopeScaling};
 
 /// Cosines and sines of every position and pair of channels.
@@ -52,8 +52,12 @@ impl Rotary {
         let (cosines, sines) =
             (&self.cosines[rows.past * self.pairs..], &self.sines[rows.past * self.pairs..]);
         for sequence in rows.sequences() {
-            let sequence = &mut x[sequence.start * stride..sequence.end * stride];
-            rotate_rows(sequence, stride, heads, cosines, sines, self.pairs, sign);
+            let each = tasks::rows_each(sequence.len());
+            let pieces = x[sequence.start * stride..sequence.end * stride].chunks_mut(each * stride);
+            tasks::run(pieces.enumerate(), |(index, piece)| {
+                let first = index * each * self.pairs;
+                rotate_rows(piece, stride, heads, &cosines[first..], &sines[first..], self.pairs, sign);
+            });
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The trained additions to some rows of a frozen embedding or head.
 
 use super::activations::part;
+use super::adapters;
 use super::matmul::Matrix;
 use super::reduce::add;
 use crate::model::{TokenLayout, TrainedShape};
@@ -43,18 +44,28 @@ impl TrainedShape {
     /// # Panics
     /// If this is not a language model, or either slice has the wrong length.
     #[must_use]
-    pub fn merged(&self, model: Vec<f32>, parameters: &[f32]) -> Vec<f32> {
-        assert_eq!(parameters.len(), self.parameter_count(), "the number of trained parameters");
+    pub fn merged(&self, mut model: Vec<f32>, parameters: &[f32]) -> Vec<f32> {
         let language = self.shape().language().expect("only a language model has LoRA adapters");
-        let mut model = super::merged(&language, model, &parameters[..language.parameter_count()]);
-        let Some(layout) = self.token_layout() else { return model };
+        assert_eq!(model.len(), language.family.parameter_count(), "the number of frozen parameters");
+        self.merge_into(0, &mut model, parameters);
+        model
+    }
+
+    /// As [`TrainedShape::merged`] for some whole tensors or token rows of the model, which begin at `start`.
+    pub(crate) fn merge_into(&self, start: usize, values: &mut [f32], parameters: &[f32]) {
+        assert_eq!(parameters.len(), self.parameter_count(), "the number of trained parameters");
+        let Some(language) = self.shape().language() else { return };
+        adapters::merge_into(&language, start, values, parameters);
+        let Some(layout) = self.token_layout() else { return };
         let (width, [embedding, head]) = (language.family.width(), language.family.token_tables());
         let head = (head != embedding).then_some((head, &layout.head));
         for (table, rows) in [(embedding, &layout.embedding)].into_iter().chain(head) {
             for (token, row) in layout.ids().zip(parameters[rows.clone()].chunks_exact(width)) {
-                add(&mut model[table.clone()][part(token, width)], row);
+                let first = table.start + token * width;
+                adapters::within(values, start, first..first + width)
+                    .into_iter()
+                    .for_each(|own| add(own, row));
             }
         }
-        model
     }
 }

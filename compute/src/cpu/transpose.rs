@@ -1,6 +1,7 @@
 //! Transposed copies. The matrix library is fastest when rows of the second operand and of the result are contiguous
 //! and the first operand's inner dimension is: a transposed copy costs less than its own packing of such views.
 
+use super::tasks;
 #[cfg(target_arch = "x86_64")]
 use crate::vectorised::{Level, level};
 
@@ -27,6 +28,14 @@ pub(crate) fn transpose(
         return;
     }
     tiles(from, rows, columns, from_stride, into, into_stride, whole_tile);
+}
+
+/// As [`transpose`] for matrices without gaps. The threads of a large model's pool share the work.
+pub(crate) fn transpose_dense(from: &[f32], rows: usize, columns: usize, into: &mut [f32]) {
+    let each = tasks::rows_each(columns);
+    tasks::run(into[..rows * columns].chunks_mut(each * rows).enumerate(), |(index, into)| {
+        transpose(&from[index * each..], rows, into.len() / rows, columns, into, rows);
+    });
 }
 
 /// Transposes tile by tile, whole ones with `whole_tile`.

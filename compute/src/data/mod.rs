@@ -12,12 +12,15 @@ mod packing;
 mod samples;
 #[doc(hidden)]
 pub mod sequences;
+#[doc(hidden)]
+pub mod shards;
 mod table;
 mod text;
 mod token_cache;
 mod token_file;
 mod tokenizer;
 mod validation;
+mod windows;
 
 pub use chats::CHATS;
 pub use corpus::Corpus;

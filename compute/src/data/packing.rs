@@ -82,13 +82,13 @@ impl Packed {
         let (mut by_file, mut validation) = (Vec::new(), Vec::new());
         for (number, file) in files.iter().enumerate() {
             let mut training = Vec::new();
-            for record in file.records()? {
+            file.records(|record| {
                 let is_held_out = record.is_validation || purpose == Purpose::Evaluation;
                 let into = if is_held_out { &mut validation } else { &mut training };
                 into.extend(
                     cut(file, &record, context).into_iter().map(|words| Sequence { file: number, words }),
                 );
-            }
+            })?;
             by_file.push(training);
         }
         if validation.is_empty() {
@@ -109,6 +109,10 @@ impl Packed {
 
     pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
         self.files.iter().map(|file| file.path.as_path())
+    }
+
+    pub(super) fn release(&self) {
+        self.files.iter().for_each(TokenFile::release);
     }
 
     /// Writes the sequences of a row, and pads the rest.

@@ -4,6 +4,7 @@ use super::DataError;
 use super::chats::UNLEARNED;
 use super::token_cache::piece_end;
 use super::tokenizer::Tokenizer;
+use rayon::prelude::*;
 use std::ops::Range;
 
 pub use super::token_file::{Writer, is_token_file};
@@ -119,6 +120,14 @@ impl<'a> Encoder<'a> {
             sample.push(&self.end.0, &self.end.1, true);
         }
         Ok(sample)
+    }
+
+    /// Several of [`Encoder::document`]'s, on all cores.
+    ///
+    /// # Errors
+    /// Fails if the tokenizer does.
+    pub fn documents(&self, parts: &[(String, bool, bool)]) -> Result<Vec<Sample>, DataError> {
+        parts.par_iter().map(|(text, begins, ends)| self.document(text, *begins, *ends)).collect()
     }
 
     /// A prompt, which is only read, and its completion, which is learned.

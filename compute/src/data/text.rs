@@ -7,6 +7,9 @@ use std::io;
 use std::ops::Deref;
 use std::path::Path;
 
+/// The bytes of a file that a pass over it reads before it releases them.
+pub(super) const RESIDENT: usize = 16 << 20;
+
 /// Read-only bytes.
 #[derive(Debug)]
 pub(super) enum Text {
@@ -43,6 +46,26 @@ impl Text {
         // expose other memory.
         let map = unsafe { Mmap::map(&file) }.map_err(|error| io_error(path, error))?;
         Ok(Text::Mapped(map))
+    }
+
+    /// Takes the pages that were read so far out of this process's memory, so that a pass over a large file needs little.
+    pub(super) fn release(&self) {
+        #[cfg(unix)]
+        if let Text::Mapped(map) = self {
+            // SAFETY: the mapping is shared and read-only, so a dropped page comes back with the same bytes. A failure
+            // only leaves the pages where they are.
+            let _ = unsafe { map.unchecked_advise(memmap2::UncheckedAdvice::DontNeed) };
+        }
+    }
+
+    /// BLAKE3 of the bytes from `start` on.
+    pub(super) fn hash_from(&self, start: usize) -> blake3::Hash {
+        let mut hasher = blake3::Hasher::new();
+        for part in self[start..].chunks(RESIDENT) {
+            hasher.update(part);
+            self.release();
+        }
+        hasher.finalize()
     }
 }
 

@@ -6,9 +6,10 @@
 
 use super::DataError;
 use super::chats::{self, CHATS, END};
-use super::corpus::{Source, Tokens, split};
 use super::text::{Text, io_error};
 use super::tokenizer::{Progress, Tokenizer};
+use super::windows::{Source, Tokens, split};
+use rayon::prelude::*;
 use std::fs::{self, File};
 use std::io::{BufWriter, Seek, SeekFrom, Write};
 use std::ops::Range;
@@ -22,13 +23,14 @@ const HEADER: usize = 64;
 const PIECE: usize = 64 << 10;
 /// A piece without such a position is cut here, because a tokenizer may need thousands of times its size in memory.
 const LONGEST_PIECE: usize = 256 << 10;
+const PIECES_PER_THREAD: usize = 16;
 
 /// The tokens of a text file, from the cache in `folder` or put there now.
 pub(super) fn source(path: &Path, tokenizer: &Tokenizer, folder: &Path) -> Result<Source, DataError> {
     let text = Text::open(path)?;
     let mut hasher = blake3::Hasher::new_derive_key("driftless token cache 2");
     hasher.update(&tokenizer.way());
-    hasher.update(blake3::hash(&text).as_bytes());
+    hasher.update(text.hash_from(0).as_bytes());
     let cache = folder.join(format!("{}.tokens", hasher.finalize().to_hex()));
     if let Some(source) = open(&cache, path)? {
         return Ok(source);
@@ -51,7 +53,7 @@ fn open(cache: &Path, path: &Path) -> Result<Option<Source>, DataError> {
     let bytes = training.checked_add(validation).and_then(|count| count.checked_mul(4));
     let intact = header[..8] == MAGIC
         && bytes == Some(tokens.len() as u64)
-        && blake3::hash(tokens).as_bytes()[..] == header[24..56];
+        && text.hash_from(HEADER).as_bytes()[..] == header[24..56];
     Ok(intact.then(|| Source {
         tokens: Tokens::Words { words: text, skip: HEADER },
         training: 0..training,
@@ -60,7 +62,7 @@ fn open(cache: &Path, path: &Path) -> Result<Option<Source>, DataError> {
     }))
 }
 
-/// Tokenises piece by piece into a temporary file, then gives it its name.
+/// Tokenizes several pieces at a time into a temporary file, then gives it its name.
 fn write(
     text: &Text,
     path: &Path,
@@ -111,12 +113,19 @@ fn write(
         for (part, (from, to)) in [(0, split), (split, text.len())].into_iter().enumerate() {
             let mut start = from;
             while start < to {
-                let end = piece_end(&text[..to], start);
-                let piece = read(start..end)?;
-                let goes_on = start > from && text[start - 1] == b'\n';
-                let tokens = if goes_on { tokenizer.encode_on(piece)? } else { tokenizer.encode(piece)? };
-                put(part, &tokens, end)?;
-                start = end;
+                let mut pieces = Vec::new();
+                while start < to && pieces.len() < PIECES_PER_THREAD * rayon::current_num_threads() {
+                    pieces.push(start..piece_end(&text[..to], start));
+                    start = pieces[pieces.len() - 1].end;
+                }
+                let encode = |piece: &Range<usize>| match piece.start > from && text[piece.start - 1] == b'\n'
+                {
+                    true => tokenizer.encode_on(read(piece.clone())?),
+                    false => tokenizer.encode(read(piece.clone())?),
+                };
+                let encoded: Vec<_> = pieces.par_iter().map(encode).collect();
+                pieces.iter().zip(encoded).try_for_each(|(piece, tokens)| put(part, &tokens?, piece.end))?;
+                text.release();
             }
         }
     }

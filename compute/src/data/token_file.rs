@@ -6,7 +6,7 @@
 
 use super::DataError;
 use super::sequences::Sample;
-use super::text::{Text, io_error};
+use super::text::{RESIDENT, Text, io_error};
 use super::tokenizer::Tokenizer;
 use std::fs::File;
 use std::io::{BufWriter, Read, Write};
@@ -114,11 +114,16 @@ impl TokenFile {
         self.bytes.as_chunks::<4>().0[range].iter().map(|word| u32::from_le_bytes(*word))
     }
 
-    /// All records, in the file's order.
-    pub(super) fn records(&self) -> Result<Vec<Record>, DataError> {
+    /// See [`Text::release`].
+    pub(super) fn release(&self) {
+        self.bytes.release();
+    }
+
+    /// Passes all records to `each`, in the file's order.
+    pub(super) fn records(&self, mut each: impl FnMut(Record)) -> Result<(), DataError> {
         let (words, rest) = self.bytes.as_chunks::<4>();
         let damaged = || self.error("the token file is damaged");
-        let (mut records, mut at) = (Vec::new(), HEADER);
+        let (mut at, mut released) = (HEADER, 0);
         while let Some(head) = words[at..].first_chunk::<2>() {
             let [flags, count] = head.map(u32::from_le_bytes);
             let start = at + 2;
@@ -127,8 +132,12 @@ impl TokenFile {
             }
             at = start + count as usize;
             let (is_document, is_validation) = (flags & DOCUMENT != 0, flags & VALIDATION != 0);
-            records.push(Record { words: start..at, is_document, is_validation });
+            each(Record { words: start..at, is_document, is_validation });
+            if 4 * (at - released) > RESIDENT {
+                self.release();
+                released = at;
+            }
         }
-        if at == words.len() && rest.is_empty() { Ok(records) } else { Err(damaged()) }
+        if at == words.len() && rest.is_empty() { Ok(()) } else { Err(damaged()) }
     }
 }

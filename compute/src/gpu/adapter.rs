@@ -2,7 +2,12 @@
 
 use super::GpuError;
 use std::fmt;
+use std::path::Path;
 use std::str::FromStr;
+
+/// How much of the memory budget that the driver reports may be allocated. Beyond it, most drivers would not refuse,
+/// but move buffers to the system's memory.
+const BUDGET_PERCENT: u8 = 95;
 
 /// A GPU, as the system describes it. This is unrelated to LoRA [`Adapters`](crate::Adapters).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,8 +95,18 @@ pub(super) fn choose(choice: &AdapterChoice) -> Result<(wgpu::Adapter, Adapter),
 fn enumerate() -> Vec<wgpu::Adapter> {
     // OpenGL is excluded because its compute support is poor.
     let backends = wgpu::Backends::VULKAN | wgpu::Backends::METAL | wgpu::Backends::DX12;
-    let descriptor =
-        wgpu::InstanceDescriptor { backends, ..wgpu::InstanceDescriptor::new_without_display_handle() };
+    // WSL's Vulkan driver is not certified as conformant. Like any other, it has to pass the self-test.
+    let mut flags = wgpu::InstanceFlags::default();
+    flags.set(wgpu::InstanceFlags::ALLOW_UNDERLYING_NONCOMPLIANT_ADAPTER, Path::new("/dev/dxg").exists());
+    let descriptor = wgpu::InstanceDescriptor {
+        backends,
+        flags: flags.with_env(),
+        memory_budget_thresholds: wgpu::MemoryBudgetThresholds {
+            for_resource_creation: Some(BUDGET_PERCENT),
+            for_device_loss: None,
+        },
+        ..wgpu::InstanceDescriptor::new_without_display_handle()
+    };
     let instance = wgpu::Instance::new(descriptor);
     let mut adapters = pollster::block_on(instance.enumerate_adapters(backends));
     adapters.sort_by_key(|adapter| rank(adapter.get_info().device_type));

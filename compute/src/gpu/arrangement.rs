@@ -2,6 +2,7 @@
 //! Tensors with weight decay come first, so that one dispatch updates everything.
 
 use super::{Array, View};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The location of some adjacent tensors in every array that has one value per parameter.
@@ -85,6 +86,32 @@ impl Arrangement {
         self.decayed = self.len;
     }
 
+    /// Divides the values among buffers of at most `most`, as far as possible. A buffer begins with a matrix, at one of
+    /// the offsets `within` a matrix, or with the vectors, which some kernels bind together.
+    pub(super) fn buffers(&self, most: usize, within: Vec<usize>) -> Vec<Range<usize>> {
+        let starts = self.pieces.iter().map(|piece| piece.offset).filter(|offset| *offset <= self.decayed);
+        let cuts: BTreeSet<usize> = starts.chain(within).chain([self.len]).collect();
+        let (mut buffers, mut last) = (Vec::new(), 0..0);
+        for cut in cuts {
+            if cut - last.start > most && !last.is_empty() {
+                buffers.push(last.clone());
+                last.start = last.end;
+            }
+            last.end = cut;
+        }
+        buffers.push(last);
+        buffers
+    }
+
+    /// The range of the flat buffer that a place holds. Its rows must not be padded.
+    pub(super) fn range_of(&self, place: Place) -> Range<usize> {
+        let before = self.pieces.iter().filter(|piece| piece.offset <= place.offset);
+        before.max_by_key(|piece| piece.offset).map_or(0..0, |piece| {
+            let start = piece.range.start + place.offset - piece.offset;
+            start..piece.range.end.min(start + place.len)
+        })
+    }
+
     /// The alignment that all parts of the flat buffer have on the GPU.
     pub(super) fn unit(&self) -> usize {
         let is_filled_up = |piece: &Piece| piece.columns < piece.range.len();
@@ -113,6 +140,23 @@ mod tests {
         let parts: Vec<_> = arrangement.parts(4..13).collect();
         assert_eq!(parts, [(4..10, 68), (10..13, 0)]);
         assert_eq!(arrangement.parts(20..25).count(), 0);
+    }
+
+    #[test]
+    fn buffers_end_between_matrices_or_where_that_is_allowed() {
+        let mut arrangement = Arrangement::default();
+        for range in [0..64, 64..128, 128..448] {
+            arrangement.place(&range, range.len());
+        }
+        arrangement.end_of_matrices();
+        for range in [448..450, 450..452, 452..454] {
+            arrangement.place(&range, range.len());
+        }
+        assert_eq!(
+            arrangement.buffers(128, vec![256, 384]),
+            [0..128, 128..256, 256..384, 384..448, 448..640]
+        );
+        assert_eq!(arrangement.buffers(448, Vec::new()), [0..448, 448..640]);
     }
 
     #[test]

@@ -74,7 +74,12 @@ impl Attention {
         let kernel =
             self.kernel("attention forward", &[shaders::ATTENTION_PRODUCTS, shaders::ATTENTION_FORWARD]);
         let kernel = kernel.with_stored("qkv", qkv).with_stored("outputs", outputs).with("FIRSTS", 3);
-        gpu.dispatch(&kernel, &[qkv, outputs, logarithms, firsts], self.groups(self.heads))
+        gpu.dispatch_in_parts(
+            &kernel,
+            &[qkv, outputs, logarithms, firsts],
+            self.groups(self.heads),
+            self.flops(2),
+        )
     }
 
     /// Overwrites `qkv_gradients` (R, (H + 2 K) x D), using `means` (sequences, H, T) as scratch space. The dispatches
@@ -89,7 +94,7 @@ impl Attention {
     ) -> [Dispatch; 2] {
         let Passed { qkv, firsts, outputs, logarithms, output_gradients } = passed;
         let shared = [qkv, output_gradients, logarithms, qkv_gradients];
-        let dispatch = |name, file, own: &[View<'_>], heads| {
+        let dispatch = |name, file, own: &[View<'_>], heads, products| {
             let buffers: Vec<_> = shared.iter().chain(own).copied().chain([firsts]).chain(angles).collect();
             let gradients = if angles.is_some() {
                 shaders::ATTENTION_GRADIENTS_ROTARY
@@ -101,7 +106,7 @@ impl Attention {
                 .with("FIRSTS", shared.len() + own.len())
                 .with("ANGLES", buffers.len() - 1);
             let kernel = kernel.with_stored("qkv", qkv).with_stored("outputs", outputs);
-            gpu.dispatch(&kernel, &buffers, self.groups(heads))
+            gpu.dispatch_in_parts(&kernel, &buffers, self.groups(heads), self.flops(products))
         };
         [
             dispatch(
@@ -109,9 +114,21 @@ impl Attention {
                 shaders::ATTENTION_BACKWARD_QUERIES,
                 &[outputs, means],
                 self.heads,
+                3,
             ),
-            dispatch("attention backward, keys", shaders::ATTENTION_BACKWARD_KEYS, &[means], self.key_heads),
+            dispatch(
+                "attention backward, keys",
+                shaders::ATTENTION_BACKWARD_KEYS,
+                &[means],
+                self.key_heads,
+                4,
+            ),
         ]
+    }
+
+    /// The floating-point operations of a kernel with this many products. The causal mask halves each.
+    fn flops(&self, products: usize) -> f64 {
+        (products * self.kept()) as f64 * (self.length * self.depth) as f64
     }
 
     fn groups(&self, heads: usize) -> [u32; 3] {

@@ -4,10 +4,12 @@
 mod allocate;
 mod copies;
 mod measure;
+mod self_test;
 
 use super::adapters::Base;
 use super::arrangement::Arrangement;
 use super::exchange::Exchange;
+use super::packed::Weights;
 use super::parts::Parts;
 use super::passes::{Keep, Passes};
 use super::perturbation::{Perturbation, Perturbed};
@@ -17,6 +19,7 @@ use super::update::{MOST_STEPS, Numbers, Outcomes};
 use super::{Adapter, AdapterChoice, Array, Dispatch, Gpu, GpuError};
 use crate::checkpoint::CheckpointError;
 use crate::engine::{Batch, EngineError, EngineOptions, StepReport};
+use crate::huggingface::MappedModel;
 use crate::model::{Shape, Tensor, TrainedShape};
 use crate::optimizer::muon::SCALE;
 use crate::optimizer::{AdamW, Coefficients, Optimizer, SgdStep};
@@ -100,37 +103,61 @@ impl GpuEngine {
     /// Creates an engine whose parameters are all zero. The caller initializes them.
     ///
     /// # Errors
-    /// Fails if there is no such GPU, the model is unsupported or does not fit its memory, the shape is invalid, or an
+    /// Fails if there is no such GPU, it fails a self-test, the model is unsupported or does not fit its memory, the shape is invalid, or an
     /// option is out of range.
     pub fn new(
         shape: impl Into<TrainedShape>,
         options: EngineOptions,
         on: &GpuOptions,
     ) -> Result<GpuEngine, EngineError> {
+        GpuEngine::open(shape.into(), options, on, None, None)
+    }
+
+    /// As [`GpuEngine::new`]. The frozen `base` of LoRA adapters is copied to the GPU in its own precision. A GPU without
+    /// memory of its own may use two thirds of `system_memory`, in bytes.
+    ///
+    /// # Errors
+    /// As [`GpuEngine::new`].
+    #[doc(hidden)]
+    pub fn open(
+        shape: TrainedShape,
+        options: EngineOptions,
+        on: &GpuOptions,
+        base: Option<&MappedModel>,
+        system_memory: Option<u64>,
+    ) -> Result<GpuEngine, EngineError> {
         if !(on.share > 0.0 && on.share <= 1.0) {
             return Err(EngineError::Option("the GPU share must be above 0 and at most 1"));
         }
-        let shape = shape.into();
-        // Free memory can only be found by trying. Halve the micro-batch until it fits, and use activation
-        // checkpointing if one sample is too much. A device that ran out of memory may be unusable, so each attempt
-        // opens it again.
-        let (mut sequences, mut keep) = (options.batch, Keep::Everything);
-        if options.optimizer == Optimizer::None {
-            keep = Keep::Latest;
-        }
+        let open = || Gpu::open(&on.adapter, on.tiles.as_deref(), on.f16, system_memory);
+        let engine = GpuEngine::fitting(open, &shape, options, base)?;
+        Ok(GpuEngine { share: on.share, ..engine })
+    }
+
+    /// Free memory can only be found by trying. This halves the micro-batch until it fits, and uses activation
+    /// checkpointing if one sample is too much. A device that ran out of memory may be unusable, so each attempt opens it
+    /// again.
+    fn fitting(
+        open: impl Fn() -> Result<Arc<Gpu>, GpuError>,
+        shape: &TrainedShape,
+        options: EngineOptions,
+        base: Option<&MappedModel>,
+    ) -> Result<GpuEngine, EngineError> {
+        let mut sequences = options.batch;
+        let mut keep = if options.optimizer == Optimizer::None { Keep::Latest } else { Keep::Everything };
+        shape.check()?;
+        options.check(shape.shape())?;
+        self_test::run(&*open()?, shape.shape(), options.optimizer)?;
         loop {
-            let gpu = Gpu::open(&on.adapter, on.tiles.as_deref(), on.f16)?;
-            match GpuEngine::in_parts(&gpu, shape.clone(), options, sequences, keep) {
+            let gpu = open()?;
+            match GpuEngine::with_base(&gpu, shape.clone(), options, sequences, keep, base) {
                 Err(EngineError::Gpu(GpuError::TooSmall { .. })) if sequences > 1 => {
                     sequences = sequences.div_ceil(2);
                 }
                 Err(EngineError::Gpu(GpuError::TooSmall { .. })) if keep == Keep::Everything => {
                     keep = Keep::Blocks;
                 }
-                made => {
-                    gpu.keep_tiles();
-                    return Ok(GpuEngine { share: on.share, ..made? });
-                }
+                made => return made.inspect(|_| gpu.keep_tiles()),
             }
         }
     }
@@ -292,6 +319,8 @@ impl GpuEngine {
     }
 }
 
+#[cfg(test)]
+mod large_tests;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

@@ -11,8 +11,8 @@ use super::{Kernel, View};
 pub(crate) enum Epilogue<'a> {
     /// `into` = scale x product.
     Replace { into: View<'a>, scale: f32 },
-    /// `into` += product.
-    Add { into: View<'a> },
+    /// `into` += scale x product.
+    Add { into: View<'a>, scale: f32 },
     /// `into` = product, and `sums` (columns) = the sums of b's columns.
     WithSums { into: View<'a>, sums: View<'a> },
     /// `into` = product, and `sums` (rows) = the sums of a's rows. a is transposed.
@@ -21,8 +21,6 @@ pub(crate) enum Epilogue<'a> {
     Bias { into: View<'a>, bias: View<'a> },
     /// `into` = before + product + bias.
     Residual { into: View<'a>, bias: Option<View<'a>>, before: View<'a> },
-    /// `into` = before + scale x product.
-    Merge { into: View<'a>, before: View<'a>, scale: f32 },
     /// `into` = ReLU of product + bias.
     Relu { into: View<'a>, bias: View<'a> },
     /// Replaces `active`, ReLU's output, by the gradient of ReLU's input: the product where `active` was positive.
@@ -51,9 +49,7 @@ impl<'a> Epilogue<'a> {
                 &[shaders::EPILOGUE_REPLACE, shaders::COLUMN_SUMS]
             }
             Epilogue::Bias { .. } => &[shaders::EPILOGUE_BIAS, shaders::NO_SUMS],
-            Epilogue::Residual { bias: None, .. } | Epilogue::Merge { .. } => {
-                &[shaders::EPILOGUE_SUM, shaders::NO_SUMS]
-            }
+            Epilogue::Residual { bias: None, .. } => &[shaders::EPILOGUE_SUM, shaders::NO_SUMS],
             Epilogue::Residual { bias: Some(_), .. } => &[shaders::EPILOGUE_RESIDUAL, shaders::NO_SUMS],
             Epilogue::Relu { .. } => &[shaders::EPILOGUE_RELU, shaders::NO_SUMS],
             Epilogue::ReluBackward { .. } => &[shaders::EPILOGUE_RELU_BACKWARD, shaders::NO_SUMS],
@@ -73,14 +69,13 @@ impl<'a> Epilogue<'a> {
     /// Its buffers, from binding 2 on.
     pub(super) fn buffers(self) -> Vec<View<'a>> {
         match self {
-            Epilogue::Replace { into, .. } | Epilogue::Add { into } => vec![into],
+            Epilogue::Replace { into, .. } | Epilogue::Add { into, .. } => vec![into],
             Epilogue::WithSums { into, sums } | Epilogue::WithRowSums { into, sums } => vec![into, sums],
             Epilogue::Bias { into, bias } | Epilogue::Relu { into, bias } => vec![into, bias],
             Epilogue::ReluBackward { active } => vec![active],
             Epilogue::Residual { into, bias, before } => {
                 [into].into_iter().chain(bias).chain([before]).collect()
             }
-            Epilogue::Merge { into, before, .. } => vec![into, before],
             Epilogue::Gelu { expanded, bias, active } => vec![expanded, bias, active],
             Epilogue::GeluBackward { into, expanded } => vec![into, expanded],
             Epilogue::Rotary { into, angles, .. } => vec![into, angles],
@@ -111,12 +106,8 @@ impl<'a> Epilogue<'a> {
             Epilogue::Polynomial { coefficients: [first, second, third], .. } => {
                 kernel.with_float("FIRST", first).with_float("SECOND", second).with_float("THIRD", third)
             }
-            Epilogue::Residual { bias: None, .. } => kernel.with_float("SCALE", 1.0),
-            Epilogue::Merge { scale, .. } => kernel.with_float("SCALE", scale),
-            Epilogue::Add { .. }
-            | Epilogue::Residual { .. }
-            | Epilogue::Relu { .. }
-            | Epilogue::ReluBackward { .. } => kernel,
+            Epilogue::Add { scale, .. } => kernel.with_float("SCALE", scale),
+            Epilogue::Residual { .. } | Epilogue::Relu { .. } | Epilogue::ReluBackward { .. } => kernel,
         }
     }
 }

@@ -6,7 +6,10 @@ use thiserror::Error;
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum GpuError {
     /// The system has no GPU.
-    #[error("no GPU was found: install a Vulkan driver, or use --device cpu")]
+    #[error(
+        "no GPU was found: install a Vulkan driver, or use --device cpu. Drivers that are not certified as \
+         conformant are used only with WGPU_ALLOW_UNDERLYING_NONCOMPLIANT_ADAPTER=1"
+    )]
     NoAdapter,
     /// No GPU has that name or number.
     #[error("no GPU matches {wanted:?}; choose one by its number or by part of its name: {present}")]

@@ -76,18 +76,6 @@ impl Array {
     }
 }
 
-/// A kernel with its buffers, ready to be recorded any number of times.
-#[derive(Debug)]
-pub(crate) struct Dispatch {
-    /// The kernel's name.
-    pub name: &'static str,
-    /// The floating-point operations of a matrix product.
-    pub flops: f64,
-    pub pipeline: wgpu::ComputePipeline,
-    pub bindings: wgpu::BindGroup,
-    pub groups: [u32; 3],
-}
-
 /// A row of `groups` workgroups, folded into a grid if it exceeds one dimension's limit. Kernels compute their index
 /// as `id.x + id.y * groups.x`, and return if it is past the end.
 pub(crate) fn in_a_row(groups: usize) -> [u32; 3] {

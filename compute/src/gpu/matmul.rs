@@ -114,7 +114,7 @@ impl Product {
         let groups = [self.columns.div_ceil(side) as u32, self.rows.div_ceil(side) as u32, self.batch as u32];
         let flops = 2.0 * (self.batch * self.rows * self.columns) as f64 * self.depth as f64;
         let buffers = [&[a, b], &epilogue.buffers()[..]].concat();
-        Dispatch { flops, ..gpu.dispatch(&kernel, &buffers, groups) }
+        gpu.dispatch_in_parts(&kernel, &buffers, groups, flops)
     }
 }
 
@@ -231,7 +231,7 @@ mod tests {
         let product = Product { batch: 3, ..Product::new(20, 12, 8) };
         let (a, b) = (random(1, 3 * 20 * 8), random(2, 3 * 8 * 12));
         let into = array(&vec![0.0_f32; 3 * 20 * 12]);
-        let epilogue = Epilogue::Add { into: into.all() };
+        let epilogue = Epilogue::Add { into: into.all(), scale: 1.0 };
         run(&product.dispatch(gpu(), array(&a).all(), array(&b).all(), epilogue));
         let found = values(&into, 3 * 20 * 12);
         for index in 0..3 {

@@ -10,6 +10,7 @@
 mod adapter;
 mod adapters;
 mod arrangement;
+mod array;
 mod attention;
 pub mod bench;
 mod cross_entropy;
@@ -28,23 +29,28 @@ mod matmul;
 mod mlp;
 mod muon;
 mod norm;
+mod packed;
 mod pairs;
 mod parts;
 mod passes;
 mod perturbation;
 mod places;
 mod samples;
+mod submission;
 mod tiles;
 mod token_rows;
+mod transfers;
 mod update;
 
 pub use adapter::{Adapter, AdapterChoice, adapters};
-pub(crate) use device::{Array, Gpu};
+pub(crate) use array::Array;
+pub(crate) use device::Gpu;
 pub use engine::{GpuEngine, GpuOptions};
 pub use error::GpuError;
 pub use exchange::Encoding;
-pub(crate) use kernel::{Dispatch, Kernel, View};
+pub(crate) use kernel::{Kernel, View};
 pub use perturbation::Perturbation;
+pub(crate) use submission::Dispatch;
 
 #[cfg(test)]
 mod testing;

@@ -1,6 +1,7 @@
 //! The Muon optimizer on the GPU. Matrices of the same shape are orthogonalised together, across layers.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use driftless_shaders as shaders;
 
@@ -12,14 +13,21 @@ use super::update::{NUMBERS, Outcomes};
 use super::{Array, Dispatch, Gpu, Kernel};
 use crate::optimizer::muon::{Block, COEFFICIENTS, ITERATIONS};
 
-/// Matrices of one shape.
-struct Group<'a> {
-    gpu: &'a Gpu,
+/// The most values that are orthogonalised together, unless one tensor has more. It bounds the scratch space.
+const AT_ONCE: usize = 1 << 26;
+
+/// Matrices of one shape that lie in one binding.
+struct Group {
     rows: usize,
     columns: usize,
-    count: usize,
-    /// For each matrix where it begins, and how far its rows are apart, in vectors.
-    places: Array,
+    /// The values that are bound.
+    window: Range<usize>,
+    /// For each matrix where it begins in the window, and how far its rows are apart, in vectors.
+    places: Vec<[u32; 2]>,
+}
+
+/// The arrays that the groups use one after another.
+struct Scratch {
     /// (count, rows, columns), twice.
     x: Array,
     next: Array,
@@ -39,42 +47,47 @@ pub(super) fn dispatches(
     momentum_of: f32,
     arrays: [&Array; 3],
 ) -> Vec<Dispatch> {
-    let mut groups: BTreeMap<(usize, usize), Vec<[u32; 2]>> = BTreeMap::new();
-    for block in blocks {
-        let stride = block.columns * block.matrices / 4;
-        for (part, place) in arrangement.parts(block.range.clone()) {
-            debug_assert_eq!(part, block.range);
-            let places = (0..block.matrices).map(|i| [(place + i * block.columns) / 4, stride]);
-            let group = groups.entry((block.rows, block.columns)).or_default();
-            group.extend(places.map(|place| place.map(|value| value as u32)));
-        }
-    }
-    let of = |((rows, columns), places): ((usize, usize), Vec<[u32; 2]>)| {
-        Group::new(gpu, rows, columns, &places).dispatches(outcomes, momentum_of, arrays)
+    let groups = groups(blocks, arrangement, arrays[0], gpu.most_bound().min(AT_ONCE));
+    let array = |name, each: fn(&Group) -> usize| {
+        gpu.array(name, groups.iter().map(|group| group.places.len() * each(group)).max().unwrap_or(0))
     };
-    groups.into_iter().flat_map(of).collect()
+    let scratch = Scratch {
+        x: array("Muon's matrices", |group| group.rows * group.columns),
+        next: array("Muon's next matrices", |group| group.rows * group.columns),
+        square: array("Muon's squares", |group| group.rows.min(group.columns).pow(2)),
+        polynomial: array("Muon's polynomials", |group| group.rows.min(group.columns).pow(2)),
+        squares: array("Muon's norms", Group::shares),
+    };
+    groups.iter().flat_map(|group| group.dispatches(gpu, &scratch, outcomes, momentum_of, arrays)).collect()
 }
 
-impl<'a> Group<'a> {
-    fn new(gpu: &'a Gpu, rows: usize, columns: usize, places: &[[u32; 2]]) -> Group<'a> {
-        let (count, side) = (places.len(), rows.min(columns));
-        let array = |name, len| gpu.array(name, count * len);
-        let there = array("muon's places", 2);
-        gpu.write(&there, 0, places);
-        Group {
-            gpu,
-            rows,
-            columns,
-            count,
-            places: there,
-            x: array("muon's matrices", rows * columns),
-            next: array("muon's next matrices", rows * columns),
-            square: array("muon's squares", side * side),
-            polynomial: array("muon's polynomials", side * side),
-            squares: array("muon's norms", (rows * columns / 4).div_ceil(256)),
-        }
+/// Groups the matrices by their shape, within windows of at most `most` values that lie in one buffer of `array`.
+fn groups(blocks: &[Block], arrangement: &Arrangement, array: &Array, most: usize) -> Vec<Group> {
+    let by_place: BTreeMap<usize, &Block> = blocks
+        .iter()
+        .flat_map(|block| arrangement.parts(block.range.clone()).map(move |(_, place)| (place, block)))
+        .collect();
+    let mut groups: Vec<Group> = Vec::new();
+    let mut window = None;
+    for (place, block) in by_place {
+        let end = place + block.range.len();
+        let start = window.filter(|start| array.pieces(*start..end, most).count() == 1);
+        let start = *window.insert(start.unwrap_or(place - place % Array::ALIGNMENT));
+        let &Block { rows, columns, matrices, .. } = block;
+        let is_same =
+            |group: &Group| (group.window.start, group.rows, group.columns) == (start, rows, columns);
+        let index = groups.iter().position(is_same).unwrap_or_else(|| {
+            groups.push(Group { rows, columns, window: start..end, places: Vec::new() });
+            groups.len() - 1
+        });
+        let places = (0..matrices).map(|i| [place - start + i * columns, columns * matrices]);
+        groups[index].places.extend(places.map(|place| place.map(|values| (values / 4) as u32)));
+        groups[index].window.end = end;
     }
+    groups
+}
 
+impl Group {
     fn shares(&self) -> usize {
         (self.rows * self.columns / 4).div_ceil(256)
     }
@@ -85,12 +98,18 @@ impl<'a> Group<'a> {
 
     fn dispatches(
         &self,
+        gpu: &Gpu,
+        scratch: &Scratch,
         outcomes: &Outcomes,
         momentum_of: f32,
-        [parameters, momentum, gradients]: [&Array; 3],
+        arrays: [&Array; 3],
     ) -> Vec<Dispatch> {
-        let Group { gpu, places, x, next, squares, .. } = self;
-        let each = [self.shares() as u32, self.count as u32, 1];
+        let Scratch { x, next, squares, .. } = scratch;
+        let [parameters, momentum, gradients] =
+            arrays.map(|array| array.part(self.window.start, self.window.len()));
+        let places = gpu.array("Muon's places", 2 * self.places.len());
+        gpu.write(&places, 0, &self.places);
+        let each = [self.shares() as u32, self.places.len() as u32, 1];
         let summing = |name, file| {
             self.sized(lanes::kernel(gpu, name, 256, &[SUMS, file])).with("SHARES", self.shares())
         };
@@ -98,30 +117,29 @@ impl<'a> Group<'a> {
         let scale = summing("muon_scale", shaders::MUON_SCALE);
         let end = Kernel::new("muon_end", &[NUMBERS, shaders::MUON_END]);
         let end = self.sized(end).with_float("LENGTH", (self.rows.max(self.columns) as f32).sqrt());
-        let from = [places, gradients, momentum].map(Array::all);
-        let begin_buffers = [&from[..], &[outcomes.outcomes(), x.all(), squares.all()]].concat();
+        let begin_buffers = [places.all(), gradients, momentum, outcomes.outcomes(), x.all(), squares.all()];
         let mut dispatches = vec![
             gpu.dispatch(&begin, &begin_buffers, each),
             gpu.dispatch(&scale, &[squares.all(), x.all()], each),
         ];
         let (mut x, mut next) = (x, next);
         for _ in 0..ITERATIONS {
-            dispatches.extend(self.iteration(x, next));
+            dispatches.extend(self.iteration(gpu, scratch, x, next));
             std::mem::swap(&mut x, &mut next);
         }
-        let buffers = [places.all(), x.all(), parameters.all(), outcomes.numbers(), outcomes.outcomes()];
+        let buffers = [places.all(), x.all(), parameters, outcomes.numbers(), outcomes.outcomes()];
         dispatches.push(gpu.dispatch(&end, &buffers, each));
         dispatches
     }
 
     /// `next` = one Newton-Schulz iteration of `x`. A tall matrix is multiplied from the right, so nothing is
     /// transposed.
-    fn iteration(&self, x: &Array, next: &Array) -> [Dispatch; 3] {
-        let (gpu, batch) = (self.gpu, self.count);
+    fn iteration(&self, gpu: &Gpu, scratch: &Scratch, x: &Array, next: &Array) -> [Dispatch; 3] {
+        let batch = self.places.len();
         let (side, long) = (self.rows.min(self.columns), self.rows.max(self.columns));
         let tall = self.rows > self.columns;
         let [first, second, third] = COEFFICIENTS;
-        let (square, polynomial) = (&self.square, &self.polynomial);
+        let Scratch { square, polynomial, .. } = scratch;
         let of_itself = match tall {
             true => Product::new(side, side, long).a_transposed(),
             false => Product::new(side, side, long).b_transposed(),

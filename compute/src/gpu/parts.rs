@@ -3,7 +3,6 @@
 use driftless_shaders as shaders;
 
 use super::kernel::in_a_row;
-use super::update::bindable;
 use super::{Array, Dispatch, Gpu, Kernel};
 
 /// The sums over a batch's micro-batches.
@@ -21,7 +20,7 @@ pub(super) struct Parts {
 impl Parts {
     /// Accumulates the given outputs of a pass.
     pub(super) fn new(gpu: &Gpu, gradients: &Array, nats: &Array) -> Parts {
-        let sums = [gradients, nats].map(|values| gpu.array("sums", values.len()));
+        let sums = [gradients, nats].map(|values| gpu.spread("sums", values.ranges()));
         let dispatches = |first: bool| {
             let of = |(values, sums): (&Array, &Array)| sum(gpu, values, sums, first);
             [gradients, nats].into_iter().zip(&sums).flat_map(of).collect()
@@ -41,5 +40,5 @@ pub(super) fn sum(gpu: &Gpu, values: &Array, sums: &Array, first: bool) -> Vec<D
         let buffers = [values, sums].map(|array| array.part(part.start, part.len()));
         gpu.dispatch(&kernel, &buffers, in_a_row((part.len() / 4).div_ceil(256)))
     };
-    bindable(gpu, 0..values.len()).map(dispatch).collect()
+    gpu.bindable(values, 0..values.len()).map(dispatch).collect()
 }

@@ -10,6 +10,7 @@ mod head;
 mod values;
 
 use super::adapters::Base;
+use super::arrangement::Place;
 use super::attention::Attention;
 use super::embedding::{Embedding, Inputs, Slice};
 use super::norm::{Backward, Norm};
@@ -67,14 +68,12 @@ impl PassBuilder<'_> {
             Positions::Learned(positions) => Some(positions.of(self.parameters())),
             Positions::Rotary(_) => None,
         };
-        let embed = |table| self.embedding().forward(self.gpu, self.inputs, &table, positions, residual);
         let mut forward = Vec::new();
-        if let Some(base) = self.base {
-            let matrices = self.places.blocks.iter().flat_map(|block| block.products());
-            forward.extend(matrices.flat_map(|dense| base.merge(self.gpu, dense, self.trained)));
-            forward.extend(self.merge_token_rows(base));
+        for tokens in self.slices() {
+            let added = self.token_rows().map(|rows| rows.places.embedding);
+            let slice = self.table(self.places.tokens, added, tokens, &mut forward);
+            forward.push(self.embedding().forward(self.gpu, self.inputs, &slice, positions, residual));
         }
-        forward.extend(self.token_table(self.parameters()).map(embed));
         forward.push(self.norm_forward(&values, 0));
         for layer in 0..self.layers() {
             forward.extend(self.block_forward(&values, layer));
@@ -108,29 +107,28 @@ impl PassBuilder<'_> {
         self.base?.token_rows.as_ref()
     }
 
-    /// Adds the trained token rows to the merged copies of the embedding and the head.
-    fn merge_token_rows(&self, base: &Base) -> Vec<Dispatch> {
-        let Some(rows) = &base.token_rows else { return Vec::new() };
-        let head = (!self.places.is_tied()).then_some((self.places.head, rows.places.head));
-        let mut dispatches = Vec::new();
-        for (table, added) in [(self.places.tokens, rows.places.embedding)].into_iter().chain(head) {
-            for slice in self.slices() {
-                let place = table.rows(&slice, self.places.width);
-                let merged = Slice { rows: place.of(&base.merged), tokens: slice };
-                dispatches.push(rows.merge(
-                    self.gpu,
-                    added.of(self.trained),
-                    place.of(&base.frozen),
-                    &merged,
-                ));
-            }
-        }
-        dispatches
+    /// A slice of a token table. A frozen one is first widened, and the trained rows at `added` are merged in, by
+    /// dispatches that are appended to `before`.
+    fn table(
+        &self,
+        table: Place,
+        added: Option<Place>,
+        tokens: Range<usize>,
+        before: &mut Vec<Dispatch>,
+    ) -> Slice<'_> {
+        let place = table.rows(&tokens, self.places.width);
+        let Some(base) = self.base else { return Slice { rows: place.of(self.trained), tokens } };
+        let (widen, rows) = base.widen(self.gpu, place);
+        let slice = Slice { rows, tokens };
+        before.push(widen);
+        let trained = self.token_rows().zip(added);
+        before.extend(trained.map(|(rows, added)| rows.merge(self.gpu, added.of(self.trained), &slice)));
+        slice
     }
 
-    /// The model parameters that the passes read.
+    /// The array with the model's vectors and its position table.
     fn parameters(&self) -> &Array {
-        self.base.map_or(self.trained, |base| &base.merged)
+        self.base.map_or(self.trained, |base| &base.vectors)
     }
 
     fn layers(&self) -> usize {
@@ -141,21 +139,8 @@ impl PassBuilder<'_> {
         self.sequences * self.places.context
     }
 
-    /// The padded size of the vocabulary.
-    fn columns(&self) -> usize {
-        self.places.vocabulary.next_multiple_of(4)
-    }
-
-    /// How many vocabulary rows are bound at once. Some drivers bind at most 128 MiB, which is less than GPT-2's
-    /// embedding.
-    fn slice(&self) -> usize {
-        let most = self.gpu.limits.max_storage_buffer_binding_size as usize / (4 * self.places.width);
-        (most / Array::ALIGNMENT * Array::ALIGNMENT).max(Array::ALIGNMENT).min(self.columns())
-    }
-
     fn slices(&self) -> impl Iterator<Item = Range<usize>> + use<> {
-        let (all, slice) = (self.columns(), self.slice());
-        (0..all).step_by(slice).map(move |first| first..(first + slice).min(all))
+        self.places.slices(self.gpu)
     }
 
     /// The token table, or its gradient.

@@ -6,7 +6,6 @@ use driftless_shaders as shaders;
 
 use super::arrangement::Arrangement;
 use super::kernel::in_a_row;
-use super::update::bindable;
 use super::{Array, Dispatch, Gpu, Kernel};
 
 /// A step along a pseudorandom direction. Value i of the direction belongs to parameter i of the flat buffer.
@@ -33,8 +32,7 @@ pub(super) struct Perturbed {
 impl Perturbed {
     /// Prepares to perturb `parameters`.
     pub(super) fn new(gpu: &Gpu, arrangement: &Arrangement, parameters: &Array) -> Perturbed {
-        let [origin, numbers] =
-            [("origin", parameters.len()), ("perturbation", 12)].map(|(name, len)| gpu.array(name, len));
+        let (origin, numbers) = (gpu.spread("origin", parameters.ranges()), gpu.array("perturbation", 12));
         let unit = arrangement.unit();
         let parts = parts(arrangement, unit);
         let parts_there = gpu.array("parts", 2 * parts.len());
@@ -48,7 +46,7 @@ impl Perturbed {
             let buffers = [from, parts_there.all(), numbers.all(), into];
             gpu.dispatch(&kernel, &buffers, in_a_row((range.len() / 4).div_ceil(256)))
         };
-        let dispatches = bindable(gpu, 0..parameters.len()).map(dispatch).collect();
+        let dispatches = gpu.bindable(parameters, 0..parameters.len()).map(dispatch).collect();
         Perturbed { origin, numbers, dispatches }
     }
 

@@ -5,8 +5,12 @@ use super::arrangement::{Arrangement, Place};
 use super::mlp::Layer;
 use super::pairs::Pairs;
 use super::token_rows::TokenPlaces;
-use super::{Array, decoder, gpt, mlp};
+use super::{Array, Gpu, decoder, gpt, mlp};
 use crate::model::{Family, MlpShape, Rope, Shape, TrainedShape};
+use std::ops::Range;
+
+/// The most values in a slice of a token table, which LoRA has to widen at once: 256 MiB.
+const SLICE: usize = 1 << 26;
 
 /// How a matrix of weights is stored.
 #[derive(Clone, Copy, Debug)]
@@ -127,6 +131,13 @@ impl Model {
         }
     }
 
+    /// The buffers of an array that has a value for each trained parameter.
+    pub(super) fn buffers(&self, gpu: &Gpu, arrangement: &Arrangement) -> Vec<Range<usize>> {
+        let slices = if let Model::Text(places, None) = self { places.table_slices(gpu) } else { Vec::new() };
+        let most = gpu.limits.max_buffer_size as usize / 4;
+        arrangement.buffers(most, slices.iter().map(|slice| slice.offset).collect())
+    }
+
     /// The end of the matrices that Muon can update.
     pub(super) fn end_of_blocks(&self) -> usize {
         match self {
@@ -140,6 +151,30 @@ impl Places {
     /// Whether the head is tied to the token embedding.
     pub(super) fn is_tied(&self) -> bool {
         self.head == self.tokens
+    }
+
+    /// The padded size of the vocabulary.
+    pub(super) fn columns(&self) -> usize {
+        self.vocabulary.next_multiple_of(4)
+    }
+
+    /// How many vocabulary rows are bound at once. Some drivers bind at most 128 MiB, which is less than GPT-2's
+    /// embedding.
+    pub(super) fn slice(&self, gpu: &Gpu) -> usize {
+        let most = gpu.most_bound().min(SLICE) / self.width;
+        (most / Array::ALIGNMENT * Array::ALIGNMENT).max(Array::ALIGNMENT).min(self.columns())
+    }
+
+    /// The tokens of each slice.
+    pub(super) fn slices(&self, gpu: &Gpu) -> impl Iterator<Item = Range<usize>> + use<> {
+        let (all, slice) = (self.columns(), self.slice(gpu));
+        (0..all).step_by(slice).map(move |first| first..(first + slice).min(all))
+    }
+
+    /// The slices of the token embedding, and of an untied head.
+    pub(super) fn table_slices(&self, gpu: &Gpu) -> Vec<Place> {
+        let tables = [self.tokens].into_iter().chain((!self.is_tied()).then_some(self.head));
+        tables.flat_map(|table| self.slices(gpu).map(move |slice| table.rows(&slice, self.width))).collect()
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 /// is a driver.
 pub(crate) fn gpu() -> &'static Arc<Gpu> {
     static GPU: OnceLock<Arc<Gpu>> = OnceLock::new();
-    GPU.get_or_init(|| match Gpu::open(&AdapterChoice::Best, None, false) {
+    GPU.get_or_init(|| match Gpu::open(&AdapterChoice::Best, None, false, None) {
         Ok(gpu) => gpu,
         Err(error) => {
             panic!("{error}; a software renderer is enough for tests: apt-get install mesa-vulkan-drivers")

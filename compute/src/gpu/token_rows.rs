@@ -1,5 +1,5 @@
-//! The token rows that are trained beside LoRA adapters. Like the adapters, they are merged into a copy of the frozen
-//! model before every pass.
+//! The token rows that are trained beside LoRA adapters. Like the adapters, they are merged into each
+//! widened slice of a frozen table.
 
 use driftless_shaders as shaders;
 
@@ -43,18 +43,22 @@ impl TokenRows {
     }
 
     /// Runs a kernel once for each vector of the trained rows.
-    fn dispatch(&self, gpu: &Gpu, kernel: Kernel, [a, b, c]: [View<'_>; 3]) -> Dispatch {
+    fn dispatch(&self, gpu: &Gpu, kernel: Kernel, buffers: &[View<'_>]) -> Dispatch {
         let (count, vectors) = (self.places.tokens.len(), self.places.embedding.len / 4);
         let kernel = kernel.with("COUNT", count).with("VECTORS", vectors / count);
-        gpu.dispatch(&kernel, &[self.tokens.part(0, count), a, b, c], in_a_row(vectors.div_ceil(64)))
+        gpu.dispatch(
+            &kernel,
+            &[&[self.tokens.part(0, count)], buffers].concat(),
+            in_a_row(vectors.div_ceil(64)),
+        )
     }
 
-    /// Sets the trained tokens' rows in a slice of a table to those of `frozen` plus those of `added`.
-    pub(super) fn merge(&self, gpu: &Gpu, added: View<'_>, frozen: View<'_>, merged: &Slice<'_>) -> Dispatch {
+    /// Adds the rows of `added` to those of the trained tokens in a slice of a table.
+    pub(super) fn merge(&self, gpu: &Gpu, added: View<'_>, merged: &Slice<'_>) -> Dispatch {
         let kernel = Kernel::new("merge token rows", &[shaders::TOKEN_ROWS, shaders::TOKEN_ROWS_MERGE])
             .with("FIRST", merged.tokens.start)
             .with("TOKENS", merged.tokens.len());
-        self.dispatch(gpu, kernel, [added, frozen, merged.rows])
+        self.dispatch(gpu, kernel, &[added, merged.rows])
     }
 
     /// The gradient of the head's rows, from that of a block of `logits`. With `adds`, it adds to an earlier block's.
@@ -73,7 +77,7 @@ impl TokenRows {
             .with("SLICE", block.slice)
             .with("ADDS", adds.into())
             .with_stored("normed", normed);
-        self.dispatch(gpu, kernel, [logits, normed, self.places.head.of(gradients)])
+        self.dispatch(gpu, kernel, &[logits, normed, self.places.head.of(gradients)])
     }
 
     /// The gradient of the embedding's rows, from `running`. It adds to that of a tied head.
@@ -88,6 +92,6 @@ impl TokenRows {
         let kernel = Kernel::new("token rows of the embedding", &files)
             .with("ROWS", tokens.len)
             .with("ADDS", (self.places.head == self.places.embedding).into());
-        self.dispatch(gpu, kernel, [tokens, running, self.places.embedding.of(gradients)])
+        self.dispatch(gpu, kernel, &[tokens, running, self.places.embedding.of(gradients)])
     }
 }

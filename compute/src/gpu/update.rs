@@ -85,19 +85,14 @@ pub(crate) struct Outcome {
     pub norm: f32,
 }
 
-/// `range` in parts that can be bound.
-pub(super) fn bindable(gpu: &Gpu, range: Range<usize>) -> impl Iterator<Item = Range<usize>> {
-    let most = gpu.limits.max_storage_buffer_binding_size as usize / 4 / Array::ALIGNMENT * Array::ALIGNMENT;
-    range.clone().step_by(most).map(move |start| start..(start + most).min(range.end))
-}
-
 impl Outcomes {
-    /// For a model with so many values on the device.
-    pub(crate) fn new(gpu: &Gpu, values: usize) -> Outcomes {
+    /// For a model with these parameters.
+    pub(crate) fn new(gpu: &Gpu, parameters: &Array) -> Outcomes {
         Outcomes {
             numbers: gpu.array("numbers", 11),
             outcomes: gpu.array("outcomes", 2 + 2 * MOST_STEPS),
-            squares: gpu.array("squares", SQUARE_GROUPS * bindable(gpu, 0..values).count()),
+            squares: gpu
+                .array("squares", SQUARE_GROUPS * gpu.bindable(parameters, 0..parameters.len()).count()),
         }
     }
 
@@ -129,7 +124,7 @@ impl Outcomes {
     /// The dispatches that find the loss of `rows` rows and the norm of the gradient.
     pub(crate) fn measure(&self, gpu: &Gpu, gradients: &Array, nats: View<'_>, rows: usize) -> Vec<Dispatch> {
         let mut dispatches = Vec::new();
-        for (index, part) in bindable(gpu, 0..gradients.len()).enumerate() {
+        for (index, part) in gpu.bindable(gradients, 0..gradients.len()).enumerate() {
             let files = [SUMS, shaders::SQUARES];
             let kernel = lanes::kernel(gpu, "squares", 256, &files)
                 .with("VECTORS", part.len() / 4)
@@ -187,7 +182,7 @@ impl Outcomes {
             buffers.extend([self.numbers(), self.outcomes()]);
             gpu.dispatch(&kernel, &buffers, in_a_row((part.len() / 4).div_ceil(256)))
         };
-        bindable(gpu, range).map(dispatch).collect()
+        gpu.bindable(arrays[0], range).map(dispatch).collect()
     }
 }
 
@@ -211,7 +206,7 @@ mod tests {
         let (mut p, mut m, mut v) = (random(1, N), vec![0.0; N], vec![0.0; N]);
         let there = [array(&p), array(&m), array(&v), array(&random(2, N))];
         let nats = array(&[1.0_f32, 2.0, 3.0]);
-        let outcomes = Outcomes::new(gpu(), N);
+        let outcomes = Outcomes::new(gpu(), &there[0]);
         let mut step_of = outcomes.measure(gpu(), &there[3], nats.all(), 3);
         // The first 64 and the last 300 values belong to another optimizer, and values 500 to 800 get no weight decay.
         step_of.extend(outcomes.adamw(gpu(), there.each_ref(), 64..800, 500));
@@ -260,7 +255,7 @@ mod tests {
         let sgd = Sgd { weight_decay: 0.1, clip: 2.0 };
         let (mut p, gradients) = (random(1, N), random(2, N));
         let (there, gradients_there, nats) = (array(&p), array(&gradients), array(&[1.0_f32]));
-        let outcomes = Outcomes::new(gpu(), N);
+        let outcomes = Outcomes::new(gpu(), &there);
         let mut step_of = outcomes.measure(gpu(), &gradients_there, nats.all(), 1);
         step_of.extend(outcomes.sgd(gpu(), [&there, &gradients_there], 0..N, 128));
         let step = SgdStep::new(&sgd, 0.1, 0.0);

@@ -3,8 +3,8 @@
 use super::companions::Companions;
 use super::error::{HuggingFaceError, io_error};
 use super::file::{put, remove};
-use super::{CONFIG, TOKENIZER, config, fused, weights};
-use crate::model::{Shape, Tensor};
+use super::{CONFIG, MappedModel, TOKENIZER, config, fused, weights};
+use crate::model::{Shape, Tensor, TrainedShape};
 use std::fs;
 use std::path::Path;
 
@@ -106,20 +106,51 @@ pub fn export_with(
     parameters: &[f32],
     options: &ExportOptions<'_>,
 ) -> Result<(), HuggingFaceError> {
+    write_folder(directory, shape, parameters.len(), &|range| parameters[range].into(), options)
+}
+
+/// As [`export_with`], for a base model with the `parameters` that LoRA has trained merged in. It holds one tensor at a
+/// time.
+///
+/// # Errors
+/// As [`export_with`].
+///
+/// # Panics
+/// If `parameters` has the wrong length.
+#[doc(hidden)]
+pub fn export_merged(
+    directory: &Path,
+    trained: &TrainedShape,
+    parameters: &[f32],
+    base: &MappedModel,
+    options: &ExportOptions<'_>,
+) -> Result<(), HuggingFaceError> {
+    let read = |range| base.merged(range, trained, parameters).into();
+    write_folder(directory, base.shape(), base.shape().parameter_count(), &read, options)
+}
+
+/// Exports a model from `count` parameters, which `read` gives tensor by tensor.
+fn write_folder(
+    directory: &Path,
+    shape: &Shape,
+    count: usize,
+    read: &weights::Source<'_>,
+    options: &ExportOptions<'_>,
+) -> Result<(), HuggingFaceError> {
     shape.check().map_err(|error| HuggingFaceError::Shape { path: directory.into(), error })?;
     let mut config = config::to_json(shape).ok_or(HuggingFaceError::Kind(shape.name()))?;
     config["torch_dtype"] = options.precision.name().into();
     options.companions.complete(&mut config);
     let expected = shape.parameter_count();
-    if parameters.len() != expected {
-        return Err(HuggingFaceError::ParameterCount { expected, got: parameters.len() });
+    if count != expected {
+        return Err(HuggingFaceError::ParameterCount { expected, got: count });
     }
     let mut tensors = shape.tensors();
     if options.companions.has_model_type(fused::MODEL_TYPE) {
         config::make_phi3(&mut config);
         tensors = fused::tensors(tensors);
     }
-    let broken = |tensor: &&Tensor| !parameters[tensor.range()].iter().all(|value| value.is_finite());
+    let broken = |tensor: &&Tensor| !read(tensor.range()).iter().all(|value| value.is_finite());
     if let Some(tensor) = tensors.iter().find(broken) {
         return Err(HuggingFaceError::NonFinite { path: directory.into(), name: tensor.name.clone() });
     }
@@ -128,7 +159,7 @@ pub fn export_with(
     options.companions.write(directory)?;
     let text = format!("{config:#}\n");
     put(&directory.join(CONFIG), |path| fs::write(path, &text))?;
-    weights::write(directory, &tensors, parameters, options.precision, options.largest_file)
+    weights::write(directory, &tensors, read, options.precision, options.largest_file)
 }
 
 /// Copies the tokenizer, or removes a stale one from an earlier export.

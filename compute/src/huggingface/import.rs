@@ -3,10 +3,9 @@
 use super::error::HuggingFaceError;
 use super::export::Precision;
 use super::file::put;
-use super::weights::{WeightFiles, Weights, write_file};
-use super::{CONFIG, TOKENIZER, config, format, fused, names_of};
-use crate::model::{DecoderShape, Family, GptShape, LanguageShape, Shape, Tensor};
-use safetensors::tensor::{Dtype, TensorView};
+use super::weights::write_file;
+use super::{CONFIG, MappedModel, TOKENIZER, config, format};
+use crate::model::{DecoderShape, Family, GptShape, LanguageShape, Shape};
 use std::path::{Path, PathBuf};
 
 /// A model from a folder.
@@ -30,9 +29,8 @@ pub struct Imported {
 /// Fails if a file is missing, truncated, too large or malformed, the model is unsupported, or a tensor is missing,
 /// not finite, or of the wrong shape or type. The error names the file and the tensor.
 pub fn import(directory: &Path) -> Result<Imported, HuggingFaceError> {
-    let shape = read_shape(directory)?;
-    let files = WeightFiles::open(directory)?;
-    let parameters = read_weights(&files, &shape)?;
+    let model = MappedModel::of_folder(directory)?;
+    let (shape, parameters) = (*model.shape(), model.parameters()?);
     let tokenizer = Some(directory.join(TOKENIZER)).filter(|path| path.is_file());
     Ok(Imported { shape, parameters, tokenizer })
 }
@@ -53,7 +51,7 @@ pub fn read_shape(directory: &Path) -> Result<Shape, HuggingFaceError> {
 pub fn save_weights(path: &Path, shape: &Shape, parameters: &[f32]) -> Result<(), HuggingFaceError> {
     let is_short = parameters.iter().all(|value| value.to_bits() & 0xffff == 0);
     let precision = if is_short { Precision::Bf16 } else { Precision::F32 };
-    put(path, |path| write_file(path, &shape.tensors(), parameters, precision))
+    put(path, |path| write_file(path, &shape.tensors(), &|range| parameters[range].into(), precision, ""))
 }
 
 /// Reads a file that [`save_weights`] wrote for a model of this shape.
@@ -61,7 +59,7 @@ pub fn save_weights(path: &Path, shape: &Shape, parameters: &[f32]) -> Result<()
 /// # Errors
 /// As [`import`], except that there is no configuration to check.
 pub fn load_weights(path: &Path, shape: &Shape) -> Result<Vec<f32>, HuggingFaceError> {
-    read_weights(&WeightFiles::of_file(path)?, shape)
+    MappedModel::of_file(path, shape)?.parameters()
 }
 
 impl Imported {
@@ -70,133 +68,62 @@ impl Imported {
     /// # Errors
     /// [`HuggingFaceError::Context`] if `context` is zero or exceeds the model's.
     pub fn with_context(self, context: usize) -> Result<Imported, HuggingFaceError> {
-        let Some(shape) = self.shape.language() else { return Ok(self) };
-        let longest = shape.family.longest_window();
-        if !(1..=longest).contains(&context) {
-            return Err(HuggingFaceError::Context { context, longest });
-        }
-        Ok(Imported { shape: LanguageShape { window: context, ..shape }.into(), ..self })
+        Ok(Imported { shape: with_context(self.shape, context)?, ..self })
     }
 
     /// Extends the vocabulary to this size if it is smaller. New embeddings start at the mean of the others.
     #[must_use]
     pub fn with_tokens(self, vocabulary: usize) -> Imported {
-        let Some(mut language) = self.shape.language() else { return self };
-        let (Family::Gpt(GptShape { vocabulary: known, .. })
-        | Family::Decoder(DecoderShape { vocabulary: known, .. })) = &mut language.family;
-        if *known >= vocabulary {
+        let shape = with_tokens(self.shape, vocabulary);
+        if shape == self.shape {
             return self;
         }
-        *known = vocabulary;
-        let shape = Shape::from(language);
         let mut parameters = vec![0.0; shape.parameter_count()];
         for (tensor, grown) in self.shape.tensors().iter().zip(shape.tensors()) {
             let values = &self.parameters[tensor.range()];
             let (old, new) = parameters[grown.range()].split_at_mut(values.len());
             old.copy_from_slice(values);
             if !new.is_empty() {
-                let (rows, width) = (tensor.shape[0], tensor.shape[1]);
-                let column = |at: usize| values.iter().skip(at).step_by(width).map(|one| f64::from(*one));
-                let mean: Vec<f32> =
-                    (0..width).map(|at| (column(at).sum::<f64>() / rows as f64) as f32).collect();
-                new.chunks_mut(width).for_each(|row| row.copy_from_slice(&mean));
+                fill_with_mean(new, values, tensor.shape[1]);
             }
         }
         Imported { shape, parameters, tokenizer: self.tokenizer }
     }
 }
 
-fn read_weights(files: &WeightFiles, shape: &Shape) -> Result<Vec<f32>, HuggingFaceError> {
-    let weights = files.parse()?;
-    let is_fused = names_of("model.layers.0.self_attn.qkv_proj.weight")
-        .iter()
-        .any(|name| weights.tensor(name).is_some());
-    let tensors = if is_fused { fused::tensors(shape.tensors()) } else { shape.tensors() };
-    // Everything is checked before anything is allocated.
-    let found = tensors.iter().map(|tensor| find(&weights, tensor, &files.path));
-    let views: Vec<(&Path, TensorView<'_>)> = found.collect::<Result<_, _>>()?;
-    if tensors.iter().all(|tensor| tensor.name != HEAD) {
-        check_head(&weights, &tensors[0], &views[0].1)?;
+/// The shape of [`Imported::with_context`].
+///
+/// # Errors
+/// [`HuggingFaceError::Context`] if `context` is zero or exceeds the model's.
+pub fn with_context(shape: Shape, context: usize) -> Result<Shape, HuggingFaceError> {
+    let Some(shape) = shape.language() else { return Ok(shape) };
+    let longest = shape.family.longest_window();
+    if !(1..=longest).contains(&context) {
+        return Err(HuggingFaceError::Context { context, longest });
     }
-    let mut parameters = vec![0.0; shape.parameter_count()];
-    for (tensor, (path, view)) in tensors.iter().zip(views) {
-        let into = &mut parameters[tensor.range()];
-        widen(&view, into);
-        if !into.iter().all(|value| value.is_finite()) {
-            return Err(HuggingFaceError::NonFinite { path: path.into(), name: tensor.name.clone() });
-        }
-    }
-    Ok(parameters)
+    Ok(LanguageShape { window: context, ..shape }.into())
 }
 
-/// Finds a tensor under either of its names, and checks its shape and type. The error for a missing tensor names
-/// `path`.
-fn find<'a>(
-    weights: &Weights<'a>,
-    tensor: &Tensor,
-    path: &Path,
-) -> Result<(&'a Path, TensorView<'a>), HuggingFaceError> {
-    let name = tensor.name.clone();
-    let found = names_of(&name).iter().find_map(|name| weights.tensor(name));
-    let Some((path, view)) = found else {
-        return Err(HuggingFaceError::TensorMissing { path: path.into(), name });
-    };
-    if view.shape() != tensor.shape {
-        let (expected, found) = (tensor.shape.clone(), view.shape().to_vec());
-        return Err(HuggingFaceError::TensorShape { path: path.into(), name, expected, found });
+/// The shape of [`Imported::with_tokens`].
+pub(super) fn with_tokens(shape: Shape, vocabulary: usize) -> Shape {
+    let Some(mut language) = shape.language() else { return shape };
+    let (Family::Gpt(GptShape { vocabulary: known, .. })
+    | Family::Decoder(DecoderShape { vocabulary: known, .. })) = &mut language.family;
+    if *known >= vocabulary {
+        return shape;
     }
-    match view.dtype() {
-        Dtype::F32 | Dtype::F16 | Dtype::BF16 => Ok((path, view)),
-        other => Err(HuggingFaceError::TensorType { path: path.into(), name, found: format!("{other:?}") }),
-    }
+    *known = vocabulary;
+    language.into()
 }
 
-/// The name of an untied output head in both families.
-const HEAD: &str = "lm_head.weight";
-
-/// If the head is tied, a head in the file must equal the token embedding.
-fn check_head(
-    weights: &Weights<'_>,
-    tensor: &Tensor,
-    table: &TensorView<'_>,
-) -> Result<(), HuggingFaceError> {
-    match weights.tensor(HEAD) {
-        Some((path, head)) if head.data() != table.data() => Err(HuggingFaceError::Unsupported {
-            path: path.into(),
-            field: HEAD,
-            found: format!("different from {}", tensor.name),
-            supported: "a tied head".into(),
-        }),
-        _ => Ok(()),
+/// Sets every row of `new` to the mean of the rows of `old`.
+pub(super) fn fill_with_mean(new: &mut [f32], old: &[f32], width: usize) {
+    let mut sums = vec![0.0; width];
+    for row in old.chunks_exact(width) {
+        sums.iter_mut().zip(row).for_each(|(sum, value)| *sum += f64::from(*value));
     }
-}
-
-/// Converts a checked view's bytes; `into` has as many values.
-fn widen(view: &TensorView<'_>, into: &mut [f32]) {
-    match view.dtype() {
-        Dtype::F16 => copy(view.data(), into, |bytes| half(u16::from_le_bytes(bytes))),
-        Dtype::BF16 => copy(view.data(), into, |[low, high]| f32::from_le_bytes([0, 0, low, high])),
-        _ => copy(view.data(), into, f32::from_le_bytes),
-    }
-}
-
-fn copy<const N: usize>(bytes: &[u8], into: &mut [f32], convert: impl Fn([u8; N]) -> f32) {
-    for (into, bytes) in into.iter_mut().zip(bytes.as_chunks::<N>().0) {
-        *into = convert(*bytes);
-    }
-}
-
-/// An IEEE half-precision number, exactly.
-fn half(bits: u16) -> f32 {
-    let sign = u32::from(bits >> 15) << 31;
-    let exponent = u32::from(bits >> 10 & 0x1f);
-    let fraction = u32::from(bits & 0x3ff);
-    match exponent {
-        // Zero and subnormal: the fraction counts units of 2^-24.
-        0 => f32::from_bits((fraction as f32 / 16_777_216.0).to_bits() | sign),
-        0x1f => f32::from_bits(sign | 0x7f80_0000 | fraction << 13),
-        _ => f32::from_bits(sign | (exponent + 112) << 23 | fraction << 13),
-    }
+    let mean = sums.iter().map(|sum| (sum / (old.len() / width) as f64) as f32);
+    new.iter_mut().zip(mean.cycle()).for_each(|(value, mean)| *value = mean);
 }
 
 #[cfg(test)]
@@ -237,17 +164,5 @@ mod tests {
             }
             assert_eq!((found, model.clone().with_tokens(3)), (tables, model));
         }
-    }
-
-    #[test]
-    fn halves_are_widened_exactly() {
-        for (bits, value) in
-            [(0x3c00, 1.0), (0xc000, -2.0), (0x7bff, 65_504.0), (0x0001, 5.960_464_5e-8), (0x8000, -0.0)]
-        {
-            assert_eq!(half(bits).to_bits(), f32::to_bits(value), "{bits:#x}");
-        }
-        assert_eq!(half(0x03ff), 1023.0 / 16_777_216.0);
-        assert_eq!(half(0x7c00), f32::INFINITY);
-        assert!(half(0x7e00).is_nan());
     }
 }

@@ -1,14 +1,17 @@
 //! Imports and exports Hugging Face model folders: `config.json`, safetensors weights, the tokenizer and its settings.
 
+mod base;
 mod chat;
 mod companions;
 mod config;
+mod encoding;
 mod error;
 mod export;
 mod file;
 mod format;
 mod fused;
 mod import;
+mod mapped;
 mod peft;
 mod untrained;
 mod vocabulary;
@@ -21,12 +24,23 @@ pub use companions::Companions;
 pub use config::family_name;
 #[doc(hidden)]
 pub use config::to_json as config_json;
+#[doc(hidden)]
+pub use encoding::Quantization;
+pub(crate) use encoding::{BLOCK, LEVELS, Packing};
 pub use error::HuggingFaceError;
+#[doc(hidden)]
+pub use export::export_merged;
 pub use export::{ExportOptions, Precision, export, export_in_files, export_with};
 #[doc(hidden)]
 pub use format::unsupported_format;
+#[doc(hidden)]
+pub use import::with_context;
 pub use import::{Imported, import, load_weights, read_shape, save_weights};
-pub use peft::{export_adapters, export_adapters_and_rows};
+#[doc(hidden)]
+pub use mapped::MappedModel;
+pub use peft::export_adapters;
+#[doc(hidden)]
+pub use peft::export_adapters_and_rows;
 #[doc(hidden)]
 pub use vocabulary::find_tokenizer;
 

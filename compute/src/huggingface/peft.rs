@@ -3,11 +3,12 @@
 use super::error::{HuggingFaceError, io_error};
 use super::export::ExportOptions;
 use super::file::put;
-use super::weights::write_named;
-use super::{TOKENIZER, export::put_tokenizer, fused};
+use super::weights::write_file;
+use super::{MappedModel, TOKENIZER, export::put_tokenizer, fused};
 use crate::model::{Adapters, Family, Shape, Tensor, TrainedShape};
 use serde_json::{Value, json};
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 
 const CONFIG: &str = "adapter_config.json";
@@ -31,11 +32,11 @@ pub fn export_adapters(
     base: &str,
     options: &ExportOptions<'_>,
 ) -> Result<(), HuggingFaceError> {
-    export_adapters_and_rows(directory, &TrainedShape::from(*shape), parameters, &[], base, options)
+    export_adapters_and_rows(directory, &TrainedShape::from(*shape), parameters, None, base, options)
 }
 
-/// Like [`export_adapters`], and also writes the trained token rows. PEFT stores those whole, so they are taken from
-/// `merged`, the result of [`TrainedShape::merged`]. It may be empty if there are no such rows.
+/// Like [`export_adapters`], and also writes the trained token rows. PEFT stores those whole, so it needs the
+/// `frozen` model if there are any.
 ///
 /// # Errors
 /// As [`export_adapters`].
@@ -43,7 +44,7 @@ pub fn export_adapters_and_rows(
     directory: &Path,
     trained: &TrainedShape,
     parameters: &[f32],
-    merged: &[f32],
+    frozen: Option<&MappedModel>,
     base: &str,
     options: &ExportOptions<'_>,
 ) -> Result<(), HuggingFaceError> {
@@ -78,9 +79,8 @@ pub fn export_adapters_and_rows(
     }
     if let Some(layout) = trained.token_layout() {
         let expected = language.family.parameter_count();
-        if merged.len() != expected {
-            return Err(HuggingFaceError::ParameterCount { expected, got: merged.len() });
-        }
+        let frozen = frozen.ok_or(HuggingFaceError::ParameterCount { expected, got: 0 })?;
+        let merged = |range| frozen.merged(range, trained, parameters);
         config["trainable_token_indices"] =
             weights.add_rows(&language.family, &layout.ids().collect::<Vec<_>>(), merged);
     }
@@ -89,7 +89,7 @@ pub fn export_adapters_and_rows(
     options.companions.write(directory)?;
     put(&directory.join(CONFIG), |path| fs::write(path, format!("{config:#}\n")))?;
     put(&directory.join(WEIGHTS), |path| {
-        write_named(path, &weights.tensors, &weights.values, options.precision, PREFIX)
+        write_file(path, &weights.tensors, &|range| weights.values[range].into(), options.precision, PREFIX)
     })
 }
 
@@ -107,15 +107,21 @@ impl Weights {
     }
 
     /// Adds the rows of `tokens`, and returns the value of `trainable_token_indices`.
-    fn add_rows(&mut self, family: &Family, tokens: &[usize], merged: &[f32]) -> Value {
+    fn add_rows(
+        &mut self,
+        family: &Family,
+        tokens: &[usize],
+        merged: impl Fn(Range<usize>) -> Vec<f32>,
+    ) -> Value {
         let ([embedding, head], width) = (family.token_tables(), family.width());
         let is_tied = embedding == head;
         let name = if matches!(family, Family::Gpt(_)) { "wte" } else { "model.embed_tokens" };
         for (module, table) in [(name, embedding)].into_iter().chain((!is_tied).then_some(("lm_head", head)))
         {
-            let rows = tokens.iter().flat_map(|token| &merged[table.start + token * width..][..width]);
+            let firsts = tokens.iter().map(|token| table.start + token * width);
+            let rows = firsts.flat_map(|first| merged(first..first + width));
             let name = format!("{module}.token_adapter.trainable_tokens_delta");
-            self.push(&name, [tokens.len(), width], &rows.copied().collect::<Vec<_>>());
+            self.push(&name, [tokens.len(), width], &rows.collect::<Vec<_>>());
         }
         if is_tied { json!(tokens) } else { json!({ "embed_tokens": tokens, "lm_head": tokens }) }
     }
@@ -152,7 +158,32 @@ impl Weights {
 mod tests {
     use super::*;
     use crate::cpu::tuning_tests::{base, engine, models, with_rows};
+    use crate::huggingface::{export_merged, export_with, save_weights};
+    use crate::model::LanguageShape;
     use safetensors::SafeTensors;
+
+    fn mapped(folder: &Path, model: LanguageShape, frozen: &[f32]) -> MappedModel {
+        save_weights(&folder.join("base"), &model.into(), frozen).unwrap();
+        MappedModel::of_file(&folder.join("base"), &model.into()).unwrap()
+    }
+
+    #[test]
+    fn merging_tensor_by_tensor_writes_the_same_model_as_merging_at_once() {
+        for model in models() {
+            let (trained, folder) = (with_rows(model), tempfile::tempdir().unwrap());
+            let (frozen, parameters) = (base(&trained), engine(&trained, 1).parameters().to_vec());
+            let [streamed, whole] = ["streamed", "whole"].map(|name| folder.path().join(name));
+            let (mapped, options) = (mapped(folder.path(), model, &frozen), ExportOptions::default());
+            export_merged(&streamed, &trained, &parameters, &mapped, &options).unwrap();
+            export_with(&whole, &model.into(), &trained.merged(frozen, &parameters), &options).unwrap();
+            for name in ["config.json", "model.safetensors"] {
+                assert!(
+                    fs::read(streamed.join(name)).unwrap() == fs::read(whole.join(name)).unwrap(),
+                    "{name}"
+                );
+            }
+        }
+    }
 
     /// PEFT replaces the rows by these tensors, despite their name.
     #[test]
@@ -163,12 +194,12 @@ mod tests {
         for (model, (modules, indices)) in models().into_iter().zip(expected) {
             let (trained, folder) = (with_rows(model), tempfile::tempdir().unwrap());
             let (frozen, parameters) = (base(&trained), engine(&trained, 1).parameters().to_vec());
-            let merged = trained.merged(frozen.clone(), &parameters);
+            let mapped = mapped(folder.path(), model, &frozen);
             export_adapters_and_rows(
                 folder.path(),
                 &trained,
                 &parameters,
-                &merged,
+                Some(&mapped),
                 "a/b",
                 &ExportOptions::default(),
             )

@@ -2,9 +2,10 @@
 //! embedding and the head frozen.
 
 use super::error::{HuggingFaceError, read_bytes};
-use super::{Companions, Imported};
+use super::{Companions, MappedModel};
 use crate::data::MAX_TOKENIZER_BYTES;
 use serde::Deserialize;
+use std::ops::Range;
 use std::path::Path;
 
 /// Two rows count as equal if their distance is at most this fraction of a typical row's norm.
@@ -25,31 +26,37 @@ struct AddedToken {
 
 /// An embedding or a head.
 struct Table<'a> {
-    values: &'a [f32],
+    model: &'a MappedModel,
+    start: usize,
     mean: Vec<f32>,
     /// The squared distance up to which two rows count as equal.
     near: f64,
 }
 
 impl<'a> Table<'a> {
-    fn new(values: &'a [f32], width: usize) -> Table<'a> {
-        let (mut sums, mut squares, rows) = (vec![0.0; width], 0.0, (values.len() / width) as f64);
-        for row in values.chunks_exact(width) {
-            for (sum, value) in sums.iter_mut().zip(row) {
+    fn new(model: &'a MappedModel, range: Range<usize>, width: usize) -> Table<'a> {
+        let (mut sums, mut squares, rows) = (vec![0.0; width], 0.0, (range.len() / width) as f64);
+        let mut row = vec![0.0; width];
+        for start in range.clone().step_by(width) {
+            model.read(start, &mut row);
+            for (sum, value) in sums.iter_mut().zip(&row) {
                 *sum += f64::from(*value);
                 squares += f64::from(*value) * f64::from(*value);
             }
         }
         let mean = sums.iter().map(|sum| (sum / rows) as f32).collect();
-        Table { values, mean, near: NEAR * NEAR * squares / rows }
+        Table { model, start: range.start, mean, near: NEAR * NEAR * squares / rows }
     }
 
-    fn row(&self, token: u32) -> &'a [f32] {
-        &self.values[token as usize * self.mean.len()..][..self.mean.len()]
+    fn row(&self, token: u32) -> Vec<f32> {
+        let mut row = vec![0.0; self.mean.len()];
+        self.model.read(self.start + token as usize * row.len(), &mut row);
+        row
     }
 
     fn equals(&self, token: u32, other: &[f32]) -> bool {
-        let squares = self.row(token).iter().zip(other).map(|(a, b)| f64::from(a - b) * f64::from(a - b));
+        let squares =
+            self.row(token).into_iter().zip(other).map(|(a, b)| f64::from(a - b) * f64::from(a - b));
         squares.sum::<f64>() <= self.near
     }
 
@@ -58,7 +65,7 @@ impl<'a> Table<'a> {
     }
 }
 
-impl Imported {
+impl MappedModel {
     /// The tokens that were added to `tokenizer` and whose rows are still the mean of the others, which is how
     /// `transformers` initializes them.
     ///
@@ -68,14 +75,13 @@ impl Imported {
     ///
     /// # Errors
     /// Fails if the tokenizer's file cannot be read.
-    #[doc(hidden)]
     pub fn untrained_tokens(
         &self,
         tokenizer: &Path,
         companions: &Companions,
         end_token: Option<u32>,
     ) -> Result<Vec<u32>, HuggingFaceError> {
-        let Some(family) = self.shape.language().map(|language| language.family) else {
+        let Some(family) = self.shape().language().map(|language| language.family) else {
             return Ok(Vec::new());
         };
         let parsed = serde_json::from_slice(&read_bytes(tokenizer, MAX_TOKENIZER_BYTES)?);
@@ -84,11 +90,11 @@ impl Imported {
             reason: error.to_string(),
         })?;
         added_tokens.retain(|token| (token.id as usize) < family.vocabulary());
-        let tables = family.token_tables().map(|range| Table::new(&self.parameters[range], family.width()));
+        let tables = family.token_tables().map(|range| Table::new(self, range, family.width()));
         let has_twin = |end: u32| {
             let others = || added_tokens.iter().filter(|other| other.id != end);
             added_tokens.iter().any(|token| token.id == end)
-                && tables.iter().any(|table| others().any(|other| table.equals(end, table.row(other.id))))
+                && tables.iter().any(|table| others().any(|other| table.equals(end, &table.row(other.id))))
         };
         let ends = companions.eos_token_ids();
         let is_base =
@@ -111,6 +117,7 @@ impl Imported {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::huggingface::{Imported, save_weights};
     use crate::{GptShape, rng};
     use serde_json::json;
 
@@ -130,6 +137,9 @@ mod tests {
         let found = |model: &Imported, eos: u32, end_token| {
             write("config.json", json!({ "eos_token_id": eos }).to_string());
             let companions = Companions::of_folder(folder.path()).unwrap();
+            let path = folder.path().join("model.safetensors");
+            save_weights(&path, &model.shape, &model.parameters).unwrap();
+            let model = MappedModel::of_file(&path, &model.shape).unwrap();
             model.untrained_tokens(&folder.path().join("tokenizer.json"), &companions, end_token).unwrap()
         };
         assert!(found(&trained, 61, Some(61)).is_empty(), "an instruction-tuned model");

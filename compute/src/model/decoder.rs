@@ -2,7 +2,7 @@
 //! which Llama, Mistral, Qwen and SmolLM differ.
 
 use super::error::check_bounds;
-use super::shape::MAX_PARAMETERS;
+use super::shape::MAX_LANGUAGE_PARAMETERS;
 use super::tensors::Builder;
 use super::{LlamaShape, ShapeError, Tensor};
 use std::ops::Range;
@@ -196,7 +196,7 @@ impl DecoderShape {
         if !possible {
             return Err(ShapeError::Scaling);
         }
-        check_bounds(&[("parameters", self.parameter_count(), 1, MAX_PARAMETERS)])
+        check_bounds(&[("parameters", self.parameter_count(), 1, MAX_LANGUAGE_PARAMETERS)])
     }
 
     /// The norms' epsilon.

@@ -2,7 +2,7 @@
 
 use super::ShapeError;
 use super::error::check_bounds;
-use super::shape::MAX_PARAMETERS;
+use super::shape::MAX_LANGUAGE_PARAMETERS;
 
 /// The dimensions of a GPT-2 style model.
 ///
@@ -54,7 +54,7 @@ impl GptShape {
         if !self.width.is_multiple_of(self.heads) {
             return Err(ShapeError::Heads { width: self.width, heads: self.heads });
         }
-        check_bounds(&[("parameters", self.parameter_count(), 1, MAX_PARAMETERS)])
+        check_bounds(&[("parameters", self.parameter_count(), 1, MAX_LANGUAGE_PARAMETERS)])
     }
 
     /// Channels of one head (D).

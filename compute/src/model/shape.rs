@@ -48,8 +48,10 @@ impl RowShape {
     }
 }
 
-/// The most parameters an engine allocates: 2^33, 32 GiB of f32.
+/// The most parameters of a tabular model: 2^33, 32 GiB of f32.
 pub(super) const MAX_PARAMETERS: usize = 1 << 33;
+/// The most parameters of a language model, which may be a frozen base of 4 bits: 137 billion.
+pub(super) const MAX_LANGUAGE_PARAMETERS: usize = 1 << 37;
 
 impl Shape {
     /// Checks every dimension against its maximum.

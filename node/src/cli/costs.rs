@@ -5,7 +5,7 @@ use std::time::Duration;
 use driftless_platform::machine::{free_disk, free_memory};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::invitation::Invitation;
-use driftless_protocol::agreed::manifest::DataFile;
+use driftless_protocol::agreed::manifest::{DataFile, Held};
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Role, plan};
 use serde::Serialize;
@@ -18,6 +18,8 @@ use super::limits::{Guard, bytes_of, folder_size};
 use super::output::{bytes, duration};
 use super::settings::Config;
 use crate::engine::total_memory;
+use crate::founding::dataset::sharding::is_sharded;
+use crate::session::driver::SHARD_CACHE;
 use crate::store::Folder;
 
 const DAY: f64 = 86_400.0;
@@ -48,14 +50,22 @@ pub(super) struct Costs {
     seconds_left: Option<u64>,
 }
 
+/// How this peer gets the dataset.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct DatasetCopy {
+    /// The user supplies it.
+    pub is_given: bool,
+    /// It keeps all shards of a large one.
+    pub is_whole: bool,
+}
+
 impl Costs {
-    /// `has_data` says whether the user supplies the dataset.
     pub(super) fn of(
         charter: &Charter,
         invitation: &Invitation,
         activity: Option<Activity>,
         config: &Config,
-        has_data: bool,
+        copy: DatasetCopy,
     ) -> Costs {
         let (manifest, threads) = (&charter.manifest, config.compute.threads as u32);
         let parameters = manifest.model.parameters();
@@ -95,6 +105,15 @@ impl Costs {
         let snapshot = if activity.is_some() { 4 * parameters * manifest.arrays() as u64 } else { 0 };
         // The tokenized dataset is about as large as the text.
         let stored_texts = texts.saturating_mul(1 + u64::from(manifest.tokenizer.is_some()));
+        // A token of a shard usually takes one byte without a tokenizer, and two with one.
+        let shards = match manifest.data.held() {
+            Held::ByAll { files, samples_per_epoch } if is_sharded(files) => samples_per_epoch
+                .saturating_mul(charter.tokens_per_sample() + 1)
+                .saturating_mul(1 + u64::from(manifest.tokenizer.is_some())),
+            _ => 0,
+        };
+        let fetched = texts.saturating_add(if copy.is_whole { shards } else { 0 });
+        let kept = if copy.is_whole || copy.is_given { shards } else { shards.min(SHARD_CACHE) };
         let sum = |parts: [u64; 3]| parts.into_iter().fold(0, u64::saturating_add);
         Costs {
             name: manifest.name.clone(),
@@ -103,9 +122,9 @@ impl Costs {
             peers: peers.contributors,
             steps_per_second: around.steps_per_second,
             measured: measured.is_some(),
-            download: sum([if has_data { 0 } else { texts }, others, snapshot]),
+            download: sum([if copy.is_given { 0 } else { fetched }, others, snapshot]),
             memory: needs.memory.total(),
-            disk: sum([stored_texts, others, needs.disk.total()]),
+            disk: sum([stored_texts.saturating_add(kept), others, needs.disk.total()]),
             sent_per_day: (sent / plan.pace.seconds * DAY) as u64,
             received_per_day: (received / plan.pace.seconds * DAY) as u64,
             seconds_left: manifest.stop_at.map(|_| plan.pace.seconds as u64),

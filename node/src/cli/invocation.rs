@@ -8,20 +8,26 @@ use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser};
+use driftless_compute::huggingface::Quantization;
 
 use super::Arguments;
-use super::commands::ColumnArgument;
 use super::commands::guests::GroupFlag;
 use super::commands::join::JoinFlags;
 use super::commands::members::FormerFlag;
 use super::commands::new::expected::Expected;
 use super::commands::new::external::ExternalArguments;
+use super::commands::new::schema::ColumnFlags;
 use super::commands::plan::InvitationArgument;
+use super::commands::pretrained::{BaseBitsFlag, PretrainedFlags};
 use super::commands::run::ResumeFlags;
 use super::commands::sample::SampleFlags;
 use super::commands::sessions::PauseFlags;
+use super::commands::{BestFlag, ColumnArgument, TableFileFlags};
+use super::kept::{PrivacyArguments, UnitFlag};
 use super::settings::{self, ConfigError, NetworkArguments, ProxyArguments, ProxySetting, SettingsWithProxy};
 use super::terms::TermsArguments;
+use crate::engine::table::TableSettings;
+use crate::privacy::{Budget, Unit};
 
 /// A parsed command line.
 #[derive(Debug)]
@@ -48,6 +54,12 @@ pub(crate) struct ExtraOptions {
     pub invitation: Option<String>,
     pub session: Option<String>,
     pub group_size: Option<u16>,
+    pub table: ColumnFlags,
+    pub table_files: TableSettings,
+    pub best: bool,
+    pub pretrained: PretrainedFlags,
+    pub base_bits: Option<Quantization>,
+    privacy_unit: Unit,
 }
 
 impl Invocation {
@@ -62,17 +74,27 @@ impl ExtraOptions {
         match command.get_name() {
             "new" => {
                 let command = ProxyArguments::augment_args(ColumnArgument::augment_args(command));
-                ExternalArguments::augment_args(Expected::augment_args(command))
+                let command = ExternalArguments::augment_args(Expected::augment_args(command));
+                BaseBitsFlag::augment_args(UnitFlag::augment_args(ColumnFlags::augment_args(command)))
             }
-            "join" => TermsArguments::augment_args(ProxyArguments::augment_args(JoinFlags::augment_args(
-                ColumnArgument::augment_args(command),
-            ))),
+            "join" => {
+                let command = JoinFlags::augment_args(ColumnArgument::augment_args(command));
+                let command = TermsArguments::augment_args(ProxyArguments::augment_args(command));
+                UnitFlag::augment_args(TableFileFlags::augment_args(command))
+            }
             "run" | "serve" => ResumeFlags::augment_args(ProxyArguments::augment_args(command)),
             "invite" => GroupFlag::augment_args(command),
             "pause" => PauseFlags::augment_args(command),
             "members" => FormerFlag::augment_args(command),
-            "plan" => InvitationArgument::augment_args(command),
-            "eval" => ColumnArgument::augment_args(command),
+            "plan" => InvitationArgument::augment_args(BaseBitsFlag::augment_args(
+                PretrainedFlags::augment_args(command),
+            )),
+            "bench" => PretrainedFlags::augment_args(command),
+            "eval" => {
+                TableFileFlags::augment_args(BestFlag::augment_args(ColumnArgument::augment_args(command)))
+            }
+            "predict" => TableFileFlags::augment_args(BestFlag::augment_args(command)),
+            "export" => BestFlag::augment_args(command),
             "sample" => SampleFlags::augment_args(command),
             _ => command,
         }
@@ -86,8 +108,24 @@ impl ExtraOptions {
         if let "new" | "join" | "run" | "serve" = command {
             extra.proxy = ProxyArguments::from_arg_matches(matches)?.proxy;
         }
+        if let "new" | "join" = command {
+            extra.privacy_unit = UnitFlag::from_arg_matches(matches)?.privacy_unit;
+        }
+        if let "join" | "eval" | "predict" = command {
+            extra.table_files = TableFileFlags::from_arg_matches(matches)?.into();
+        }
+        if let "eval" | "predict" | "export" = command {
+            extra.best = BestFlag::from_arg_matches(matches)?.best;
+        }
+        if let "plan" | "bench" = command {
+            extra.pretrained = PretrainedFlags::from_arg_matches(matches)?;
+        }
+        if let "new" | "plan" = command {
+            extra.base_bits = BaseBitsFlag::from_arg_matches(matches)?.base_bits;
+        }
         match command {
             "new" => {
+                extra.table = ColumnFlags::from_arg_matches(matches)?;
                 extra.external = ExternalArguments::from_arg_matches(matches)?;
                 extra.expected = Expected::from_arg_matches(matches)?;
                 extra.expected.has_peers = matches.value_source("peers") == Some(ValueSource::CommandLine);
@@ -108,6 +146,11 @@ impl ExtraOptions {
             _ => {}
         }
         Ok(extra)
+    }
+
+    /// The privacy budget from the command line.
+    pub(crate) fn budget(&self, privacy: &PrivacyArguments) -> Option<Budget> {
+        privacy.terms().map(|terms| Budget::new(terms, self.privacy_unit))
     }
 
     /// The settings from the command line.

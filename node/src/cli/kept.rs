@@ -11,7 +11,7 @@ use super::error::CommandError;
 use super::output::Output;
 use super::settings::{ConfigError, SettingsWithProxy};
 use crate::privacy::log::Logbook;
-use crate::privacy::{self, PrivacyError, Terms};
+use crate::privacy::{self, Budget, PrivacyError, Unit};
 use crate::store::{Folder, SessionFolder, StoreError};
 
 /// The invitation that the session was joined with.
@@ -25,17 +25,25 @@ const LEFT: &str = "left";
 #[derive(Debug, Clone, Copy, Default, PartialEq, Args)]
 #[command(next_help_heading = "Privacy")]
 pub struct PrivacyArguments {
-    /// Enable differential privacy with this total budget (epsilon, at delta 1e-5). Each update is clipped
-    /// and Gaussian noise is added; this site stops contributing before the budget is exceeded.
+    /// Enable differential privacy with this total budget (epsilon, at delta 1e-5). This site stops contributing
+    /// before the budget is exceeded. For a table, add --privacy-unit record.
     #[arg(long, value_name = "EPSILON")]
     pub privacy_budget: Option<f64>,
     /// Noise multiplier: the standard deviation of the noise divided by the clipping norm. More noise allows
-    /// more updates within the budget.
+    /// more updates within the budget, or with --privacy-unit record larger batches.
     #[arg(long, value_name = "MULTIPLIER", requires = "privacy_budget", default_value_t = 4.0)]
     pub privacy_noise: f64,
-    /// L2 clipping norm of each update.
+    /// L2 clipping norm of each update, or with --privacy-unit record of each record's gradient.
     #[arg(long, value_name = "NORM", requires = "privacy_budget", default_value_t = 1.0)]
     pub privacy_clip: f64,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Privacy")]
+pub(crate) struct UnitFlag {
+    /// What the privacy budget protects.
+    #[arg(long, value_enum, value_name = "UNIT", requires = "privacy_budget", default_value_t)]
+    pub privacy_unit: Unit,
 }
 
 impl PrivacyArguments {
@@ -64,13 +72,18 @@ pub(super) fn keep(
 pub(super) fn promise(
     folder: &SessionFolder,
     manifest: &Manifest,
-    typed: Option<Terms>,
+    typed: Option<Budget>,
     parent: Option<&SessionFolder>,
     output: Output,
-) -> Result<Option<Terms>, CommandError> {
+) -> Result<Option<Budget>, CommandError> {
     // A folder without an audit log has sent nothing if it never got as far as storing its options.
     let has_run = || folder.path().join(OPTIONS).exists();
-    let has_sent = typed.is_some() && Logbook::read(folder)?.map_or_else(has_run, |log| log.has_sent());
+    let has_sent = match typed.map(|typed| typed.unit) {
+        // DP-SGD adds no noise to the steps that are in a checkpoint already.
+        Some(Unit::Record) => has_run(),
+        Some(Unit::Site) => Logbook::read(folder)?.map_or_else(has_run, |log| log.has_sent()),
+        None => false,
+    };
     let ledger = privacy::promise(folder, manifest, typed, parent, has_sent).map_err(no_privacy)?;
     let Some(ledger) = ledger else { return Ok(None) };
     let scope = match ledger.inherited() {
@@ -78,15 +91,29 @@ pub(super) fn promise(
         _ => "It is carried over from the session that this one continues, which sends nothing more",
     };
     output.note(&format!("note: the privacy budget stands at {ledger}. {scope}"));
-    Ok(Some(ledger.terms()))
+    if ledger.budget().unit == Unit::Site {
+        let remedy = if manifest.has_hashed_split() {
+            ". Use --privacy-unit record to protect each row instead"
+        } else {
+            ""
+        };
+        output.note(&format!(
+            "warning: this budget protects the site as a whole. Its {} updates come to an epsilon of {:.1} for one record, and \
+             their noise is so large that a few sites will learn nothing{remedy}",
+            ledger.allowed(),
+            ledger.budget().record_epsilon(ledger.allowed())
+        ));
+    }
+    Ok(Some(ledger.budget()))
 }
 
 /// Privacy flags that cannot be honored are a usage error.
 pub(super) fn no_privacy(error: PrivacyError) -> CommandError {
     match error {
-        PrivacyError::Field { .. } | PrivacyError::Begun(_) | PrivacyError::Method => {
-            CommandError::Usage(error.to_string())
-        }
+        PrivacyError::Field { .. }
+        | PrivacyError::Begun(_)
+        | PrivacyError::Method
+        | PrivacyError::Unit(_) => CommandError::Usage(error.to_string()),
         _ => CommandError::Failed(error.to_string()),
     }
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::error::CommandError;
 use super::kept::{self, no_privacy};
 use super::output::Output;
-use crate::privacy::{Ledger, Requirements, Terms, rows_per_update};
+use crate::privacy::{Budget, Ledger, Requirements, Terms, Unit, rows_per_update};
 use crate::session::node::NodeError;
 use crate::store::SessionFolder;
 
@@ -63,11 +63,11 @@ pub(super) fn show(
     folder: &SessionFolder,
     manifest: &SignedManifest,
     arguments: &TermsArguments,
-    budget: Option<Terms>,
+    budget: Option<Budget>,
     output: Output,
 ) -> Result<(), CommandError> {
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
-    let stored = Ledger::open(folder).map_err(no_privacy)?.map(|ledger| ledger.terms());
+    let stored = Ledger::open(folder).map_err(no_privacy)?.map(|ledger| ledger.budget());
     let terms = SessionTerms::of(&charter, manifest.founder(), stored.or(budget));
     output.result(&terms, || terms.text());
     budget.map_or(Ok(()), |budget| budget.check_for(&charter.manifest)).map_err(no_privacy)?;
@@ -75,28 +75,27 @@ pub(super) fn show(
 }
 
 /// The terms for a person.
-pub(super) fn text(manifest: &SignedManifest, budget: Option<Terms>) -> Result<String, CommandError> {
+pub(super) fn text(manifest: &SignedManifest, budget: Option<Budget>) -> Result<String, CommandError> {
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
     Ok(SessionTerms::of(&charter, manifest.founder(), budget).text())
 }
 
-/// Checks the requirements, stores them with the privacy budget, and prints the terms. It runs before the session's folder gets
+/// Checks the requirements, stores them with the privacy budget, and returns the terms for a person. It runs before the session's folder gets
 /// its manifest, so that a refusal leaves nothing that `run` would train.
 pub(super) fn accept(
     folder: &SessionFolder,
     manifest: &SignedManifest,
     arguments: &TermsArguments,
-    budget: Option<Terms>,
+    budget: Option<Budget>,
     output: Output,
-) -> Result<(), CommandError> {
+) -> Result<String, CommandError> {
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
     let requirements = || Requirements::read(folder).map(|stored| arguments.requirements().or(stored));
     requirements().and_then(|all| all.check(&charter, manifest.founder())).map_err(no_privacy)?;
     let parent = charter.manifest.origin.parent().map(|parent| folder.beside(parent.session));
     let budget = kept::promise(folder, &charter.manifest, budget, parent.as_ref(), output)?;
     requirements().and_then(|all| all.write(folder)).map_err(no_privacy)?;
-    output.note(&SessionTerms::of(&charter, manifest.founder(), budget).text());
-    Ok(())
+    Ok(SessionTerms::of(&charter, manifest.founder(), budget).text())
 }
 
 /// The terms that decide what becomes of a site's updates.
@@ -115,11 +114,11 @@ struct SessionTerms {
     secure_aggregation: bool,
     rows_per_update: u64,
     /// This site's own differential privacy.
-    privacy: Option<Terms>,
+    privacy: Option<Budget>,
 }
 
 impl SessionTerms {
-    fn of(charter: &Charter, creator: PeerKey, privacy: Option<Terms>) -> SessionTerms {
+    fn of(charter: &Charter, creator: PeerKey, privacy: Option<Budget>) -> SessionTerms {
         let manifest = &charter.manifest;
         SessionTerms {
             name: manifest.name.clone(),
@@ -183,13 +182,17 @@ impl SessionTerms {
     }
 
     fn noise(&self) -> String {
-        self.privacy.map_or("off: this site adds no noise (see --privacy-budget)".into(), |terms| {
-            let Terms { noise, budget, delta, .. } = terms;
-            format!(
+        let Some(Budget { terms, unit, .. }) = self.privacy else {
+            return "off: this site adds no noise (see --privacy-budget)".into();
+        };
+        let Terms { noise, budget, delta, .. } = terms;
+        match unit {
+            Unit::Record => format!("epsilon {budget} per record at delta {delta:e}, with DP-SGD"),
+            Unit::Site => format!(
                 "epsilon {budget} at delta {delta:e}, noise multiplier {noise}, {} updates in all",
                 terms.updates()
-            )
-        })
+            ),
+        }
     }
 
     /// Risky terms warn and do not refuse, because only the user knows how sensitive the data is.

@@ -8,7 +8,8 @@ use driftless_compute::{Corpus, Data, DataError, Progress, Tokenizer};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_shapes::shape_of;
 
-use driftless_presets::tables::open as open_table;
+use super::table::TableReader;
+use crate::store::SessionFolder;
 
 /// Opens the dataset that a session trains on. Tokenized text is cached in `cache`.
 pub fn data_for(
@@ -19,8 +20,8 @@ pub fn data_for(
 ) -> Result<Data, DataError> {
     let shape = shape_of(&charter.manifest.model);
     let seed = charter.manifest.seed;
-    if let Some(schema) = charter.manifest.data.schema() {
-        return open_table(files, schema, seed);
+    if let Some(reader) = TableReader::shared(&charter.manifest) {
+        return reader.open(files);
     }
     match (tokenizer, shape.text()) {
         (Some(path), Some(text)) => {
@@ -32,8 +33,21 @@ pub fn data_for(
     }
 }
 
+/// Like [`data_for`], with the settings and the token cache of a session's folder.
+pub(crate) fn data_in(
+    folder: &SessionFolder,
+    charter: &Charter,
+    files: &[PathBuf],
+    tokenizer: Option<&Path>,
+) -> Result<Data, DataError> {
+    match TableReader::of(&charter.manifest, folder)? {
+        Some(reader) => reader.open(files),
+        None => data_for(charter, files, tokenizer, &folder.path().join("tokens")),
+    }
+}
+
 /// The interval between progress reports while a file is tokenized.
-const REPORT_EVERY: Duration = Duration::from_secs(5);
+pub(crate) const REPORT_EVERY: Duration = Duration::from_secs(5);
 
 /// Loads a session's tokenizer, which reports its progress and each file's token count to `report`. If the session `is_pretrained`
 /// from a pretrained model, the pieces of a text are joined as they were for that model.

@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use driftless_compute::huggingface::MappedModel;
 use driftless_compute::{
     Adapter, AdapterChoice, CpuEngine, Engine, EngineError, EngineOptions, GpuEngine, GpuOptions, Shape,
     TrainedShape, adapters,
@@ -151,21 +152,22 @@ impl Compute {
     /// # Errors
     /// The device does not exist or cannot train this model.
     pub fn engine(&self, shape: Shape, options: EngineOptions) -> Result<Engine, EngineError> {
-        self.engine_for(shape.into(), options)
+        self.engine_for(shape.into(), options, None)
     }
 
-    /// As [`Compute::engine`], for a model that may have trained token rows.
+    /// As [`Compute::engine`], for a model that may have trained token rows and a frozen base.
     pub(crate) fn engine_for(
         &self,
         trained: TrainedShape,
         options: EngineOptions,
+        base: Option<MappedModel>,
     ) -> Result<Engine, EngineError> {
         let shape = *trained.shape();
         let on_gpu = |adapter: &AdapterChoice| {
             let share = f32::from(self.gpu_share.0) / 100.0;
             let on =
                 GpuOptions { adapter: adapter.clone(), share, f16: self.gpu_f16, tiles: self.tiles.clone() };
-            GpuEngine::new(trained.clone(), options, &on)
+            GpuEngine::open(trained.clone(), options, &on, base.as_ref(), super::total_memory())
         };
         match &self.device {
             Device::Cpu => {}
@@ -185,7 +187,9 @@ impl Compute {
                 }
             },
         }
-        Ok(CpuEngine::new(trained, options)?.into())
+        let mut engine = CpuEngine::new(trained, options)?;
+        base.into_iter().for_each(|base| engine.map_base(base.into()));
+        Ok(engine.into())
     }
 }
 

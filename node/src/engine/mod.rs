@@ -10,19 +10,21 @@ pub mod quality;
 #[doc(hidden)]
 pub mod quality_page;
 pub(crate) mod script;
+pub(crate) mod table;
 pub(crate) mod tensor_table;
 #[doc(hidden)]
 pub mod thread;
 pub(crate) mod throttle;
+pub(crate) mod validator;
 mod worker;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use driftless_compute::huggingface::{self, HuggingFaceError};
+use driftless_compute::huggingface::{HuggingFaceError, MappedModel};
 use driftless_compute::{
     AdamW, Data, DataError, EngineError, EngineOptions, GpuError, LanguageShape, Muon, Optimizer, Schedule,
-    Sgd, ShapeError, TrainError, Trainer,
+    Sgd, Shape, ShapeError, TrainError, Trainer,
 };
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{self, Held, Manifest};
@@ -31,6 +33,7 @@ use driftless_protocol::session::contribute::worker::{EngineFailure, Samples};
 
 use crate::store::{EngineFiles, StoreError};
 use device::Compute;
+use worker::other;
 
 pub use data::data_for;
 #[doc(hidden)]
@@ -120,6 +123,12 @@ pub fn total_memory() -> Option<u64> {
     memory::total()
 }
 
+/// Maps the frozen base of a model with LoRA adapters.
+pub(crate) fn map_base(path: Option<&Path>, shape: &Shape) -> Result<Option<MappedModel>, HuggingFaceError> {
+    let whole = shape.language().map(|adapted| LanguageShape { adapters: None, ..adapted });
+    path.zip(whole).map(|(path, whole)| MappedModel::of_file(path, &whole.into())).transpose()
+}
+
 fn schedule_of(training: &manifest::Training) -> Schedule {
     Schedule { peak: training.learning_rate, warm_up: training.warmup, floor: training.final_share }
 }
@@ -127,6 +136,16 @@ fn schedule_of(training: &manifest::Training) -> Schedule {
 impl TrainerEngine {
     /// An engine for a session's model and hyperparameters.
     pub fn new(charter: &Charter, data: Data, compute: &Compute) -> Result<TrainerEngine, EngineSetupError> {
+        TrainerEngine::with_base(charter, data, compute, None)
+    }
+
+    /// The same with the file of a frozen base model, which a GPU then holds in the file's precision.
+    pub(crate) fn with_base(
+        charter: &Charter,
+        data: Data,
+        compute: &Compute,
+        base: Option<PathBuf>,
+    ) -> Result<TrainerEngine, EngineSetupError> {
         let training = &charter.manifest.training;
         if let Held::ByAll { samples_per_epoch: expected, .. } = charter.manifest.data.held()
             && expected != data.samples()
@@ -147,7 +166,9 @@ impl TrainerEngine {
             }
         };
         let options = EngineOptions { threads: compute.threads, batch: training.batch as usize, optimizer };
-        let engine = compute.engine_for(trained_shape_of(&charter.manifest.model), options)?;
+        let trained = trained_shape_of(&charter.manifest.model);
+        let mapped = map_base(base.as_deref(), trained.shape())?;
+        let engine = compute.engine_for(trained, options, mapped)?;
         Ok(TrainerEngine {
             trainer: Trainer::new(engine, data)?,
             compute: compute.clone(),
@@ -155,16 +176,15 @@ impl TrainerEngine {
             schedule: schedule_of(training),
             own: 0,
             watched: Vec::new(),
-            base: None,
+            base,
             files: None,
         })
     }
 
-    /// Loads the frozen base model for LoRA.
+    /// Opens the frozen base model for LoRA.
     pub fn set_base(&mut self, path: &Path) -> Result<(), EngineSetupError> {
-        if let Some(adapted) = self.trainer.engine().shape().language() {
-            let whole = LanguageShape { adapters: None, ..adapted };
-            self.trainer.engine_mut().set_base(huggingface::load_weights(path, &whole.into())?.into());
+        if let Some(base) = map_base(Some(path), self.trainer.engine().shape())? {
+            self.trainer.engine_mut().map_base(base);
             self.base = Some(path.to_owned());
         }
         Ok(())
@@ -222,14 +242,19 @@ impl TrainerEngine {
         Ok(done)
     }
 
-    fn samples(&mut self, samples: &Samples, steps: usize) -> Vec<u64> {
+    fn samples(&mut self, samples: &Samples, steps: usize) -> Result<Vec<u64>, EngineFailure> {
         match samples {
-            Samples::Leased(samples) => samples.clone(),
+            Samples::Leased(samples) => {
+                if let Data::Texts(corpus) = self.trainer.data() {
+                    corpus.load(samples).map_err(other)?;
+                }
+                Ok(samples.clone())
+            }
             Samples::Own => {
                 let count = (steps * self.trainer.engine().batch()) as u64;
                 let from = self.own;
                 self.own += count;
-                (from..from + count).collect()
+                Ok((from..from + count).collect())
             }
         }
     }
@@ -240,31 +265,29 @@ impl TrainerEngine {
         match error {
             EngineError::NonFinite(what) => EngineFailure::NotFinite(format!("the {what}")),
             EngineError::Gpu(GpuError::Lost { .. }) => {
-                let (shape, options) =
-                    (self.trainer.engine().trained().clone(), *self.trainer.engine().options());
                 // Switch to a CPU engine first, so that the old engine frees its GPU memory.
-                match Compute::cpu(self.compute.threads).engine_for(shape.clone(), options) {
-                    Ok(engine) => self.trainer.set_engine(engine),
-                    Err(error) => return EngineFailure::Other(error.to_string()),
+                if let Err(error) = self.move_to(&Compute::cpu(self.compute.threads)) {
+                    return other(error);
                 }
                 // A GPU that is lost twice without a successful step in between would keep failing.
-                if !std::mem::replace(&mut self.gpu_lost, true)
-                    && let Ok(engine) = self.compute.engine_for(shape, options)
+                if std::mem::replace(&mut self.gpu_lost, true) || self.move_to(&self.compute.clone()).is_err()
                 {
-                    self.trainer.set_engine(engine);
-                } else {
                     tracing::warn!("training continues on the CPU");
-                }
-                if let Some(base) = self.base.clone()
-                    && let Err(error) = self.set_base(&base)
-                {
-                    return EngineFailure::Other(error.to_string());
                 }
                 self.ramp(RAMP);
                 EngineFailure::Lost(error.to_string())
             }
-            other => EngineFailure::Other(other.to_string()),
+            error => other(error),
         }
+    }
+
+    /// Replaces the engine by a new one on this device.
+    fn move_to(&mut self, compute: &Compute) -> Result<(), EngineSetupError> {
+        let engine = self.trainer.engine();
+        let base = map_base(self.base.as_deref(), engine.shape())?;
+        let engine = compute.engine_for(engine.trained().clone(), *engine.options(), base)?;
+        self.trainer.set_engine(engine);
+        Ok(())
     }
 
     fn check(&self, range: &Range<usize>, len: usize) -> Result<(), EngineFailure> {
@@ -292,7 +315,7 @@ pub const RAMP: u32 = 20;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use driftless_compute::{GptShape, GpuEngine, GpuOptions, Shape};
+    use driftless_compute::{GptShape, GpuEngine, GpuOptions};
     use driftless_protocol::agreed::committee::Committee;
     use driftless_protocol::agreed::manifest::Data;
     use driftless_protocol::basics::identity::{Hash, PeerKey};

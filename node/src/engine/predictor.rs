@@ -23,6 +23,10 @@ impl Predictor {
         &self.schema
     }
 
+    pub(crate) fn set_parameters(&mut self, parameters: &[f32]) {
+        self.engine.write(0..parameters.len(), parameters);
+    }
+
     /// Predicts each row: a probability for each class, or a value.
     pub fn predict(&mut self, features: &[f32]) -> Result<Vec<f32>, EngineError> {
         let mut given = self.engine.predict(features)?;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use driftless_compute::{Engine, EngineError, Tensor, TrainError};
+use driftless_compute::{Data, Engine, EngineError, Tensor, TrainError};
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::one_byte::Directions;
 use driftless_protocol::planner;
@@ -11,6 +11,7 @@ use driftless_protocol::session::contribute::worker::{
 };
 
 use super::{TrainerEngine, encoding};
+use crate::store::EngineFile;
 
 impl worker::Engine for TrainerEngine {
     fn tensors(&self) -> Vec<(String, usize, usize)> {
@@ -20,7 +21,7 @@ impl worker::Engine for TrainerEngine {
 
     fn train(&mut self, samples: &Samples, progress: &[f32]) -> Result<Vec<f32>, EngineFailure> {
         self.unchanged()?;
-        let samples = self.samples(samples, progress.len());
+        let samples = self.samples(samples, progress.len())?;
         let rates: Vec<f32> =
             progress.iter().map(|progress| self.schedule.learning_rate(f64::from(*progress))).collect();
         let report = self.trainer.train(&samples, &rates).map_err(|error| match error {
@@ -40,7 +41,7 @@ impl worker::Engine for TrainerEngine {
 
     fn loss(&mut self, samples: &Samples) -> Result<f32, EngineFailure> {
         self.unchanged()?;
-        let samples = self.samples(samples, 1);
+        let samples = self.samples(samples, 1)?;
         let loss = self.trainer.loss(&samples);
         self.worked(loss)
     }
@@ -66,13 +67,31 @@ impl worker::Engine for TrainerEngine {
     fn gradient(&mut self, samples: &Samples, into: &mut [f32]) -> Result<f32, EngineFailure> {
         self.unchanged()?;
         self.check(&(0..into.len()), self.trainer.engine().parameter_count())?;
-        let samples = self.samples(samples, 1);
+        let samples = self.samples(samples, 1)?;
         let loss = self.trainer.gradient(&samples, into);
         self.worked(loss)
     }
 
+    fn records(&self) -> Option<u64> {
+        if let Data::Rows(table) = self.trainer.data() { Some(table.records() as u64) } else { None }
+    }
+
+    fn record_gradient(&mut self, record: u64, into: &mut [f32]) -> Result<f32, EngineFailure> {
+        let loss = self.trainer.record_gradient(record as usize, into);
+        self.worked(loss)
+    }
+
+    fn apply_gradient(&mut self, gradient: &[f32], progress: f32) -> Result<(), EngineFailure> {
+        let Engine::Cpu(engine) = self.trainer.engine_mut() else {
+            return Err(EngineFailure::Other("DP-SGD runs on the CPU only".into()));
+        };
+        let done = engine.apply_gradient(gradient, self.schedule.learning_rate(f64::from(progress)));
+        self.worked(done)
+    }
+
     fn read(&mut self, range: Range<usize>, into: &mut [f32]) -> Result<(), EngineFailure> {
         self.check(&range, into.len())?;
+        self.trainer.engine_mut().make_room();
         self.trainer.read(range, into).map_err(|error| self.failed(error))
     }
 
@@ -114,24 +133,42 @@ impl worker::Engine for TrainerEngine {
     }
 
     fn save(&mut self) -> Result<Vec<u8>, EngineFailure> {
-        let Some(files) = self
-            .files
-            .as_ref()
-            .filter(|_| self.trainer.engine().parameter_count() as u64 >= planner::CHECKPOINTS_IN_FILES)
-        else {
-            return self.trainer.save().map_err(|error| self.failed(error));
+        self.trainer.save().map_err(|error| self.failed(error))
+    }
+
+    fn save_with(&mut self, arrays: &[&[f32]]) -> Result<Vec<u8>, EngineFailure> {
+        let is_large = self.trainer.engine().parameter_count() as u64 >= planner::CHECKPOINTS_IN_FILES;
+        let Some(files) = self.files.as_ref().filter(|_| is_large) else {
+            return worker::saved_with(self, arrays);
         };
-        if let Engine::Cpu(engine) = self.trainer.engine() {
-            return Ok(files.write(|put| engine.save_to(put))?);
-        }
-        let files = files.clone();
-        let bytes = self.trainer.save().map_err(|error| self.failed(error))?;
-        Ok(files.write(|put| put(&bytes))?)
+        let mut saved = Ok(());
+        let reference = files.write_with(|put| saved = self.trainer.engine().save_to(put), arrays)?;
+        saved.map(|()| reference).map_err(|error| self.failed(error))
     }
 
     fn load(&mut self, bytes: &[u8]) -> Result<(), EngineFailure> {
-        let kept = self.files.as_ref().map(|files| files.read(bytes)).transpose()?.flatten();
-        let loaded = self.trainer.load(kept.as_deref().unwrap_or(bytes));
-        loaded.map_err(|error| EngineFailure::Other(error.to_string()))
+        match self.files.as_ref().map(|files| files.open(bytes)).transpose().map_err(other)?.flatten() {
+            Some(file) => self.load_file(&file),
+            None => self.trainer.load(bytes).map_err(other),
+        }
     }
+
+    fn load_with(&mut self, bytes: &[u8], lengths: &[usize]) -> Result<Vec<Vec<f32>>, EngineFailure> {
+        let opened = self.files.as_ref().map(|files| files.open_with(bytes, lengths));
+        match opened.transpose().map_err(other)?.flatten() {
+            Some(file) => self.load_file(&file).map(|()| file.arrays),
+            None => worker::loaded_with(self, bytes, lengths),
+        }
+    }
+}
+
+impl TrainerEngine {
+    fn load_file(&mut self, file: &EngineFile) -> Result<(), EngineFailure> {
+        let read = |at, into: &mut [u8]| file.read_at(at, into).map_err(Box::<dyn std::error::Error>::from);
+        self.trainer.engine_mut().load_from(file.length, read).map_err(other)
+    }
+}
+
+pub(super) fn other(error: impl ToString) -> EngineFailure {
+    EngineFailure::Other(error.to_string())
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod dataset;
 mod files;
+pub(crate) mod table;
 pub mod terms;
 pub mod texts;
 pub mod tuning;

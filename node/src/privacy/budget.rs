@@ -1,4 +1,4 @@
-//! The Gaussian mechanism and its accountant.
+//! A privacy budget, and the Gaussian mechanism and accountant of site-level privacy.
 //!
 //! Each update is clipped and gets noise that is seeded by the operating system, never by the protocol. The accountant composes
 //! the updates with Rényi differential privacy at the best order (Mironov 2017, arXiv 1702.07476). Two datasets are neighbors
@@ -24,6 +24,68 @@ pub struct Terms {
     pub budget: f64,
     /// The delta of (epsilon, delta)-differential privacy.
     pub delta: f64,
+}
+
+/// What an epsilon protects.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Unit {
+    /// Each row, or each group of --group, with DP-SGD. Recommended for tables.
+    Record,
+    /// The whole site, with noise on each update. A useful model needs hundreds of sites.
+    #[default]
+    Site,
+}
+
+/// The privacy that a site asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+pub(crate) struct Budget {
+    #[serde(flatten)]
+    pub terms: Terms,
+    pub unit: Unit,
+    /// What the noisy statistics of a schema have cost, as the rho of zero-concentrated differential privacy.
+    #[serde(skip)]
+    pub schema_cost: f64,
+}
+
+impl Budget {
+    pub(crate) fn new(terms: Terms, unit: Unit) -> Budget {
+        Budget { terms, unit, schema_cost: 0.0 }
+    }
+
+    /// Checks the parameters, and that the session can honor them.
+    pub(crate) fn check_for(&self, manifest: &Manifest) -> Result<(), PrivacyError> {
+        if self.unit == Unit::Site {
+            return self.terms.check_for(manifest);
+        }
+        self.terms.check()?;
+        Err(PrivacyError::Unit(match manifest {
+            _ if manifest.data.schema().is_none() => "is for tables, and this session trains on other data",
+            _ if !manifest.data.is_private() => "needs a session with --private; this one shares its table",
+            _ if !manifest.has_hashed_split() => {
+                "needs rules 6, and this session was created by an earlier release"
+            }
+            _ if manifest.method.one_byte().is_some() => "does not work with spsa and fzoo",
+            _ => return Ok(()),
+        }))
+    }
+
+    /// The epsilon of one record after this many site-level updates. Changing a record can move an update by two clipping
+    /// norms instead of one.
+    pub(crate) fn record_epsilon(&self, updates: u64) -> f64 {
+        let rho = 2.0 * updates as f64 / (self.terms.noise * self.terms.noise) + self.schema_cost;
+        rho + 2.0 * (rho * (1.0 / self.delta()).ln()).sqrt()
+    }
+
+    /// The delta that is left beside that of the schema's categories.
+    pub(super) fn delta(&self) -> f64 {
+        self.terms.delta * if self.schema_cost > 0.0 { 1.0 - super::statistics::DELTA_SHARE } else { 1.0 }
+    }
+}
+
+/// A generator that the operating system seeds.
+pub(super) fn secret_random() -> Result<StdRng, String> {
+    StdRng::try_from_rng(&mut SysRng).map_err(|error| error.to_string())
 }
 
 impl Terms {
@@ -74,8 +136,7 @@ impl Terms {
 
     /// Clips an update and adds noise to it.
     pub(super) fn protect(&self, update: &mut [f32]) -> Result<(), EngineFailure> {
-        let random = StdRng::try_from_rng(&mut SysRng);
-        let mut random = random.map_err(|error| EngineFailure::Other(error.to_string()))?;
+        let mut random = secret_random().map_err(EngineFailure::Other)?;
         let norm = update.iter().map(|value| f64::from(*value).powi(2)).sum::<f64>().sqrt();
         if !norm.is_finite() {
             return Err(EngineFailure::NotFinite("the update".into()));

@@ -15,8 +15,8 @@ use driftless_protocol::session::contribute::worker::{
     Engine, EngineFailure, Evaluation, Perturbation, Samples, Work, WorkDone, Worker, difference,
 };
 
-use super::Site;
 use super::log::Logged;
+use super::{Site, dp_sgd};
 use crate::store::StoreError;
 
 /// How long to wait before writing to a full disk again.
@@ -32,7 +32,8 @@ pub(crate) struct Gate<E> {
 
 impl<E: Engine> Gate<E> {
     pub(crate) fn new(engine: E, charter: &Charter, site: Arc<Site>) -> Result<Gate<E>, LayoutError> {
-        let worker = Worker::new(Noised { engine, site: site.clone(), protected: false }, charter)?;
+        let worker =
+            Worker::new(Noised { engine, site: site.clone(), protected: false, loss: 0.0 }, charter)?;
         Ok(Gate { worker, site, measured: None })
     }
 
@@ -40,7 +41,14 @@ impl<E: Engine> Gate<E> {
     pub(crate) fn execute(&mut self, work: Work, is_wanted: impl Fn() -> bool) -> WorkDone {
         let measuring = if let Work::Measure { opening, .. } = &work { Some(opening.ordinal) } else { None };
         let done = self.worker.execute(work);
-        let noise = std::mem::take(&mut self.worker.engine().protected);
+        let mut noise = std::mem::take(&mut self.worker.engine().protected);
+        // With DP-SGD, any update is computed from noisy gradients only.
+        if self.site.dp_sgd().is_some() && matches!(done, WorkDone::Encoded { .. }) {
+            if let Err(failure) = self.site.charge() {
+                return WorkDone::Failed(failure);
+            }
+            noise = true;
+        }
         let entry = match &done {
             _ if !self.site.is_audited() => None,
             WorkDone::Encoded { .. } | WorkDone::Measured { .. }
@@ -97,12 +105,14 @@ impl<E: Engine> Gate<E> {
     }
 }
 
-/// An engine whose updates are clipped, noised and charged to the site's budget, if it has one.
+/// An engine whose updates or gradients are clipped, noised and charged to the site's budget, if it has one.
 struct Noised<E> {
     engine: E,
     site: Arc<Site>,
     /// Whether the present order produced such an update.
     protected: bool,
+    /// The loss of the latest step of DP-SGD that sampled a record.
+    loss: f32,
 }
 
 impl<E: Engine> Engine for Noised<E> {
@@ -113,7 +123,9 @@ impl<E: Engine> Engine for Noised<E> {
         codec: Codec,
         noise: u64,
     ) -> Result<Vec<u8>, EngineFailure> {
-        let Some(terms) = self.site.budget() else { return self.engine.encode(ranges, outer, codec, noise) };
+        let Some(terms) = self.site.budget().filter(|_| self.site.dp_sgd().is_none()) else {
+            return self.engine.encode(ranges, outer, codec, noise);
+        };
         let mut update = difference(&mut self.engine, ranges, outer)?;
         terms.protect(&mut update)?;
         self.site.charge()?;
@@ -128,7 +140,17 @@ impl<E: Engine> Engine for Noised<E> {
     }
 
     fn train(&mut self, samples: &Samples, progress: &[f32]) -> Result<Vec<f32>, EngineFailure> {
-        self.engine.train(samples, progress)
+        let Some((terms, rate)) = self.site.dp_sgd() else { return self.engine.train(samples, progress) };
+        let mut gradient = vec![0.0; self.tensors().iter().map(|(_, _, len)| len).sum()];
+        let mut losses = Vec::new();
+        for progress in &progress[..self.site.charge_steps(progress.len())?] {
+            self.loss = dp_sgd::gradient(&mut self.engine, terms, rate, &mut gradient)?.unwrap_or(self.loss);
+            self.engine.apply_gradient(&gradient, *progress)?;
+            losses.push(self.loss);
+        }
+        // Steps beyond the budget change nothing.
+        losses.resize(progress.len(), self.loss);
+        Ok(losses)
     }
 
     fn learning_rate(&self, progress: f32) -> Option<f32> {
@@ -144,7 +166,10 @@ impl<E: Engine> Engine for Noised<E> {
     }
 
     fn gradient(&mut self, samples: &Samples, into: &mut [f32]) -> Result<f32, EngineFailure> {
-        self.engine.gradient(samples, into)
+        let Some((terms, rate)) = self.site.dp_sgd() else { return self.engine.gradient(samples, into) };
+        self.site.charge_steps(1)?;
+        self.loss = dp_sgd::gradient(&mut self.engine, terms, rate, into)?.unwrap_or(self.loss);
+        Ok(self.loss)
     }
 
     fn read(&mut self, range: Range<usize>, into: &mut [f32]) -> Result<(), EngineFailure> {
@@ -173,5 +198,13 @@ impl<E: Engine> Engine for Noised<E> {
 
     fn load(&mut self, bytes: &[u8]) -> Result<(), EngineFailure> {
         self.engine.load(bytes)
+    }
+
+    fn save_with(&mut self, arrays: &[&[f32]]) -> Result<Vec<u8>, EngineFailure> {
+        self.engine.save_with(arrays)
+    }
+
+    fn load_with(&mut self, bytes: &[u8], lengths: &[usize]) -> Result<Vec<Vec<f32>>, EngineFailure> {
+        self.engine.load_with(bytes, lengths)
     }
 }

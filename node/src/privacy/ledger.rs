@@ -1,4 +1,4 @@
-//! `privacy.json`: a site's budget and the number of updates charged to it.
+//! `privacy.json`: a site's budget and the number of updates or DP-SGD steps charged to it.
 //!
 //! An update is charged durably before it is encoded, so one that is made again after a crash counts twice. A copy of the file
 //! could spend the budget a second time. The file therefore records its own identity in the file system, and a copy releases
@@ -10,10 +10,12 @@ use std::io::{ErrorKind, Read};
 use std::path::PathBuf;
 use std::time::SystemTime;
 
+use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::session::contribute::worker::EngineFailure;
 use serde::{Deserialize, Serialize};
 
-use super::{PrivacyError, Requirements, Terms};
+use super::accountant::Step;
+use super::{Budget, PrivacyError, Requirements, Terms, Unit};
 use crate::store::{SessionFolder, StoreError, plain};
 
 pub(super) const FILE: &str = "privacy.json";
@@ -23,6 +25,8 @@ pub(super) const FILE: &str = "privacy.json";
 pub(crate) struct Ledger {
     pub(super) folder: SessionFolder,
     pub(super) book: Book,
+    /// The updates, or with record-level privacy the steps, that the budget allows.
+    allowed: u64,
 }
 
 /// The file's content. Only the terms and `released` are always there.
@@ -44,6 +48,18 @@ pub(super) struct Book {
     /// The session folder that took over the rest of the budget.
     pub moved_to: Option<PathBuf>,
     pub identity: Option<FileIdentity>,
+    /// Present with record-level privacy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub records: Option<Records>,
+    #[serde(default)]
+    pub schema_cost: f64,
+}
+
+/// The steps of DP-SGD. Each is charged before it is taken, so updates cost nothing further.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) struct Records {
+    pub sampling_rate: f64,
+    pub steps: u64,
 }
 
 /// What renaming a file preserves and copying it does not.
@@ -62,9 +78,47 @@ impl FileIdentity {
 }
 
 impl Book {
-    pub(super) fn new(terms: Terms) -> Book {
+    /// An unspent budget. With record-level privacy, it lasts as long as the manifest's learning rate schedule.
+    pub(super) fn new(budget: Budget, manifest: &Manifest) -> Book {
+        let Budget { terms, unit, schema_cost } = budget;
+        let training = &manifest.training;
+        let tokens = manifest
+            .stop_at
+            .unwrap_or(training.budget_tokens)
+            .saturating_sub(manifest.origin.progress().tokens);
+        // A site trains ahead while it waits for a certificate.
+        let steps = tokens / u64::from(training.batch) + 3 * u64::from(manifest.largest_steps());
+        let records = (unit == Unit::Record).then(|| Records {
+            sampling_rate: Step::fitted(terms.noise, steps, terms.budget, schema_cost, budget.delta())
+                .sampling_rate,
+            steps: 0,
+        });
         let (copied, assumed_spent) = (false, false);
-        Book { terms, released: 0, inherited: 0, copied, assumed_spent, moved_to: None, identity: None }
+        Book {
+            terms,
+            released: 0,
+            inherited: 0,
+            copied,
+            assumed_spent,
+            moved_to: None,
+            identity: None,
+            records,
+            schema_cost,
+        }
+    }
+
+    pub(super) fn budget(&self) -> Budget {
+        let unit = if self.records.is_some() { Unit::Record } else { Unit::Site };
+        Budget { terms: self.terms, unit, schema_cost: self.schema_cost }
+    }
+
+    /// The updates, or with record-level privacy the steps, that have been charged.
+    pub(super) fn spent(&self) -> u64 {
+        self.records.map_or(self.released, |records| records.steps)
+    }
+
+    fn step(&self) -> Option<Step> {
+        self.records.map(|records| Step { sampling_rate: records.sampling_rate, noise: self.terms.noise })
     }
 }
 
@@ -88,12 +142,35 @@ impl Ledger {
         book.terms.check().map_err(|error| PrivacyError::file(&path, error))?;
         let identity = FileIdentity::of(&file).map_err(failed)?;
         book.copied |= book.identity.is_some_and(|written| written != identity);
-        Ok(Some(Ledger { folder: folder.clone(), book }))
+        if book.schema_cost < 0.0
+            || book.records.is_some_and(|records| records.sampling_rate <= 0.0 || records.sampling_rate > 1.0)
+        {
+            return Err(PrivacyError::file(&path, "its sampling rate or schema cost is out of range"));
+        }
+        Ok(Some(Ledger::new(folder, book)))
+    }
+
+    pub(super) fn new(folder: &SessionFolder, book: Book) -> Ledger {
+        let allowed = match book.step() {
+            Some(step) => step.affordable(book.terms.budget, book.schema_cost, book.budget().delta()),
+            None => book.terms.updates(),
+        };
+        Ledger { folder: folder.clone(), book, allowed }
     }
 
     /// The differential privacy parameters.
-    pub(crate) fn terms(&self) -> Terms {
-        self.book.terms
+    pub(crate) fn budget(&self) -> Budget {
+        self.book.budget()
+    }
+
+    /// The updates, or with record-level privacy the steps, that the budget allows in all.
+    pub(crate) fn allowed(&self) -> u64 {
+        self.allowed
+    }
+
+    /// The sampling rate of DP-SGD and its steps so far, with record-level privacy.
+    pub(crate) fn sampling(&self) -> Option<(f64, u64)> {
+        self.book.records.map(|records| (records.sampling_rate, records.steps))
     }
 
     /// The number of updates that may have left.
@@ -108,7 +185,20 @@ impl Ledger {
 
     /// The epsilon spent so far.
     pub(crate) fn epsilon(&self) -> f64 {
-        self.book.terms.epsilon(self.book.released)
+        let book = &self.book;
+        match book.step() {
+            Some(step) => step.epsilon(book.spent(), book.schema_cost, book.budget().delta()),
+            None => book.terms.epsilon(book.released),
+        }
+    }
+
+    /// The epsilon spent so far, for one record.
+    pub(crate) fn record_epsilon(&self) -> f64 {
+        if self.book.records.is_some() {
+            self.epsilon()
+        } else {
+            self.budget().record_epsilon(self.book.released)
+        }
     }
 
     /// Records the user's confirmation that this is the only and newest copy of the folder.
@@ -122,7 +212,7 @@ impl Ledger {
         let book = &self.book;
         if let Some(successor) = &book.moved_to {
             Some(format!("the privacy budget was carried over to the session in {}", successor.display()))
-        } else if book.released >= book.terms.updates() {
+        } else if book.spent() >= self.allowed {
             let assumed = "; another copy of this folder sent updates too, so all of it counts as spent";
             Some(format!(
                 "the privacy budget is used up ({self}){}",
@@ -141,10 +231,25 @@ impl Ledger {
 
     /// Charges one update to the budget, durably.
     pub(super) fn charge(&mut self) -> Result<(), EngineFailure> {
-        if let Some(reason) = self.refusal() {
+        // The update that holds the last steps of DP-SGD is paid for.
+        if let Some(reason) = self.refusal().filter(|_| self.book.records.is_none() || self.book.copied) {
             return Err(EngineFailure::Spent(reason));
         }
         self.book.released += 1;
+        self.save()
+    }
+
+    /// Charges up to `wanted` steps of DP-SGD, durably. Returns how many.
+    pub(super) fn charge_steps(&mut self, wanted: usize) -> Result<usize, EngineFailure> {
+        if let Some(reason) = self.refusal() {
+            return Err(EngineFailure::Spent(reason));
+        }
+        let steps = (wanted as u64).min(self.allowed - self.book.spent());
+        self.book.records.iter_mut().for_each(|records| records.steps += steps);
+        self.save().map(|()| steps as usize)
+    }
+
+    fn save(&mut self) -> Result<(), EngineFailure> {
         self.write()
             .map_err(|error| EngineFailure::Other(format!("the privacy budget cannot be saved: {error}")))
     }
@@ -152,11 +257,14 @@ impl Ledger {
     /// Another copy released updates, at least `counted` of them. It may have used the whole budget.
     pub(super) fn assume_spent(&mut self, counted: u64) -> Result<(), StoreError> {
         let book = &mut self.book;
-        let released = book.terms.updates().max(book.inherited.saturating_add(counted));
-        if released <= book.released {
+        let before = book.clone();
+        book.released = book.released.max(book.inherited.saturating_add(counted));
+        let spent = book.records.as_mut().map_or(&mut book.released, |records| &mut records.steps);
+        *spent = self.allowed.max(*spent);
+        if *book == before {
             return Ok(());
         }
-        (book.released, book.assumed_spent) = (released, true);
+        book.assumed_spent = true;
         self.write()
     }
 
@@ -173,9 +281,14 @@ impl std::fmt::Display for Ledger {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Terms { noise, clip, budget, delta } = self.book.terms;
         let (updates, epsilon) = (self.released(), self.epsilon());
-        write!(
-            f,
-            "epsilon {epsilon:.2} of {budget} at delta {delta:e} after {updates} updates, clipping norm {clip}, noise multiplier {noise}"
-        )
+        match self.sampling() {
+            None => write!(f, "epsilon {epsilon:.2} of {budget} at delta {delta:e} after {updates} updates")?,
+            Some((rate, steps)) => write!(
+                f,
+                "epsilon {epsilon:.2} of {budget} per record at delta {delta:e} after {steps} of {} steps, sampling rate {rate:.4}",
+                self.allowed
+            )?,
+        }
+        write!(f, ", clipping norm {clip}, noise multiplier {noise}")
     }
 }

@@ -2,7 +2,9 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `budget` | the Gaussian mechanism and its accountant |
+//! | `budget` | what a site asks for; site-level noise and its accountant |
+//! | `dp_sgd`, `accountant` | record-level noise and its accountant |
+//! | `statistics` | noise in a schema's column statistics |
 //! | `ledger` | `privacy.json`: how much of the budget is spent |
 //! | `promise` | gives a session's folder its budget, or carries one over from the session that it continues |
 //! | `requirements` | `requirements.toml`: the terms and keys that the user insists on |
@@ -10,19 +12,22 @@
 //! | `site` | these three files while a session runs |
 //! | `gate` | the wrapper around any engine, which all results pass on their way to the session |
 
+mod accountant;
 mod budget;
+mod dp_sgd;
 mod gate;
 mod ledger;
 pub(crate) mod log;
 mod promise;
 mod requirements;
 mod site;
+pub(crate) mod statistics;
 #[cfg(test)]
 mod tests;
 
 use std::path::{Path, PathBuf};
 
-pub(crate) use budget::Terms;
+pub(crate) use budget::{Budget, Terms, Unit};
 pub(crate) use gate::Gate;
 pub(crate) use ledger::Ledger;
 pub(crate) use promise::promise;
@@ -71,6 +76,9 @@ pub enum PrivacyError {
          works with fedcompass, fedavg, muloco, streaming-diloco and co2"
     )]
     Method,
+    /// The session does not support record-level privacy.
+    #[error("--privacy-unit record {0}")]
+    Unit(&'static str),
     /// The session does not meet a joiner's requirement.
     #[error("the session does not meet {flag}: {reason}")]
     Unmet {

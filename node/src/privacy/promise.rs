@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use driftless_protocol::agreed::manifest::Manifest;
 
 use super::ledger::{Book, FILE};
-use super::{Ledger, PrivacyError, Requirements, Terms};
+use super::{Budget, Ledger, PrivacyError, Requirements};
 use crate::store::{Folder, FolderLock, SessionFolder, StoreError};
 
 /// Stores the budget that `folder` trains under, and returns it. `typed` is the budget on the command line, `parent` the folder
@@ -16,14 +16,15 @@ use crate::store::{Folder, FolderLock, SessionFolder, StoreError};
 pub(crate) fn promise(
     folder: &SessionFolder,
     manifest: &Manifest,
-    typed: Option<Terms>,
+    typed: Option<Budget>,
     parent: Option<&SessionFolder>,
     has_sent: bool,
 ) -> Result<Option<Ledger>, PrivacyError> {
+    typed.iter().try_for_each(|typed| typed.check_for(manifest))?;
     let own = Ledger::open(folder)?;
     if folder.exists() {
         match (&own, typed) {
-            (Some(own), Some(typed)) if own.book.terms != typed => {
+            (Some(own), Some(typed)) if (own.book.terms, own.budget().unit) != (typed.terms, typed.unit) => {
                 return Err(PrivacyError::Begun(own.to_string()));
             }
             (None, Some(_)) if has_sent => return Err(PrivacyError::Begun("without noise".into())),
@@ -36,13 +37,13 @@ pub(crate) fn promise(
     // Without a manifest, a ledger of this folder's own is left from an attempt to join that failed.
     let earlier = inherited.or(own);
     let book = match (&earlier, typed) {
-        (Some(earlier), _) => continued(earlier, typed)?,
-        (None, Some(typed)) => Book::new(typed),
+        (Some(earlier), _) => continued(earlier, typed, manifest)?,
+        (None, Some(typed)) => Book::new(typed, manifest),
         (None, None) => return Ok(None),
     };
-    book.terms.check_for(manifest)?;
+    book.budget().check_for(manifest)?;
     make(folder)?;
-    let mut ledger = Ledger { folder: folder.clone(), book };
+    let mut ledger = Ledger::new(folder, book);
     ledger.write()?;
     Requirements::note_budget(folder)?;
     let here = canonical(folder.path())?;
@@ -61,14 +62,16 @@ pub(super) fn make(folder: &SessionFolder) -> Result<(), StoreError> {
     made.map_err(|error| StoreError::io(folder.path(), error))
 }
 
-/// The user may set a new total or clipping norm. The count only keeps its meaning under the same noise multiplier.
-fn continued(earlier: &Ledger, typed: Option<Terms>) -> Result<Book, PrivacyError> {
-    let book = &earlier.book;
-    let terms = typed.unwrap_or(book.terms);
-    if book.released > 0 && (terms.noise, terms.delta) != (book.terms.noise, book.terms.delta) {
+/// The user may set a new total or clipping norm. The count only keeps its meaning under the same noise multiplier and unit.
+fn continued(earlier: &Ledger, typed: Option<Budget>, manifest: &Manifest) -> Result<Book, PrivacyError> {
+    let (book, before) = (&earlier.book, earlier.budget());
+    let budget = Budget { schema_cost: before.schema_cost, ..typed.unwrap_or(before) };
+    let mechanism = |budget: Budget| (budget.terms.noise, budget.terms.delta, budget.unit);
+    if book.spent() > 0 && mechanism(budget) != mechanism(before) {
         return Err(PrivacyError::Begun(earlier.to_string()));
     }
-    Ok(Book { terms, inherited: book.released, ..book.clone() })
+    let records = if book.spent() > 0 { book.records } else { Book::new(budget, manifest).records };
+    Ok(Book { terms: budget.terms, records, inherited: book.released, ..book.clone() })
 }
 
 /// The ledger that holds `parent`'s budget now. Its data folder is locked, so that no running node spends from it.

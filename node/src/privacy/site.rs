@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::membership::Noise;
 use driftless_protocol::session::ReleaseRule;
 use driftless_protocol::session::contribute::worker::EngineFailure;
 use driftless_protocol::session::event::Recovered;
@@ -18,6 +19,8 @@ use crate::store::{SessionFolder, StoreError};
 #[derive(Debug, Default)]
 pub(crate) struct Site {
     budget: Option<Terms>,
+    /// The sampling rate of DP-SGD, with record-level privacy.
+    sampling_rate: Option<f64>,
     expected_keys: Option<Vec<PeerKey>>,
     shares_metrics: bool,
     records: Option<Mutex<Records>>,
@@ -44,15 +47,21 @@ impl Site {
         requirements.check(charter, creator)?;
         let ledger = Ledger::open(folder)?;
         let budget = ledger.as_ref().map(|ledger| ledger.book.terms);
-        if let Some(terms) = budget {
-            terms.check_for(&charter.manifest)?;
+        let sampling_rate = ledger.as_ref().and_then(Ledger::sampling).map(|(rate, _)| rate);
+        if let Some(ledger) = &ledger {
+            ledger.budget().check_for(&charter.manifest)?;
             Requirements::note_budget(folder)?;
         }
         let is_private = charter.manifest.data.is_private();
         // Validation metrics get no noise, so a site with a budget keeps them to itself.
         let shares_metrics = is_private && budget.is_none() && charter.counts_rounds();
-        let mut site =
-            Site { budget, expected_keys: requirements.expected_keys(), shares_metrics, records: None };
+        let mut site = Site {
+            budget,
+            sampling_rate,
+            expected_keys: requirements.expected_keys(),
+            shares_metrics,
+            records: None,
+        };
         if is_private || budget.is_some() {
             let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.height());
             let height = recovered.blocks.last().map_or(snapshot, |last| last.block.height);
@@ -65,6 +74,19 @@ impl Site {
     /// The differential privacy parameters, if the site has a budget.
     pub(crate) fn budget(&self) -> Option<Terms> {
         self.budget
+    }
+
+    /// The parameters and the sampling rate of DP-SGD, with record-level privacy.
+    pub(crate) fn dp_sgd(&self) -> Option<(Terms, f64)> {
+        self.budget.zip(self.sampling_rate)
+    }
+
+    /// What the other members are told of the budget.
+    pub(crate) fn noise(&self) -> Option<Noise> {
+        self.budget.map(|terms| Noise {
+            per_record: self.sampling_rate.is_some(),
+            epsilon: (terms.budget as f32).to_bits(),
+        })
     }
 
     /// Whether the site keeps an audit log.
@@ -120,8 +142,15 @@ impl Site {
         self.records().and_then(|mut records| records.ledger.as_mut().map(Ledger::charge)).unwrap_or(Ok(()))
     }
 
+    /// Charges up to `wanted` steps of DP-SGD, and returns how many.
+    pub(super) fn charge_steps(&self, wanted: usize) -> Result<usize, EngineFailure> {
+        self.records()
+            .and_then(|mut records| records.ledger.as_mut().map(|ledger| ledger.charge_steps(wanted)))
+            .unwrap_or(Ok(0))
+    }
+
     /// Appends to the audit log, durably.
-    pub(super) fn log(&self, what: Logged) -> Result<(), StoreError> {
+    pub(crate) fn log(&self, what: Logged) -> Result<(), StoreError> {
         let Some(mut records) = self.records() else { return Ok(()) };
         let height = records.height;
         records.log.append(height, what)

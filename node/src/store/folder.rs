@@ -243,7 +243,7 @@ impl SessionFolder {
         };
         let mut bytes = Vec::new();
         // Read one byte more than allowed, to detect a file that is too long.
-        let most = Manifest::MAX_BYTES as u64 + 1;
+        let most = Manifest::MAX_SIGNED_BYTES as u64 + 1;
         file.take(most).read_to_end(&mut bytes).map_err(|error| StoreError::io(&path, error))?;
         let manifest = SignedManifest::from_bytes(&bytes)
             .map_err(|source| StoreError::Manifest { file: path.clone(), source })?;

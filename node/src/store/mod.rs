@@ -33,6 +33,7 @@
 //! | `seatings`, `reset` | the voters at every height |
 //! | `snapshots`, `checkpoints` | the two latest of each |
 //! | `engines` | the engine's part of a large checkpoint |
+//! | `shards` | the shards of a large dataset |
 //! | `sweep` | garbage collection of blobs |
 //! | `pause` | whether the user has paused the session |
 //! | `peek` | read-only access to snapshots |
@@ -60,15 +61,18 @@ mod recovery;
 mod reset;
 mod seatings;
 mod session;
+pub(crate) mod shards;
 mod snapshots;
 mod sweep;
 #[cfg(test)]
 mod tests;
 #[doc(hidden)]
 pub mod thread;
+pub(crate) mod validation;
 
 pub use chain::{ChainReader, ReadBlock, TornTail};
 pub(crate) use chain::{control_records, read_record};
+pub(crate) use engines::EngineFile;
 pub use engines::EngineFiles;
 pub use error::{StoreError, Warning};
 pub use folder::{Folder, SessionFolder};

@@ -9,6 +9,7 @@
 
 use std::path::PathBuf;
 
+use driftless_compute::shards::Index;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
@@ -182,9 +183,10 @@ pub fn found_on(parent: &Offline, options: &Wishes, creator: &Signer) -> Result<
         ..terms.clone()
     };
     refuse_open_median(&manifest)?;
-    // The rules also determine how the dataset is stored, which is inherited.
+    // The rules also determine how the dataset is stored and how a table is split, which is inherited.
     let inherited = if terms.rules >= STRICT_RULES && terms.model.is_of_texts() { STRICT_RULES } else { 0 };
-    let manifest = Manifest { rules: rules_for(&manifest).max(inherited), ..manifest };
+    let rules = if terms.data.schema().is_some() { terms.rules } else { rules_for(&manifest).max(inherited) };
+    let manifest = Manifest { rules, ..manifest };
     let control = Charter::new(manifest.clone())?.genesis_control();
     let genesis = State { control: control.into(), ..parent.state.clone().without_estimates() }.digest();
     Ok(Founding { manifest: SignedManifest::seal(Manifest { genesis, ..manifest }, creator)?, files })
@@ -214,6 +216,10 @@ fn files_of(parent: &Offline, options: &Wishes) -> Result<FoundingFiles, Success
         Held::ByAll { .. } => return Err(SuccessionError::OtherData(session)),
         Held::ByEach { .. } => options.data.clone(),
     };
+    if data.iter().filter_map(|path| Index::open(path).ok()).any(|index| index.missing().next().is_some()) {
+        let reason = "is needed, because this folder has only some of the shards of the session's dataset";
+        return Err(TermsError::Unused { option: "--data", reason }.into());
+    }
     let tokenizer = match &options.tokenizer {
         None => parent.tokenizer(),
         Some(path) if are(terms.tokenizer.as_slice(), std::slice::from_ref(path))? => Some(path.clone()),

@@ -177,6 +177,22 @@ impl Charter {
         self.awaited(control) == 0
     }
 
+    /// Whether the session has begun and has not converged.
+    pub(crate) fn has_open_slots(&self, control: &ControlPage) -> bool {
+        self.has_begun(control) && !control.has_converged()
+    }
+
+    /// Whether training stops when the validation loss no longer improves: on a table, under rules 6, without an end.
+    #[doc(hidden)]
+    pub fn stops_early(&self) -> bool {
+        self.manifest.has_hashed_split() && self.manifest.stop_at.is_none()
+    }
+
+    /// Whether members may declare their noise.
+    pub(crate) fn takes_declarations(&self) -> bool {
+        self.manifest.rules >= STRICT_RULES
+    }
+
     /// Whether tokens are counted per round, so that more sites do not end the session sooner.
     pub fn counts_rounds(&self) -> bool {
         self.manifest.data.houses().is_some() || self.manifest.method.fedcompass().is_some()

@@ -159,6 +159,8 @@ pub enum Domain {
     GroupTicket = 23,
     /// A member's display name.
     DisplayName = 24,
+    /// A member's declaration about its training.
+    Declaration = 25,
 }
 
 /// Which session, and which generation of its committee, a statement belongs to.

@@ -8,8 +8,8 @@ use super::{Init, ModelError, Placement, Tensor, within};
 /// The most ranks that one member may stand for.
 pub(crate) const MAX_GROUP_SIZE: u16 = 256;
 
-/// This many parameters fit into the 8,000 pages that a manifest can name.
-const MAX_PARAMETERS: u64 = 2_000_000_000;
+/// A tensor's extent has 32 bits.
+const MAX_PARAMETERS: u64 = 4_000_000_000;
 
 /// A model whose architecture the protocol does not know. Its parameters are one flat tensor, and one sample counts as
 /// one token. The manifest's companion file lists the names and shapes of the tensors that it consists of.

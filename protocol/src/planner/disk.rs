@@ -7,6 +7,7 @@
 
 use super::{Circumstances, Pace, Role, control};
 use crate::agreed::manifest::Manifest;
+use crate::session::follow::writes::most_between_snapshots;
 
 /// Checkpoints that are kept, and one being written.
 const CHECKPOINTS: u64 = 3;
@@ -66,7 +67,8 @@ pub(super) fn disk(
     let a_day = written * DAY / height;
     let budget = around.writes_per_day as f64;
     let share = (budget - a_day).clamp(budget / 5.0, budget * 0.6) / 3.0;
-    let apart = (f64::from(manifest.snapshot_every) * height).max(snapshot / share * DAY);
+    let until_full = most_between_snapshots(snapshot as u64) as f64 / kept_per_slot * height;
+    let apart = (f64::from(manifest.snapshot_every) * height).max((snapshot / share * DAY).min(until_full));
     let download = snapshot / manifest.slowest_link as f64;
     let kept = (1.0 + 4.0 * download / apart).clamp(SNAPSHOTS.0, SNAPSHOTS.1);
     // A session without a token limit runs on after its learning rate schedule.

@@ -4,13 +4,26 @@
 //! The numbers describe `compute`'s CPU engine, which every peer has, since a follower evaluates with
 //! it.
 
-use crate::agreed::manifest::Manifest;
-use crate::model::{Family, Model};
+use crate::agreed::manifest::{Manifest, Optimizer};
+use crate::model::{Family, Model, Placement, Tensor};
+use crate::session::contribute::LARGE_MODEL;
 
 /// Parts of a batch that have gradients of their own.
 const SHARDS: u64 = 4;
+/// From this width on, a language model's threads share one set of activations.
+const LARGE_WIDTH: u32 = 512;
+/// The most positions of such a model's pass, unless one sample is longer.
+const LARGE_ROWS: u64 = 1024;
+/// The most values that the blocks keep for a backward pass. Beyond it, they keep their inputs and recompute the rest.
+const MOST_KEPT: u64 = 1 << 28;
 /// The model size from which the engine writes its part of a checkpoint directly to a file.
 pub const CHECKPOINTS_IN_FILES: u64 = 1 << 22;
+/// From this many parameters on, the engine frees its gradient while it encodes, merges or saves.
+const FREED_FROM: u64 = 1 << 24;
+/// From this many parameters on, a base model's blocks and its head are not mapped at the same time.
+const RELEASED_FROM: u64 = 1 << 30;
+/// The most freed memory that the allocator keeps.
+const MOST_KEPT_FREE: u64 = 100 << 20;
 /// The program, its threads' stacks and buffers, without a session.
 const PROGRAM: u64 = 60 << 20;
 
@@ -52,37 +65,36 @@ pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
     let blob = method.blob_bytes(fragment as usize);
     let arrays = manifest.arrays() as u64;
     let times = |count: u64, bytes: u64| count.saturating_mul(bytes);
-    // Of the next state only the fragment of the slot is new; it is computed on plain copies, with the mean.
+    // Of the next state only the fragment of the slot is new. It is computed on plain copies, with the mean.
     let members = u64::from(method.estimates().unwrap_or(0));
     let estimates = times(n, 4 * members);
     // With EF21, also plain copies of all estimates, and new pages for the counted members.
     let counted = members.min(u64::from(selected));
-    let candidate = times(fragment, 4 * (arrays + arrays + 1 + members + counted));
+    let candidate = times(fragment, 4 * (arrays + 1 + members + counted));
     let kept = if method.feedback().is_some() { 4 } else { 0 };
-    // The checkpoint record and its inputs: the residual, or the whole state for a small model.
-    let checkpoint = if n < CHECKPOINTS_IN_FILES { 2 * (12 + kept) } else { 4 + 2 * kept };
-    let checkpoint = times(n, checkpoint);
+    // What a checkpoint copies: everything for a small model, and otherwise at most the outer parameters.
+    let checkpoint = match n {
+        ..CHECKPOINTS_IN_FILES => 2 * (12 + kept),
+        _ if n < LARGE_MODEL || method.window() > 1 => 4,
+        _ => 0,
+    };
     let encoding = times(fragment, 8 + kept).saturating_add(blob);
-    let sent = if method.feedback().is_some() { times(fragment, 4) } else { 0 };
-    // Every fragment may be in flight, with its pending residual and its anchor.
-    let sent = if method.kept_in_theta().is_some() { times(n, 8) } else { sent };
+    // A contribution in flight has its pending residual, and perhaps an anchor. A peer alone waits for nobody.
+    let in_flight = if selected > 1 { n } else { fragment };
+    let sent = times(in_flight, if method.kept_in_theta().is_some() { 8 } else { kept });
     let window = u64::from(method.window());
     let returning = if window > 1 { times(blob, window + 1) } else { 0 };
     if let Some(method) = method.one_byte() {
         return forward_only(manifest, threads, method.blob_bytes().saturating_mul(u64::from(selected)));
     }
-    let adapted = manifest.model.language().filter(|model| model.adapters.is_some());
+    let base = base(manifest);
     // An external model's own state is in another process, and often on a GPU.
     let local = |bytes: u64| if manifest.model.is_external() { 0 } else { bytes };
     let held = [
         ("the program", PROGRAM),
-        (
-            "the model, whose adapters are trained",
-            times(adapted.map_or(0, |model| model.family.parameters()), 4),
-        ),
+        ("the model, whose adapters are trained", base),
         ("parameters", local(times(n, 4))),
-        // Both moments are there for every parameter; Muon leaves the second one of its matrices unused.
-        ("optimizer moments", local(times(n, 8))),
+        ("optimizer moments", local(times(moments(manifest), 4))),
         ("gradients", local(times(n, 4).saturating_add(tensors_in_work(manifest, threads)))),
         ("activations", activations(manifest, threads)),
         ("outer state", times(n, 4 * arrays)),
@@ -92,19 +104,51 @@ pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
         ("residual", times(n, kept).saturating_add(sent)),
         ("what was sent and may come back", returning),
     ];
+    let freed = if n >= FREED_FROM { local(times(n, 4)) } else { 0 };
     let passing = [
         ("candidate state", candidate),
-        // Its pages are shared until the state has moved on.
-        ("a snapshot being written", times(n, 4 * (arrays + counted))),
+        // It shares its pages with the state, except for a fragment that moves on meanwhile.
+        ("a snapshot being written", times(fragment, 4 * (arrays + counted))),
         ("a slot's contributions", times(blob, u64::from(selected))),
-        ("a checkpoint or contribution being written", local(checkpoint).max(encoding)),
+        (
+            "a checkpoint or contribution being written",
+            local(times(n, checkpoint)).max(encoding).saturating_sub(freed),
+        ),
     ];
     // Pages are allocated and freed constantly. Two real peers with gpt:small used a fifth more than the
-    // other items add up to.
-    let kept_free = sum(&held).saturating_add(sum(&passing)) / 5;
+    // other items add up to. Large blocks go back to the system at once.
+    let kept_free = (sum(&held).saturating_add(sum(&passing)) / 5).min(MOST_KEPT_FREE);
     let passing = passing.into_iter().chain([("what the allocator keeps", kept_free)]);
     let there = |(_, bytes): &(&str, u64)| *bytes > 0;
     Memory { held: held.into_iter().filter(there).collect(), passing: passing.filter(there).collect() }
+}
+
+/// The values of the optimizer's moments. Muon has only a first one for the blocks' matrices.
+fn moments(manifest: &Manifest) -> u64 {
+    let (model, all) = (&manifest.model, manifest.model.parameters().saturating_mul(2));
+    match manifest.training.optimizer {
+        Optimizer::Sgd => 0,
+        Optimizer::Muon { .. } if model.language().is_some_and(|model| model.adapters.is_none()) => {
+            let is_matrix =
+                |tensor: &Tensor| matches!(tensor.placement, Placement::Block(_)) && tensor.shape.len() == 2;
+            all - model.tensors().into_iter().filter(is_matrix).map(|tensor| tensor.len()).sum::<u64>()
+        }
+        _ => all,
+    }
+}
+
+/// The part of a frozen base model that is mapped from its file at once. Without a file, it is assumed to have 32 bits.
+fn base(manifest: &Manifest) -> u64 {
+    let Some(model) = manifest.model.language().filter(|model| model.adapters.is_some()) else { return 0 };
+    let parameters = model.family.parameters();
+    let file = manifest.origin.base().map_or(parameters.saturating_mul(4), |file| file.length);
+    if parameters < RELEASED_FROM {
+        return file;
+    }
+    let Blocks { width, vocabulary, .. } = Blocks::of(&model.family);
+    let table = 2 * width * u64::from(vocabulary);
+    let tables = if matches!(model.family, Family::Decoder(shape) if !shape.tied) { 2 } else { 1 };
+    file.saturating_sub(tables * table).max(table)
 }
 
 /// The memory of a session that trains with forward passes only.
@@ -123,22 +167,42 @@ fn forward_only(manifest: &Manifest, threads: u32, contributions: u64) -> Memory
         ("a snapshot being written", times(4)),
         ("a slot's contributions", contributions),
     ];
-    let kept_free = (sum(&held) + sum(&passing)) / 5;
+    let kept_free = ((sum(&held) + sum(&passing)) / 5).min(MOST_KEPT_FREE);
     let passing = passing.into_iter().chain([("what the allocator keeps", kept_free)]);
     Memory { held: held.into(), passing: passing.collect() }
 }
 
 /// Activations of one layer's forward pass, for each thread.
 fn one_layer(manifest: &Manifest, threads: u32) -> u64 {
-    let all = activations(manifest, threads);
-    match manifest.model.is_of_texts() {
-        true => all / u64::from(manifest.model.layers().max(1)),
-        false => all,
+    match manifest.model.language() {
+        Some(model) => {
+            let (rows, blocks) = (rows(manifest), Blocks::of(&model.family));
+            let values = (blocks.kept + blocks.passing)
+                .saturating_mul(rows)
+                .saturating_add(logits(blocks.vocabulary, rows));
+            values.saturating_mul(4 * workers(manifest, threads))
+        }
+        None => activations(manifest, threads),
     }
+}
+
+fn is_large(model: &Model) -> bool {
+    model.language().is_some_and(|model| Blocks::of(&model.family).width >= LARGE_WIDTH.into())
+}
+
+/// The positions or table rows of one pass.
+fn rows(manifest: &Manifest) -> u64 {
+    let (batch, context) = (u64::from(manifest.training.batch), u64::from(manifest.model.context()));
+    let parts = match is_large(&manifest.model) {
+        true => batch.div_ceil((LARGE_ROWS / context.max(1)).max(1)),
+        false => SHARDS.min(batch),
+    };
+    batch.div_ceil(parts.max(1)).saturating_mul(context)
 }
 
 /// Threads that each have a part of a batch.
 fn workers(manifest: &Manifest, threads: u32) -> u64 {
+    let threads = if is_large(&manifest.model) { 1 } else { threads };
     SHARDS.min(u64::from(manifest.training.batch)).min(threads.into()).max(1)
 }
 
@@ -146,27 +210,23 @@ fn workers(manifest: &Manifest, threads: u32) -> u64 {
 fn tensors_in_work(manifest: &Manifest, threads: u32) -> u64 {
     let model = &manifest.model;
     // In a language model, that is the token embedding.
-    let width =
-        model.language().filter(|language| language.adapters.is_none()).map(|language| {
-            match language.family {
-                Family::Gpt(shape) => shape.width,
-                Family::Decoder(shape) => shape.width,
-            }
-        });
-    let table = width.zip(model.vocabulary()).map(|(width, tokens)| u64::from(width) * u64::from(tokens));
+    let whole = model
+        .language()
+        .filter(|language| language.adapters.is_none())
+        .map(|language| Blocks::of(&language.family));
+    let table = whole.map(|blocks| blocks.width * u64::from(blocks.vocabulary));
     let largest = table.unwrap_or(u64::MAX);
     largest.min(model.parameters()).saturating_mul(4 * workers(manifest, threads))
 }
 
 /// The activations kept for the backward pass, for each thread that has a part of the batch.
 fn activations(manifest: &Manifest, threads: u32) -> u64 {
-    let batch = u64::from(manifest.training.batch);
-    let (parts, workers) = (SHARDS.min(batch).max(1), workers(manifest, threads));
-    let rows = batch.div_ceil(parts).saturating_mul(u64::from(manifest.model.context()));
+    let (rows, workers) = (rows(manifest), workers(manifest, threads));
     let values = match manifest.model {
-        Model::Gpt(_) | Model::Llama(_) | Model::Language(_) | Model::TokenRows(_) => {
-            manifest.model.language().map_or(0, |model| of_texts(&model.family, rows))
-        }
+        Model::Gpt(_) | Model::Llama(_) | Model::Language(_) | Model::TokenRows(_) => manifest
+            .model
+            .language()
+            .map_or(0, |model| of_texts(&model.family, rows, model.adapters.is_some())),
         Model::Mlp(shape) => {
             let hidden = u64::from(shape.layers).saturating_mul(u64::from(shape.hidden));
             (2 * hidden + u64::from(shape.inputs) + 2 * u64::from(shape.classes)).saturating_mul(rows)
@@ -187,27 +247,46 @@ fn activations(manifest: &Manifest, threads: u32) -> u64 {
     values.saturating_mul(4).saturating_mul(workers)
 }
 
-/// The activations of a language model for `rows` positions.
-fn of_texts(family: &Family, rows: u64) -> u64 {
-    let (row, vocabulary) = match family {
-        Family::Gpt(shape) => {
-            let (layers, width) = (u64::from(shape.layers), u64::from(shape.width));
-            let row = (12 * layers + 16).saturating_mul(width) + 2 * layers * u64::from(shape.heads);
-            (row, shape.vocabulary)
-        }
-        Family::Decoder(shape) => {
-            let (width, hidden) = (u64::from(shape.width), u64::from(shape.hidden));
-            // Besides the blocks' activations: the final norm, the gradients being propagated, and the
-            // feed-forward gradients.
-            let passing = 4 * width + 5 * hidden;
-            (u64::from(shape.layers) * shape.kept_by_block() + passing, shape.vocabulary)
-        }
-    };
-    row.saturating_mul(rows).saturating_add(logits(vocabulary, rows))
+/// The sizes of a language model that determine its activations.
+struct Blocks {
+    layers: u64,
+    width: u64,
+    vocabulary: u32,
+    /// The values per position that one block keeps for the backward pass.
+    kept: u64,
+    /// The values per position of the final norm and of the gradients being propagated.
+    passing: u64,
 }
 
-/// Logits and their gradient, of this many rows at a time.
+impl Blocks {
+    fn of(family: &Family) -> Blocks {
+        match family {
+            Family::Gpt(shape) => {
+                let width = u64::from(shape.width);
+                let (kept, passing) = (12 * width + 2 * u64::from(shape.heads), 16 * width);
+                Blocks { layers: shape.layers.into(), width, vocabulary: shape.vocabulary, kept, passing }
+            }
+            Family::Decoder(shape) => {
+                let width = u64::from(shape.width);
+                let (kept, passing) = (shape.kept_by_block(), 4 * width + 5 * u64::from(shape.hidden));
+                Blocks { layers: shape.layers.into(), width, vocabulary: shape.vocabulary, kept, passing }
+            }
+        }
+    }
+}
+
+/// The activations of a language model for `rows` positions.
+fn of_texts(family: &Family, rows: u64, is_frozen: bool) -> u64 {
+    let Blocks { layers, width, vocabulary, kept, passing } = Blocks::of(family);
+    let everything = layers.saturating_mul(kept);
+    let kept = if everything.saturating_mul(rows) > MOST_KEPT { layers * width + kept } else { everything };
+    // A trained head also needs a transposed copy of the logits' gradient.
+    let logits = logits(vocabulary, rows) * if is_frozen { 1 } else { 2 };
+    kept.saturating_add(passing).saturating_mul(rows).saturating_add(logits)
+}
+
+/// The logits of one block of rows.
 fn logits(vocabulary: u32, rows: u64) -> u64 {
     let vocabulary = u64::from(vocabulary.max(1));
-    2 * ((1 << 18) / vocabulary).max(256).min(rows).saturating_mul(vocabulary)
+    ((1 << 18) / vocabulary).max(256).min(rows).saturating_mul(vocabulary)
 }

@@ -375,6 +375,22 @@ pub enum Event {
     Waiting(Waiting),
     /// Something is wrong that the session survives.
     Warning(String),
+    /// A table model's metrics on the validation rows of this many sites together. The driver reports it.
+    #[doc(hidden)]
+    Validated {
+        /// The number of sites.
+        sites: usize,
+        /// The metrics.
+        metrics: super::message::Validation,
+    },
+    /// A member has declared that it adds noise. The driver reports it.
+    #[doc(hidden)]
+    AddsNoise {
+        /// The member.
+        member: PeerKey,
+        /// Its differential privacy.
+        noise: crate::agreed::membership::Noise,
+    },
     /// Catching up: blocks or pages to go.
     CatchingUp {
         /// Our height.

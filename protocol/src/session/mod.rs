@@ -17,7 +17,7 @@
 //! | [`collect`] | tracks open slots, fetches blobs, decides when to stop waiting | `Announce`, `RoundKey`, `Unmask`, `DropOut`, `Finding`, `BlobStored`, `BlobFailed` |
 //! | [`contribute`] | trains, encodes, pushes and announces | `WorkDone`, `Pushed`, `HeldOut` |
 //! | [`one_byte`] | sequences and follows batches of steps | `Samples`, `List` |
-//! | [`decide`] | proposes, checks and votes | `Propose`, `Vote`, `Candidate`, `Join`, `Leave`, `Stand`, `Presence`, `Revoke`, `Reset` |
+//! | [`decide`] | proposes, checks and votes | `Propose`, `Vote`, `Candidate`, `Join`, `Leave`, `Stand`, `Declare`, `Presence`, `Revoke`, `Reset` |
 //! | [`follow`] | applies blocks, catches up, keeps snapshots | `Block`, `Blocks`, `Head`, `Snapshot`, `Assembled`, `Circle`, `Pieces` |
 //! | `participation` | joins, stands for election, leaves, ends | `Command` |
 //! | `restart` | replays the disk, finds out what the key signed, repairs the state | `Statements`, `GetStatements`, `StateDamaged`, `Reloaded` |
@@ -275,6 +275,7 @@ impl Session {
         let some = [
             join,
             stand,
+            participation.declaring.timeout(cx, restart.readiness()),
             spread,
             follow.swarm.timeout(),
             follow.catch_up.next_timeout(),
@@ -353,6 +354,7 @@ impl Session {
             Message::Join(join) => decide.pending.join_received(cx, join),
             Message::Leave(leave) => decide.pending.leave_received(cx, leave),
             Message::Stand(statement) => decide.pending.stand_received(cx, statement),
+            Message::Declare(statement) => decide.pending.declaration_received(cx, statement),
             Message::Presence(presence) => decide.elections.presence_received(cx, from, presence),
             Message::Reset(reset) => self.reset_received(now, from, reset),
             Message::Revoke(statement) => decide.pending.revocation_received(cx, statement),
@@ -406,6 +408,7 @@ impl Session {
             | Message::Peers(_)
             | Message::Credit(_)
             | Message::DialBack
+            | Message::Validation(_)
             | Message::Show(_)
             | Message::Redeemed { .. }
             | Message::Refused => {}
@@ -415,7 +418,13 @@ impl Session {
     fn command(&mut self, now: Time, command: Command) {
         match command {
             Command::Pause => self.contribute.training.set_paused(true, &self.cx.state),
-            Command::Resume => self.contribute.training.set_paused(false, &self.cx.state),
+            Command::Resume => {
+                // A limit that lifts its own pause must not restart a session that has converged.
+                if self.cx.state.control.has_converged() && !self.contribute.training.is_paused() {
+                    self.participation.declaring.conclude(&self.cx, false);
+                }
+                self.contribute.training.set_paused(false, &self.cx.state);
+            }
             Command::VoteAgain => {
                 if self.restart.lift_bar(&mut self.cx, &mut self.contribute.training) {
                     self.listen(now, Vec::new());

@@ -22,6 +22,7 @@ HERE = Path(__file__).parent
 CONTENDERS = [
     "driftless {}",
     'driftless {"method": "tern-loco"}',
+    'driftless {"method": "tern-loco", "codec": "ternary-640"}',
     'torchft {"outer_learning_rate": 1.0, "outer_momentum": 0.5}',
     'hivemind {"compression": "Float16Compression"}',
 ]

@@ -1,5 +1,6 @@
 //! Creates the engines for replaying a recorded session, and rejects sessions that cannot be replayed.
 
+use driftless_compute::shards::Index;
 use driftless_protocol::agreed::manifest::{Origin, Pacing};
 
 use super::ReplayError;
@@ -46,6 +47,10 @@ impl Engines<'_> {
         }
         if manifest.tokenizer.is_some() {
             return no("it has a tokenizer, and only byte-level text is supported");
+        }
+        let lacks_shards = |path: &_| Index::open(path).is_ok_and(|index| index.missing().next().is_some());
+        if folder.texts().iter().any(|path| lacks_shards(path)) {
+            return no("this folder has only some of the dataset's shards; use the creator's folder");
         }
         Ok(Engines { folder })
     }

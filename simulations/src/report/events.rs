@@ -64,5 +64,7 @@ fn object(event: &Event) -> Value {
         Event::CatchingUp { height, target } => {
             json!({"event": "catching_up", "height": height, "target": target})
         }
+        // Only the node's driver reports these.
+        Event::Validated { .. } | Event::AddsNoise { .. } => json!({"event": "driver"}),
     }
 }

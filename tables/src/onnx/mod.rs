@@ -55,9 +55,9 @@ pub enum Layer {
 /// Encodes the model as an ONNX file. `about` becomes its metadata.
 #[must_use]
 pub fn onnx(schema: &Schema, layers: &[Layer], about: &[(&str, String)]) -> Vec<u8> {
-    let mut writer = Writer::default();
+    let mut writer = Writer { schema, graph: Graph::default(), names: 0 };
     let parts: Vec<String> =
-        schema.columns.iter().map(|column| writer.column(&column.name, &column.holds)).collect();
+        schema.columns.iter().filter_map(|column| writer.column(&column.name, &column.holds)).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     let mut last = writer.node("Concat", &parts, vec![int("axis", 1)]);
     for layer in layers {
@@ -77,8 +77,18 @@ pub fn onnx(schema: &Schema, layers: &[Layer], about: &[(&str, String)]) -> Vec<
     model.encode_to_vec()
 }
 
-#[derive(Default)]
-struct Writer {
+/// The name of an output or another value in the graph: `name`, with underscores appended while a column has it.
+#[must_use]
+pub fn output_name(schema: &Schema, name: &str) -> String {
+    let mut name = name.to_owned();
+    while schema.columns.iter().any(|column| column.name == name) {
+        name.push('_');
+    }
+    name
+}
+
+struct Writer<'s> {
+    schema: &'s Schema,
     graph: Graph,
     names: usize,
 }
@@ -105,11 +115,11 @@ fn value(name: &str, elem_type: i32, sizes: &[Option<i64>]) -> Value {
     Value { name: name.into(), kind: Some(format::Kind { tensor: Some(TensorKind { elem_type, shape }) }) }
 }
 
-impl Writer {
+impl Writer<'_> {
     /// A name that no column has.
     fn name(&mut self) -> String {
         self.names += 1;
-        format!("/{}", self.names)
+        output_name(self.schema, &format!("/{}", self.names))
     }
 
     fn add(
@@ -149,14 +159,15 @@ impl Writer {
         self.node("Where", &[&missing, &zero, &within], Vec::new())
     }
 
-    /// A column's input, as the model takes it.
-    fn column(&mut self, name: &str, kind: &Kind) -> String {
+    /// A column's input, as the model takes it, if it is one.
+    fn column(&mut self, name: &str, kind: &Kind) -> Option<String> {
         let words = match kind {
             Kind::Number(scale) | Kind::Date(scale) => {
                 self.graph.input.push(value(name, FLOAT, &[None, Some(1)]));
-                return self.scaled(name, scale);
+                return Some(self.scaled(name, scale));
             }
             Kind::Category(words) => words,
+            Kind::Group | Kind::Ignored => return None,
         };
         self.graph.input.push(value(name, STRING, &[None, Some(1)]));
         // Include the other spellings of each category, where they are unambiguous.
@@ -169,8 +180,11 @@ impl Writer {
                 }
             }
         }
+        // An empty string is a missing value.
+        keys.push((String::new(), -1.0));
         let (keys, positions): (Vec<String>, Vec<f32>) = keys.into_iter().unzip();
-        let none = Attribute { name: "default_float".into(), f: -1.0, kind: 1, ..Attribute::default() };
+        let unlisted = words.iter().position(|word| word == Schema::OTHER).map_or(-1.0, |other| other as f32);
+        let none = Attribute { name: "default_float".into(), f: unlisted, kind: 1, ..Attribute::default() };
         let positions =
             Attribute { name: "values_floats".into(), floats: positions, kind: 6, ..Attribute::default() };
         let position = self.name();
@@ -183,7 +197,7 @@ impl Writer {
         );
         let all = self.floats(&[1, words.len()], (0..words.len()).map(|position| position as f32).collect());
         let same = self.node("Equal", &[&position, &all], Vec::new());
-        self.node("Cast", &[&same], vec![int("to", FLOAT.into())])
+        Some(self.node("Cast", &[&same], vec![int("to", FLOAT.into())]))
     }
 
     fn layer(&mut self, layer: &Layer, input: &str) -> String {
@@ -222,25 +236,25 @@ impl Writer {
     }
 
     fn outputs(&mut self, target: &Target, last: &str) {
+        let [class, probabilities, number] =
+            ["class", "probabilities", "value"].map(|name| output_name(self.schema, name));
         match target {
             Target::Classes(names) => {
                 let count = names.len() as i64;
-                self.add("Softmax", "", &[last], vec![int("axis", 1)], "probabilities".into());
+                self.add("Softmax", "", &[last], vec![int("axis", 1)], probabilities.clone());
                 let likeliest = self.node("ArgMax", &[last], vec![int("axis", 1), int("keepdims", 0)]);
                 let keys: Vec<i64> = (0..count).collect();
                 let names = vec![ints("keys_int64s", &keys), strings("values_strings", names)];
-                self.add("LabelEncoder", LEARNING, &[&likeliest], names, "class".into());
-                self.graph.output = vec![
-                    value("class", STRING, &[None]),
-                    value("probabilities", FLOAT, &[None, Some(count)]),
-                ];
+                self.add("LabelEncoder", LEARNING, &[&likeliest], names, class.clone());
+                self.graph.output =
+                    vec![value(&class, STRING, &[None]), value(&probabilities, FLOAT, &[None, Some(count)])];
             }
             Target::Value(scale) => {
                 let (spread, middle) =
                     (self.floats(&[], vec![scale.spread]), self.floats(&[], vec![scale.middle]));
                 let wide = self.node("Mul", &[last, &spread], Vec::new());
-                self.add("Add", "", &[&wide, &middle], Vec::new(), "value".into());
-                self.graph.output = vec![value("value", FLOAT, &[None, Some(1)])];
+                self.add("Add", "", &[&wide, &middle], Vec::new(), number.clone());
+                self.graph.output = vec![value(&number, FLOAT, &[None, Some(1)])];
             }
         }
     }
@@ -261,7 +275,7 @@ mod tests {
             label: Label { name: "again".into(), holds: Target::Classes(vec!["no".into(), "yes".into()]) },
             gaps: Gaps::Refused,
             balanced: false,
-            columns: vec![column("age", Kind::Number(scale)), column("sex", Kind::Category(words))],
+            columns: vec![column("class", Kind::Number(scale)), column("/1", Kind::Category(words))],
         };
         let dense = Layer::Dense { weight: vec![0.5; 6], bias: vec![0.0; 2] };
         let bytes = onnx(&schema, &[dense], &[("session", "abc".into())]);
@@ -270,12 +284,13 @@ mod tests {
         let graph = model.graph.unwrap();
         let inputs: Vec<&str> = graph.input.iter().map(|input| input.name.as_str()).collect();
         let outputs: Vec<&str> = graph.output.iter().map(|output| output.name.as_str()).collect();
-        assert_eq!((inputs, outputs), (vec!["age", "sex"], vec!["class", "probabilities"]));
-        // Every node's inputs are defined before it.
+        assert_eq!((inputs, outputs), (vec!["class", "/1"], vec!["class_", "probabilities"]));
+        // Every node's inputs are defined before it, and no name is defined twice.
         let mut known: Vec<&str> = graph.input.iter().map(|input| input.name.as_str()).collect();
         known.extend(graph.initializer.iter().map(|tensor| tensor.name.as_str()));
         for node in &graph.node {
             assert!(node.input.iter().all(|input| known.contains(&input.as_str())), "{node:?}");
+            assert!(node.output.iter().all(|output| !known.contains(&output.as_str())), "{node:?}");
             known.extend(node.output.iter().map(String::as_str));
         }
     }

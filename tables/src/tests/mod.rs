@@ -1,15 +1,22 @@
 //! Test fixtures: one table, and helpers that save it in many formats.
 
+mod columns;
+mod dialects;
 mod forms;
 mod garbage;
 mod oversized;
 mod schemas;
+mod sites;
+mod splits;
 
 use std::path::PathBuf;
 
 use driftless_protocol::agreed::manifest::{Gaps, Schema};
 
-use crate::{Described, Encoded, SchemaOptions, TableError, describe, read};
+use crate::{
+    Choices, Described, Encoded, Profile, Reading, SchemaOptions, TableError, describe, describe_as, read,
+    read_as,
+};
 
 /// Files in a folder of their own.
 struct Folder(tempfile::TempDir);
@@ -37,6 +44,37 @@ impl Folder {
     fn read(&self, name: &str, content: impl AsRef<[u8]>, schema: &Schema) -> Result<Encoded, TableError> {
         read(&[self.file(name, content)], schema)
     }
+}
+
+/// Infers a schema under rules 6. Also returns the advice, as one text.
+fn infer(content: &str, choices: &Choices) -> Result<(Described, String), TableError> {
+    let (folder, options) = (Folder::new(), SchemaOptions::default());
+    let (described, advice) =
+        describe_as(&[folder.file("a.csv", content)], &options, choices, &Reading::default())?;
+    Ok((described, advice.join("\n")))
+}
+
+/// Encodes a table under rules 6. Also returns what its site is told.
+fn encode(content: &str, schema: &Schema) -> Result<(Encoded, String), TableError> {
+    let folder = Folder::new();
+    let files = [folder.file("b.csv", content)];
+    let profile = Profile::read(&files, schema, &Reading::default(), true)?;
+    let lines = [profile.notes(), profile.warnings(), profile.rare_class().into_iter().collect()].concat();
+    Ok((read_as(&files, schema, &Reading::default())?, lines.join("\n")))
+}
+
+/// A table of this many rows.
+fn lines(header: &str, rows: usize, row: impl Fn(usize) -> String) -> String {
+    std::iter::once(header.to_owned()).chain((0..rows).map(row)).map(|line| line + "\n").collect()
+}
+
+/// An age and a label that no test is about.
+fn rest(at: usize) -> String {
+    format!("{}.5,{}", 30 + at * 7 % 47, ["no", "yes"][at % 2])
+}
+
+fn private() -> Choices {
+    Choices { private: true, ..Choices::default() }
 }
 
 fn gaps(gaps: Gaps) -> SchemaOptions {

@@ -145,10 +145,11 @@ mod tests {
     #[test]
     fn a_shared_string_counts_for_every_cell_before_it_is_copied() {
         let limit = 1 << 20;
-        assert_eq!(Workbook::read(&workbook(1000, 0), limit).unwrap().most_rows(), 1000);
-        assert_eq!(Workbook::read(&workbook(10, 1), limit).unwrap().most_rows(), 10);
+        let read = |bytes: &[u8]| Workbook::read(bytes, limit, &crate::Reading::default());
+        assert_eq!(read(&workbook(1000, 0)).unwrap().most_rows(), 1000);
+        assert_eq!(read(&workbook(10, 1)).unwrap().most_rows(), 10);
         assert!(!fits(&workbook(1000, 1), limit));
-        assert_eq!(Workbook::read(&workbook(1000, 1), limit).unwrap_err(), TOO_LARGE);
+        assert_eq!(read(&workbook(1000, 1)).unwrap_err(), TOO_LARGE);
     }
 
     #[test]

@@ -52,7 +52,7 @@ fn names_of_people_stay_out_of_a_private_manifest() {
         let patient = char::from(b'a' + (at % 20) as u8);
         format!("Patient {patient},{},{}\n", ["north", "south", "west"][at % 3], ["ill", "well"][at % 7 % 2])
     };
-    std::fs::write(&table, format!("patient,unit,label\n{}", (0..100).map(row).collect::<String>())).unwrap();
+    std::fs::write(&table, format!("tag,unit,label\n{}", (0..100).map(row).collect::<String>())).unwrap();
     let new = ["new", "ward", "--data", text(&table), "--print-manifest", "--dir", text(folder.path())];
     assert!(run(new).done().contains("Patient a"));
     let private = run(new.iter().chain(&["--private"]));

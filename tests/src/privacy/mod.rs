@@ -1,8 +1,10 @@
-//! Private data, privacy budgets, the audit, and what a joiner requires.
+//! Private data, privacy budgets, the audit, and what a joiner requires. Validation of private tables.
 
 mod budget;
 mod creating;
 mod joining;
+mod records;
+mod validation;
 
 use std::path::PathBuf;
 
@@ -23,9 +25,13 @@ struct Site {
 
 impl Site {
     fn new() -> Site {
+        Site::with(&patients(["age", "dose", "risk"], 0..100, 40))
+    }
+
+    fn with(rows: &str) -> Site {
         let folder = tempfile::tempdir().unwrap();
         let [dir, table] = ["data", "ward.csv"].map(|name| folder.path().join(name));
-        std::fs::write(&table, patients(["age", "dose", "risk"], 0..100, 40)).unwrap();
+        std::fs::write(&table, rows).unwrap();
         Site { folder, dir, table }
     }
 
@@ -67,6 +73,25 @@ impl Site {
     fn key(&self) -> String {
         self.last_line("identity")["key"].as_str().unwrap().to_owned()
     }
+}
+
+/// Patients with six lab values that are uniform in 0 to 100. They are ill if the first two exceed the third by 50, or by lot if
+/// `is_random`. Each has `visits` nearly equal rows.
+fn labs(patients: std::ops::Range<u64>, visits: u64, is_random: bool) -> String {
+    let rows = patients.flat_map(|patient| {
+        let drawn = driftless_protocol::Hash::of(&patient.to_le_bytes()).0.map(|byte| f64::from(byte) / 2.56);
+        let is_ill = if is_random { drawn[9] > 50.0 } else { drawn[0] + drawn[1] > drawn[2] + 50.0 };
+        (0..visits).map(move |visit| {
+            let values: Vec<String> =
+                drawn[..6].iter().map(|value| format!("{:.1}", value + 0.1 * visit as f64)).collect();
+            format!("P{patient},{},{}\n", values.join(","), if is_ill { "ill" } else { "well" })
+        })
+    });
+    std::iter::once("patient,a,b,c,d,e,f,outcome\n".to_owned()).chain(rows).collect()
+}
+
+fn accuracy(evaluated: &Value) -> f64 {
+    evaluated["quality"]["accuracy"].as_f64().unwrap()
 }
 
 #[track_caller]

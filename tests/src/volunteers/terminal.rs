@@ -13,7 +13,9 @@ fn only_the_last_block_is_printed_unless_verbose() {
         assert!(outcome.stderr.contains("plays: ") && outcome.stderr.contains("my share"), "{outcome:?}");
         let text = outcome.done();
         assert!(text.contains("validation loss") && text.contains("the session is complete"), "{text}");
-        text.lines().filter(|line| line.starts_with("block ")).count()
+        let height = |line: &str| line.strip_prefix("block ")?.split_once(':')?.0.parse().ok();
+        text.lines().filter_map(height).collect::<Vec<usize>>()
     });
-    assert!(calm == 1 && verbose > 10, "{calm} {verbose}");
+    assert!(calm.len() == 1 && calm[0] > 1, "{calm:?}");
+    assert!(verbose.len() > 1 && verbose.iter().copied().eq(1..=verbose.len()), "{verbose:?}");
 }

@@ -1,5 +1,6 @@
 //! The backward pass of a Llama-style model, from the last norm to the embeddings, into one flat gradient buffer.
 
+use super::forward::recompute;
 use super::{Decoder, heads};
 use crate::cpu::activations::{Activations, Keep, Rows};
 use crate::cpu::adapters::Outputs;
@@ -10,8 +11,8 @@ use crate::cpu::rms_norm::rms_norm_backward;
 use crate::cpu::swiglu::swiglu_backward;
 use crate::model::BlockAdapters;
 
-/// Computes the gradients from that of the last norm in `narrow`, after a [`forward`](super::forward()) that kept
-/// everything. The embeddings' gradients are left in the rows of `running`.
+/// Computes the gradients from that of the last norm in `narrow`, after a [`forward`](super::forward()) for
+/// training. The embeddings' gradients are left in the rows of `running`.
 pub(crate) fn backward(
     model: Decoder<'_>,
     rows: Rows,
@@ -19,10 +20,11 @@ pub(crate) fn backward(
     gradients: &mut Gradients<'_, '_>,
 ) {
     let (c, r, layers) = (model.shape.width, rows.count(), model.shape.layers);
-    debug_assert_eq!(a.keep, Keep::Everything, "a backward pass after a forward pass that kept too little");
+    debug_assert_ne!(a.keep, Keep::Latest, "the forward pass kept too little for a backward pass");
     a.running[..r * c].fill(0.0);
     for layer in (0..layers).rev() {
         stage_backward(model, 2 * layer + 2, r, a, gradients);
+        recompute(model, layer, rows, a);
         feed_forward_branch(model, layer, r, a, gradients);
         stage_backward(model, 2 * layer + 1, r, a, gradients);
         attention_branch(model, layer, rows, a, gradients);
@@ -42,8 +44,8 @@ fn stage_backward(
     let gain = model.gain(stage);
     let [mut of_gain] = gradients.of_vectors([gain]);
     rms_norm_backward(
-        &a.residual[stage * a.rows * c..][..r * c],
-        &a.inverse[stage * a.rows..][..r],
+        &a.residual[a.keep.stage(stage) * a.rows * c..][..r * c],
+        &a.inverse[a.keep.stage(stage) * a.rows..][..r],
         model.get(gain),
         &a.narrow[..r * c],
         &mut a.running[..r * c],
@@ -70,12 +72,12 @@ fn feed_forward_branch(
         let (contract, running) = (&adapted.blocks[layer].contract, Outputs::new(&a.running, r, c));
         adapted.back(contract, running, &mut wide[hidden..], 2 * hidden, &mut a.low);
     }
-    let expanded = &a.expanded[layer * a.rows * 2 * hidden..][..r * 2 * hidden];
+    let expanded = &a.expanded[a.keep.layer(layer) * a.rows * 2 * hidden..][..r * 2 * hidden];
     let active = &mut a.active[..r * hidden];
     swiglu_backward(expanded, hidden, active, wide);
 
     let active = Matrix::new(active, r, hidden, hidden);
-    let normed = Matrix::new(&a.normed[(2 * layer + 1) * a.rows * c..], r, c, c);
+    let normed = Matrix::new(&a.normed[a.keep.stage(2 * layer + 1) * a.rows * c..], r, c, c);
     let product = Matrix::new(wide, r, 2 * hidden, 2 * hidden);
     multiply(&mut a.narrow, c, Write::Replace, 1.0, product, model.matrix(&block.expand, c));
     match model.adapted {
@@ -104,7 +106,7 @@ fn attention_branch(
 ) {
     let (c, r, row) = (model.shape.width, rows.count(), model.shape.qkv_width());
     let (all, block) = (model.shape.attended(), &model.layout.blocks[layer]);
-    let attended = Matrix::new(&a.attended[layer * a.rows * all..], r, all, all);
+    let attended = Matrix::new(&a.attended[a.keep.layer(layer) * a.rows * all..], r, all, all);
     let running = Matrix::new(&a.running, r, c, c);
     multiply(&mut a.narrow, all, Write::Replace, 1.0, running, model.matrix(&block.projection, all));
     match model.adapted {
@@ -122,7 +124,7 @@ fn attention_branch(
     a.attend_backward(layer, rows);
     heads::complete_backward(model, layer, rows, a, gradients);
     let wide = &a.wide_gradient[..r * row];
-    let normed = Matrix::new(&a.normed[2 * layer * a.rows * c..], r, c, c);
+    let normed = Matrix::new(&a.normed[a.keep.stage(2 * layer) * a.rows * c..], r, c, c);
     let product = Matrix::new(wide, r, row, row);
     multiply(&mut a.narrow, c, Write::Replace, 1.0, product, model.matrix(&block.qkv, c));
     match model.adapted {

@@ -1,7 +1,7 @@
 //! The forward pass of a Llama-style model, up to the final norm.
 
 use super::{Decoder, heads};
-use crate::cpu::activations::{Activations, Keep, Rows, part, two_parts};
+use crate::cpu::activations::{Activations, Keep, Rows, two_parts};
 use crate::cpu::matmul::Matrix;
 use crate::cpu::rms_norm::{residual_rms_norm, rms_norm};
 use crate::cpu::swiglu::swiglu;
@@ -11,19 +11,37 @@ use crate::cpu::swiglu::swiglu;
 pub(crate) fn forward(model: Decoder<'_>, tokens: &[u32], rows: Rows, keep: Keep, a: &mut Activations) {
     a.keep = keep;
     let (c, r) = (model.shape.width, rows.count());
-    let table = model.get(&model.layout.tokens);
+    let table = model.matrix(&model.layout.tokens, c);
     for (&token, out) in tokens.iter().zip(a.residual.chunks_exact_mut(c)) {
-        out.copy_from_slice(&table[part(token as usize, c)]);
+        table.copy_row(token as usize, out);
     }
     if let Some(added) = model.adapted.and_then(|adapted| adapted.embedding) {
         added.embed(tokens, &mut a.residual);
     }
-    let (gain, epsilon) = (model.get(model.gain(0)), model.shape.norm_epsilon());
-    rms_norm(&a.residual[..r * c], gain, epsilon, &mut a.normed[..r * c], &mut a.inverse[..r]);
+    normalise_input(model, 0, r, a);
     for layer in 0..model.shape.layers {
+        a.keep_input(layer, r * c);
         attention_branch(model, layer, rows, a);
-        feed_forward_branch(model, layer, r, a);
+        expand(model, layer, r, a);
+        contract(model, layer, r, a);
     }
+}
+
+/// Restores what the backward pass needs of a block, if only its input was kept.
+pub(super) fn recompute(model: Decoder<'_>, layer: usize, rows: Rows, a: &mut Activations) {
+    if a.keep == Keep::Inputs {
+        a.restore_input(layer, rows.count() * model.shape.width);
+        normalise_input(model, layer, rows.count(), a);
+        attention_branch(model, layer, rows, a);
+        expand(model, layer, rows.count(), a);
+    }
+}
+
+/// Normalises a block's input, which is in the first stage's buffer.
+fn normalise_input(model: Decoder<'_>, layer: usize, r: usize, a: &mut Activations) {
+    let (c, gain, epsilon) =
+        (model.shape.width, model.get(model.gain(2 * layer)), model.shape.norm_epsilon());
+    rms_norm(&a.residual[..r * c], gain, epsilon, &mut a.normed[..r * c], &mut a.inverse[..r]);
 }
 
 fn attention_branch(model: Decoder<'_>, layer: usize, rows: Rows, a: &mut Activations) {
@@ -48,7 +66,8 @@ fn attention_branch(model: Decoder<'_>, layer: usize, rows: Rows, a: &mut Activa
     add_branch(model, 2 * layer + 1, r, a);
 }
 
-fn feed_forward_branch(model: Decoder<'_>, layer: usize, r: usize, a: &mut Activations) {
+/// The feed-forward part before its activation.
+fn expand(model: Decoder<'_>, layer: usize, r: usize, a: &mut Activations) {
     let (c, hidden) = (model.shape.width, model.shape.hidden);
     let block = &model.layout.blocks[layer];
     let stage = 2 * layer + 1;
@@ -58,14 +77,20 @@ fn feed_forward_branch(model: Decoder<'_>, layer: usize, r: usize, a: &mut Activ
     if let Some(adapted) = model.adapted {
         adapted.forward(&adapted.blocks[layer].expand, normed, expanded, 2 * hidden, &mut a.low);
     }
-    swiglu(expanded, hidden, &mut a.active[..r * hidden]);
+}
 
+/// The rest of the feed-forward part.
+fn contract(model: Decoder<'_>, layer: usize, r: usize, a: &mut Activations) {
+    let (c, hidden) = (model.shape.width, model.shape.hidden);
+    let block = &model.layout.blocks[layer];
+    let expanded = &a.expanded[a.keep.layer(layer) * a.rows * 2 * hidden..][..r * 2 * hidden];
+    swiglu(expanded, hidden, &mut a.active[..r * hidden]);
     let active = Matrix::new(&a.active, r, hidden, hidden);
     a.products.multiply(&mut a.narrow, active, model.matrix(&block.contract, hidden).transposed());
     if let Some(adapted) = model.adapted {
         adapted.forward(&adapted.blocks[layer].contract, active, &mut a.narrow, c, &mut a.low);
     }
-    add_branch(model, stage + 1, r, a);
+    add_branch(model, 2 * layer + 2, r, a);
 }
 
 /// Adds the branch in `narrow` to the residual stream before `stage` and normalises the result.

@@ -53,8 +53,8 @@ pub(super) fn complete_backward(
     }
     if shape.head_norms {
         let (d, normed) = (shape.head_width, heads * shape.head_width);
-        let unnormed = &a.unnormed[layer * a.rows * normed..][..r * normed];
-        let inverse = &a.head_inverse[layer * a.rows * heads..][..r * heads];
+        let unnormed = &a.unnormed[a.keep.layer(layer) * a.rows * normed..][..r * normed];
+        let inverse = &a.head_inverse[a.keep.layer(layer) * a.rows * heads..][..r * heads];
         let gains = model.get(&block.head_gains);
         let [mut of_gains] = gradients.of_vectors([&block.head_gains]);
         let (of_queries, of_keys) = of_gains.split_at_mut(d);

@@ -26,12 +26,12 @@ pub(crate) struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     fn get(&self, range: &Range<usize>) -> &'a [f32] {
-        &self.values.parameters[range.clone()]
+        self.values.vector(range)
     }
 
     /// A weight matrix (out, in).
     pub(crate) fn matrix(&self, range: &Range<usize>, columns: usize) -> Matrix<'a> {
-        Matrix::new(self.get(range), range.len() / columns, columns, columns)
+        self.values.matrix(range, columns)
     }
 
     /// Where the gain of a stage's norm lies.

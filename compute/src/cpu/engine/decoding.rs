@@ -1,7 +1,7 @@
 //! Incremental decoding: computes the logits after a context, and reuses the keys and values of the previous one.
 
 use super::text::TextPasses;
-use super::{CpuEngine, EngineError, check_tokens, checked_logits, values};
+use super::{CpuEngine, EngineError, check_tokens, checked_logits};
 use crate::model::LanguageShape;
 
 /// The most positions per pass, which bounds the memory for a long prompt.
@@ -48,7 +48,7 @@ impl<'a> Decoding<'a> {
         let common = cached.iter().zip(context).take_while(|(cached, token)| cached == token).count();
         // The last token always needs a pass, because logits are not cached.
         cached.truncate(common.min(context.len() - 1));
-        let values = values(&engine.base, &engine.parameters);
+        let values = engine.base.with(&engine.parameters);
         let mut logits = Vec::new();
         for chunk in context[cached.len()..].chunks(CHUNK) {
             logits = checked_logits(engine.pool.install(|| passes.last_logits(values, cached.len(), chunk)))?;

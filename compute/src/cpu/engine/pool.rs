@@ -2,6 +2,7 @@
 //! longer.
 
 use super::{EngineError, EngineOptions};
+use crate::cpu::tasks;
 
 /// Up to this many parameters times samples per step (about 100 microseconds), the calling thread does all the work.
 const SMALL: usize = 1 << 17;
@@ -20,10 +21,22 @@ impl Pool {
         if options.threads == 1 || parameters.saturating_mul(options.batch) <= SMALL {
             return Ok(Pool::Caller);
         }
+        Pool::start(options.threads, || {})
+    }
+
+    /// A pool whose threads share each kernel.
+    pub(super) fn splitting(threads: usize) -> Result<Pool, EngineError> {
+        Pool::start(threads, tasks::split_on_this_thread)
+    }
+
+    fn start(threads: usize, prepare: fn()) -> Result<Pool, EngineError> {
         let pool = rayon::ThreadPoolBuilder::new()
-            .num_threads(options.threads)
+            .num_threads(threads)
             .thread_name(|index| format!("compute-{index}"))
-            .start_handler(|_| crate::give_way())
+            .start_handler(move |_| {
+                crate::give_way();
+                prepare();
+            })
             .build()
             .map_err(|error| EngineError::Threads(error.to_string()))?;
         Ok(Pool::Threads(pool))

@@ -1,7 +1,8 @@
 //! Splits a batch into shards, runs them on the worker threads, and combines their losses and gradients.
 
 use super::passes::Passes;
-use super::{Batch, CHUNK, CpuEngine, EngineError, passes, values};
+use super::{Batch, CHUNK, CpuEngine, EngineError, passes};
+use crate::cpu::matmul::bf16;
 use crate::cpu::{self, Buffer, Gradients, Score, Sum};
 use crate::ending;
 use crate::model::Shape;
@@ -49,8 +50,9 @@ impl CpuEngine {
     /// Forward and backward of every part of the batch, in turn by the workers: returns the sum of nats.
     fn run_shards(&mut self, batch: Batch<'_>, samples: usize, predictions: usize) -> f64 {
         let scale = 1.0 / predictions as f32;
+        let kernel = self.bf16;
         let CpuEngine { trained, tensors, parameters, base, gradients, shards, workers, pool, .. } = self;
-        let values = values(base, parameters);
+        let values = base.with(parameters);
         let parts = shards.len().min(samples);
         let of = |part: usize| batch.part(part * samples / parts..(part + 1) * samples / parts, samples);
         let sum = Sum::new(tensors, gradients);
@@ -58,11 +60,12 @@ impl CpuEngine {
         for (part, shard) in shards[..parts].iter_mut().enumerate() {
             shares[part % workers.len()].push((part, shard));
         }
-        let is_frozen = !base.is_empty();
+        let is_frozen = !values.adapters.is_empty();
         pool.run(workers.iter_mut().zip(shares), |(Worker { passes, scratch_space, .. }, share)| {
             for (part, Shard { embedded, nats }) in share {
                 let mut gradients = Gradients { sum: &sum, part, scratch_space, is_frozen };
-                *nats = passes.gradient(values, of(part), scale, &mut gradients, embedded);
+                *nats =
+                    bf16::with(kernel, || passes.gradient(values, of(part), scale, &mut gradients, embedded));
             }
         });
         if passes::embedded(trained) > 0 {
@@ -89,7 +92,7 @@ impl CpuEngine {
         let group = self.options.batch.div_ceil(self.shards.len());
         let mut scores = vec![Score::default(); samples.div_ceil(group)];
         let CpuEngine { parameters, base, workers, pool, .. } = self;
-        let values = values(base, parameters);
+        let values = base.with(parameters);
         let each = scores.len().div_ceil(workers.len()).max(1);
         let tasks = workers.iter_mut().zip(scores.chunks_mut(each)).enumerate();
         pool.run(tasks, |(index, (worker, scores))| {

@@ -4,7 +4,6 @@ use crate::cpu::activations::part;
 use crate::cpu::decoder::{self, Decoder};
 use crate::cpu::head::HeadWeights;
 use crate::cpu::kv_cache::KvCache;
-use crate::cpu::matmul::Matrix;
 use crate::cpu::products::Products;
 use crate::cpu::reduce::add;
 use crate::cpu::token_rows::TokenRows;
@@ -58,11 +57,12 @@ impl TextPasses {
                 FamilyLayout::Decoder(decoder, decoder.table().1, rotary)
             }
         };
+        let sizes = Sizes::from(shape);
         let adapters = shape.adapters.map(|adapters| (adapters, shape.adapter_blocks()));
         TextPasses {
             model: Model { family, width: shape.family.width(), adapters, token_rows },
             context: shape.window,
-            activations: Activations::new(Sizes::from(shape), rows),
+            activations: Activations::new(sizes, rows, sizes.keep_for_training(rows)),
             tokens: Vec::with_capacity(rows),
             ends: Vec::new(),
             targets: Targets::default(),
@@ -90,7 +90,8 @@ impl TextPasses {
         self.read(tokens);
         let TextPasses { model, activations, tokens, ends, targets, .. } = self;
         let (rows, bound) = (Rows::new(ends), model.with(values));
-        bound.forward(tokens, rows, Keep::Everything, activations);
+        bound.forward(tokens, rows, activations.keep_for_training, activations);
+        values.release();
         let mut trained = match &model.token_rows {
             Some(layout) => Some(gradients.of(&layout.head)),
             None => gradients.of_matrix(model.head_range()),
@@ -98,6 +99,7 @@ impl TextPasses {
         let nats =
             activations.head_gradient(model.head(values), targets, rows, scale, trained.as_deref_mut());
         drop(trained);
+        values.release();
         match bound {
             BoundModel::Gpt(model) => cpu::backward(model, rows, activations, gradients),
             BoundModel::Decoder(model) => decoder::backward(model, rows, activations, gradients),
@@ -146,7 +148,10 @@ impl TextPasses {
         self.read(tokens);
         let TextPasses { model, activations, tokens, ends, targets, .. } = self;
         model.with(values).forward(tokens, Rows::new(ends), Keep::Latest, activations);
-        activations.loss(model.head(values), targets)
+        values.release();
+        let nats = activations.loss(model.head(values), targets);
+        values.release();
+        nats
     }
 
     /// The logits (V) after `tokens`, which follow `past` positions in the KV cache.
@@ -226,9 +231,8 @@ impl Model {
     }
 
     fn head<'a>(&'a self, values: Values<'a>) -> HeadWeights<'a> {
-        let (table, c) = (&values.parameters[self.head_range().clone()], self.width);
         HeadWeights {
-            table: Matrix::new(table, table.len() / c, c, c),
+            table: values.matrix(self.head_range(), self.width),
             added: self.added(values, |layout| &layout.head),
         }
     }

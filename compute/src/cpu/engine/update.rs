@@ -1,10 +1,29 @@
 //! Applies the optimizer's update to the parameters.
 
-use super::{CHUNK, CpuEngine};
+use super::{CHUNK, CpuEngine, EngineError};
 use crate::optimizer::muon::{self, Block, MuonStep, MuonValues};
 use crate::optimizer::{AdamW, Coefficients, Moments, Optimizer, Sgd, SgdStep, descend};
 
 impl CpuEngine {
+    /// Takes one optimizer step with a gradient that was computed elsewhere.
+    ///
+    /// # Errors
+    /// Fails if the gradient is not finite. The parameters and the optimizer are then unchanged.
+    ///
+    /// # Panics
+    /// If `gradient` is not as long as the parameters.
+    #[doc(hidden)]
+    pub fn apply_gradient(&mut self, gradient: &[f32], learning_rate: f32) -> Result<(), EngineError> {
+        self.options.check_gradient()?;
+        let norm = gradient.iter().map(|value| f64::from(*value) * f64::from(*value)).sum::<f64>().sqrt();
+        if !norm.is_finite() {
+            return Err(EngineError::NonFinite("gradient"));
+        }
+        self.gradients.copy_from_slice(gradient);
+        self.update(learning_rate, norm);
+        Ok(())
+    }
+
     /// One optimizer step with the summed gradient, whose norm is given.
     pub(super) fn update(&mut self, learning_rate: f32, gradient_norm: f64) {
         self.steps += 1;

@@ -113,6 +113,8 @@ pub struct Table {
     training: usize,
     /// The rows of an epoch with oversampling. If it is empty, each row occurs once.
     repeated: Vec<u32>,
+    /// Where each record of the training rows ends. If it is empty, each row is a record.
+    record_ends: Vec<u32>,
     split: Split,
     seed: [u8; 32],
 }
@@ -173,8 +175,57 @@ impl Table {
         if split == Split::Shuffled {
             (features, labels) = permuted(&features, &labels, shape.inputs, &shuffled(found));
         }
-        let (training, repeated) = (split.training(found), Vec::new());
-        Ok(Table { features, labels, shape, training, repeated, split, seed })
+        let (training, repeated, record_ends) = (split.training(found), Vec::new(), Vec::new());
+        Ok(Table { features, labels, shape, training, repeated, record_ends, split, seed })
+    }
+
+    /// Makes a table from rows that are split already. The training rows come first, and form records that end at
+    /// `record_ends`. The others are for validation.
+    ///
+    /// # Panics
+    /// If the lengths do not match, or either side has no rows.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_records(
+        features: Vec<f32>,
+        labels: Vec<u32>,
+        record_ends: Vec<u32>,
+        shape: RowShape,
+        seed: [u8; 32],
+    ) -> Table {
+        let training = record_ends.last().map_or(0, |end| *end as usize);
+        assert!((1..labels.len()).contains(&training) && features.len() == labels.len() * shape.inputs);
+        Table {
+            features,
+            labels,
+            shape,
+            training,
+            repeated: Vec::new(),
+            record_ends,
+            split: Split::Shuffled,
+            seed,
+        }
+    }
+
+    /// The number of records among the training rows. A record is a row, or all rows of one subject.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn records(&self) -> usize {
+        if self.record_ends.is_empty() { self.training } else { self.record_ends.len() }
+    }
+
+    /// The rows of a record.
+    ///
+    /// # Panics
+    /// If there is no such record.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn record(&self, index: usize) -> Batch<'_> {
+        let end = |records: usize| match records.checked_sub(1) {
+            Some(last) if !self.record_ends.is_empty() => self.record_ends[last] as usize,
+            _ => records,
+        };
+        self.rows(end(index)..end(index + 1))
     }
 
     /// Oversamples the rows of rare classes, up to twenty times per epoch, until all classes are about equally
@@ -222,6 +273,7 @@ impl Table {
             shape,
             training,
             repeated: Vec::new(),
+            record_ends: Vec::new(),
             split: options.split,
             seed,
         })

@@ -17,10 +17,19 @@ impl GpuEngine {
         sequences: usize,
         keep: Keep,
     ) -> Result<GpuEngine, EngineError> {
-        let trained = shape.into();
+        GpuEngine::with_base(gpu, shape.into(), options, sequences, keep, None)
+    }
+
+    /// As [`GpuEngine::in_parts`], with the frozen model of LoRA adapters.
+    pub(super) fn with_base(
+        gpu: &Arc<Gpu>,
+        trained: TrainedShape,
+        options: EngineOptions,
+        sequences: usize,
+        keep: Keep,
+        base: Option<&MappedModel>,
+    ) -> Result<GpuEngine, EngineError> {
         let shape = *trained.shape();
-        trained.check()?;
-        options.check(&shape)?;
         if let Some(reason) = obstacle(&shape) {
             let adapter = gpu.adapter.name.clone();
             return Err(GpuError::Unfit { adapter, reason: reason.into() }.into());
@@ -28,9 +37,23 @@ impl GpuEngine {
         let mut arrangement = Arrangement::default();
         let model = Model::new(&trained, &mut arrangement);
         let model = model.ok_or(EngineError::NotOnGpu { model: shape.name() })?;
-        let make =
-            || GpuEngine::allocate(Arc::clone(gpu), trained, &model, arrangement, options, sequences, keep);
-        Ok(gpu.allocating(make)?)
+        let mut engine = gpu.allocating(|| {
+            let base = match &model {
+                Model::Text(places, Some(of_base)) => Some(Base::new(gpu, places, of_base, base)),
+                _ => None,
+            };
+            GpuEngine::allocate(
+                Arc::clone(gpu),
+                trained,
+                &model,
+                arrangement,
+                base,
+                options,
+                (sequences, keep),
+            )
+        })?;
+        base.into_iter().for_each(|base| engine.map_base(base));
+        Ok(engine)
     }
 
     fn allocate(
@@ -38,20 +61,17 @@ impl GpuEngine {
         trained: TrainedShape,
         model: &Model,
         arrangement: Arrangement,
+        base: Option<Base>,
         options: EngineOptions,
-        sequences: usize,
-        keep: Keep,
+        (sequences, keep): (usize, Keep),
     ) -> GpuEngine {
-        let shape = *trained.shape();
-        let array = |name, needed| gpu.array(name, if needed { arrangement.len } else { 0 });
+        let (shape, buffers) = (*trained.shape(), model.buffers(&gpu, &arrangement));
+        let array =
+            |name, needed| if needed { gpu.spread(name, buffers.clone()) } else { gpu.array(name, 0) };
         let (trains, moments) = (keep != Keep::Latest, options.optimizer.has_moments());
         let (parameters, gradients) = (array("parameters", true), array("gradients", trains));
         let (first, second) = (array("first moments", moments), array("second moments", moments));
-        let outcomes = Outcomes::new(&gpu, arrangement.len);
-        let base = match model {
-            Model::Text(places, Some(base)) => Some(Base::new(&gpu, places, base)),
-            _ => None,
-        };
+        let outcomes = Outcomes::new(&gpu, &parameters);
         let arrays = [&parameters, &gradients];
         let (samples, passes) = passes(&gpu, model, arrays, base.as_ref(), &outcomes, sequences, keep);
         let parts = (trains && sequences < options.batch).then(|| Parts::new(&gpu, &gradients, &passes.nats));

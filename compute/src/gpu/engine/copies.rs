@@ -1,7 +1,7 @@
 //! Transfers samples, parameters and checkpoints to and from the GPU.
 
 use super::*;
-use crate::checkpoint;
+use crate::checkpoint::Layout;
 use crate::gpu::Encoding;
 
 impl GpuEngine {
@@ -28,16 +28,17 @@ impl GpuEngine {
     /// # Panics
     /// If `values` has the wrong number of parameters.
     pub fn set_base(&mut self, values: &[f32]) {
-        assert_eq!(
-            values.len(),
-            self.shape().base_count(),
-            "the base model has the wrong number of parameters"
-        );
-        let Some(base) = &self.base else { return };
-        for (part, place) in base.arrangement.parts(0..values.len()) {
-            self.gpu.write(&base.frozen, place, &values[part]);
-        }
-        self.gpu.copy(&base.frozen, &base.merged);
+        self.upload_base(values.len(), Weights::Floats(values));
+    }
+
+    /// As [`GpuEngine::set_base`], for a model in its file.
+    pub(crate) fn map_base(&mut self, model: &MappedModel) {
+        self.upload_base(model.shape().parameter_count(), Weights::Mapped(model));
+    }
+
+    fn upload_base(&mut self, count: usize, weights: Weights<'_>) {
+        assert_eq!(count, self.shape().base_count(), "the base model has the wrong number of parameters");
+        self.base.iter().for_each(|base| base.upload(&self.gpu, weights));
     }
 
     /// Encodes `outer` minus the parameters in `ranges`, whose values are concatenated. A non-finite value makes the
@@ -65,28 +66,25 @@ impl GpuEngine {
         parts.map(|(part, place)| place..place + part.len())
     }
 
-    /// As [`Engine::save`](crate::Engine::save).
-    pub(crate) fn save(&self) -> Result<Vec<u8>, EngineError> {
-        let all = self.trained.parameter_count();
-        let moments = if self.options.optimizer.has_moments() { all } else { 0 };
-        let mut arrays = [vec![0.0; all], vec![0.0; moments], vec![0.0; moments]];
-        for (array, values) in [&self.parameters, &self.first, &self.second].into_iter().zip(&mut arrays) {
-            self.copy_out(array, 0..values.len(), values)?;
-        }
-        Ok(checkpoint::save(self.shape(), self.steps, arrays.each_ref().map(Vec::as_slice)))
+    /// As [`Engine::save_to`](crate::Engine::save_to).
+    pub(crate) fn save_to(&self, put: &mut dyn FnMut(&[u8])) -> Result<(), GpuError> {
+        let arrays = [&self.parameters, &self.first, &self.second];
+        let read = |array: usize, range, into: &mut [f32]| self.copy_out(arrays[array], range, into);
+        Layout::of(&self.trained, &self.options).save(self.steps, read, put)
     }
 
-    /// As [`Engine::load`](crate::Engine::load).
-    pub(crate) fn load(&mut self, bytes: &[u8]) -> Result<(), CheckpointError> {
-        let all = self.trained.parameter_count();
-        let moments = if self.options.optimizer.has_moments() { all } else { 0 };
-        let mut arrays = [vec![0.0; all], vec![0.0; moments], vec![0.0; moments]];
-        let into = arrays.each_mut().map(Vec::as_mut_slice);
-        self.steps = checkpoint::load(self.shape(), into, bytes)?;
-        let [parameters, first, second] = &arrays;
-        self.write(0..all, parameters);
-        self.copy_in(&self.first, 0..moments, first);
-        self.copy_in(&self.second, 0..moments, second);
+    /// As [`Engine::load_from`](crate::Engine::load_from).
+    pub(crate) fn load_from<E: From<CheckpointError>>(
+        &mut self,
+        length: usize,
+        read: impl FnMut(usize, &mut [u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let layout = Layout::of(&self.trained, &self.options);
+        self.steps = layout.load(length, read, |array, range, values| match array {
+            0 => self.write(range, values),
+            1 => self.copy_in(&self.first, range, values),
+            _ => self.copy_in(&self.second, range, values),
+        })?;
         Ok(())
     }
 

@@ -8,9 +8,9 @@ use crate::model::{
 use crate::optimizer::{Muon, Sgd};
 use crate::rng;
 
-const GPT: GptShape = GptShape { layers: 2, heads: 2, width: 32, context: 16, vocabulary: 67 };
+pub(super) const GPT: GptShape = GptShape { layers: 2, heads: 2, width: 32, context: 16, vocabulary: 67 };
 /// Uses grouped-query attention, and all its widths differ.
-const LLAMA: LlamaShape = LlamaShape {
+pub(super) const LLAMA: LlamaShape = LlamaShape {
     layers: 2,
     heads: 4,
     kv_heads: 2,
@@ -24,13 +24,13 @@ const LLAMA: LlamaShape = LlamaShape {
 };
 
 /// No width is a multiple of four.
-const MLP: MlpShape = MlpShape { inputs: 13, hidden: 30, layers: 2, classes: 3 };
+pub(super) const MLP: MlpShape = MlpShape { inputs: 13, hidden: 30, layers: 2, classes: 3 };
 
 /// Relative to 1 + the value, of losses, and of gradients over the largest of them; the largest error found is 3e-6.
 const TOLERANCE: f32 = 1e-5;
 
 /// Samples with something to learn.
-fn samples(shape: &Shape, step: u64, count: usize) -> Gathered {
+pub(super) fn samples(shape: &Shape, step: u64, count: usize) -> Gathered {
     let Some(RowShape { inputs, classes }) = shape.rows() else {
         return Gathered::Tokens(texts(step, count));
     };
@@ -59,7 +59,12 @@ fn texts(step: u64, batch: usize) -> Vec<u32> {
 }
 
 /// Both engines with the same parameters.
-fn engines(gpu: &Arc<Gpu>, shape: Shape, options: EngineOptions, times: f32) -> (CpuEngine, GpuEngine) {
+pub(super) fn engines(
+    gpu: &Arc<Gpu>,
+    shape: Shape,
+    options: EngineOptions,
+    times: f32,
+) -> (CpuEngine, GpuEngine) {
     let start: Vec<f32> = match shape.base_count() {
         0 => rng::initialise(shape, 1).iter().map(|value| times * value).collect(),
         // Adapters start at zero, which would make half of their gradient zero.
@@ -181,7 +186,7 @@ fn same_curve(shape: Shape, optimizer: Optimizer, rate: f32, steps: u64) {
     same_curve_on(gpu(), shape, optimizer, rate, steps);
 }
 
-fn same_curve_on(gpu: &Arc<Gpu>, shape: Shape, optimizer: Optimizer, rate: f32, steps: u64) {
+pub(super) fn same_curve_on(gpu: &Arc<Gpu>, shape: Shape, optimizer: Optimizer, rate: f32, steps: u64) {
     let options = EngineOptions { threads: 1, batch: 4, optimizer };
     let (mut cpu, mut there) = engines(gpu, shape, options, 1.0);
     let mut expected = Vec::new();
@@ -198,7 +203,7 @@ fn same_curve_on(gpu: &Arc<Gpu>, shape: Shape, optimizer: Optimizer, rate: f32, 
     assert!(found.len() == steps as usize && expected[steps as usize - 1] < expected[0]);
 }
 
-fn muon() -> Optimizer {
+pub(super) fn muon() -> Optimizer {
     Optimizer::Muon { muon: Muon::new(5.0), adamw: AdamW::default() }
 }
 
@@ -302,6 +307,7 @@ fn engines_resume_from_each_others_checkpoints() {
     let samples = samples(&MLP.into(), 1, 4);
     there.begin_step(samples.batch(), 1e-2).unwrap();
     there.finish_steps().unwrap();
+    let mut there = crate::Engine::from(there);
     let saved = there.save().unwrap();
     cpu.load(&saved).unwrap();
     assert_eq!(cpu.save(), saved);
@@ -309,6 +315,7 @@ fn engines_resume_from_each_others_checkpoints() {
     there.load(&cpu.save()).unwrap();
     assert_eq!(there.save().unwrap(), cpu.save());
     there.load(&saved).unwrap();
+    let crate::Engine::Gpu(mut there) = there else { panic!("a GPU engine") };
     there.begin_step(samples.batch(), 1e-2).unwrap();
     assert_close(&[there.finish_steps().unwrap()[0].loss], &[expected.loss], TOLERANCE, "loss");
 }

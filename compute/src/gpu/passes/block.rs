@@ -12,8 +12,16 @@ use crate::gpu::{Array, Dispatch, View};
 impl PassBuilder<'_> {
     /// From stage 2l to stage 2l + 2.
     pub(super) fn block_forward(&self, values: &Values, layer: usize) -> Vec<Dispatch> {
+        let (contract, active) = (&self.places.blocks[layer].contract, &values.blocks[layer].active);
+        let mut all = self.until_activation(values, layer);
+        all.extend(self.branch(values, contract, active, 2 * layer + 2));
+        all
+    }
+
+    /// From stage 2l to the activation of the feed-forward part.
+    fn until_activation(&self, values: &Values, layer: usize) -> Vec<Dispatch> {
         let (places, block) = (&self.places.blocks[layer], &values.blocks[layer]);
-        let [before, between, after] = [0, 1, 2].map(|stage| &values.stages[2 * layer + stage]);
+        let [before, between] = [0, 1].map(|stage| &values.stages[2 * layer + stage]);
         let (unrotated, angles) = (self.unrotated(places, block), self.angles_of(values, places));
         let into = unrotated.map_or(block.qkv.all(), |unrotated| unrotated.values);
         let qkv = match (self.bias(&places.qkv), angles) {
@@ -31,36 +39,33 @@ impl PassBuilder<'_> {
             Some(bias) => Epilogue::Gelu { expanded, bias, active },
             None => Epilogue::SwiGlu { expanded, active },
         };
-        let branch = |dense: &Dense, from: &Array, before: &Array, into: &Array| {
-            let epilogue =
-                Epilogue::Residual { into: into.all(), bias: self.bias(dense), before: before.all() };
-            self.apply(dense, from, epilogue)
-        };
-        let firsts = self.inputs.firsts();
-        let rest = [
-            self.attention().forward(
-                self.gpu,
-                block.qkv.all(),
-                firsts,
-                block.attended.all(),
-                block.logarithms.all(),
-            ),
-            branch(&places.projection, &block.attended, &before.residual, &between.residual),
-            self.norm_forward(values, 2 * layer + 1),
-            self.apply(&places.expand, &between.normed, expanded),
-            branch(&places.contract, &block.active, &between.residual, &after.residual),
-            self.norm_forward(values, 2 * layer + 2),
-        ];
-        [self.apply(&places.qkv, &before.normed, qkv)].into_iter().chain(rope).chain(rest).collect()
+        let (attended, logarithms) = (block.attended.all(), block.logarithms.all());
+        let mut all = self.apply(&places.qkv, &before.normed, qkv);
+        all.extend(rope);
+        all.push(self.attention().forward(
+            self.gpu,
+            block.qkv.all(),
+            self.inputs.firsts(),
+            attended,
+            logarithms,
+        ));
+        all.extend(self.branch(values, &places.projection, &block.attended, 2 * layer + 1));
+        all.extend(self.apply(&places.expand, &between.normed, expanded));
+        all
+    }
+
+    /// The last product of a branch, which is added to the residual stream to give `stage`, and that stage's norm.
+    fn branch(&self, values: &Values, dense: &Dense, from: &Array, stage: usize) -> Vec<Dispatch> {
+        let [before, into] = [stage - 1, stage].map(|stage| values.stages[stage].residual.all());
+        let mut all = self.apply(dense, from, Epilogue::Residual { into, bias: self.bias(dense), before });
+        all.push(self.norm_forward(values, stage));
+        all
     }
 
     /// Recomputes the activations that [`PassBuilder::block_backward`] needs, from the block's residual stream.
     pub(super) fn block_again(&self, values: &Values, layer: usize) -> Vec<Dispatch> {
         let mut again = vec![self.norm_forward(values, 2 * layer)];
-        // Drop the dispatches whose results only the next block needs.
-        let mut block = self.block_forward(values, layer);
-        block.truncate(block.len() - 2);
-        again.extend(block);
+        again.extend(self.until_activation(values, layer));
         again
     }
 
@@ -88,17 +93,17 @@ impl PassBuilder<'_> {
             places.head_gains.filter(|_| self.base.is_none()).map(|gains| gains.of(self.gradients));
         let unrotated = self.unrotated(places, block);
         let heads = unrotated.map(|unrotated| self.heads().backward(self.gpu, unrotated, wide, of_gains));
-        let mut all = vec![self.apply_backward(&places.contract, running, activation_backward)];
+        let mut all = self.apply_backward(&places.contract, running, activation_backward);
         all.extend(self.weights_backward(&places.contract, &block.active, running));
         all.extend(self.weights_backward(&places.expand, &between.normed, wide));
-        all.push(self.apply_backward(&places.expand, wide, to_narrow));
+        all.extend(self.apply_backward(&places.expand, wide, to_narrow));
         all.push(self.norm_backward(values, 2 * layer + 1));
         all.extend(self.weights_backward(&places.projection, &block.attended, running));
-        all.push(self.apply_backward(&places.projection, running, to_narrow));
+        all.extend(self.apply_backward(&places.projection, running, to_narrow));
         all.extend(attention);
         all.extend(heads.into_iter().flatten());
         all.extend(self.weights_backward(&places.qkv, &before.normed, wide));
-        all.push(self.apply_backward(&places.qkv, wide, to_narrow));
+        all.extend(self.apply_backward(&places.qkv, wide, to_narrow));
         all.push(self.norm_backward(values, 2 * layer));
         all
     }
@@ -130,23 +135,39 @@ impl PassBuilder<'_> {
     }
 
     /// (R, outputs) of `from` (R, inputs).
-    fn apply(&self, dense: &Dense, from: &Array, epilogue: Epilogue<'_>) -> Dispatch {
+    fn apply(&self, dense: &Dense, from: &Array, epilogue: Epilogue<'_>) -> Vec<Dispatch> {
         let product = Product::new(self.rows(), dense.outputs, dense.inputs);
         let product = match dense.form {
             Form::Biased(_) => product,
             Form::Transposed { pairs, .. } => product.b_transposed().paired(pairs),
         };
-        product.dispatch(self.gpu, from.all(), dense.weights.of(self.parameters()), epilogue)
+        self.multiply(product, from.all(), dense, epilogue)
     }
 
     /// From the gradient of the outputs, `from` (R, outputs), that of the inputs.
-    fn apply_backward(&self, dense: &Dense, from: View<'_>, epilogue: Epilogue<'_>) -> Dispatch {
+    fn apply_backward(&self, dense: &Dense, from: View<'_>, epilogue: Epilogue<'_>) -> Vec<Dispatch> {
         let product = Product::new(self.rows(), dense.inputs, dense.outputs);
         let product = match dense.form {
             Form::Biased(_) => product.b_transposed(),
             Form::Transposed { .. } => product,
         };
-        product.dispatch(self.gpu, from, dense.weights.of(self.parameters()), epilogue)
+        self.multiply(product, from, dense, epilogue)
+    }
+
+    /// A product with a matrix of weights. A frozen one is first widened and merged with its adapters.
+    fn multiply(
+        &self,
+        product: Product,
+        from: View<'_>,
+        dense: &Dense,
+        epilogue: Epilogue<'_>,
+    ) -> Vec<Dispatch> {
+        let (mut all, weights) = match self.base {
+            Some(base) => base.merge(self.gpu, dense, self.trained),
+            None => (Vec::new(), dense.weights.of(self.trained)),
+        };
+        all.push(product.dispatch(self.gpu, from, weights, epilogue));
+        all
     }
 
     /// The gradients of weights and bias, or of their adapters, from `inputs` and the gradient of the outputs.

@@ -2,7 +2,7 @@
 
 use super::{PassBuilder, Values};
 use crate::gpu::cross_entropy::CrossEntropy;
-use crate::gpu::embedding::Embedding;
+use crate::gpu::embedding::{Embedding, Slice};
 use crate::gpu::epilogue::Epilogue;
 use crate::gpu::matmul::Product;
 use crate::gpu::places::Positions;
@@ -15,8 +15,8 @@ const HEAD_BYTES: usize = 256 << 20;
 impl PassBuilder<'_> {
     /// Rows of the head at once: a multiple of what can be bound.
     pub(super) fn head_rows(&self) -> usize {
-        let row = 4 * self.columns();
-        let most = HEAD_BYTES.min(self.gpu.limits.max_storage_buffer_binding_size as usize) / row;
+        let row = 4 * self.places.columns();
+        let most = HEAD_BYTES.min(4 * self.gpu.most_bound()) / row;
         (most / Array::ALIGNMENT * Array::ALIGNMENT)
             .clamp(Array::ALIGNMENT, self.rows().max(Array::ALIGNMENT))
     }
@@ -26,25 +26,32 @@ impl PassBuilder<'_> {
     pub(super) fn head(&self, values: &Values, gradient: bool) -> Vec<Dispatch> {
         let (gpu, c, vocabulary) = (self.gpu, self.places.width, self.places.vocabulary);
         let (table, normed) = (self.places.head, &values.stages[2 * self.layers()].normed);
-        let mut dispatches = Vec::new();
+        let (added, mut dispatches) = (self.token_rows().map(|rows| rows.places.head), Vec::new());
+        // A frozen table is widened again only if another slice has taken its place.
+        let mut latest: Option<Slice<'_>> = None;
+        let mut weights_of = |tokens: &Range<usize>, before: &mut Vec<Dispatch>| {
+            latest.take_if(|slice| slice.tokens != *tokens);
+            latest.get_or_insert_with(|| self.table(table, added, tokens.clone(), before)).rows
+        };
         for first in (0..self.rows()).step_by(self.head_rows()) {
             let rows = self.head_rows().min(self.rows() - first);
             let normed = normed.part(first * c, rows * c);
             let (targets, nats) = (self.inputs.targets_of(first, rows), values.nats.part(first, rows));
             let logits_of = |slice: &Range<usize>| values.logits.part(rows * slice.start, rows * slice.len());
             for slice in self.slices() {
-                let (into, table) = (logits_of(&slice), table.rows(&slice, c).of(self.parameters()));
+                let (into, table) = (logits_of(&slice), weights_of(&slice, &mut dispatches));
                 let product = Product::new(rows, slice.len(), c).b_transposed();
                 dispatches.push(product.dispatch(gpu, normed, table, Epilogue::Replace { into, scale: 1.0 }));
             }
-            let cross_entropy = CrossEntropy { rows, vocabulary, slice: self.slice() };
-            let logits = logits_of(&(0..self.columns()));
+            let cross_entropy = CrossEntropy { rows, vocabulary, slice: self.places.slice(gpu) };
+            let logits = logits_of(&(0..self.places.columns()));
             dispatches.push(cross_entropy.dispatch(gpu, logits, targets, nats, self.numbers, gradient));
             for slice in self.slices().filter(|_| gradient) {
                 let (logits, place) = (logits_of(&slice), table.rows(&slice, c));
                 let into = part_of_sum(slice.start == 0, values.narrow.part(first * c, rows * c));
                 let product = Product::new(rows, c, slice.len());
-                dispatches.push(product.dispatch(gpu, logits, place.of(self.parameters()), into));
+                let table = weights_of(&slice, &mut dispatches);
+                dispatches.push(product.dispatch(gpu, logits, table, into));
                 if self.base.is_some() {
                     continue;
                 }
@@ -94,5 +101,5 @@ impl PassBuilder<'_> {
 
 /// The first part of a sum replaces what was there.
 fn part_of_sum(first: bool, into: View<'_>) -> Epilogue<'_> {
-    if first { Epilogue::Replace { into, scale: 1.0 } } else { Epilogue::Add { into } }
+    if first { Epilogue::Replace { into, scale: 1.0 } } else { Epilogue::Add { into, scale: 1.0 } }
 }

@@ -79,7 +79,7 @@ impl PassBuilder<'_> {
             wide: backward("wide", r * widest.unwrap_or(0)),
             narrow: backward("narrow", r * c.max(self.places.heads * self.places.depth)),
             running: backward("running", r * c),
-            logits: array("logits", self.head_rows() * self.columns()),
+            logits: array("logits", self.head_rows() * self.places.columns()),
             nats: array("nats", r),
             means: backward("means", attention.kept()),
             shares: backward("shares", stages.len() * self.norm().shares()),
@@ -155,16 +155,16 @@ impl PassBuilder<'_> {
 
     fn angles(&self) -> Option<Array> {
         let Positions::Rotary(rope) = &self.places.positions else { return None };
-        Some(self.table("angles", &pairs::angles(rope, self.places.depth, self.places.context)))
+        Some(self.constants("angles", &pairs::angles(rope, self.places.depth, self.places.context)))
     }
 
     fn still(&self) -> Option<Array> {
         let Positions::Rotary(rope) = &self.places.positions else { return None };
         (rope.skipped > 0)
-            .then(|| self.table("no angles", &pairs::still(self.places.depth, self.places.context)))
+            .then(|| self.constants("no angles", &pairs::still(self.places.depth, self.places.context)))
     }
 
-    fn table(&self, name: &'static str, values: &[f32]) -> Array {
+    fn constants(&self, name: &'static str, values: &[f32]) -> Array {
         let array = self.gpu.array(name, values.len());
         self.gpu.write(&array, 0, values);
         array

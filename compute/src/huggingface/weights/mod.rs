@@ -3,8 +3,8 @@
 mod read;
 mod write;
 
-pub(super) use read::{WeightFiles, Weights};
-pub(super) use write::{write, write_file, write_named};
+pub(super) use read::{Place, WeightFiles, Weights};
+pub(super) use write::{Source, write, write_file, write_views};
 
 /// The one file.
 const WEIGHTS: &str = "model.safetensors";

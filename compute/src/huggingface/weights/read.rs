@@ -7,6 +7,7 @@ use safetensors::tensor::{SafeTensors, TensorView};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// The size limit of a weights file's header, and of an index.
@@ -20,6 +21,12 @@ pub(in crate::huggingface) struct WeightFiles {
     /// The path to report in errors that concern no single file.
     pub path: PathBuf,
     files: Vec<(PathBuf, Mmap)>,
+}
+
+/// A range of bytes in one of the files.
+pub(in crate::huggingface) struct Place {
+    file: usize,
+    bytes: Range<usize>,
 }
 
 /// Their tensors.
@@ -45,6 +52,33 @@ impl WeightFiles {
     /// One file.
     pub(in crate::huggingface) fn of_file(path: &Path) -> Result<WeightFiles, HuggingFaceError> {
         Ok(WeightFiles { path: path.into(), files: vec![(path.into(), map(path)?)] })
+    }
+
+    /// Where `bytes`, which a parsed tensor of these files holds, lie.
+    pub(in crate::huggingface) fn place_of(&self, bytes: &[u8]) -> Place {
+        let holds = |map: &Mmap| map.as_ptr_range().contains(&bytes.as_ptr());
+        let file =
+            self.files.iter().position(|(_, map)| holds(map)).expect("a tensor lies in one of the files");
+        let start = bytes.as_ptr().addr() - self.files[file].1.as_ptr().addr();
+        Place { file, bytes: start..start + bytes.len() }
+    }
+
+    pub(in crate::huggingface) fn bytes(&self, place: &Place) -> &[u8] {
+        &self.files[place.file].1[place.bytes.clone()]
+    }
+
+    pub(in crate::huggingface) fn path_of(&self, place: &Place) -> &Path {
+        &self.files[place.file].0
+    }
+
+    /// Lets the system drop the pages that were read so far from this process's memory.
+    pub(in crate::huggingface) fn release(&self) {
+        #[cfg(unix)]
+        for (_, map) in &self.files {
+            // SAFETY: the mapping is shared and read-only, so a dropped page comes back with the same bytes. A failure
+            // only leaves the pages where they are.
+            let _ = unsafe { map.unchecked_advise(memmap2::UncheckedAdvice::DontNeed) };
+        }
     }
 
     /// Reads the headers.

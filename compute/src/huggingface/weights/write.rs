@@ -10,17 +10,21 @@ use safetensors::tensor::{Dtype, SafeTensorError, View, serialize_to_file};
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::ops::Range;
 use std::path::Path;
 use std::{fs, io};
 
-/// A tensor of the flat buffer, converted to little-endian bytes when its turn comes.
-struct Values<'a> {
-    shape: &'a [usize],
-    values: &'a [f32],
+/// Gives a tensor's range of the flat buffer.
+pub(in crate::huggingface) type Source<'a> = dyn Fn(Range<usize>) -> Cow<'a, [f32]> + 'a;
+
+/// A tensor of the flat buffer, which is read and converted to little-endian bytes when its turn comes.
+struct Values<'a, 'v> {
+    tensor: &'a Tensor,
+    read: &'a Source<'v>,
     precision: Precision,
 }
 
-impl View for Values<'_> {
+impl View for Values<'_, '_> {
     fn dtype(&self) -> Dtype {
         match self.precision {
             Precision::F32 => Dtype::F32,
@@ -29,18 +33,19 @@ impl View for Values<'_> {
     }
 
     fn shape(&self) -> &[usize] {
-        self.shape
+        &self.tensor.shape
     }
 
     fn data(&self) -> Cow<'_, [u8]> {
+        let values = (self.read)(self.tensor.range());
         Cow::Owned(match self.precision {
-            Precision::F32 => self.values.iter().flat_map(|value| value.to_le_bytes()).collect(),
-            Precision::Bf16 => self.values.iter().flat_map(|value| bf16(*value).to_le_bytes()).collect(),
+            Precision::F32 => values.iter().flat_map(|value| value.to_le_bytes()).collect(),
+            Precision::Bf16 => values.iter().flat_map(|value| bf16(*value).to_le_bytes()).collect(),
         })
     }
 
     fn data_len(&self) -> usize {
-        self.precision.bytes() * self.values.len()
+        self.precision.bytes() * self.tensor.len()
     }
 }
 
@@ -54,7 +59,7 @@ fn bf16(value: f32) -> u16 {
 pub(in crate::huggingface) fn write(
     directory: &Path,
     tensors: &[Tensor],
-    parameters: &[f32],
+    read: &Source<'_>,
     precision: Precision,
     largest: u64,
 ) -> Result<(), HuggingFaceError> {
@@ -67,14 +72,15 @@ pub(in crate::huggingface) fn write(
     let mut written: Vec<String> = (0..parts.len()).map(name).collect();
     let mut places = Map::new();
     for (tensors, name) in parts.iter().zip(&written) {
-        put(&directory.join(name), |path| write_file(path, tensors, parameters, precision))?;
+        put(&directory.join(name), |path| write_file(path, tensors, read, precision, ""))?;
         places.extend(tensors.iter().map(|tensor| {
             let [tensor, _] = names_of(&tensor.name);
             (tensor, Value::from(name.as_str()))
         }));
     }
     if parts.len() > 1 {
-        let index = json!({ "metadata": { "total_size": bytes * parameters.len() }, "weight_map": places });
+        let total = bytes * tensors.iter().map(Tensor::len).sum::<usize>();
+        let index = json!({ "metadata": { "total_size": total }, "weight_map": places });
         put(&directory.join(INDEX), |path| fs::write(path, format!("{index:#}\n")))?;
         written.push(INDEX.to_owned());
     }
@@ -103,29 +109,27 @@ fn parts(tensors: &[Tensor], each: usize, largest: u64) -> Vec<&[Tensor]> {
     parts
 }
 
-/// One file of some tensors.
+/// One file of some tensors, whose names begin with `prefix`.
 pub(in crate::huggingface) fn write_file(
     path: &Path,
     tensors: &[Tensor],
-    parameters: &[f32],
-    precision: Precision,
-) -> io::Result<()> {
-    write_named(path, tensors, parameters, precision, "")
-}
-
-/// The same with names that begin with `prefix`.
-pub(in crate::huggingface) fn write_named(
-    path: &Path,
-    tensors: &[Tensor],
-    parameters: &[f32],
+    read: &Source<'_>,
     precision: Precision,
     prefix: &str,
 ) -> io::Result<()> {
     let views = tensors.iter().map(|tensor| {
-        let values = Values { shape: &tensor.shape, values: &parameters[tensor.range()], precision };
+        let values = Values { tensor, read, precision };
         let [name, _] = names_of(&tensor.name);
         (format!("{prefix}{name}"), values)
     });
+    write_views(path, views)
+}
+
+/// One file of named tensors. Each is asked for its bytes only when its turn comes.
+pub(in crate::huggingface) fn write_views(
+    path: &Path,
+    views: impl Iterator<Item = (String, impl View)>,
+) -> io::Result<()> {
     let metadata = HashMap::from([("format".to_owned(), "pt".to_owned())]);
     serialize_to_file(views, Some(metadata), path).map_err(|error| match error {
         SafeTensorError::IoError(error) => error,

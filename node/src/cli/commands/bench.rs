@@ -4,23 +4,28 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use driftless_compute::gpu_bench::GpuBenchReport;
+use driftless_compute::huggingface::MappedModel;
 use driftless_compute::{AdapterChoice, GpuOptions, Shape};
 use driftless_protocol::basics::quantity::{self, size};
 use driftless_protocol::basics::time::Span;
 use serde_json::json;
 
+use super::pretrained::PretrainedFlags;
 use crate::bandwidth::Rate;
 use crate::blobs::bench;
 use crate::cli::error::CommandError;
+use crate::cli::hub::Files;
 use crate::cli::output::{Output, bytes};
 use crate::cli::settings::threads;
+use crate::engine::check_size;
 use crate::engine::device::Device;
-use crate::founding::terms;
+use crate::founding::terms::{self, Overrides};
 
 /// Benchmark this machine: training throughput by default, or data transfer or slot latency.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless bench --model gpt:tiny --threads 2 --json\n  \
                         driftless bench --device gpu --model gpt:gpt2\n  \
+                        driftless bench --from ./SmolLM2-135M --lora --batch 1 --threads 8\n  \
                         driftless bench blobs --size 1GiB\n  driftless bench slot")]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct BenchArguments {
@@ -100,25 +105,46 @@ pub struct ServeBlobsArguments {
 }
 
 /// Runs the selected benchmark.
-pub(crate) async fn run(options: &BenchArguments, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(
+    options: &BenchArguments,
+    pretrained: &PretrainedFlags,
+    output: Output,
+) -> Result<(), CommandError> {
     match &options.what {
-        None => engine(options, output),
+        None => engine(options, pretrained, output).await,
         Some(BenchCommand::Blobs(options)) => blobs(options, output).await,
         Some(BenchCommand::Slot(options)) => crate::cli::demo::bench_slot(options, output).await,
     }
 }
 
-fn engine(options: &BenchArguments, output: Output) -> Result<(), CommandError> {
+async fn engine(
+    options: &BenchArguments,
+    pretrained: &PretrainedFlags,
+    output: Output,
+) -> Result<(), CommandError> {
     if !(options.seconds > 0.0 && options.seconds <= 86_400.0) {
         return Err(CommandError::Usage("--seconds must be greater than 0 and at most 86400".into()));
     }
     let wrong = |error: driftless_protocol::model::ModelError| CommandError::Usage(error.to_string());
-    let preset = driftless_protocol::agreed::manifest::Manifest::preset(&options.model).map_err(wrong)?;
-    let shape = terms::engine_shape(&options.model).map_err(wrong)?;
+    let (shape, training, base) = match pretrained.resolve(Files::All, None, output).await? {
+        Some((folder, tuned)) => {
+            let draft = tuned.draft(Overrides::default())?;
+            check_size(&draft).map_err(|error| CommandError::Failed(error.to_string()))?;
+            let base = tuned.shape.adapters.map(|_| MappedModel::of_folder(&folder)).transpose()?;
+            (tuned.shape.into(), draft.training, base)
+        }
+        None => {
+            let preset =
+                driftless_protocol::agreed::manifest::Manifest::preset(&options.model).map_err(wrong)?;
+            (terms::engine_shape(&options.model).map_err(wrong)?, preset.training, None)
+        }
+    };
+    let model = pretrained.from.as_ref().map_or(options.model.clone(), |from| from.display().to_string());
+    let options = &BenchArguments { model, ..options.clone() };
     if shape.text().is_none() {
         return Err(CommandError::Usage("--model must be a language model, such as gpt:tiny".into()));
     }
-    let batch = options.batch.unwrap_or(preset.training.batch as usize);
+    let batch = options.batch.unwrap_or(training.batch as usize);
     match &options.device {
         Device::Cpu => {}
         Device::Gpu(adapter) => return gpu(options, shape, batch, adapter, output),
@@ -131,7 +157,8 @@ fn engine(options: &BenchArguments, output: Output) -> Result<(), CommandError> 
         "training {} on {} threads with batch size {batch} for about {} s",
         options.model, options.threads, options.seconds
     ));
-    let report = driftless_compute::bench::run(shape, batch, options.threads, options.seconds)?;
+    let report =
+        driftless_compute::bench::run_with_base(shape, base, batch, options.threads, options.seconds)?;
     let object = json!({
         "tokens_per_second": report.tokens_per_second,
         "tokens_per_cpu_second": report.tokens_per_cpu_second,

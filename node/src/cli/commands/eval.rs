@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use driftless_compute::{Batch, Corpus, CpuEngine, Data, EngineOptions, Optimizer, Shape, evaluate};
+use driftless_compute::{
+    Batch, Corpus, CpuEngine, Data, EngineOptions, Optimizer, Shape, TrainedShape, evaluate,
+};
 use driftless_protocol::agreed::manifest::Origin;
 use driftless_protocol::agreed::state::State;
 use serde_json::json;
@@ -11,17 +13,25 @@ use serde_json::json;
 use super::StateArgument;
 use crate::cli::error::CommandError;
 use crate::cli::files;
+use crate::cli::invocation::ExtraOptions;
 use crate::cli::output::Output;
 use crate::cli::settings::{cores, threads};
-use crate::engine::data_for;
+use crate::engine::data::data_in;
 use crate::engine::predictor::Predictor;
 use crate::engine::quality::Quality;
 use crate::engine::quality_page::{Judged, page};
+use crate::engine::table::{TableReader, TableSettings};
+use crate::engine::validator::{Measured, train_alone};
+use crate::engine::{parameters, trained_shape_of};
 use crate::founding::dataset::{Dataset, Prepared};
 use crate::founding::texts::{self, Reads};
 use crate::offline::{self, Offline};
+use crate::privacy::Ledger;
+use crate::session::node::NodeError;
+use crate::store::validation;
 
-/// Compute the validation loss and other metrics of a session's latest model.
+/// Compute the validation loss and other metrics of a session's latest model. A site also sees a model that is trained on its
+/// own rows alone.
 #[derive(Debug, Clone, Args)]
 #[command(
     after_help = "Examples:\n  driftless eval\n  driftless eval D/peer-0 --json\n  driftless eval ward --data others.csv"
@@ -48,25 +58,33 @@ pub struct EvalArguments {
 /// Evaluates the state of a folder.
 pub(crate) fn run(
     options: &EvalArguments,
-    columns: &[String],
+    extra: &ExtraOptions,
     dir: &Path,
     output: Output,
 ) -> Result<(), CommandError> {
-    let offline = load_built_in(dir, options.state.session.as_deref(), output)?;
+    let columns = &extra.columns[..];
+    let offline = or_best(load_built_in(dir, options.state.session.as_deref(), output)?, extra.best, output)?;
+    if extra.table_files != TableSettings::default()
+        && (options.data.is_empty() || offline.charter.manifest.model.is_of_texts())
+    {
+        return Err(CommandError::Usage(
+            "--sheet and --missing apply to the tables given with --data".into(),
+        ));
+    }
     if !options.data.is_empty() {
         return match offline.charter.manifest.model.is_of_texts() {
             true => read_others(&offline, options, columns, output),
             false if !columns.is_empty() => {
                 Err(CommandError::Usage("--column applies only to language models".into()))
             }
-            false => judge(&offline, options, output),
+            false => judge(&offline, options, &extra.table_files, output),
         };
     }
     let manifest = &offline.charter.manifest;
     let texts = offline.texts()?;
-    let data = data_for(&offline.charter, &texts, offline.tokenizer().as_deref(), &offline.token_cache())?;
+    let data = data_in(&offline.folder, &offline.charter, &texts, offline.tokenizer().as_deref())?;
     // Use the training batch size, so that evaluation needs no more memory than training.
-    let engine = engine_of(&offline, options.threads, manifest.training.batch as usize)?;
+    let engine = evaluator(&offline, &offline.state, options.threads, manifest.training.batch as usize)?;
     let all = data.validation_samples();
     let windows = options.windows.map_or(all, |most| most.min(all));
     let (what, unit) = match (&data, &manifest.tokenizer) {
@@ -95,6 +113,15 @@ pub(crate) fn run(
     if let Some(quality) = &quality {
         object["quality"] = json!(quality);
     }
+    let alone = match (data, manifest.data.schema().filter(|_| manifest.data.is_private())) {
+        (Data::Rows(table), Some(schema)) => {
+            Some(train_alone(manifest.model, schema, table).map_err(NodeError::from)?)
+        }
+        _ => None,
+    };
+    if let Some(alone) = &alone {
+        object["alone"] = json!({ "loss": alone.loss, "quality": alone.quality });
+    }
     let accuracy_text = accuracy.map(|share| format!(", accuracy {:.2}%", 100.0 * share)).unwrap_or_default();
     output.result(&object, || {
         format!(
@@ -103,7 +130,61 @@ pub(crate) fn run(
         )
     });
     quality.iter().flat_map(Quality::lines).for_each(|line| output.text(&line));
+    if let Some((shared, alone)) = quality.zip(alone) {
+        output.text(&comparison(loss, &shared, &alone));
+    }
     Ok(())
+}
+
+/// The shared model beside one that was trained on this site's rows only.
+fn comparison(loss: f64, shared: &Quality, alone: &Measured) -> String {
+    let line = |name: &str, loss: f64, quality: &Quality| {
+        format!("  {name:16} loss {loss:.4}, {}", quality.lines()[0])
+    };
+    format!(
+        "On this site's {} validation rows:\n{}\n{}\nThe second model was stopped where it did best on these rows, which favors it.",
+        alone.rows,
+        line("shared model", loss, shared),
+        line("this site alone", alone.loss, &alone.quality)
+    )
+}
+
+/// With `--best`, replaces the latest state by the one with the lowest validation loss.
+pub(crate) fn or_best(offline: Offline, best: bool, output: Output) -> Result<Offline, CommandError> {
+    if !best {
+        return Ok(offline);
+    }
+    let Some((state, _)) = validation::best(&offline.folder, &offline.charter)? else {
+        return Err(CommandError::Failed(match offline.charter.manifest.has_hashed_split() {
+            true => "no state has been validated in this folder yet; train first, or leave out --best".into(),
+            false => "--best needs a session on a table under rules 6".into(),
+        }));
+    };
+    if !matches!(Ledger::open(&offline.folder), Ok(None)) {
+        output.note("warning: the best state was chosen with this site's validation rows, which its privacy budget does not cover");
+    }
+    Ok(Offline { state, ..offline })
+}
+
+/// The reader of tables that are not the session's own. It tells the user what it makes of these `files`.
+pub(crate) fn reader_of(
+    offline: &Offline,
+    files: &[PathBuf],
+    settings: &TableSettings,
+    needs_label: bool,
+    output: Output,
+) -> Result<TableReader, CommandError> {
+    let reader = TableReader::new(&offline.charter.manifest, settings).ok_or_else(no_schema)?;
+    let profile = reader.profile(files, needs_label)?;
+    [profile.notes(), profile.warnings()].concat().iter().for_each(|line| output.note(line));
+    Ok(reader)
+}
+
+fn no_schema() -> CommandError {
+    CommandError::Failed(
+        "this session has no table schema: it trains a language model, or it was created by an older release"
+            .into(),
+    )
 }
 
 /// Evaluates on the text files given with `--data`. For a fine-tuned model, also evaluates the base model.
@@ -134,7 +215,7 @@ fn read_others(
     let (height, digest) = (offline.state.control.height, offline.state.digest());
     output.note(&format!("evaluating {windows} windows at height {height}"));
     let loss_of = |state: &State| {
-        let engine = engine_with(offline, state, options.threads, manifest.training.batch as usize)?;
+        let engine = evaluator(offline, state, options.threads, manifest.training.batch as usize)?;
         Ok::<f64, CommandError>(evaluate(&mut engine.into(), &data, options.windows)?.loss)
     };
     let loss = loss_of(&offline.state)?;
@@ -152,9 +233,15 @@ fn read_others(
 }
 
 /// Evaluates on the tables given with `--data`.
-fn judge(offline: &Offline, options: &EvalArguments, output: Output) -> Result<(), CommandError> {
+fn judge(
+    offline: &Offline,
+    options: &EvalArguments,
+    settings: &TableSettings,
+    output: Output,
+) -> Result<(), CommandError> {
     let mut predictor = predictor(offline, options.threads)?;
-    let rows = driftless_tables::read(&options.data, predictor.schema())?;
+    let reader = reader_of(offline, &options.data, settings, true, output)?;
+    let rows = driftless_tables::read_as(&options.data, &reader.schema, &reader.reading)?;
     if rows.labels.is_empty() {
         return Err(CommandError::Failed(
             "the files given with --data contain no rows to evaluate on".into(),
@@ -219,11 +306,8 @@ pub(crate) const ROWS: usize = 256;
 
 /// A predictor for the latest model of a session that has a table schema.
 pub(crate) fn predictor(offline: &Offline, threads: Option<usize>) -> Result<Predictor, CommandError> {
-    let none =
-        "this session has no table schema: it trains a language model, or it was created by an older release";
-    let schema = offline.charter.manifest.data.schema();
-    let schema = schema.ok_or_else(|| CommandError::Failed(none.into()))?;
-    Ok(Predictor::new(engine_of(offline, threads, ROWS)?, schema))
+    let schema = offline.charter.manifest.data.schema().ok_or_else(no_schema)?;
+    Ok(Predictor::new(evaluator(offline, &offline.state, threads, ROWS)?, schema))
 }
 
 /// The model's metrics on the validation set.
@@ -236,29 +320,25 @@ pub(crate) fn held_out(data: &Data, predictor: &mut Predictor) -> Option<Quality
     }
 }
 
-/// An engine that holds the state's outer parameters.
-pub(crate) fn engine_of(
-    offline: &Offline,
-    threads: Option<usize>,
-    batch: usize,
-) -> Result<CpuEngine, CommandError> {
-    engine_with(offline, &offline.state, threads, batch)
-}
-
-fn engine_with(
+/// An engine that holds a state's outer parameters. The base model of LoRA adapters stays in its file.
+pub(super) fn evaluator(
     offline: &Offline,
     state: &State,
     threads: Option<usize>,
     batch: usize,
 ) -> Result<CpuEngine, CommandError> {
-    let threads = threads.unwrap_or_else(cores);
-    let (shape, parameters) = offline.model(state)?;
-    reader(shape, &parameters, threads, batch)
+    let parameters = parameters::from_state(&offline.charter, state).map_err(offline::OfflineError::from)?;
+    let trained = trained_shape_of(&offline.charter.manifest.model);
+    let mut engine = reader(trained, &parameters, threads.unwrap_or_else(cores), batch)?;
+    if let Some(base) = crate::engine::map_base(offline.base().as_deref(), engine.shape())? {
+        engine.map_base(base.into());
+    }
+    Ok(engine)
 }
 
 /// An inference-only engine, without optimizer state.
 pub(crate) fn reader(
-    shape: Shape,
+    shape: impl Into<TrainedShape>,
     parameters: &[f32],
     threads: usize,
     batch: usize,

@@ -37,7 +37,7 @@ pub struct ImportArguments {
 
 /// Checks that the model's weights fit into memory as float32, before any is read.
 pub(super) fn check_loadable(shape: &Shape) -> Result<(), CommandError> {
-    let needed = 4 * shape.parameter_count() as u64;
+    let needed = 4 * shape.parameter_count().max(shape.base_count()) as u64;
     match total_memory().filter(|total| needed > *total) {
         None => Ok(()),
         Some(total) => Err(CommandError::Failed(format!(

@@ -10,7 +10,7 @@ use driftless_protocol::agreed::invitation::{Invitation, InvitationError};
 use driftless_protocol::agreed::manifest::SignedManifest;
 
 use super::open_sessions;
-use crate::cli::costs::Costs;
+use crate::cli::costs::{Costs, DatasetCopy};
 use crate::cli::error::CommandError;
 use crate::cli::host::Host;
 use crate::cli::invocation::ExtraOptions;
@@ -19,6 +19,7 @@ use crate::cli::limits::folder_size;
 use crate::cli::output::Output;
 use crate::cli::settings::{Config, NetworkArguments, Settings, SettingsWithProxy};
 use crate::cli::{prompt, terms};
+use crate::engine::table::TableSettings;
 use crate::session::node::{NodeError, SessionOptions, private_addresses_note};
 
 /// Characters of an invalid argument that an error shows. It may be an invitation, which is secret.
@@ -69,6 +70,10 @@ pub(crate) struct JoinFlags {
     /// Let a training script do the training, instead of the built-in engine. `python -m driftless join` passes this.
     #[arg(long, conflicts_with = "follow")]
     pub script: bool,
+    /// Download and keep all shards of a large dataset, so that the others can train while the creator is offline [default:
+    /// only those that this peer trains on].
+    #[arg(long)]
+    pub keep_dataset: bool,
 }
 
 /// Joins and runs until the session ends or is stopped.
@@ -105,21 +110,22 @@ pub(crate) async fn run(
     let (manifest, costs) = match own.exists() {
         true => (own.manifest()?, None),
         false => {
-            let (manifest, costs) =
-                costs_of(&mut host, &invitation, &config, !options.data.is_empty(), output).await?;
+            let copy = DatasetCopy { is_given: !options.data.is_empty(), is_whole: extra.join.keep_dataset };
+            let (manifest, costs) = costs_of(&mut host, &invitation, &config, copy, output).await?;
             (manifest, Some(costs))
         }
     };
     if extra.terms.show_terms {
-        return terms::show(&own, &manifest, &extra.terms, options.privacy.terms(), output);
+        return terms::show(&own, &manifest, &extra.terms, extra.budget(&options.privacy), output);
     }
+    let mut shown = None;
     if let Some(costs) = costs {
         output.note(&costs.text());
         if !extra.join.force {
             costs.check(host.folder(), folder_size(own.path()))?;
         }
         if costs.are_large() && !extra.join.yes && prompt::is_possible(output) {
-            output.status(&terms::text(&manifest, options.privacy.terms())?);
+            output.status(shown.insert(terms::text(&manifest, extra.budget(&options.privacy))?));
             if !host.wait_for(&invitation, prompt::confirm("Join this session?", output)).await? {
                 return Err(CommandError::Failed(
                     "not joined. `driftless set` limits hours, bandwidth and traffic".into(),
@@ -127,10 +133,23 @@ pub(crate) async fn run(
             }
         }
     }
+    let has_own_table = manifest.manifest().data.is_private()
+        && manifest.manifest().data.schema().is_some()
+        && !options.data.is_empty();
+    if !has_own_table && extra.table_files != TableSettings::default() {
+        return Err(CommandError::Usage(
+            "--sheet and --missing apply to a site's own table, given with --data".into(),
+        ));
+    }
     let parent = manifest.manifest().origin.parent().filter(|_| !own.exists());
     host.check_inheritance(parent.map(|parent| own.beside(parent.session)).as_ref())?;
-    terms::accept(&own, &manifest, &extra.terms, options.privacy.terms(), output)?;
+    let accepted = terms::accept(&own, &manifest, &extra.terms, extra.budget(&options.privacy), output)?;
+    if shown.as_ref() != Some(&accepted) {
+        output.note(&accepted);
+    }
+    has_own_table.then(|| extra.table_files.write(&own)).transpose()?;
     host.download(&invitation, (&options.data, &extra.columns), &typed, output).await?;
+    extra.join.keep_dataset.then(|| own.keep_all_shards()).transpose()?;
     kept::keep(&own, &typed, Some(&invitation.to_text()?))?;
     kept::mark_left(host.folder(), invitation.session, false);
     match host {
@@ -148,7 +167,7 @@ async fn costs_of(
     host: &mut Host,
     invitation: &Invitation,
     config: &Config,
-    has_data: bool,
+    copy: DatasetCopy,
     output: Output,
 ) -> Result<(SignedManifest, Costs), CommandError> {
     output.note("contacting the peers listed in the invitation");
@@ -158,7 +177,7 @@ async fn costs_of(
     let inspection = host.inspect(invitation, output).await?;
     let manifest = inspection.manifest(invitation)?;
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
-    let costs = Costs::of(&charter, invitation, inspection.activity, config, has_data);
+    let costs = Costs::of(&charter, invitation, inspection.activity, config, copy);
     Ok((manifest, costs))
 }
 
@@ -168,7 +187,7 @@ pub(crate) async fn preview(argument: &str, dir: PathBuf, output: Output) -> Res
     let (config, proxy) = SettingsWithProxy::default().resolve(dir)?;
     let config = Config { upnp: false, ..config };
     let mut host = Host::start(&SettingsWithProxy::default(), &config, proxy, output).await?;
-    let (manifest, costs) = costs_of(&mut host, &invitation, &config, false, output).await?;
+    let (manifest, costs) = costs_of(&mut host, &invitation, &config, DatasetCopy::default(), output).await?;
     let own = host.folder().session(invitation.session);
     output.result(&costs, || costs.text());
     terms::show(&own, &manifest, &Default::default(), None, output)?;

@@ -13,11 +13,13 @@ use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::cli::foreground::count;
 use crate::cli::output::{Output, columns};
+use crate::cli::report::{noise_parts, noise_text};
 use crate::offline::{self, Offline};
 use crate::privacy::log::Logbook;
 use crate::silos::{self, Silo};
 use crate::store::ChainReader;
 use crate::store::held_out::{self, Figures};
+use crate::store::validation::{self, Metrics};
 use crate::verify;
 
 /// List the members of a session, past and present, with their names and total tokens. For a federated session, also show each site's steps, waiting time and
@@ -61,6 +63,18 @@ struct Row<'a> {
     /// The validation metrics that it reported.
     #[serde(skip_serializing_if = "Option::is_none")]
     held_out: Option<&'a Figures>,
+    /// Its latest metrics, for a table under rules 6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    validation: Option<&'a Metrics>,
+    /// The differential privacy that it has declared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    noise: Option<DeclaredNoise>,
+}
+
+#[derive(Debug, Serialize)]
+struct DeclaredNoise {
+    unit: &'static str,
+    epsilon: f32,
 }
 
 impl Row<'_> {
@@ -74,7 +88,12 @@ impl Row<'_> {
             Some(share) => format!("{:.1}%", 100.0 * share),
             None => format!("loss {:.3}", metrics.loss),
         };
-        cells.push(self.held_out.map(reported).unwrap_or_default());
+        let latest = self.validation.map(|metrics| Figures {
+            height: metrics.height,
+            loss: metrics.loss.into(),
+            accuracy: metrics.accuracy.map(f64::from),
+        });
+        cells.push(latest.as_ref().or(self.held_out).map(reported).unwrap_or_default());
         cells.push(match (self.voter, self.silo) {
             (false, _) => String::new(),
             (true, Some(_)) => "coordinates".into(),
@@ -120,6 +139,18 @@ impl Former<'_> {
     }
 }
 
+/// The validation metrics of all sites together, and of each.
+fn details(rows: &[Row<'_>]) -> Option<String> {
+    let line = |name: String, metrics: &Metrics| {
+        let scores = validation::scores(metrics.accuracy, metrics.balanced_accuracy, metrics.auc);
+        format!("{name} on {} rows: loss {:.4}{scores}", metrics.rows, metrics.loss)
+    };
+    let mean = Metrics::mean(rows.iter().filter_map(|row| row.validation))?;
+    let sites =
+        rows.iter().filter_map(|row| Some(line(format!("  {}", row.member.short()), row.validation?)));
+    Some(std::iter::once(line("Validation".into(), &mean)).chain(sites).collect::<Vec<_>>().join("\n"))
+}
+
 /// Lists the members.
 pub(crate) fn run(
     options: &MembersArguments,
@@ -134,7 +165,7 @@ pub(crate) fn run(
     let credit = verify::credit(&folder, &charter)?;
     let none = Total::default();
     let reported = held_out::all(&folder);
-    let members = &state.control.members;
+    let (members, validated) = (&state.control.members, validation::latest(&folder));
     let total = |key| credit.totals.get(key).unwrap_or(&none);
     let rows = members.iter().map(|member| Row {
         event: "member",
@@ -145,6 +176,11 @@ pub(crate) fn run(
         counted: member.counted,
         silo: silos.get(&member.key),
         held_out: reported.get(&member.key),
+        validation: validated.get(&member.key),
+        noise: state.control.declaration(&member.key).and_then(|declared| declared.noise).map(|noise| {
+            let (unit, epsilon) = noise_parts(noise);
+            DeclaredNoise { unit, epsilon }
+        }),
     });
     let rows: Vec<Row<'_>> = rows.collect();
     let former = credit
@@ -172,7 +208,11 @@ pub(crate) fn run(
         ));
     }
     let sum = held_out::sum(reported.iter().filter(|(key, _)| state.control.index_of(key).is_some()));
+    let sum = details(&rows).or(sum);
     sum.iter().for_each(|sum| output.text(sum));
+    for row in &rows {
+        row.noise.iter().for_each(|noise| output.text(&noise_text(row.member, noise.unit, noise.epsilon)));
+    }
     for key in Logbook::read(&folder)?.iter().flat_map(Logbook::followers) {
         output.text(&format!("Follower: {key}"));
     }

@@ -126,7 +126,7 @@ fn listen() -> (mpsc::Receiver<Order>, oneshot::Receiver<()>) {
 fn read_manifest(path: &Path) -> Result<SignedManifest, CommandError> {
     let failed = |source| CommandError::File { path: path.to_owned(), source };
     let length = std::fs::metadata(path).map_err(failed)?.len();
-    if length > Manifest::MAX_BYTES as u64 {
+    if length > Manifest::MAX_SIGNED_BYTES as u64 {
         return Err(CommandError::Failed(format!(
             "{}: the file is too large to be a manifest",
             path.display()

@@ -9,9 +9,10 @@ use driftless_protocol::agreed::manifest::Target;
 use driftless_tables::{Cell, Encoder, Sheet};
 use serde_json::{Map, Value, json};
 
-use super::eval::{ROWS, load_built_in, predictor};
+use super::eval::{ROWS, load_built_in, or_best, predictor, reader_of};
 use crate::cli::error::CommandError;
 use crate::cli::files;
+use crate::cli::invocation::ExtraOptions;
 use crate::cli::output::Output;
 use crate::cli::settings::threads;
 use crate::engine::predictor::Predictor;
@@ -34,20 +35,30 @@ pub struct PredictArguments {
 }
 
 /// Writes each row followed by the predicted class and its probabilities, or the predicted value.
-pub(crate) fn run(options: &PredictArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
-    match predict(options, dir, output) {
+pub(crate) fn run(
+    options: &PredictArguments,
+    extra: &ExtraOptions,
+    dir: &Path,
+    output: Output,
+) -> Result<(), CommandError> {
+    match predict(options, extra, dir, output) {
         // The reader closed the pipe, as `head` does.
         Err(CommandError::File { source, .. }) if source.kind() == ErrorKind::BrokenPipe => Ok(()),
         done => done,
     }
 }
 
-fn predict(options: &PredictArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
-    let offline = load_built_in(dir, Some(&options.session), output)?;
+fn predict(
+    options: &PredictArguments,
+    extra: &ExtraOptions,
+    dir: &Path,
+    output: Output,
+) -> Result<(), CommandError> {
+    let offline = or_best(load_built_in(dir, Some(&options.session), output)?, extra.best, output)?;
     let predictor = predictor(&offline, options.threads)?;
-    let schema = predictor.schema().clone();
-    let sheet = Sheet::open(&options.file)?;
-    let encoder = Encoder::new(&sheet, &schema)?;
+    let reader = reader_of(&offline, std::slice::from_ref(&options.file), &extra.table_files, false, output)?;
+    let (schema, sheet) = (&reader.schema, Sheet::open_as(&options.file, &reader.reading)?);
+    let encoder = Encoder::new(&sheet, schema)?;
     let name = &schema.label.name;
     let mut names = sheet.names().to_vec();
     names.push(format!("predicted {name}"));

@@ -16,6 +16,7 @@ use crate::cli::report::{Line, Report};
 use crate::cli::settings::{Config, NetworkArguments, ProxySetting, Settings, SettingsWithProxy};
 use crate::cli::signals::Signals;
 use crate::control::{ControlError, Proxy};
+use crate::engine::table::TableReader;
 use crate::offline;
 use crate::privacy::Ledger;
 use crate::session::node::NodeError;
@@ -112,6 +113,7 @@ async fn resume(
     let mut opened = 0;
     let mut failed = None;
     for session in sessions {
+        table_notes(&session).iter().flatten().for_each(|line| output.note(line));
         // One damaged session does not keep the others from running.
         match open(&mut foreground, &session, &typed).await {
             Ok(()) => opened += 1,
@@ -158,6 +160,12 @@ async fn start(config: &Config, proxy: Option<Proxy>, output: Output) -> Result<
             () = signals.next() => return Err(CommandError::Failed("stopped".into())),
         }
     }
+}
+
+/// What there is to say about a site's own table, which may have changed. Errors are reported when the session is opened.
+fn table_notes(session: &SessionFolder) -> Option<Vec<String>> {
+    let reader = TableReader::of(session.manifest().ok()?.manifest(), session).ok()??;
+    Some(reader.check(&session.private_data().ok()?).ok()?.1)
 }
 
 async fn open(

@@ -2,6 +2,7 @@
 //!
 //! | file | purpose |
 //! |---|---|
+//! | `dataset` | chooses the model, and the schema of a table |
 //! | `setup` | creates the keys, dataset, manifest and invitation |
 //! | `children` | the command line and log of each peer |
 //! | `processes` | supervises the peers until the session ends |
@@ -12,6 +13,7 @@
 
 #[allow(unreachable_pub)]
 mod children;
+mod dataset;
 #[allow(unreachable_pub)]
 mod processes;
 #[allow(unreachable_pub)]
@@ -32,7 +34,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use driftless_compute::sample::Sampling;
 use driftless_protocol::PeerKey;
-use driftless_protocol::agreed::manifest::{DeadlineBounds, Manifest};
+use driftless_protocol::agreed::manifest::DeadlineBounds;
 use driftless_protocol::basics::quantity;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::codec::Codec;
@@ -74,11 +76,11 @@ pub struct DemoArguments {
         value_parser = clap::value_parser!(u16).range(1..=64)
     )]
     pub peers: u16,
-    /// The model to train: gpt:tiny, gpt:small, llama:tiny, mlp:64-32-10, ... [default: gpt:tiny; with spsa,
+    /// The model to train: gpt:tiny, gpt:small, llama:tiny, mlp, linear, ... [default: gpt:tiny; mlp for a table; with spsa,
     /// fzoo, fedcompass and fedavg, mlp:64-32-10 on handwritten digits].
     #[arg(long)]
     pub model: Option<String>,
-    /// Stop after this many tokens (or rows), summed over all peers [default: 1536000, or the length of the
+    /// Stop after this many tokens (or rows), summed over all peers, or with federated methods per site [default: 1536000, or the length of the
     /// model's learning rate schedule if that is shorter].
     #[arg(long, value_parser = quantity::budget)]
     pub tokens: Option<u64>,
@@ -217,18 +219,7 @@ pub async fn run(
 const TOKENS: u64 = 1_536_000;
 
 pub(crate) fn plan(options: &DemoArguments, output: Output) -> Result<Plan, CommandError> {
-    let wrong = |error: driftless_protocol::model::ModelError| CommandError::Usage(error.to_string());
-    // Zeroth-order methods can barely train a language model from scratch.
-    let is_small = options.method.is_some_and(|method| method.is_fine_tuning() || method.is_for_silos());
-    let usual = if is_small { "mlp:64-32-10" } else { "gpt:tiny" };
-    let model = options.model.as_deref().unwrap_or(usual);
-    let preset = Manifest::preset(model).map_err(wrong)?;
-    if preset.model.vocabulary().is_some_and(|tokens| tokens > 256) {
-        return Err(CommandError::Usage(format!(
-            "{model} needs a tokenizer, but the demo uses byte-level tokens; choose gpt:tiny, gpt:small or \
-             llama:tiny",
-        )));
-    }
+    let (preset, schema) = dataset::choose(options, output)?;
     let usual =
         if options.codec.is_some() { MethodName::DEFAULT } else { MethodName::best_for(&preset.model) };
     let method = options.method.unwrap_or(usual);
@@ -246,12 +237,16 @@ pub(crate) fn plan(options: &DemoArguments, output: Output) -> Result<Plan, Comm
         ..Overrides::default()
     };
     let mut preset = overrides.apply(preset)?;
+    // FedAvg on a table counts the mean of its sites' tokens.
+    let counted_sites = if method == MethodName::FedAvg && schema.is_some() { 1 } else { peers as u64 };
     let stop_at = match options.slots {
         Some(slots) => {
             fit_fragments(&mut preset.method, slots, output);
-            tokens_of_slots(&preset, peers as u64, slots)
+            tokens_of_slots(&preset, counted_sites, slots)
         }
-        None => options.tokens.unwrap_or_else(|| preset.training.budget_tokens.min(TOKENS)),
+        None => options
+            .tokens
+            .unwrap_or_else(|| preset.training.budget_tokens.min(TOKENS) * counted_sites / peers as u64),
     };
     preset.training.budget_tokens = stop_at;
     // A small model's slots take only seconds.
@@ -262,6 +257,7 @@ pub(crate) fn plan(options: &DemoArguments, output: Output) -> Result<Plan, Comm
         peers,
         silos,
         preset,
+        schema,
         stop_at,
         data: driftless_compute::with_labels(&options.data),
         deadline: deadline_for(Some(method), DeadlineBounds { minimum: shortest, maximum: longest }),

@@ -8,7 +8,9 @@ use driftless_compute::Example;
 use driftless_output::Inputs;
 use driftless_protocol::agreed::committee::{Committee, MAX_SEATS, QuorumRule};
 use driftless_protocol::agreed::invitation::{Invitation, Ticket};
-use driftless_protocol::agreed::manifest::{Admission, Data, DeadlineBounds, Pacing, Preset};
+use driftless_protocol::agreed::manifest::{
+    Admission, Data, DeadlineBounds, Houses, Pacing, Preset, Rows, Schema, Weight,
+};
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::Combine;
 
@@ -20,9 +22,11 @@ use crate::cli::files;
 use crate::cli::hints::quoted;
 use crate::engine::device::Device;
 use crate::engine::shape_of;
-use crate::founding::terms::{self, MOST_TOKENS, Terms};
+use crate::founding::terms::{self, Founding, MOST_TOKENS, Terms};
 use crate::founding::texts::{self, Reads};
+use crate::founding::{table, tables};
 use crate::store::Folder;
+use driftless_tables::{Reading, Repeats};
 
 /// What a demo runs.
 #[derive(Debug, Clone)]
@@ -33,6 +37,8 @@ pub struct Plan {
     pub silos: bool,
     /// Model, method, training.
     pub preset: Preset,
+    /// The schema, if the dataset is a table.
+    pub schema: Option<Schema>,
     /// Counted tokens at which it ends.
     pub stop_at: u64,
     /// The dataset's files; empty for the built-in dataset.
@@ -96,12 +102,10 @@ pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
         stop_at: Some(plan.stop_at),
         deadline: plan.deadline,
     };
-    let (founding, parts) = if plan.silos {
-        let private = Data::Private { max_tokens_per_slot: MOST_TOKENS };
-        let founding = terms::found_on(&terms, private, terms::draw_seed()?, creator)?;
-        (founding, silos::parts(plan, &data, dir)?.into_iter().map(|part| vec![part]).collect())
-    } else {
-        (terms::found(&terms, creator)?, vec![data; plan.peers])
+    let founding = manifest_of(plan, &terms, creator)?;
+    let parts: Vec<Vec<PathBuf>> = match plan.silos {
+        true => silos::parts(plan, &data, dir)?.into_iter().map(|part| vec![part]).collect(),
+        false => vec![data; plan.peers],
     };
     let session = founding.manifest.id();
     let manifest = dir.join("manifest");
@@ -137,6 +141,26 @@ pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
         invitation_path,
         facts,
     })
+}
+
+fn manifest_of(plan: &Plan, terms: &Terms, creator: &Signer) -> Result<Founding, CommandError> {
+    let seed = terms::draw_seed()?;
+    let Some(schema) = plan.schema.clone() else {
+        return Ok(match plan.silos {
+            true => {
+                terms::found_on(terms, Data::Private { max_tokens_per_slot: MOST_TOKENS }, seed, creator)?
+            }
+            false => terms::found(terms, creator)?,
+        });
+    };
+    let rows = match plan.silos {
+        true => Rows::Houses(Houses { weight: Weight::Equal, start_with: 1 }),
+        false => {
+            let data = tables::open_as(&terms.data, &schema, &Reading::default(), seed, Repeats::Together)?;
+            table::shared(&terms.data, None, data.samples())?
+        }
+    };
+    Ok(table::create(terms, schema, rows, seed, creator)?)
 }
 
 fn arguments(plan: &Plan, dir: &Path, manifest: &Path, invitation: &Path, data: &[PathBuf]) -> Vec<OsString> {

@@ -107,6 +107,7 @@ fn plan(options: &BenchSlotArguments) -> Result<Plan, CommandError> {
         peers,
         silos: false,
         preset: Preset { model: Model::Gpt(shape), method, training },
+        schema: None,
         stop_at,
         data: Vec::new(),
         deadline: DeadlineBounds { minimum: Span::seconds(1), maximum: Span::seconds(15) },

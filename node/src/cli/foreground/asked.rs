@@ -79,7 +79,14 @@ impl Foreground {
             Pause::Training
         });
         for session in sessions {
-            self.sessions.entry(*session).and_modify(|hosted| hosted.pause = pause);
+            let Some(hosted) = self.sessions.get_mut(session) else { continue };
+            hosted.pause = pause;
+            // A session that is not paused may have stopped because it converged.
+            if let Some(running) =
+                hosted.running.as_ref().filter(|running| pause.is_none() && !running.is_paused)
+            {
+                running.control.command(Command::Resume).await;
+            }
         }
         let stored =
             sessions.iter().try_for_each(|session| self.node.folder().session(*session).set_pause(pause));

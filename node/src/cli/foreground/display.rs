@@ -13,6 +13,7 @@ use super::shown::state;
 use crate::cli::log_file;
 use crate::cli::output::{PLAIN_EVERY, bytes, duration, is_verbose};
 use crate::cli::report::{Line, Report};
+use crate::store::validation::scores;
 
 const COLUMNS: usize = 80;
 const BAR: usize = 20;
@@ -38,7 +39,10 @@ impl Foreground {
     pub(in crate::cli) fn say(&self, line: Line) {
         let is_routine = matches!(
             line.report,
-            Report::Block { last: false, .. } | Report::Evaluated { .. } | Report::CatchingUp { .. }
+            Report::Block { last: false, .. }
+                | Report::Evaluated { .. }
+                | Report::Validated { .. }
+                | Report::CatchingUp { .. }
         );
         self.output.object(&line);
         if is_verbose() || !is_routine {
@@ -142,8 +146,16 @@ impl Summary {
             .filter(|loss| *loss > 0.0)
             .map(|loss| format!("loss {loss:.3}, "))
             .unwrap_or_default();
-        let validation =
-            hosted.validation_loss().map(|loss| format!("validation {loss:.3}, ")).unwrap_or_default();
+        let scores = match hosted.validation.as_ref().map(|line| &line.report) {
+            Some(Report::Validated { accuracy, balanced_accuracy, auc, .. }) => {
+                scores(*accuracy, *balanced_accuracy, *auc)
+            }
+            _ => String::new(),
+        };
+        let validation = hosted
+            .validation_loss()
+            .map(|loss| format!("validation {loss:.3}{scores}, "))
+            .unwrap_or_default();
         let members = if core.members == 1 { "1 member".into() } else { format!("{} members", core.members) };
         Summary {
             name,

@@ -60,7 +60,7 @@ pub(super) struct Running {
     /// The options that only a restart can change.
     fixed: (Caps, u64),
     has_engine: bool,
-    is_paused: bool,
+    pub is_paused: bool,
     /// Whether it is stopping, in order to go offline or to restart.
     pub is_closing: bool,
     /// The disk writes that have been counted.
@@ -152,8 +152,8 @@ impl Hosted {
         self.began.get_or_insert_with(Instant::now);
         let (control, status, fixed) =
             (handle.control(), handle.status.clone(), (options.caps, options.writes_per_day));
-        // The session has read the stored pause, which may have changed since. So it is told again.
-        let is_paused = self.hold.is_none();
+        // The stored pause may have changed since the session read it, which `steer` corrects.
+        let is_paused = handle.starts_paused;
         self.running =
             Some(Running { control, status, fixed, has_engine, is_paused, is_closing: false, written: 0 });
         earlier

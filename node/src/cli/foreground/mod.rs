@@ -323,7 +323,10 @@ impl Foreground {
                     (*reason, *wait) = (limit.what.clone(), Some(limit));
                 }
             }
-            (Report::Evaluated { .. }, Some(hosted)) => hosted.validation = Some(line.clone()),
+            (Report::Evaluated { .. }, Some(hosted)) if !hosted.manifest.has_hashed_split() => {
+                hosted.validation = Some(line.clone())
+            }
+            (Report::Validated { .. }, Some(hosted)) => hosted.validation = Some(line.clone()),
             _ => {}
         }
         if quiet { self.output.object(&line) } else { self.say(line) }

@@ -29,6 +29,7 @@ impl Hosted {
     pub(super) fn validation_loss(&self) -> Option<f64> {
         match self.validation.as_ref()?.report {
             Report::Evaluated { loss, .. } => Some(loss),
+            Report::Validated { loss, .. } => Some(loss.into()),
             _ => None,
         }
     }

@@ -5,6 +5,8 @@
 
 mod text;
 
+pub(crate) use text::{noise_parts, noise_text};
+
 use driftless_protocol::session::event::{Ending, Event, Waiting};
 use driftless_protocol::{Hash, PeerKey};
 use serde::{Deserialize, Serialize};
@@ -165,6 +167,32 @@ pub enum Report {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         accuracy: Option<f64>,
     },
+    /// A table model was validated. The metrics are means over the sites, weighted by their rows.
+    Validated {
+        /// The model's height.
+        height: u64,
+        /// The number of sites that reported.
+        sites: usize,
+        /// Their validation rows.
+        rows: u32,
+        /// Nats per row, or the mean squared error of the standardized label.
+        loss: f32,
+        /// Accuracy, for classification.
+        accuracy: Option<f32>,
+        /// The mean recall of the classes.
+        balanced_accuracy: Option<f32>,
+        /// The area under the ROC curve.
+        auc: Option<f32>,
+    },
+    /// Another member has declared that it adds noise.
+    AddsNoise {
+        /// The member.
+        member: PeerKey,
+        /// The unit of privacy: `record` or `site`.
+        unit: String,
+        /// Its budget.
+        epsilon: f32,
+    },
     /// Training is waiting.
     Paused {
         /// A short reason.
@@ -280,6 +308,17 @@ impl From<Event> for Report {
             Event::HeldOut { member, height, loss, accuracy } => {
                 Report::HeldOut { member, height, loss, accuracy }
             }
+            Event::Validated { sites, metrics } => {
+                let [accuracy, balanced_accuracy, auc] =
+                    [metrics.accuracy, metrics.balanced_accuracy, metrics.auc]
+                        .map(|bits| bits.map(f32::from_bits));
+                let (height, rows, loss) = (metrics.height, metrics.rows, f32::from_bits(metrics.loss));
+                Report::Validated { height, sites, rows, loss, accuracy, balanced_accuracy, auc }
+            }
+            Event::AddsNoise { member, noise } => {
+                let (unit, epsilon) = noise_parts(noise);
+                Report::AddsNoise { member, unit: unit.into(), epsilon }
+            }
             Event::Waiting(Waiting::No) => Report::Resumed,
             Event::Waiting(waiting) => Report::Paused { reason: waiting_for(waiting).into(), wait: None },
             Event::Seats { height, seats, seated } => Report::Seats { height, seats, seated },
@@ -294,7 +333,7 @@ impl From<Event> for Report {
 pub fn reason(waiting: Waiting, wait: &Wait) -> String {
     match wait.matter {
         Matter::Voters => waiting_for(Waiting::Quorum).into(),
-        Matter::Connecting | Matter::Twin | Matter::ShownOut => wait.what.clone(),
+        Matter::Connecting | Matter::Twin | Matter::ShownOut | Matter::Converged => wait.what.clone(),
         _ => waiting_for(waiting).into(),
     }
 }

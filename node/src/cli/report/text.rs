@@ -1,6 +1,20 @@
 //! Formats events as text for the terminal.
 
+use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::membership::Noise;
+
 use super::{ParentState, Report};
+use crate::store::validation::scores;
+
+/// The unit and the epsilon of a declared privacy budget.
+pub(crate) fn noise_parts(noise: Noise) -> (&'static str, f32) {
+    (if noise.per_record { "record" } else { "site" }, f32::from_bits(noise.epsilon))
+}
+
+pub(crate) fn noise_text(member: PeerKey, unit: &str, epsilon: f32) -> String {
+    let effect = if unit == "site" { ", which can keep a model of few sites from learning" } else { "" };
+    format!("{} adds noise for an epsilon of {epsilon} per {unit}{effect}", member.short())
+}
 
 impl ParentState {
     fn text(&self) -> String {
@@ -53,6 +67,14 @@ impl Report {
                     accuracy_text.unwrap_or_default()
                 )
             }
+            Report::Validated { height, sites, rows, loss, accuracy, balanced_accuracy, auc } => {
+                let (scores, plural) =
+                    (scores(*accuracy, *balanced_accuracy, *auc), if *sites == 1 { "" } else { "s" });
+                format!(
+                    "validation loss at height {height}: {loss:.4}{scores}, on {rows} rows of {sites} site{plural}"
+                )
+            }
+            Report::AddsNoise { member, unit, epsilon } => noise_text(*member, unit, *epsilon),
             Report::Seats { height, seats, seated } => {
                 let own = if *seated { "this peer is one of them" } else { "this peer is not one of them" };
                 format!("from height {height} there are {seats} voters; {own}")

@@ -134,6 +134,7 @@ impl Engine for ScriptEngine {
                 command["upcoming"] = upcoming.iter().map(index).collect();
             }
             Batches::Tokens(corpus) => {
+                corpus.load(&positions).map_err(|error| EngineFailure::Other(error.to_string()))?;
                 tokens.resize(positions.len() * (corpus.context() + 1), 0);
                 let rows = positions.iter().zip(tokens.chunks_exact_mut(corpus.context() + 1));
                 rows.for_each(|(position, row)| corpus.fill(*position, row));

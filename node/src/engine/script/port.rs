@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::Shutdown;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -17,6 +18,8 @@ use super::Description;
 const MAX_LINE: u64 = 4096;
 /// The most steps whose samples a script is told in advance.
 const MAX_LOOKAHEAD: u64 = 1024;
+/// How long the first message may take to be sent.
+const FIRST_WORD: Duration = Duration::from_secs(10);
 /// How long the last message may take to be sent.
 const LAST_WORD: Duration = Duration::from_secs(1);
 
@@ -36,6 +39,8 @@ pub(super) struct Ready {
 pub(super) struct Script {
     pub stream: BlockingStream,
     pub ready: OnceLock<Ready>,
+    /// Whether it has the description. It is locked while that is sent.
+    is_described: Mutex<bool>,
 }
 
 /// What the session knows about the samples of its latest command, and the engine's calls do not say.
@@ -59,6 +64,8 @@ pub(crate) struct ScriptPort {
     /// Held while a change is reported, so that reports have the order of the changes.
     reporting: Mutex<()>,
     script: Mutex<Option<Arc<Script>>>,
+    /// Whether the session has ended. It is set and read with `script` locked.
+    is_closed: AtomicBool,
     outlook: Mutex<Outlook>,
 }
 
@@ -73,23 +80,37 @@ impl Script {
         line.push(b'\n');
         (&self.stream).write_all(&line)
     }
+
+    fn describe(&self, description: &Description) -> io::Result<()> {
+        let mut is_described = lock(&self.is_described);
+        self.stream.set_nonblocking(false)?;
+        self.stream.set_write_timeout(Some(FIRST_WORD))?;
+        self.send(description)?;
+        *is_described = true;
+        self.stream.set_write_timeout(None)
+    }
 }
 
 impl ScriptPort {
     pub(crate) fn new(description: Description, rows: Option<u64>, inputs: WeakSender<Input>) -> ScriptPort {
-        let (reporting, script, outlook) = Default::default();
-        ScriptPort { description, rows, inputs, reporting, script, outlook }
+        let (reporting, script, is_closed, outlook) = Default::default();
+        ScriptPort { description, rows, inputs, reporting, script, is_closed, outlook }
     }
 
     /// Takes over a client of the local socket, unless another script is attached.
     pub(crate) fn attach(self: &Arc<ScriptPort>, stream: BlockingStream) -> Result<(), String> {
         let mut current = lock(&self.script);
+        if self.is_closed.load(Ordering::Relaxed) {
+            // Without a description, the script learns how the session ended from the node's exit code.
+            let _ = stream.shutdown(Shutdown::Both);
+            return Ok(());
+        }
         if current.as_ref().is_some_and(|script| !has_hung_up(&script.stream)) {
             return Err("another script is training this session here; to run two peers on one machine, give each its own data \
                         folder"
                 .into());
         }
-        let script = Arc::new(Script { stream, ready: OnceLock::new() });
+        let script = Arc::new(Script { stream, ready: OnceLock::new(), is_described: Mutex::default() });
         *current = Some(script.clone());
         let port = self.clone();
         let greeting = std::thread::Builder::new().name("script".into()).spawn(move || {
@@ -105,8 +126,7 @@ impl ScriptPort {
     fn greet(&self, script: &Arc<Script>) -> io::Result<()> {
         // The end of the previous script may not have been noticed yet.
         self.report(script, Input::TrainerDetached);
-        script.stream.set_nonblocking(false)?;
-        script.send(&self.description)?;
+        script.describe(&self.description)?;
         let mut line = String::new();
         // The script sends nothing more until it gets a command, so the buffer may be dropped.
         BufReader::new((&script.stream).take(MAX_LINE)).read_line(&mut line)?;
@@ -154,13 +174,72 @@ impl ScriptPort {
         lock(&self.outlook)
     }
 
-    /// Tells the script that the session has ended: whether it is complete, or else its error.
+    /// Tells the script that the session has ended: whether it is complete, or else its error. A script gets either the
+    /// description and this message, or neither.
     pub(crate) fn close(&self, is_complete: Result<bool, String>) {
-        let Some(script) = lock(&self.script).take() else { return };
-        let (complete, error) = (is_complete == Ok(true), is_complete.err());
-        // A script that does not listen gets the end of the stream instead.
-        let _ = script.stream.set_write_timeout(Some(LAST_WORD));
-        let _ = script.send(&serde_json::json!({ "command": "end", "complete": complete, "error": error }));
+        let script = {
+            let mut current = lock(&self.script);
+            self.is_closed.store(true, Ordering::Relaxed);
+            current.take()
+        };
+        let Some(script) = script else { return };
+        let is_described = lock(&script.is_described);
+        if *is_described {
+            let (complete, error) = (is_complete == Ok(true), is_complete.err());
+            // A script that does not listen gets the end of the stream instead.
+            let _ = script.stream.set_write_timeout(Some(LAST_WORD));
+            let _ =
+                script.send(&serde_json::json!({ "command": "end", "complete": complete, "error": error }));
+        }
         let _ = script.stream.shutdown(Shutdown::Both);
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::path::{Path, PathBuf};
+
+    use driftless_protocol::agreed::charter::Charter;
+    use driftless_protocol::agreed::committee::Committee;
+    use driftless_protocol::agreed::manifest::{Data, Manifest};
+    use serde_json::Value;
+
+    use super::*;
+
+    /// The messages that a script gets if `act` attaches it and closes the port.
+    fn received(act: impl FnOnce(&Arc<ScriptPort>, BlockingStream, &BlockingStream)) -> Vec<Value> {
+        let committee = Committee::Elected { founder: Default::default() };
+        let data = Data::Private { max_tokens_per_slot: 1 };
+        let manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);
+        let charter = Charter::new(Manifest { name: "test".into(), ..manifest }).unwrap();
+        let description = Description::of(&charter, Path::new("."), |_| PathBuf::new()).unwrap();
+        let port = Arc::new(ScriptPort::new(description, None, tokio::sync::mpsc::channel(1).0.downgrade()));
+        let (ours, theirs) = BlockingStream::pair().unwrap();
+        theirs.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        act(&port, ours, &theirs);
+        BufReader::new(theirs).lines().map(|line| serde_json::from_str(&line.unwrap()).unwrap()).collect()
+    }
+
+    #[test]
+    fn a_script_gets_the_description_and_the_end_or_neither() {
+        let late = received(|port, stream, _| {
+            port.close(Ok(true));
+            port.attach(stream).unwrap();
+        });
+        assert_eq!(late, [] as [Value; 0]);
+
+        let early = received(|port, stream, theirs| {
+            port.attach(stream).unwrap();
+            BufReader::new(theirs).read_line(&mut String::new()).unwrap();
+            port.close(Ok(true));
+        });
+        assert_eq!(early, [serde_json::json!({ "command": "end", "complete": true, "error": null })]);
+
+        let meanwhile = received(|port, stream, _| {
+            port.attach(stream).unwrap();
+            port.close(Ok(true));
+        });
+        let kinds: Vec<bool> = meanwhile.iter().map(|message| message["command"] == "end").collect();
+        assert!(matches!(kinds[..], [] | [false, true]), "{meanwhile:?}");
     }
 }

@@ -3,6 +3,8 @@
 //! Plain text is kept where it can express the dataset, so that programs that know only rules 4 or 5 can join.
 //! Otherwise the samples are tokenized into token files, which need rules 6.
 
+mod existing;
+pub(crate) mod sharding;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -12,12 +14,13 @@ use std::path::{Path, PathBuf};
 use driftless_compute::huggingface::{ChatTemplate, Companions};
 use driftless_compute::sequences::{Encoder, Sample, Writer, is_token_file};
 use driftless_compute::{DataError, Tokenizer};
-use driftless_protocol::agreed::manifest::{Held, Manifest, STRICT_RULES};
+use driftless_protocol::agreed::manifest::STRICT_RULES;
 use driftless_tables::TableError;
 use driftless_tables::datasets::{Contents, Example, Files, Rejection, Source, Split};
 use driftless_tables::texts::unused_path;
 
 use super::texts::{self, BETWEEN, NO_TEMPLATE, Reads};
+pub(crate) use existing::for_session;
 pub(crate) use summary::Summary;
 
 /// A dataset as the user named it, with the parts of the model that read it.
@@ -38,6 +41,9 @@ pub(crate) struct Prepared {
     pub(crate) files: Vec<PathBuf>,
     pub(crate) summary: Summary,
 }
+
+/// Documents are collected up to this size, and then tokenized on all cores.
+const DOCUMENT_BYTES: usize = 2 << 20;
 
 /// Receives each sample with its split.
 type Each<'a> = dyn FnMut(&Sample, Split) -> std::io::Result<()> + 'a;
@@ -147,15 +153,40 @@ impl<'a> Dataset<'a> {
         let (files, encoder) = (Files::of(path).map_err(failed)?, self.encoder()?);
         let (mut contents, mut is_empty) = (std::mem::take(&mut summary.contents), true);
         for (file, split) in &files.read {
-            let add = &mut |example: Example<'_>| {
-                let sample = self.sample(&encoder, example, summary).map_err(Rejection::Content)?;
-                summary.add_sample(&sample, *split);
-                is_empty = false;
-                each(&sample, *split).map_err(Rejection::Disk)
+            let (mut documents, mut bytes) = (Vec::new(), 0);
+            // `None` is the end of the file.
+            let mut add = |example: Option<Example<'_>>| {
+                is_empty &= example.is_none();
+                let other = match example {
+                    Some(Example::Document { text, begins, ends }) => {
+                        documents.push((text.to_owned(), begins, ends));
+                        bytes += text.len() + 64;
+                        if bytes < DOCUMENT_BYTES {
+                            return Ok(());
+                        }
+                        None
+                    }
+                    Some(other) => Some(self.sample(&encoder, other, summary).map_err(Rejection::Content)?),
+                    None => None,
+                };
+                let samples = encoder.documents(&std::mem::take(&mut documents));
+                bytes = 0;
+                for sample in
+                    samples.map_err(|error| Rejection::Content(error.to_string()))?.iter().chain(&other)
+                {
+                    summary.add_sample(sample, *split);
+                    each(sample, *split).map_err(Rejection::Disk)?;
+                }
+                Ok(())
             };
-            Source::open(file)
-                .and_then(|source| source.read(self.columns, &mut contents, add))
-                .map_err(failed)?;
+            let source = Source::open(file).map_err(failed)?;
+            source.read(self.columns, &mut contents, &mut |example| add(Some(example))).map_err(failed)?;
+            add(None).map_err(|rejection| match rejection {
+                Rejection::Content(reason) => failed(format!("{}: {reason}", file.display())),
+                Rejection::Disk(error) => {
+                    failed(format!("cannot write the tokens of {}: {error}", file.display()))
+                }
+            })?;
         }
         if is_empty {
             return Err(failed(format!("{}: it contains no text", path.display())));
@@ -196,49 +227,4 @@ impl<'a> Dataset<'a> {
         };
         sample.map_err(|error| error.to_string())
     }
-}
-
-/// Prepares this peer's own files for an existing session, whose tokenizer and settings are in `blobs`. Returns them
-/// with the notes for the user.
-pub(crate) fn for_session(
-    manifest: &Manifest,
-    blobs: &Path,
-    paths: &[PathBuf],
-    columns: &[String],
-    folder: &Path,
-) -> Result<(Vec<PathBuf>, Vec<String>), DataError> {
-    let listed = match manifest.data.held() {
-        Held::ByAll { files, .. } => files,
-        Held::ByEach { .. } => &[],
-    };
-    let is_listed = |path: &PathBuf| texts::is_listed(path, listed);
-    let others: Vec<PathBuf> = paths.iter().filter(|path| !is_listed(path)).cloned().collect();
-    if others.is_empty() {
-        return Ok((paths.to_vec(), Vec::new()));
-    }
-    let [tokenizer, companions] = [manifest.tokenizer.as_ref(), manifest.origin.companions()]
-        .map(|file| file.map(|file| blobs.join(file.root.to_string())));
-    let reads = Reads { tokenizer: tokenizer.as_deref(), companions: companions.as_deref() };
-    let dataset = Dataset::new(&others, columns, reads)?.under(manifest.rules);
-    let is_old = manifest.rules < STRICT_RULES;
-    let Prepared { files, summary } =
-        if is_old { dataset.as_plain_text(folder) } else { dataset.prepare(folder) }?;
-    if !is_old && !listed.is_empty() && !files.iter().all(is_listed) {
-        return Err(failed(
-            "the files given with --data do not give the session's samples; omit --data to download them",
-        ));
-    }
-    let mut notes = summary.notes(manifest.model.context() as usize)?;
-    if is_old && dataset.needs_tokens()? {
-        notes.push(format!(
-            "warning: this session has rules {}, under which a validation split is not read, conversations attend to \
-             each other, and tool calls and reasoning fields are not learned; a new session does better",
-            manifest.rules
-        ));
-    }
-    let mut converted = files.into_iter();
-    let files = paths
-        .iter()
-        .filter_map(|path| if others.contains(path) { converted.next() } else { Some(path.clone()) });
-    Ok((files.collect(), notes))
 }

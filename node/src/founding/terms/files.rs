@@ -73,11 +73,17 @@ fn count_tokenised(
     seed: [u8; 32],
 ) -> Result<u64, TermsError> {
     std::fs::create_dir_all(cache).map_err(|source| TermsError::Read { path: cache.to_owned(), source })?;
-    let (tokens, vocabulary) = (tokenizer.vocabulary(), model.vocabulary().unwrap_or(0) as usize);
-    if tokens > vocabulary {
-        return Err(TermsError::Tokenizer { path: tokenizer.path().to_owned(), tokens, vocabulary });
-    }
+    check_vocabulary(tokenizer, model)?;
     Ok(Corpus::tokenised(paths, tokenizer, cache, model.context() as usize, seed)?.samples())
+}
+
+/// Checks that the model has a row for every token.
+pub(crate) fn check_vocabulary(tokenizer: &Tokenizer, model: &Model) -> Result<(), TermsError> {
+    let (tokens, vocabulary) = (tokenizer.vocabulary(), model.vocabulary().unwrap_or(0) as usize);
+    match tokens > vocabulary {
+        true => Err(TermsError::Tokenizer { path: tokenizer.path().to_owned(), tokens, vocabulary }),
+        false => Ok(()),
+    }
 }
 
 /// A file as a manifest lists it.

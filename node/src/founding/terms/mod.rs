@@ -3,11 +3,12 @@
 mod files;
 
 pub use files::list_data;
-pub(crate) use files::{list_data_as, list_file, list_files};
+pub(crate) use files::{check_vocabulary, list_data_as, list_file, list_files};
 
 use std::path::PathBuf;
 
 use driftless_compute::sequences::is_token_file;
+use driftless_compute::shards::is_index;
 use driftless_presets::defaults::combine_for;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
@@ -137,11 +138,16 @@ pub fn complete(
     mut files: FoundingFiles,
     creator: &Signer,
 ) -> Result<Founding, TermsError> {
-    if files.data.iter().any(|path| is_token_file(path)) {
+    if files.data.iter().any(|path| is_token_file(path) || is_index(path)) {
         manifest.rules = manifest.rules.max(STRICT_RULES);
     }
     let companions = files.companions.as_deref().map(list_file).transpose()?;
     let base = files.base.as_deref().map(list_file).transpose()?;
+    // Earlier releases cannot read a quantized base model, which alone is smaller than 16 bits per parameter.
+    let parameters = manifest.model.language().map_or(0, |model| model.family.parameters());
+    if base.as_ref().is_some_and(|base| base.length < 2 * parameters) {
+        manifest.rules = manifest.rules.max(STRICT_RULES);
+    }
     let state = match imported {
         None => {
             manifest.origin = manifest.origin.with_files(companions, base);

@@ -5,7 +5,6 @@ use std::time::Duration;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::transition::CandidateJob;
 use driftless_protocol::basics::time::Span;
-use driftless_protocol::session::contribute::worker::Work;
 use driftless_protocol::session::event::{Input, Output, Record, Recovered, Snapshot, least_rate, patience};
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
@@ -45,15 +44,7 @@ impl Driver {
             }
             Output::Retain { from } => self.parts.store.retain(from).await,
             Output::Reload => self.reload(),
-            Output::Work(work) => {
-                if let (Some(script), Work::Train { .. }) = (&self.parts.script, &work) {
-                    script.look_ahead(&self.session);
-                }
-                let taken = self.parts.worker.as_ref().is_some_and(|worker| worker.order(work));
-                if !taken {
-                    return Err(DriverError::Compute);
-                }
-            }
+            Output::Work(work) => self.order(work).await?,
             Output::Cancel(roots) => roots.iter().for_each(|root| self.cancel(root)),
             Output::Forget(roots) => self.parts.store.forget(roots).await,
             Output::Event(event) => self.report(event).await,

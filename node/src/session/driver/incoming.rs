@@ -69,6 +69,7 @@ impl Driver {
                 tracing::debug!(from = %from.short(), "ignoring a non-member's message in a closed session");
             }
             Ok(Message::Hello { data, known }) => self.hello(from, &data, known),
+            Ok(Message::Validation(metrics)) => self.validation_received(from, metrics),
             Ok(Message::DialBack) => self.dial_back(from),
             Ok(Message::Redeemed { ticket, guest }) => {
                 admissions.inspect(|admissions| admissions.redemption_received(from, (ticket, guest)));

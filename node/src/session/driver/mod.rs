@@ -13,9 +13,12 @@ mod members;
 mod neighbours;
 mod overhead;
 mod peers;
+mod plateau;
 mod privacy;
 mod report;
 mod serve;
+mod shards;
+mod validation;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +26,7 @@ use std::time::Instant;
 
 use driftless_protocol::agreed::block::{Admittance, Height};
 use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::membership::Noise;
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::basics::time::Time;
 use driftless_protocol::session::Session;
@@ -51,6 +55,8 @@ pub(crate) use members::Members;
 pub(crate) use neighbours::Neighbours;
 pub(crate) use peers::{Seen, source};
 pub use report::{SessionEvent, SessionStatus};
+pub(crate) use shards::{SHARD_CACHE, Shards};
+pub(crate) use validation::Validating;
 
 /// Capacity of the queue of inputs from threads and tasks.
 pub(crate) const INPUTS: usize = 512;
@@ -110,6 +116,8 @@ pub(crate) struct Parts {
     pub reader: StoreReader,
     pub worker: Option<ComputeWorker>,
     pub script: Option<Arc<ScriptPort>>,
+    /// Present if the dataset is sharded.
+    pub shards: Option<Shards>,
     pub manifest: Arc<Vec<u8>>,
     /// Decides whose pushed blobs the data plane accepts.
     pub members: Arc<Members>,
@@ -127,6 +135,8 @@ pub(crate) struct Parts {
     pub scene: Scene,
     /// The privacy budget and the audit log.
     pub site: Arc<Site>,
+    /// Present if the built-in engine trains on a table under rules 6.
+    pub validating: Option<Validating>,
     pub signer: Signer,
     /// This peer's display name.
     pub name: watch::Receiver<Option<DisplayName>>,
@@ -168,6 +178,8 @@ pub(crate) struct Driver {
     overhead: Overhead,
     /// The number of the gossip key that is on disk.
     stored_gossip_key: u32,
+    /// The members that are known to add noise.
+    noisy: BTreeMap<PeerKey, Noise>,
     origin: Instant,
     ended: Option<Ending>,
 }
@@ -199,6 +211,7 @@ impl Driver {
             greet_again: tokio::time::Instant::now() + GREET_AGAIN,
             dialling: Dialling::default(),
             stored_gossip_key: 0,
+            noisy: BTreeMap::new(),
             origin,
             ended: None,
         }
@@ -215,6 +228,7 @@ impl Driver {
             Ok(()) => self.drive(&mut channels).await,
             Err(error) => Err(error),
         };
+        self.judge().await;
         self.store_credit().await;
         let script = self.parts.script.clone();
         self.close().await;
@@ -228,6 +242,7 @@ impl Driver {
 
     async fn drive(&mut self, channels: &mut Channels) -> Result<Ending, DriverError> {
         loop {
+            self.validate().await;
             // Set the priorities first, since a transfer reads its priority when it starts.
             self.parts.plane.set_priorities(self.session.priorities());
             self.parts.members.follow(self.session.state(), || self.session.status().head);
@@ -239,17 +254,18 @@ impl Driver {
             while let Some(output) = self.session.poll_output() {
                 self.act(output).await?;
             }
+            self.report_noise().await;
             self.report_wait().await;
             self.report_status();
             if let Some(ending) = self.ended {
                 return Ok(ending);
             }
-            self.wait(channels).await;
+            self.wait(channels).await?;
         }
     }
 
     /// Waits for the next event and feeds it to the session.
-    async fn wait(&mut self, channels: &mut Channels) {
+    async fn wait(&mut self, channels: &mut Channels) -> Result<(), DriverError> {
         let deadline = self.session.next_timeout().map(|time| self.instant(time));
         tokio::select! {
             Some(input) = channels.inputs.recv() => self.feed(input),
@@ -258,16 +274,19 @@ impl Driver {
             Some(command) = channels.commands.recv() => self.feed(command),
             Ok(()) = self.trouble.changed() => self.store_trouble(),
             Some(credit) = self.exchange.inbox.recv() => self.exchange.ahead = Some(credit),
+            news = Shards::next(self.parts.shards.as_mut()) => self.shard_news(news).await?,
             () = sleep_until(Some(self.greet_again)) => {
                 self.greet_the_silent();
                 self.stand_if_dialled();
                 self.exchange_credit();
+                self.supply().await?;
             }
             () = sleep_until(deadline) => {
                 let now = self.now();
                 self.session.handle_timeout(now);
             }
         }
+        Ok(())
     }
 
     fn feed(&mut self, input: Input) {

@@ -1,6 +1,8 @@
 //! Reports to the site's privacy records what the session knows: who can fetch updates, and signs of another copy of the folder.
 
-use driftless_protocol::session::event::Waiting;
+use std::collections::BTreeMap;
+
+use driftless_protocol::session::event::{Event, Waiting};
 use driftless_protocol::session::{Hold, Obstacle};
 
 use super::Driver;
@@ -31,6 +33,19 @@ impl Driver {
         }
     }
 
+    /// Tells the user of each other member that has declared its noise since the last call.
+    pub(super) async fn report_noise(&mut self) {
+        let (declarations, me) = (self.session.state().control.declarations(), self.parts.control.key());
+        let noisy: BTreeMap<_, _> =
+            declarations.iter().filter_map(|(member, declared)| Some((*member, declared.noise?))).collect();
+        let known = std::mem::replace(&mut self.noisy, noisy.clone());
+        for (member, noise) in
+            noisy.into_iter().filter(|(member, noise)| *member != me && known.get(member) != Some(noise))
+        {
+            self.report(Event::AddsNoise { member, noise }).await;
+        }
+    }
+
     /// Replaces the reason for a wait if the site itself holds back its updates.
     pub(super) fn explain_hold(&self, wait: Wait) -> Wait {
         let (matter, what, advice) = match self
@@ -47,6 +62,12 @@ impl Driver {
                 Matter::Stopped,
                 format!("this site sends no updates, because {key} takes part and is not in --expect-sites"),
                 "ask the creator to remove that key, or stop this program and `driftless join` again with a list that has it",
+            ),
+            Some(Hold::Converged) => (
+                Matter::Converged,
+                "the validation loss has stopped improving, so training has finished".into(),
+                "`export`, `predict` and `eval` take the best state with --best. This peer stays online for sites that join \
+                 later; `driftless resume` trains on, and `driftless stop` ends it",
             ),
             _ => return wait,
         };

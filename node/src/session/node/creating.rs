@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use driftless_compute::shards::{Index, is_index};
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{Held, SignedManifest};
@@ -37,6 +38,7 @@ pub(crate) fn create_session(
     let folder = home.session(charter.session);
     let blobs = BlobStore::open(folder.blobs())?;
     insert_data(&charter, &blobs, &files.data)?;
+    adopt_shards(&folder, &files.data)?;
     let origin = &charter.manifest.origin;
     let named = [charter.manifest.tokenizer.as_ref(), origin.companions(), origin.base()];
     for (file, path) in named.into_iter().zip([&files.tokenizer, &files.companions, &files.base]) {
@@ -69,6 +71,14 @@ pub(crate) fn adopt_texts(home: &Folder, founding: &Founding, scratch: &Path) ->
         |path: &PathBuf| path.strip_prefix(scratch).map_or_else(|_| path.clone(), |name| own.join(name));
     let data: Vec<PathBuf> = data.iter().map(moved).collect();
     keep_private_list(&BlobStore::open(folder.blobs())?, &data)
+}
+
+/// Takes over the shards that lie with a dataset's index.
+pub(super) fn adopt_shards(folder: &SessionFolder, data: &[PathBuf]) -> Result<(), NodeError> {
+    match data {
+        [path] if is_index(path) => Ok(folder.adopt_shards(&Index::open(path)?)?),
+        _ => Ok(()),
+    }
 }
 
 fn insert_data(charter: &Charter, blobs: &BlobStore, paths: &[PathBuf]) -> Result<(), NodeError> {

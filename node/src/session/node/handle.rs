@@ -20,6 +20,8 @@ pub struct SessionHandle {
     pub events: mpsc::Receiver<SessionEvent>,
     /// The session's current status.
     pub status: watch::Receiver<SessionStatus>,
+    /// Whether the session's folder held a pause when it started.
+    pub(crate) starts_paused: bool,
     pub(super) control: SessionControl,
     pub(super) task: JoinHandle<Result<Ending, DriverError>>,
 }

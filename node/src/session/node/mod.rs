@@ -232,8 +232,8 @@ impl Node {
             }
         });
         let (prepared, trainer) = loading.await.map_err(|error| NodeError::Crashed(error.to_string()))??;
-        let Prepared { charter, manifest, store, sweep, session: make_session, site, .. } = prepared;
-        let Trainer { worker, rows, script } = trainer;
+        let Prepared { charter, manifest, store, sweep, session: make_session, site, shards, .. } = prepared;
+        let Trainer { worker, rows, script, validating } = trainer;
         let inner = &self.inner;
         let scene = Scene::new(&charter, self.key(), options.caps);
         options.contribute &= scene.slow.is_none();
@@ -244,9 +244,11 @@ impl Node {
                 .get_or_insert_with(|| Ticket::issue(&inner.signer, charter.session, inviting::OWN_SERIAL));
         }
         let origin = Instant::now();
+        let starts_paused = make_session.paused;
         let mut session = make_session.make(&inner.signer, &options, rows.is_some());
         session.declare_rows(u32::try_from(rows.unwrap_or(0)).unwrap_or(u32::MAX));
         session.set_release_rule(site.release_rule());
+        session.declare_noise(site.noise());
         if site.shares_metrics() {
             session.tell_others_of_held_out();
         }
@@ -272,6 +274,7 @@ impl Node {
         inner.lasting.meter.count_data(Some(id), &plane);
         plane.tunnel_through(&inner.control, Some(id));
         plane.also_serve(reader.pages().clone());
+        shards.iter().for_each(|shards| plane.also_serve(shards.store()));
         plane.admit_links(charter.manifest.slowest_link);
         let (roster_sender, roster) = watch::channel(Roster::default());
         let parts = Parts {
@@ -294,11 +297,13 @@ impl Node {
             reader,
             worker,
             script: script.clone(),
+            shards,
             manifest: Arc::new(manifest),
             charter,
             invited: inner.lasting.invited.lock().unwrap_or_else(PoisonError::into_inner).get(&id).copied(),
             scene,
             site,
+            validating,
         };
         let (event_sender, events) = mpsc::channel(EVENTS);
         let (commands, command_receiver) = mpsc::channel(16);
@@ -346,6 +351,7 @@ impl Node {
             session: id,
             events,
             status,
+            starts_paused,
             control: SessionControl { commands, admissions, script, roster },
             task,
         })

@@ -21,6 +21,7 @@ use crate::bandwidth::Caps;
 use crate::engine::check_size;
 use crate::engine::device::Compute;
 use crate::privacy::Site;
+use crate::session::driver::Shards;
 use crate::store::thread::Sweep;
 use crate::store::{Options as StoreOptions, SessionFolder, SessionStore};
 
@@ -63,15 +64,17 @@ pub(super) struct Prepared {
     /// Whether a fresh optimizer needs a warm-up of its own, since the session's schedule has none left.
     pub needs_warm_up: bool,
     pub site: Arc<Site>,
+    pub shards: Option<Shards>,
 }
 
 pub(super) struct SessionSeed {
     charter: Arc<Charter>,
-    genesis: State,
+    /// Needed only without a snapshot.
+    genesis: Option<State>,
     recovered: driftless_protocol::session::event::Recovered,
     /// Seeds the round keys of secure aggregation.
     entropy: [u8; 32],
-    paused: bool,
+    pub paused: bool,
     keeps_serving: bool,
 }
 
@@ -88,13 +91,13 @@ impl SessionSeed {
             writes_per_day: options.writes_per_day,
         };
         let now = driftless_protocol::basics::time::Time(0);
-        let genesis = self.genesis;
+        let (genesis, charter) = (self.genesis, self.charter.clone());
         let mut session = Session::restore_with(
             now,
             self.charter,
             signer.clone(),
             options,
-            || genesis,
+            || genesis.unwrap_or_else(|| charter.genesis_state()),
             self.recovered,
             has_trainer,
         );
@@ -141,7 +144,7 @@ impl Prepared {
         check_size(&charter.manifest)?;
         let reader = store.reader();
         let read = |root: &Hash| reader.page(root).map_err(|error| error.to_string());
-        let genesis = genesis_state(&charter, read)?;
+        let genesis = recovered.snapshot.is_none().then(|| genesis_state(&charter, read)).transpose()?;
         let at_genesis = recovered.blocks.is_empty()
             && recovered.snapshot.as_ref().is_none_or(|snapshot| snapshot.height() == 0);
         let warms_up = charter.manifest.origin.parent().is_none();
@@ -149,6 +152,8 @@ impl Prepared {
         let needs_warm_up = !begins && recovered.checkpoint.is_none();
         let (paused, keeps_serving) =
             (folder.pause().is_some(), inner.lasting.keeps_serving.load(Ordering::Relaxed));
+        let open = |index| Shards::open(index, folder.keeps_all_shards(), manifest.founder());
+        let shards = folder.shard_index(&charter)?.map(open).transpose()?;
         let seed = SessionSeed {
             charter: charter.clone(),
             genesis,
@@ -166,6 +171,7 @@ impl Prepared {
             folder,
             needs_warm_up,
             site,
+            shards,
         })
     }
 }

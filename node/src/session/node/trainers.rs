@@ -15,7 +15,9 @@ use super::{Node, NodeError, SessionHandle, SessionOptions, creating};
 use crate::engine::device::Compute;
 use crate::engine::script::{Batches, Description, ScriptEngine, ScriptPort};
 use crate::engine::thread::ComputeWorker;
-use crate::engine::{RAMP, TrainerEngine, data_for};
+use crate::engine::validator::{SAMPLE, Validator};
+use crate::engine::{EngineSetupError, RAMP, TrainerEngine, data::data_in};
+use crate::session::driver::Validating;
 
 /// A session's running trainer.
 #[derive(Default)]
@@ -24,6 +26,7 @@ pub(super) struct Trainer {
     /// The size of the site's dataset. It is `None` if nothing can train yet.
     pub rows: Option<u64>,
     pub script: Option<Arc<ScriptPort>>,
+    pub validating: Option<Validating>,
 }
 
 /// Starts a trainer whose results go to the given channel. It may block.
@@ -88,7 +91,7 @@ fn started(
     answers: Sender<Input>,
 ) -> Result<Trainer, LayoutError> {
     let worker = ComputeWorker::start_for(prepared.site.clone(), engine, &prepared.charter, answers)?;
-    Ok(Trainer { worker: Some(worker), rows: Some(rows), script: None })
+    Ok(Trainer { worker: Some(worker), rows: Some(rows), ..Trainer::default() })
 }
 
 /// The dataset of a built-in model.
@@ -96,17 +99,25 @@ fn dataset(prepared: &Prepared) -> Result<(Data, Vec<std::path::PathBuf>), NodeE
     let (charter, reader): (&Charter, _) = (&prepared.charter, prepared.store.reader());
     let files = creating::data_paths(charter, &reader)?;
     let tokenizer = charter.manifest.tokenizer.as_ref().map(|file| reader.blobs().path(&file.root));
-    let data = data_for(charter, &files, tokenizer.as_deref(), &prepared.folder.path().join("tokens"))?;
+    let data = data_in(&prepared.folder, charter, &files, tokenizer.as_deref())?;
     Ok((data, files))
 }
 
 fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Result<Trainer, NodeError> {
     let (manifest, store) = (&prepared.charter.manifest, &prepared.store);
     let (data, files) = dataset(prepared)?;
-    let mut engine = TrainerEngine::new(&prepared.charter, data, compute)?;
-    if let Some(base) = manifest.origin.base() {
-        engine.set_base(&store.reader().blobs().path(&base.root))?;
-    }
+    let validating = match (&data, manifest.data.schema().filter(|_| manifest.has_hashed_split())) {
+        (Data::Rows(table), Some(schema)) => {
+            let validator =
+                Validator::new(&manifest.model, schema, table, SAMPLE).map_err(EngineSetupError::from)?;
+            Some(Validating::new(validator, &prepared.folder, &prepared.charter))
+        }
+        _ => None,
+    };
+    // DP-SGD computes one record at a time, which a GPU or more threads would only slow down.
+    let compute = if prepared.site.dp_sgd().is_some() { &Compute::cpu(1) } else { compute };
+    let base = manifest.origin.base().map(|base| store.reader().blobs().path(&base.root));
+    let mut engine = TrainerEngine::with_base(&prepared.charter, data, compute, base)?;
     engine.save_in(store.engine_files());
     if manifest.data.is_private() && manifest.model.is_of_texts() {
         engine.watch(&files);
@@ -115,7 +126,7 @@ fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> R
         engine.ramp(RAMP);
     }
     let rows = engine.held_rows();
-    Ok(started(prepared, engine, rows, answers)?)
+    Ok(Trainer { validating, ..started(prepared, engine, rows, answers)? })
 }
 
 fn script(prepared: &Prepared, answers: Sender<Input>) -> Result<Trainer, NodeError> {

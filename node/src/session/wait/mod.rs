@@ -55,6 +55,8 @@ pub enum Matter {
     Repair,
     /// Its key signs nothing.
     Barred,
+    /// The validation loss has stopped improving.
+    Converged,
 }
 
 impl Matter {
@@ -62,7 +64,7 @@ impl Matter {
     pub fn patience(self) -> Option<Duration> {
         let seconds = match self {
             Matter::Paused | Matter::Stopped | Matter::Repair | Matter::Barred => 0,
-            Matter::Twin | Matter::ShownOut | Matter::Beginning => 0,
+            Matter::Twin | Matter::ShownOut | Matter::Beginning | Matter::Converged => 0,
             Matter::SlowLine | Matter::Uninvited => 0,
             Matter::Voters | Matter::Behind => 3,
             Matter::Listening | Matter::Admission | Matter::OutOfReach => 15,

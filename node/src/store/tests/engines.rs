@@ -2,9 +2,16 @@
 
 use std::fs;
 
+use driftless_compute::{Corpus, TINY_SHAKESPEARE};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::{Data, Manifest};
+use driftless_protocol::session::contribute::worker::Engine;
 use driftless_protocol::session::event::{Checkpoint, Record};
 
 use super::fixture::*;
+use crate::engine::TrainerEngine;
+use crate::engine::device::Compute;
 
 #[test]
 fn an_engine_beside_its_checkpoint_lives_as_long_as_that() {
@@ -43,4 +50,42 @@ fn a_full_disk_leaves_the_older_engine() {
         assert!(failed.is_full(), "{failed}");
         assert_eq!(files.read(&reference).unwrap().unwrap(), [1; 100]);
     }
+}
+
+#[test]
+fn the_arrays_in_an_engine_file_are_checked() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = open(dir.path()).unwrap().0.engine_files();
+    let reference = files.write_with(|put| put(&[1; 100]), &[&[0.5, -2.0], &[3.0]]).unwrap();
+    let file = files.open_with(&reference, &[2, 1]).unwrap().unwrap();
+    assert_eq!((file.length, file.arrays), (100, vec![vec![0.5, -2.0], vec![3.0]]));
+    assert!(files.open(&reference).unwrap().is_none());
+    assert!(files.open_with(&reference, &[2, 2]).is_err() && files.open_with(&reference, &[99]).is_err());
+    let path = dir.path().join("checkpoints/00000000.engine");
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[101] ^= 1;
+    fs::write(&path, bytes).unwrap();
+    assert!(files.open_with(&reference, &[2, 1]).is_err());
+}
+
+/// In d3bd721 and ba357b6, the reference to the file is followed by the residual.
+#[test]
+fn a_checkpoint_with_its_residual_in_the_record_is_loaded() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = open(dir.path()).unwrap().0.engine_files();
+    let (committee, data) =
+        (Committee::Elected { founder: Default::default() }, Data::Private { max_tokens_per_slot: 1 });
+    let manifest = Manifest::preset("gpt:1-1-8-8").unwrap().manifest(committee, data);
+    let charter = Charter::new(Manifest { name: "test".into(), ..manifest }).unwrap();
+    let [mut saving, mut loading] = [(); 2].map(|()| {
+        let corpus = Corpus::embedded(TINY_SHAKESPEARE, 8, [0; 32]).unwrap();
+        TrainerEngine::new(&charter, corpus.into(), &Compute::cpu(1)).unwrap()
+    });
+    saving.write(0..2, &[4.0, 5.0]).unwrap();
+    let saved = saving.save().unwrap();
+    fs::write(dir.path().join("checkpoints/00000007.engine"), &saved).unwrap();
+    let record = [&b"drftfile"[..], &7_u64.to_le_bytes(), &0.25_f32.to_le_bytes()].concat();
+    loading.save_in(files);
+    assert_eq!(loading.load_with(&record, &[1]).unwrap(), [[0.25]]);
+    assert_eq!(loading.save().unwrap(), saved);
 }

@@ -255,6 +255,8 @@ pub enum Item {
     Roster(Roster),
     /// The pieces of the encoded mean of the block's closing (rules 6).
     Result(Vec<Hash>),
+    /// A member declares its noise, or that validation has stopped improving (rules 6).
+    Declare(Signed<super::membership::Declaration>),
 }
 
 /// One step of the chain.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{
     Data, DataFile, Manifest, ManifestError, Optimizer, Origin, Pacing, Parent, RULES, Rows, STRICT_RULES,
-    Training,
+    Training, origin,
 };
 use crate::agreed::committee::Committee;
 use crate::agreed::limits;
@@ -126,11 +126,12 @@ impl Manifest {
                  language models and for open sessions with a clip"
             }
             STRICT_RULES => {
-                "6 with an encoded mean or an external model, or when token rows are trained beside LoRA adapters"
+                "6 with an encoded mean, an external model, a group column, a named sheet or more than 8000 initial \
+                 pages, or when token rows are trained beside LoRA adapters"
             }
             _ => {
                 "5 with a table schema, fedcompass, secure aggregation, tern-loco or its codec, or a model that \
-                 brings its own settings; 6 is for language models, open sessions with a clip, and sessions with private data or \
+                 brings its own settings; 6 is for tables, language models, open sessions with a clip, and sessions with private data or \
                  for members only"
             }
         };
@@ -138,6 +139,7 @@ impl Manifest {
         // A dataset may be stored as tokens, which only these rules know. The manifest does not say what its files hold.
         let strict =
             self.rules == STRICT_RULES && (self.model.is_of_texts() || self.averages_unknown_members());
+        let strict = strict || self.has_hashed_split();
         need(self.rules == oldest || closed || strict, "rules", self.rules, allowed)
     }
 
@@ -316,19 +318,24 @@ impl Manifest {
             None if self.origin == Origin::Seed || is_adapted => {
                 need(pages == 0, "origin.model.pages", pages, "empty when LoRA adapters are trained")
             }
-            None => need((1..=8000).contains(&pages), "origin.imported", pages, "1 to 8000 page roots"),
+            None => need(
+                (1..=origin::MAX_PAGES).contains(&pages),
+                "origin.imported",
+                pages,
+                "1 to 131072 page roots",
+            ),
             Some(parent) => {
                 let lengths = self.layout().fragments.into_iter().map(|fragment| fragment.len);
                 let expected = page_count(self.arrays(), lengths);
                 let found = format!("a list of {pages} roots");
-                let all = "a list of all the model's pages (at most 8000)";
+                let all = "a list of all the model's pages (at most 131072)";
                 // The parent's gradient estimates, however many there were, are needed only for its
                 // digest.
                 let whole = match self.method.estimates() {
                     None => expected == pages as u64,
                     Some(_) => expected <= pages as u64 && (pages as u64).is_multiple_of(expected),
                 };
-                need(whole && pages <= 8000, "origin.session.pages", found, all)?;
+                need(whole && pages <= origin::MAX_PAGES, "origin.session.pages", found, all)?;
                 check_parent(parent, self.stop_at)
             }
         }
@@ -395,6 +402,16 @@ fn check_data(data: &Data) -> Result<(), ManifestError> {
             schema.check()?;
             match rows {
                 Rows::Shared { files, samples_per_epoch } => check_files(files, *samples_per_epoch),
+                Rows::Sheet { name, files, samples_per_epoch } => {
+                    let found = format!("{:?}", head(name));
+                    need(
+                        is_printable(name, 255),
+                        "data.table.rows.sheet.name",
+                        found,
+                        "1 to 255 printable bytes",
+                    )?;
+                    check_files(files, *samples_per_epoch)
+                }
                 Rows::Houses(sites) => {
                     let some = (1..=limits::COUNTED).contains(&usize::from(sites.start_with));
                     need(some, "data.table.rows.houses.start_with", sites.start_with, "1 to 256")

@@ -62,9 +62,10 @@ impl Data {
     pub fn held(&self) -> Held<'_> {
         match self {
             Data::Public { files, samples_per_epoch }
-            | Data::Table { rows: Rows::Shared { files, samples_per_epoch }, .. } => {
-                Held::ByAll { files, samples_per_epoch: *samples_per_epoch }
-            }
+            | Data::Table {
+                rows: Rows::Shared { files, samples_per_epoch } | Rows::Sheet { files, samples_per_epoch, .. },
+                ..
+            } => Held::ByAll { files, samples_per_epoch: *samples_per_epoch },
             Data::Private { max_tokens_per_slot } => {
                 Held::ByEach { max_tokens_per_slot: *max_tokens_per_slot }
             }
@@ -88,6 +89,12 @@ impl Data {
             Data::Table { schema, .. } => Some(schema),
             Data::Public { .. } | Data::Private { .. } | Data::Indexed { .. } | Data::Sites(_) => None,
         }
+    }
+
+    /// The sheet of a shared workbook, if the manifest names one.
+    #[doc(hidden)]
+    pub fn sheet(&self) -> Option<&str> {
+        if let Data::Table { rows: Rows::Sheet { name, .. }, .. } = self { Some(name) } else { None }
     }
 
     /// The settings for sites that keep their own rows.

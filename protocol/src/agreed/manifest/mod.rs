@@ -52,8 +52,8 @@ pub use signed::SignedManifest;
 pub const RULES: u32 = 4;
 /// The next version of the rules. [`Manifest::needed_rules`] lists the features that require it.
 pub const TABLE_RULES: u32 = 5;
-/// [`TABLE_RULES`] with the encoded mean, external models and stricter checks against dishonest members. New open sessions and those with
-/// secure aggregation use these rules, and any session with private data or for members only may use them.
+/// [`TABLE_RULES`] with the encoded mean, external models and stricter checks against dishonest members. New open sessions, those on
+/// tables and those with secure aggregation use these rules, and any session with private data or for members only may use them.
 pub const STRICT_RULES: u32 = 6;
 
 /// The configuration of a session.
@@ -300,8 +300,16 @@ pub enum ManifestError {
 }
 
 impl Manifest {
-    /// The most bytes of a manifest, as TOML or signed.
+    /// The most bytes of a manifest, as TOML or signed, unless its origin has more than 8,000 pages.
     pub const MAX_BYTES: usize = 256 << 10;
+    /// The most bytes of any signed manifest.
+    #[doc(hidden)]
+    pub const MAX_SIGNED_BYTES: usize = Manifest::MAX_BYTES + 32 * origin::MAX_PAGES;
+
+    /// The most bytes of this manifest when it is signed.
+    fn max_signed_bytes(&self) -> usize {
+        Manifest::MAX_BYTES + if self.origin.is_large() { 32 * self.origin.pages().len() } else { 0 }
+    }
 
     /// The canonical bytes: what is signed and hashed.
     pub fn canonical_bytes(&self) -> Vec<u8> {
@@ -334,8 +342,10 @@ impl Manifest {
 
     /// The lowest rules under which this configuration is valid.
     fn oldest_rules(&self) -> u32 {
-        if matches!(self.model, Model::TokenRows(_) | Model::External(_)) || self.combine.encoding().is_some()
-        {
+        let is_new_model = matches!(self.model, Model::TokenRows(_) | Model::External(_));
+        let is_new_table =
+            self.data.sheet().is_some() || self.data.schema().is_some_and(Schema::has_columns_without_inputs);
+        if is_new_model || is_new_table || self.origin.is_large() || self.combine.encoding().is_some() {
             return STRICT_RULES;
         }
         let described = self.data.schema().is_some() || matches!(self.model, Model::Dense(_));
@@ -347,6 +357,12 @@ impl Manifest {
         let ternary = matches!(self.method, Method::TernLoCo(_))
             || matches!(self.method.codec(), Some(Codec::Ternary(_)));
         if described || federated || accompanied || ternary { TABLE_RULES } else { RULES }
+    }
+
+    /// Whether the dataset is a table that is read under rules 6, and split by the hashes of its rows.
+    #[doc(hidden)]
+    pub fn has_hashed_split(&self) -> bool {
+        self.rules >= STRICT_RULES && self.data.schema().is_some()
     }
 
     /// Whether the session should be closed to non-members. Updates leak information about private data,

@@ -15,6 +15,9 @@ use crate::agreed::membership::Progress;
 use crate::agreed::state::{Page, State, digest_of};
 use crate::basics::identity::Hash;
 
+/// The most pages that an origin may name, which hold 34 billion values.
+pub(super) const MAX_PAGES: usize = 1 << 17;
+
 /// Where the genesis state comes from.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
@@ -93,6 +96,11 @@ impl Parent {
 }
 
 impl Origin {
+    /// Whether it names more pages than rules 4 and 5 allow.
+    pub(super) fn is_large(&self) -> bool {
+        self.pages().len() > 8000
+    }
+
     /// The hashes of the pages that cannot be derived from the seed, which a joiner must fetch.
     pub fn pages(&self) -> &[Hash] {
         match self {

@@ -45,6 +45,10 @@ pub enum Kind {
     Date(Scale),
     /// One of these categories, one-hot encoded.
     Category(Vec<String>),
+    /// No input. Rows with the same value, such as those of one patient, are on the same side of the split (rules 6).
+    Group,
+    /// No input. It records the width of a table without a header (rules 6).
+    Ignored,
 }
 
 /// Standardization: a value becomes (value - middle) / spread.
@@ -104,6 +108,15 @@ pub enum Rows {
     },
     /// Each site has its own rows, which never leave it.
     Houses(Houses),
+    /// Like `Shared`, for one sheet of each workbook (rules 6).
+    Sheet {
+        /// The sheet's name.
+        name: String,
+        /// The files, in the order of the samples.
+        files: Vec<DataFile>,
+        /// Training rows of all files together.
+        samples_per_epoch: u64,
+    },
 }
 
 /// Settings for sites that keep their own rows. Tokens are counted per round: a slot counts the mean of
@@ -141,6 +154,15 @@ impl Schema {
     /// The largest number of classes, and of categories in a column.
     pub const MAX_WORDS: usize = 1024;
 
+    /// The category or class that takes every value that is not listed.
+    #[doc(hidden)]
+    pub const OTHER: &str = "(other)";
+
+    /// Whether a column needs rules 6.
+    pub(super) fn has_columns_without_inputs(&self) -> bool {
+        self.columns.iter().any(|column| column.holds.inputs() == 0)
+    }
+
     /// The number of model inputs per row.
     pub fn inputs(&self) -> usize {
         self.columns.iter().map(|column| column.holds.inputs()).sum()
@@ -172,8 +194,11 @@ impl Schema {
             match &column.holds {
                 Kind::Number(scale) | Kind::Date(scale) => scale.check()?,
                 Kind::Category(words) => check_words("data.table.schema.columns.category", words)?,
+                Kind::Group | Kind::Ignored => {}
             }
         }
+        let groups = self.columns.iter().filter(|column| column.holds == Kind::Group).count();
+        need(groups <= 1, "the number of group columns in data.table.schema", groups, "at most 1")?;
         match &self.label.holds {
             Target::Classes(names) => check_words("data.table.schema.label.classes", names),
             Target::Value(scale) => scale.check(),
@@ -187,6 +212,7 @@ impl Kind {
         match self {
             Kind::Number(_) | Kind::Date(_) => 1,
             Kind::Category(words) => words.len(),
+            Kind::Group | Kind::Ignored => 0,
         }
     }
 }

@@ -25,12 +25,7 @@ impl SignedManifest {
         manifest.check()?;
         let id = manifest.id();
         let sealed = SignedManifest { signed: creator.seal(Domain::Manifest, scope(id), manifest), id };
-        // Every field is within its bounds, but many long ones may be too much together.
-        let found = sealed.to_bytes().len();
-        if found > Manifest::MAX_BYTES {
-            let limit = Manifest::MAX_BYTES;
-            return Err(wire::WireError::TooLong { what: "manifest", found, limit }.into());
-        }
+        check_length(sealed.manifest(), sealed.to_bytes().len())?;
         Ok(sealed)
     }
 
@@ -44,9 +39,10 @@ impl SignedManifest {
         if *version != FORMAT {
             return Err(ManifestError::Version { found: *version });
         }
-        let limit = Manifest::MAX_BYTES - HEADER;
+        let limit = Manifest::MAX_SIGNED_BYTES - HEADER;
         let signed: Signed<Manifest> = wire::decode("manifest", body, limit)?;
         signed.content.check()?;
+        check_length(&signed.content, bytes.len())?;
         let id = signed.content.id();
         if !signed.holds(Domain::Manifest, scope(id)) {
             return Err(ManifestError::Signature);
@@ -83,6 +79,12 @@ impl SignedManifest {
     pub fn founder(&self) -> PeerKey {
         self.signed.by
     }
+}
+
+/// Every field may be within its bounds while many long ones are too much together.
+fn check_length(manifest: &Manifest, found: usize) -> Result<(), wire::WireError> {
+    let limit = manifest.max_signed_bytes();
+    if found > limit { Err(wire::WireError::TooLong { what: "manifest", found, limit }) } else { Ok(()) }
 }
 
 fn scope(id: Hash) -> Scope {

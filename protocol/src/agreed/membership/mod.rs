@@ -5,12 +5,15 @@
 //! all the others forever. A member that leaves permanently loses its selection for the open slots:
 //! voters forget what it announced, so they could not remind it if it came back without its folder.
 
+mod declarations;
 mod groups;
 mod leases;
 mod selection;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use declarations::{Declaration, Noise, ScheduleStart};
 pub use leases::{Lease, LeaseRules, Pool};
 pub(crate) use leases::{MAX_LEASE_PIECES, consume, positions};
 pub use selection::{Draw, NEWCOMER_SLOTS};
@@ -144,6 +147,7 @@ pub struct Strict {
     pub(crate) roster: Option<Roster>,
     /// The members with a group size above 1, ascending.
     groups: Vec<(PeerKey, u16)>,
+    declarations: Tail<declarations::Declarations>,
 }
 
 /// The training progress before a session's first block. It is zero unless the session resumes from
@@ -305,6 +309,7 @@ impl ControlPage {
             let member = self.members.remove(index);
             self.pool.give_back(&member.leases);
             self.forget_group_size(key);
+            self.forget_declaration(key);
             self.draws.iter_mut().for_each(|draw| draw.leave_out(key));
         }
     }

@@ -29,7 +29,7 @@ impl Ground<'_> {
         let Ground { charter, control, .. } = self;
         let next = control.closed.get(usize::from(slot.stream)) == Some(&slot.ordinal);
         let has_slots = charter.manifest.method.fedcompass().is_none();
-        if !has_slots || !next || !control.has_draw(slot.ordinal) || !charter.has_begun(control) {
+        if !has_slots || !next || !control.has_draw(slot.ordinal) || !charter.has_open_slots(control) {
             return Err(Invalid::SlotNotOpen(slot));
         }
         // Use the parent's state: a member that another stream's closing removes was still selected for

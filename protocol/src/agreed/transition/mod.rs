@@ -8,6 +8,7 @@
 mod candidate;
 #[allow(unreachable_pub)]
 mod contributions;
+mod declarations;
 mod federated;
 pub(crate) mod findings;
 mod invitations;
@@ -21,6 +22,7 @@ pub use candidate::Computed;
 pub use candidate::{CandidateError, CandidateJob};
 pub use contributions::blob_root;
 pub(crate) use contributions::check_counted;
+pub(crate) use declarations::check_declaration;
 pub(crate) use federated::check_update;
 pub(crate) use invitations::may_stand;
 pub use invitations::{check_guest, check_invited, check_revocation, check_ticket, is_revoked, may_invite};
@@ -48,7 +50,7 @@ pub enum Invalid {
         /// The height that would.
         expected: u64,
     },
-    /// Items are not in the order reset, close or arrive, join, leave, convict, stand, roll, merge, result, seats,
+    /// Items are not in the order reset, close or arrive, join, leave, convict, stand, declare, roll, merge, result, seats,
     /// or one comes twice of which there is one.
     #[error("item {0} is out of order")]
     ItemOrder(usize),
@@ -215,8 +217,8 @@ fn plan(
 ) -> Result<Plan, Invalid> {
     let mut control = before.clone();
     let scope = Scope { session: charter.session, generation: control.generation };
-    if charter.has_begun(before) {
-        // Until then, every member that joins takes part in the first slot.
+    if charter.has_open_slots(before) {
+        // Until then, every member that joins takes part in the next slot.
         control.settle_selections(parent, usize::from(charter.manifest.max_contributors));
     }
     control.height += 1;
@@ -244,6 +246,9 @@ fn plan(
             Item::Leave(leave) => dismiss(scope, &mut control, leave).map_err(statement)?,
             Item::Convict(evidence) => convict(charter, scope, &mut control, evidence).map_err(statement)?,
             Item::Stand(signed) => stand(charter, scope, &mut control, signed).map_err(statement)?,
+            Item::Declare(signed) => {
+                declarations::declare(charter, scope, &mut control, signed).map_err(statement)?;
+            }
             Item::Roll(roll) => {
                 book_roll(charter, scope, before, parent, &mut control, roll).map_err(statement)?;
             }
@@ -256,6 +261,14 @@ fn plan(
         }
     }
     federated::end(charter, &mut control, &mut federated);
+    if charter.stops_early() {
+        if items.iter().any(|item| matches!(item, Item::Join(_))) && charter.manifest.data.is_private() {
+            control.restart_schedule();
+        } else if control.closed[0] > before.closed[0] || control.coordination().is_some() {
+            // Between two slots, no update is under way.
+            control.note_convergence();
+        }
+    }
     let elected = matches!(charter.manifest.committee, Committee::Elected { .. });
     let is_reset = control.generation != before.generation;
     if is_reset || (elected && election::turn_seats(&mut control)) {
@@ -321,6 +334,7 @@ fn item_order(item: &Item) -> (u8, u16) {
         Item::Leave(_) => (3, 0),
         Item::Convict(_) => (4, 0),
         Item::Stand(_) => (5, 0),
+        Item::Declare(_) => (5, 1),
         Item::Roll(_) => (6, 0),
         Item::Merge(_) => (7, 0),
         Item::Result(_) => (7, 1),

@@ -1,5 +1,6 @@
 //! Tests of blocks with several items.
 
+mod declarations;
 mod groups;
 mod random_blocks;
 

@@ -19,6 +19,7 @@ use crate::basics::holdings::Tell;
 use crate::basics::time::Time;
 use held_out::Metrics;
 use masks::Masks;
+pub(crate) use orders::LARGE_MODEL;
 use orders::Orders;
 use outgoing::Outgoing;
 use release::ReleaseRule;
@@ -94,8 +95,8 @@ impl Contribute {
 
     /// Passes the open slots for which this peer is selected to the training schedule.
     pub fn set_draws(&mut self, cx: &mut Context, readiness: Readiness) {
-        let begun = cx.charter.has_begun(&cx.state.control);
-        let mut draws = if begun { cx.ground().draws() } else { Vec::new() };
+        let is_open = cx.charter.has_open_slots(&cx.state.control);
+        let mut draws = if is_open { cx.ground().draws() } else { Vec::new() };
         for (ordinal, drawn) in &mut draws {
             if !readiness.may_contribute_to(*ordinal) || !self.masks.accepts_sample(cx, readiness, drawn) {
                 drawn.retain(|key| *key != cx.me);

@@ -6,9 +6,9 @@ use super::Contribute;
 use super::training::{Next, SavedTraining, Training};
 use super::worker::{EngineFailure, Evaluation, Work, WorkDone};
 use crate::agreed::block::{Block, Height, Slot, Work as ClaimedWork};
-use crate::basics::identity::PeerKey;
+use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::time::{Span, Time};
-use crate::basics::wire;
+use crate::basics::wire::{self, Tail};
 use crate::method::one_byte::Measurement;
 use crate::session::collect::slots::Slots;
 use crate::session::collect::spot_checks::Check;
@@ -20,11 +20,16 @@ use crate::session::readiness::Readiness;
 /// The round in which a site first evaluates the model on its validation set. The interval then doubles.
 const JUDGED_AFTER: u64 = 50;
 
+/// From this many parameters on, a checkpoint has no copy of the outer parameters. Its uncounted work is then dropped if
+/// they have changed by the time that it is loaded.
+pub(crate) const LARGE_MODEL: u64 = 1 << 24;
+
 /// The largest checkpoint that is read back, in bytes.
 const MAX_CHECKPOINT: usize = 1 << 36;
 
+/// The schedule, the engine's part, and the digest of the outer parameters if the schedule leaves them out.
 #[derive(Encode, Decode)]
-struct CheckpointBytes(SavedTraining, Vec<u8>);
+struct CheckpointBytes(SavedTraining, Vec<u8>, Tail<Hash>);
 
 /// The kind of command in progress.
 #[derive(Debug)]
@@ -101,12 +106,17 @@ impl Orders {
         now: Time,
         cx: &mut Context,
         height: Height,
-        saved: SavedTraining,
+        mut saved: SavedTraining,
         engine: Vec<u8>,
     ) {
-        // The engine may have put parameters and moments into a file of its own.
-        let apart = if engine.is_empty() { 0 } else { 12 * cx.charter.manifest.model.parameters() };
-        let bytes = wire::encode_before(saved, engine);
+        let (method, parameters) = (&cx.charter.manifest.method, cx.charter.manifest.model.parameters());
+        // The engine may have put parameters, moments and residuals into a file of its own.
+        let each = if method.feedback().is_some() { 16 } else { 12 };
+        let apart = if engine.is_empty() { 0 } else { each * parameters };
+        // With two open slots, theta may be relative to other parameters than the present ones.
+        let base = (parameters >= LARGE_MODEL && method.window() == 1).then(|| saved.leave_out_base());
+        let mut bytes = wire::encode_before(saved, engine);
+        bytes.extend(wire::encode(&Tail(base)));
         cx.writes.checkpoints.spent(now, apart.max(bytes.len() as u64));
         cx.persist(Record::Checkpoint(Checkpoint { height, bytes }));
         self.saved = true;
@@ -325,7 +335,8 @@ impl Contribute {
         // A trainer that attaches later keeps its own state.
         let Some(checkpoint) = checkpoint.filter(|_| self.training.has_trainer()) else { return };
         match wire::decode_large::<CheckpointBytes>("checkpoint", &checkpoint.bytes, MAX_CHECKPOINT) {
-            Ok(CheckpointBytes(saved, engine)) => {
+            Ok(CheckpointBytes(mut saved, engine, base)) => {
+                base.iter().for_each(|digest| saved.take_base(*digest, &cx.state));
                 self.training.restore(saved, &cx.state, counted_since);
                 self.orders.restore = Some(engine);
             }

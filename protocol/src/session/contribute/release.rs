@@ -20,6 +20,8 @@ pub enum Hold {
     Alone,
     /// This member or voter is not among the expected keys.
     Unexpected(PeerKey),
+    /// The validation loss has stopped improving. This holds under any rule.
+    Converged,
 }
 
 impl ReleaseRule {
@@ -44,6 +46,7 @@ impl ReleaseRule {
             keys.find(|key| *key != cx.me && !expected.contains(key))
         });
         let is_alone = self.needs_others && members.len() == 1 && cx.is_member();
-        unexpected.map(Hold::Unexpected).or(is_alone.then_some(Hold::Alone))
+        let converged = cx.state.control.has_converged().then_some(Hold::Converged);
+        converged.or(unexpected.map(Hold::Unexpected)).or(is_alone.then_some(Hold::Alone))
     }
 }

@@ -1,8 +1,9 @@
-//! The pool of joins, leaves, candidacies, revocations and evidence that wait for a block.
+//! The pool of joins, leaves, candidacies, declarations, revocations and evidence that wait for a block.
 
 use std::collections::BTreeMap;
 
 use crate::agreed::block::{Block, Evidence, Item, Join, Leave, Revocation, Stand};
+use crate::agreed::membership::Declaration;
 use crate::agreed::{limits, transition};
 use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
@@ -16,6 +17,7 @@ pub(in crate::session) struct Pending {
     joins: BTreeMap<PeerKey, Signed<Join>>,
     leaves: BTreeMap<PeerKey, Signed<Leave>>,
     stands: BTreeMap<PeerKey, Signed<Stand>>,
+    declarations: BTreeMap<PeerKey, Signed<Declaration>>,
     evidence: Vec<Evidence>,
 }
 
@@ -24,6 +26,7 @@ impl Pending {
         report_size(to, "joins", self.joins.len(), MAX_PENDING);
         report_size(to, "farewells", self.leaves.len(), MAX_PENDING);
         report_size(to, "candidacies", self.stands.len(), MAX_PENDING);
+        report_size(to, "declarations", self.declarations.len(), MAX_PENDING);
         report_size(to, "evidence", self.evidence.len(), MAX_PENDING);
     }
 
@@ -60,6 +63,16 @@ impl Pending {
         let (control, next) = (&cx.state.control, cx.height() + 1);
         if transition::check_stand(&cx.charter, cx.scope(), control, next, &statement).is_ok() {
             self.stands.insert(statement.by, statement);
+        }
+    }
+
+    pub fn declaration_received(&mut self, cx: &Context, statement: Signed<Declaration>) {
+        let (control, next) = (&cx.state.control, cx.height() + 1);
+        if cx.is_voter()
+            && self.declarations.len() < MAX_PENDING
+            && transition::check_declaration(&cx.charter, cx.scope(), control, next, &statement).is_ok()
+        {
+            self.declarations.insert(statement.by, statement);
         }
     }
 
@@ -116,8 +129,8 @@ impl Pending {
     }
 
     pub fn has_statements(&self) -> bool {
-        let stands = self.stands.is_empty();
-        !(self.joins.is_empty() && self.leaves.is_empty() && self.evidence.is_empty() && stands)
+        let of_members = self.stands.is_empty() && self.declarations.is_empty();
+        !(self.joins.is_empty() && self.leaves.is_empty() && self.evidence.is_empty() && of_members)
     }
 
     /// As many as one block may have.
@@ -126,7 +139,8 @@ impl Pending {
         let leaves = self.leaves.values().take(limits::JOINS).cloned().map(Item::Leave);
         let convictions = self.evidence.iter().take(1).cloned().map(Item::Convict);
         let stands = self.stands.values().take(limits::JOINS).cloned().map(Item::Stand);
-        joins.chain(leaves).chain(convictions).chain(stands).collect()
+        let declarations = self.declarations.values().take(limits::JOINS).cloned().map(Item::Declare);
+        joins.chain(leaves).chain(convictions).chain(stands).chain(declarations).collect()
     }
 
     /// Drops statements that the new head has fulfilled or made stale.
@@ -137,6 +151,9 @@ impl Pending {
         self.leaves.retain(|_, leave| transition::check_leave(scope, control, next, leave).is_ok());
         self.stands
             .retain(|_, statement| transition::check_stand(charter, scope, control, next, statement).is_ok());
+        self.declarations.retain(|_, statement| {
+            transition::check_declaration(charter, scope, control, next, statement).is_ok()
+        });
         self.evidence
             .retain(|evidence| transition::check_evidence(charter, scope, control, evidence).is_ok());
         self.repeat_revocations(cx);

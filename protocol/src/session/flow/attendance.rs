@@ -1,5 +1,7 @@
 //! What a peer tells the voters so that they wait for it, or do not, and how long it stays.
 
+use crate::agreed::membership::Noise;
+use crate::basics::time::Time;
 use crate::session::Session;
 use crate::session::message::Message;
 
@@ -7,6 +9,19 @@ impl Session {
     /// Keeps the session running after its last block, for peers that were offline then, until a command ends it.
     pub fn keep_serving(&mut self) {
         self.participation.keeps_serving = true;
+    }
+
+    /// Tells the other members that this site adds noise. Call it before the first input.
+    #[doc(hidden)]
+    pub fn declare_noise(&mut self, noise: Option<Noise>) {
+        self.participation.declaring.noise = noise;
+    }
+
+    /// Tells the other members that the validation loss has stopped improving.
+    #[doc(hidden)]
+    pub fn declare_convergence(&mut self, now: Time) {
+        self.participation.declaring.conclude(&self.cx, true);
+        self.make_progress(now);
     }
 
     /// While this member does not train, it tells the voters not to wait for it. It does so once for each height, because

@@ -73,6 +73,7 @@ impl Session {
             participation.ask_to_join(now, cx, restart.readiness(), &mut decide.pending, &follow.catch_up);
             participation.ask_to_go(now, cx, restart.readiness(), &mut decide.pending);
             participation.ask_for_seat(now, cx, restart.readiness(), &mut decide.pending);
+            participation.declaring.declare(now, cx, restart.readiness(), &mut decide.pending);
         }
     }
 

@@ -49,7 +49,7 @@ pub(in crate::session) fn report(cx: &mut Context, block: &Block, was_member: bo
 /// A peer that joins after the learning rate has decayed has little effect.
 fn warn_if_late(cx: &mut Context) {
     let training = &cx.charter.manifest.training;
-    if cx.state.control.counted_tokens < training.budget_tokens {
+    if cx.state.control.scheduled_tokens() < training.budget_tokens {
         return;
     }
     let left = match (100.0 * training.final_share).round() {

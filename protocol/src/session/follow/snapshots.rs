@@ -65,7 +65,7 @@ impl Snapshots {
             let (day, budget) = (bytes / 1_000_000_000, cx.options.writes_per_day / 1_000_000_000);
             cx.warn(format!(
                 "contributions alone write {day} GB to disk per day, too much for the {budget} GB allowed \
-                 by --writes-per-day. Snapshots and checkpoints are already as rare as possible, and \
+                 by --writes-per-day. Snapshots and checkpoints are already as rare as disk space allows, and \
                  contributions must be stored. Raise the limit, or join a session with a longer period \
                  (H)"
             ));
@@ -73,12 +73,15 @@ impl Snapshots {
         self.counted.insert(height, block.needed_blobs());
         let every = u64::from(cx.charter.manifest.snapshot_every);
         let occasion = height.is_multiple_of(every);
-        cx.is_complete() || (occasion && cx.writes.snapshots.is_due_at(now, height / every))
+        // With the whole history, a snapshot frees no space.
+        cx.writes.keep(if cx.options.keep_history { 0 } else { needed });
+        cx.is_complete()
+            || (occasion && cx.writes.wants_snapshot(now, height / every, page_bytes(cx.state.pages())))
     }
 
     /// Writes a snapshot, and releases the data that is no longer needed.
     pub fn store(&mut self, now: Time, cx: &mut Context, snapshot: Snapshot, needed: BTreeSet<Hash>) {
-        cx.writes.snapshots.spent(now, page_bytes(snapshot.pages()));
+        cx.writes.wrote_snapshot(now, page_bytes(snapshot.pages()));
         self.kept.push_back((snapshot.height(), now));
         let from = self.retain(now, cx.longest_download(snapshot.pages()).times(4));
         cx.outputs.push_back(Output::Retain { from });

@@ -12,6 +12,12 @@ const WINDOW: Span = Span::seconds(2 * 24 * 3600);
 /// Over less, a burst would be taken for a rate.
 const AT_LEAST: Span = Span::seconds(3600);
 
+/// The bytes of contributions after which a snapshot of this size is written whatever the budget. Contributions stay on
+/// disk until a snapshot replaces them, so this bounds the disk space, at the price of up to half as many writes again.
+pub(crate) fn most_between_snapshots(snapshot: u64) -> u64 {
+    snapshot.saturating_mul(2).max(16_000_000_000)
+}
+
 /// The writes of one session.
 #[derive(Debug)]
 pub struct Writes {
@@ -24,6 +30,8 @@ pub struct Writes {
     pub snapshots: Cadence,
     /// Checkpoints: two thirds of it.
     pub checkpoints: Cadence,
+    /// The bytes of contributions that wait for the next snapshot to replace them.
+    backlog: u64,
     warned: bool,
 }
 
@@ -36,6 +44,7 @@ impl Writes {
             since: now,
             snapshots: Cadence::new(0),
             checkpoints: Cadence::new(0),
+            backlog: 0,
             warned: false,
         };
         writes.share_the_rest(now);
@@ -51,6 +60,21 @@ impl Writes {
         }
         self.contributions = self.contributions.saturating_add(bytes);
         self.share_the_rest(now);
+    }
+
+    /// Records contributions that stay on disk until a snapshot replaces them.
+    pub(crate) fn keep(&mut self, bytes: u64) {
+        self.backlog = self.backlog.saturating_add(bytes);
+    }
+
+    /// Whether a snapshot of `bytes` bytes is due at the `number`-th occasion.
+    pub(crate) fn wants_snapshot(&self, now: Time, number: u64, bytes: u64) -> bool {
+        self.snapshots.is_due_at(now, number) || self.backlog >= most_between_snapshots(bytes)
+    }
+
+    pub(crate) fn wrote_snapshot(&mut self, now: Time, bytes: u64) {
+        self.snapshots.spent(now, bytes);
+        self.backlog = 0;
     }
 
     /// The daily bytes of contributions, returned once, when they leave too little for even the rarest
@@ -105,8 +129,9 @@ mod tests {
             writes.contributed(now, peers * model / fragments);
             bytes += peers * model / fragments;
             warned |= writes.excess(now).is_some();
-            if height % 16 == 0 && writes.snapshots.is_due_at(now, height / 16) {
-                writes.snapshots.spent(now, outer);
+            writes.keep(peers * model / fragments);
+            if height % 16 == 0 && writes.wants_snapshot(now, height / 16, outer) {
+                writes.wrote_snapshot(now, outer);
                 bytes += outer;
             }
             if height % (4 * fragments) == 0 && writes.checkpoints.is_due(now) {
@@ -125,6 +150,22 @@ mod tests {
             // What snapshots and checkpoints may use ahead is a quarter of a day's.
             let most = WRITES_PER_DAY * DAYS + WRITES_PER_DAY / 4;
             assert!(bytes <= most && !warned, "{peers} peers, {seconds} s a step: {bytes}");
+        }
+    }
+
+    /// The budget alone would allow one of these snapshots in three days or more.
+    #[test]
+    fn a_snapshot_follows_16_gb_of_contributions_or_twice_its_size() {
+        const GB: u64 = 1_000_000_000;
+        for (size, expected) in [(4 * GB, [1, 17, 33, 49]), (10 * GB, [1, 21, 41, 61])] {
+            let mut writes = Writes::new(Time::default(), WRITES_PER_DAY);
+            let written = (1..=64).filter(|minute| {
+                let now = Time(Span::seconds(60 * minute).0);
+                writes.contributed(now, GB);
+                writes.keep(GB);
+                writes.wants_snapshot(now, *minute, size).then(|| writes.wrote_snapshot(now, size)).is_some()
+            });
+            assert_eq!(written.collect::<Vec<_>>(), expected);
         }
     }
 

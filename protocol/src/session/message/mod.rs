@@ -14,7 +14,7 @@ use crate::agreed::block::{
 use crate::agreed::circle::Circle;
 use crate::agreed::committee::MAX_SEATS;
 use crate::agreed::limits::{self, check_block, check_certified, check_payload, is_possible};
-use crate::agreed::membership::MAX_MEMBERS;
+use crate::agreed::membership::{Declaration, MAX_MEMBERS};
 use crate::basics::identity::{Hash, PeerKey, Signed};
 use crate::basics::wire::{WireError, decode, encode};
 use credit::{Credit, DisplayName};
@@ -154,6 +154,28 @@ pub enum Message {
     GetCredit(Option<Signed<DisplayName>>),
     /// The answer to `GetCredit`, read by the driver.
     Credit(Credit),
+    /// A member declares its noise, or that validation has stopped improving (rules 6).
+    Declare(Signed<Declaration>),
+    /// A table model's metrics on the sender's validation rows (rules 6), read by the driver.
+    Validation(Validation),
+}
+
+/// The metrics of a certified model on some validation rows. Each metric is the bits of an f32.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Validation {
+    /// The model's height.
+    pub height: Height,
+    /// The number of rows.
+    pub rows: u32,
+    /// The mean loss.
+    pub loss: u32,
+    /// The accuracy, for classification.
+    pub accuracy: Option<u32>,
+    /// The mean recall of the classes.
+    pub balanced_accuracy: Option<u32>,
+    /// The area under the ROC curve, if the rows have several classes.
+    pub auc: Option<u32>,
 }
 
 /// Where a peer listens on the control plane, as another one knows it.

@@ -1,6 +1,7 @@
 //! Tests of the messages' golden bytes, and of rejected input.
 
 use crate::agreed::block::{Defect, Finding};
+use crate::agreed::membership::{Declaration, Noise};
 use crate::session::credit::{Credit, DisplayName};
 use proptest::prelude::*;
 
@@ -203,6 +204,22 @@ fn golden_bytes_of_federated_items() {
     let name = Signed { by: PeerKey([8; 32]), content, signature: Signature([7; 64]) };
     let named = [&[35, 1][..], &[8; 32], &[9, 1, b'a'], &[7; 64]].concat();
     assert_eq!(Message::GetCredit(Some(name)).to_bytes(), named);
+    let content =
+        Declaration { height: 9, noise: Some(Noise { per_record: true, epsilon: 5 }), converged: false };
+    let declared = Signed { by: PeerKey([8; 32]), content, signature: Signature([7; 64]) };
+    assert_eq!(
+        Message::Declare(declared).to_bytes(),
+        [&[37][..], &[8; 32], &[9, 1, 1, 5, 0], &[7; 64]].concat()
+    );
+    let metrics = super::Validation {
+        height: 9,
+        rows: 40,
+        loss: 1,
+        accuracy: Some(2),
+        balanced_accuracy: None,
+        auc: Some(3),
+    };
+    assert_eq!(Message::Validation(metrics).to_bytes(), [38, 9, 40, 1, 1, 2, 0, 1, 3]);
     let mut credit = Credit { height: 9, ..Credit::default() };
     credit.totals.entry(PeerKey([8; 32])).or_default().tokens = 5;
     assert_eq!(Message::Credit(credit).to_bytes(), [&[36, 9, 1][..], &[8; 32], &[0, 5, 0]].concat());

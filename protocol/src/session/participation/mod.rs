@@ -1,5 +1,6 @@
 //! Manages this peer's membership: its requests to join, to be a candidate for a seat, and to leave.
 
+mod declaring;
 mod ending;
 
 use super::context::Context;
@@ -30,6 +31,7 @@ const DOUBLINGS: u32 = 6;
 pub(super) struct Participation {
     next_join: Time,
     next_stand: Time,
+    pub declaring: declaring::Declaring,
     pub ending: Option<Ending>,
     /// Whether a complete session runs on until a command ends it.
     pub keeps_serving: bool,

@@ -74,17 +74,20 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
     };
     let title = format!("Updates that {} sent to session {name}. Its training data {whose}.", key.short());
     let all: u64 = record.updates.iter().map(|update| update.bytes).sum();
-    let mut lines = details(&record, &charter, schema);
+    let mut lines = details(&record, &charter, schema, ledger.as_ref());
     lines.push(summary(&record, all, &charter, ledger.as_ref()));
 
     output.text(&title);
     output.text(&columns(HEAD));
     record.updates.iter().for_each(|update| output.result(update, || columns(cells(update))));
     let ledger = ledger.as_ref();
+    let (sampling_rate, steps) = ledger.and_then(Ledger::sampling).unzip();
     let object = json!({
         "event": "audited", "updates": record.updates.len(), "bytes": all, "closed": charter.is_closed(),
         "released": ledger.map(Ledger::released), "epsilon": ledger.map(Ledger::epsilon),
         "inherited": ledger.map(Ledger::inherited), "schema": schema, "metrics": record.metrics,
+        "unit": ledger.map(|ledger| ledger.budget().unit), "record_epsilon": ledger.map(Ledger::record_epsilon),
+        "sampling_rate": sampling_rate, "steps": steps,
         "members": record.members, "followers": record.followers, "gaps": record.gaps,
     });
     output.result(&object, || lines.join("\n"));
@@ -97,14 +100,23 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
 }
 
 /// What left besides updates, who could receive it, and what the report cannot show.
-fn details(record: &Record, charter: &Charter, schema: Option<&Schema>) -> Vec<String> {
+fn details(
+    record: &Record,
+    charter: &Charter,
+    schema: Option<&Schema>,
+    ledger: Option<&Ledger>,
+) -> Vec<String> {
+    let has_noise = ledger.is_some_and(|ledger| ledger.budget().schema_cost > 0.0);
     let mut lines = Vec::new();
     let mut section = |title: &str, items: Vec<String>| {
         lines.extend((!items.is_empty()).then(|| title.to_owned()));
         lines.extend(items);
     };
     section(
-        "The schema that this site put into the manifest, without noise:",
+        &format!(
+            "The schema that this site put into the manifest, {}:",
+            if has_noise { "with noisy statistics" } else { "without noise" }
+        ),
         schema.map(tables::lines).unwrap_or_default(),
     );
     let metrics = record.metrics.iter().map(|metrics| {
@@ -134,6 +146,9 @@ fn summary(record: &Record, all: u64, charter: &Charter, ledger: Option<&Ledger>
     let noise = ledger.map_or("differential privacy was not used".into(), ToString::to_string);
     let mut text =
         format!("{count} updates ({}, {counted} counted) could be downloaded by {to}; {noise}.", bytes(all));
+    if let Some(ledger) = ledger.filter(|ledger| ledger.sampling().is_none()) {
+        text.push_str(&format!(" For one record, that is an epsilon of {:.2}.", ledger.record_epsilon()));
+    }
     if let Some(inherited @ 1..) = ledger.map(Ledger::inherited) {
         text.push_str(&format!(
             " The epsilon includes {inherited} updates of the sessions that this one continues."

@@ -13,12 +13,12 @@ use driftless_output::OutputFolder;
 use serde_json::json;
 
 use super::StateArgument;
-use super::eval::{load, no_text};
+use super::eval::{load, no_text, or_best};
 use super::generation::TextSettings;
 use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::cli::output::Output;
-use crate::engine::{shape_of, trained_shape_of};
+use crate::engine::{map_base, shape_of, trained_shape_of};
 
 /// Export a session's latest model: a language model as a Hugging Face folder, a tabular model as ONNX and
 /// safetensors, and the model of a training script as safetensors.
@@ -52,9 +52,14 @@ pub enum NumberType {
 }
 
 /// Writes the folder.
-pub(crate) fn run(options: &ExportArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+pub(crate) fn run(
+    options: &ExportArguments,
+    best: bool,
+    dir: &Path,
+    output: Output,
+) -> Result<(), CommandError> {
     check_empty(&options.out)?;
-    let offline = load(dir, options.state.session.as_deref(), output)?;
+    let offline = or_best(load(dir, options.state.session.as_deref(), output)?, best, output)?;
     if offline.charter.manifest.model.is_external() {
         return external::run(&offline, options, output);
     }
@@ -79,27 +84,18 @@ pub(crate) fn run(options: &ExportArguments, dir: &Path, output: Output) -> Resu
     let tokenizer = tokenizer.as_deref();
     let how = ExportOptions { tokenizer, companions, precision, ..ExportOptions::default() };
     let folder = OutputFolder::new(&options.out).map_err(files::failed(&options.out))?;
-    let written = match &options.adapters {
-        Some(base) => {
-            let (trained, parameters) =
-                (trained_shape_of(&offline.charter.manifest.model), offline.parameters()?);
-            let has_rows = trained.parameter_count() > shape.parameter_count();
-            let merged = if has_rows { offline.model(&offline.state)?.1 } else { Vec::new() };
-            huggingface::export_adapters_and_rows(
-                folder.staging(),
-                &trained,
-                &parameters,
-                &merged,
-                base,
-                &how,
-            )?;
-            "adapter_config.json and adapter_model.safetensors, which PEFT can load"
+    let (trained, parameters) = (trained_shape_of(&offline.charter.manifest.model), offline.parameters()?);
+    let (frozen, into) = (map_base(offline.base().as_deref(), &shape)?, folder.staging());
+    match (&options.adapters, &frozen) {
+        (Some(base), _) => {
+            huggingface::export_adapters_and_rows(into, &trained, &parameters, frozen.as_ref(), base, &how)?
         }
-        None => {
-            let (shape, parameters) = offline.model(&offline.state)?;
-            huggingface::export_with(folder.staging(), &shape, &parameters, &how)?;
-            "config.json and model.safetensors, which transformers' AutoModelForCausalLM can load"
-        }
+        (None, Some(frozen)) => huggingface::export_merged(into, &trained, &parameters, frozen, &how)?,
+        (None, None) => huggingface::export_with(into, &shape, &parameters, &how)?,
+    }
+    let written = match options.adapters {
+        Some(_) => "adapter_config.json and adapter_model.safetensors, which PEFT can load",
+        None => "config.json and model.safetensors, which transformers' AutoModelForCausalLM can load",
     };
     model_card::write(&options.out, folder.staging(), &offline)?;
     let is_stale = |name: &str| is_superseded(name, options.adapters.is_some());

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use driftless_output::OutputFolder;
-use driftless_tables::onnx;
+use driftless_tables::{onnx, output_name};
 use safetensors::tensor::{Dtype, TensorView};
 use serde_json::json;
 
@@ -12,6 +12,7 @@ use crate::cli::commands::eval::{held_out, predictor};
 use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::cli::output::Output;
+use crate::engine::data::data_in;
 use crate::engine::quality::Quality;
 use crate::engine::shape_of;
 use crate::founding::tables;
@@ -34,10 +35,8 @@ pub(super) fn run(offline: &Offline, out: &Path, output: Output) -> Result<(), C
     let (session, height) = (offline.charter.session, offline.state.control.height);
     let digest = offline.state.digest();
     // The training data may not be available on this machine.
-    let rows = offline
-        .texts()
-        .ok()
-        .and_then(|files| tables::open(&files, &schema, offline.charter.manifest.seed).ok());
+    let rows =
+        offline.texts().ok().and_then(|files| data_in(&offline.folder, &offline.charter, &files, None).ok());
     // Validation metrics get no noise. A ledger that cannot be read counts as a budget.
     let has_budget = !matches!(Ledger::open(&offline.folder), Ok(None));
     if has_budget {
@@ -98,11 +97,14 @@ fn card(offline: &Offline, quality: Option<&Quality>) -> String {
         let lines = quality.lines().join("\n");
         text.push_str(&format!("\n## Metrics on one site's validation set\n\n```\n{lines}\n```\n"));
     }
-    text.push_str(
-        "\n## Use\n\n`model.onnx` has one input per column, of shape (rows, 1). Numbers and dates (days \
-         since 1970) are float32, with NaN for a missing value; categories are strings. The outputs are \
-         `class` and `probabilities` for classification, or `value` for regression.\n\nThe model reflects \
+    let [class, probabilities, value] = ["class", "probabilities", "value"]
+        .map(|name| schema.map_or(name.into(), |schema| output_name(schema, name)));
+    let percentages = if manifest.has_hashed_split() { " 25% is 0.25." } else { "" };
+    text.push_str(&format!(
+        "\n## Use\n\n`model.onnx` has one input per input column, of shape (rows, 1). Numbers and dates (days \
+         since 1970) are float32, with NaN for a missing value.{percentages} Categories are strings, and empty if missing. The \
+         outputs are `{class}` and `{probabilities}` for classification, or `{value}` for regression.\n\nThe model reflects \
          only its training data. Its predictions are not medical advice.\n",
-    );
+    ));
     text
 }

@@ -10,11 +10,11 @@ use driftless_compute::sample::{Generator, SampleError, Sampling};
 use driftless_compute::{CHATS, CpuEngine, Tokenizer};
 use driftless_output::printable;
 
-use super::eval::{engine_of, no_text};
+use super::eval::{no_text, reader};
 use crate::cli::error::CommandError;
 use crate::cli::output::Output;
 use crate::cli::streams::Stdout;
-use crate::engine::shape_of;
+use crate::engine::{shape_of, total_memory};
 use crate::offline::Offline;
 use pieces::Pieces;
 
@@ -70,7 +70,14 @@ fn has_marked_chats(offline: &Offline) -> bool {
 pub(super) fn language_model(offline: &Offline, threads: Option<usize>) -> Result<CpuEngine, CommandError> {
     let shape = shape_of(&offline.charter.manifest.model);
     match shape.text() {
-        Some(_) => engine_of(offline, threads, 1),
+        // Merging is faster per token, but needs the base model in f32, and twice for a moment.
+        Some(_) if total_memory().is_some_and(|total| 8 * shape.base_count() as u64 > total / 2) => {
+            super::eval::evaluator(offline, &offline.state, threads, 1)
+        }
+        Some(_) => {
+            let (shape, parameters) = offline.model(&offline.state)?;
+            reader(shape, &parameters, threads.unwrap_or_else(crate::cli::settings::cores), 1)
+        }
         None => Err(no_text(&shape, "used to generate text")),
     }
 }

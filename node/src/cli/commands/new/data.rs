@@ -8,9 +8,9 @@ use super::NewArguments;
 use super::from::Beginning;
 use crate::cli::error::CommandError;
 use crate::cli::output::Output;
-use crate::founding::dataset::{self, Dataset, Prepared};
-use crate::founding::terms::{Terms, TermsError};
-use crate::founding::texts::Reads;
+use crate::founding::dataset::{self, Dataset, Prepared, sharding};
+use crate::founding::terms::{self, Terms, TermsError};
+use crate::founding::texts::{self, Reads};
 use crate::store::SessionFolder;
 
 /// Prepares the dataset for a pretrained model, and fits the model's context length to it.
@@ -48,6 +48,25 @@ pub(super) fn files(
     };
     summary.notes(terms.preset.model.context() as usize)?.iter().for_each(|line| output.note(line));
     Ok(files)
+}
+
+/// Shards the prepared files of a shared dataset, and returns the index.
+pub(super) fn shards(
+    terms: &Terms,
+    is_pretrained: bool,
+    scratch: &Path,
+    output: Output,
+) -> Result<PathBuf, CommandError> {
+    let (model, note) = (&terms.preset.model, move |text: &str| output.note(text));
+    let tokenizer =
+        terms.tokenizer.as_deref().map(|path| texts::tokenizer(path, is_pretrained, note)).transpose()?;
+    tokenizer.iter().try_for_each(|tokenizer| terms::check_vocabulary(tokenizer, model))?;
+    let index = sharding::write(&terms.data, tokenizer.as_ref(), model.context(), scratch, note)?;
+    output.note(
+        "note: members fetch the dataset's shards as they need them, so they can train only while this peer, or one that \
+         joined with --keep-dataset or --data, is online",
+    );
+    Ok(index)
 }
 
 /// The files of `--data`, in the form in which the parent session stores its own.

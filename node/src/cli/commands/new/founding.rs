@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use driftless_compute::huggingface::Imported;
+use driftless_compute::huggingface::MappedModel;
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::manifest::{
@@ -14,17 +14,21 @@ use driftless_protocol::model::Model;
 use driftless_tables::TableError;
 
 use super::from::{self, Beginning, Source};
+use super::schema::ColumnFlags;
+use super::table::Request;
 use super::{NewArguments, PacingName, data};
 use crate::cli::error::CommandError;
 use crate::cli::invocation::ExtraOptions;
 use crate::cli::output::Output;
 use crate::founding::FoundingFiles;
+use crate::founding::dataset::sharding;
 use crate::founding::terms::{self, Founding, Overrides, Terms};
 use crate::founding::texts;
 use crate::founding::{step_size, tables, tuning};
+use crate::privacy::Budget;
 use crate::store::Folder;
 
-/// The manifest and the files that the options ask for. Text that has to be converted is written to `scratch`.
+/// The manifest and the files that the options ask for, and what is left of the privacy budget. Text that has to be converted is written to `scratch`.
 pub(super) fn founding(
     options: &NewArguments,
     extra: &ExtraOptions,
@@ -32,16 +36,19 @@ pub(super) fn founding(
     signer: &Signer,
     scratch: &Path,
     output: Output,
-) -> Result<Founding, CommandError> {
-    let founding = build(options, extra, folder, signer, scratch, output)?;
+) -> Result<(Founding, Option<Budget>), CommandError> {
+    let mut budget = extra.budget(&options.privacy);
+    let request = &mut Request { flags: &extra.table, budget: &mut budget };
+    let founding = build(options, extra, request, folder, signer, scratch, output)?;
     super::disclosure::check(options, founding.manifest.manifest(), output)?;
     extra.expected.report(founding.manifest.manifest(), options.peers, output);
-    Ok(founding)
+    Ok((founding, budget))
 }
 
 fn build(
     options: &NewArguments,
     extra: &ExtraOptions,
+    request: &mut Request<'_>,
     folder: &Folder,
     signer: &Signer,
     scratch: &Path,
@@ -50,7 +57,7 @@ fn build(
     let columns = &extra.columns[..];
     if let Some(path) = &options.manifest {
         data::refuse_columns(columns)?;
-        return super::manifest_file::create(path, options, signer, scratch, output);
+        return super::manifest_file::create(path, options, request, signer, scratch, output);
     }
     if let Some(method) = options.method.filter(|method| method.is_for_silos() && !options.table.private) {
         return Err(CommandError::Usage(format!(
@@ -60,25 +67,33 @@ fn build(
     if let Some(path) = &extra.external.tensors {
         return super::external::create(path, options, &extra.external, signer, scratch);
     }
-    let imported =
-        match options.from.as_deref().map(|from| from::source(from, options, folder, scratch)).transpose()? {
-            Some(Source::Session(parent)) => {
-                refuse_epochs(options)?;
-                let data = data::for_successor(&parent, &options.data, columns, scratch, output)?;
-                return from::create(&parent, &NewArguments { data, ..options.clone() }, signer, output);
+    let imported = match options
+        .from
+        .as_deref()
+        .map(|from| from::source(from, options, extra.base_bits, folder))
+        .transpose()?
+    {
+        Some(Source::Session(parent)) => {
+            refuse_epochs(options)?;
+            if (ColumnFlags { sheet: None, ..extra.table.clone() }) != ColumnFlags::default() {
+                return Err(CommandError::Usage(
+                    "the session given with --from determines the columns".into(),
+                ));
             }
-            Some(Source::Model(imported)) if options.model.is_none() => Some(imported),
-            Some(Source::Model(_)) => {
-                let reason =
-                    "--model cannot be used here, because the folder given with --from determines the model";
-                return Err(CommandError::Usage(reason.into()));
-            }
-            None => None,
-        };
+            let data = data::for_successor(&parent, &options.data, columns, scratch, output)?;
+            return from::create(&parent, &NewArguments { data, ..options.clone() }, signer, output);
+        }
+        Some(Source::Model(imported)) if options.model.is_none() => Some(*imported),
+        Some(Source::Model(_)) => {
+            let reason =
+                "--model cannot be used here, because the folder given with --from determines the model";
+            return Err(CommandError::Usage(reason.into()));
+        }
+        None => None,
+    };
     let is_text = imported.is_some() || !columns.is_empty();
     if !is_text && tables::are_described(&options.data, options.model.as_deref()) {
-        refuse_epochs(options)?;
-        match super::table::create(options, signer, output) {
+        match super::table::create(options, request, signer, output) {
             Err(CommandError::Table(error @ TableError::TooWide { .. })) if options.model.is_none() => {
                 return Err(CommandError::Usage(format!(
                     "{error}. To train on it without a schema, give a model with all its sizes, such as \
@@ -90,13 +105,13 @@ fn build(
             done => return done,
         }
     }
-    super::table::refuse_options(options)?;
+    super::table::refuse_options(options, &extra.table)?;
     without_schema(imported, options, extra, signer, scratch, output)
 }
 
 /// A session of a language model, pretrained or not, or of a model that is given with all its sizes.
 fn without_schema(
-    imported: Option<Imported>,
+    imported: Option<MappedModel>,
     options: &NewArguments,
     extra: &ExtraOptions,
     signer: &Signer,
@@ -105,8 +120,9 @@ fn without_schema(
 ) -> Result<Founding, CommandError> {
     let columns = &extra.columns[..];
     let beginning = options.from.as_deref().zip(imported);
-    let mut beginning =
-        beginning.map(|(from, model)| from::beginning(from, model, options, scratch, output)).transpose()?;
+    let mut beginning = beginning
+        .map(|(from, model)| from::beginning(from, model, options, extra.base_bits, scratch, output))
+        .transpose()?;
     let prepared = beginning
         .as_mut()
         .map(|beginning| data::for_model(beginning, options, columns, scratch))
@@ -148,6 +164,9 @@ fn without_schema(
     } else {
         refuse_epochs(options)?;
         data::refuse_columns(columns)?;
+    }
+    if terms.preset.model.is_of_texts() && !options.table.private && sharding::is_large(&terms.data) {
+        terms.data = vec![data::shards(&terms, files.companions.is_some(), scratch, output)?];
     }
     let Founding { manifest, files } =
         with_data(terms, files, is_tuned, has_prompts, options, signer, output)?;
@@ -197,12 +216,12 @@ pub(crate) fn method(options: &NewArguments, model: &Model) -> MethodName {
     driftless_presets::defaults::method_for(model, &overrides(options), options.from.is_some(), is_private)
 }
 
-/// Rejects `--epochs`, which needs the size of a new session's text dataset.
+/// Rejects `--epochs`, which needs the size of a new session's dataset.
 fn refuse_epochs(options: &NewArguments) -> Result<(), CommandError> {
     match options.epochs {
         None => Ok(()),
         Some(_) => Err(CommandError::Usage(
-            "--epochs applies only to a new session on a text dataset; use --stop-at to set the length of \
+            "--epochs applies only to a new session on a text dataset or a table; use --stop-at to set the length of \
              this one"
                 .into(),
         )),
@@ -263,7 +282,7 @@ pub(super) fn pacing(options: &NewArguments) -> Option<Pacing> {
 }
 
 /// The hyperparameters given on the command line.
-pub(super) fn overrides(options: &NewArguments) -> Overrides {
+pub(crate) fn overrides(options: &NewArguments) -> Overrides {
     Overrides {
         method: options.method,
         period: options.period,

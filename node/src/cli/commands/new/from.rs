@@ -3,23 +3,24 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use driftless_compute::huggingface::{self, Companions, Imported};
-use driftless_compute::{Adapters, LanguageShape, Shape, Tokenizer};
-use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::{Data, Manifest, Preset};
+use driftless_compute::huggingface::{self, Companions, Imported, MappedModel, Quantization};
+use driftless_compute::{Shape, Tokenizer};
+use driftless_protocol::agreed::manifest::{Manifest, Preset};
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::model::Model;
+use driftless_protocol::planner;
 
 use super::NewArguments;
 use super::founding::{admission, committee, method, overrides, pacing};
 use super::new_tokens::NewTokens;
 use crate::cli::commands::import::check_loadable;
+use crate::cli::commands::pretrained::FineTuning;
 use crate::cli::commands::verify::with_progress;
 use crate::cli::error::CommandError;
 use crate::cli::hub::{self, Files};
-use crate::cli::output::Output;
+use crate::cli::output::{Output, bytes};
 use crate::cli::report::ParentState;
-use crate::engine::check_size;
+use crate::engine::total_memory;
 use crate::founding::terms::{self, Founding, Overrides, TermsError};
 use crate::founding::{FoundingFiles, tuning};
 use crate::offline;
@@ -29,7 +30,7 @@ use crate::succession::{self, Wishes};
 /// What a session starts from.
 pub(super) enum Source {
     /// A pretrained model.
-    Model(Imported),
+    Model(Box<MappedModel>),
     /// Another session's newest state.
     Session(SessionFolder),
 }
@@ -37,6 +38,7 @@ pub(super) enum Source {
 /// Downloads the model if `--from` names one on the Hugging Face Hub, and returns options that name its folder.
 pub(super) async fn download(
     options: NewArguments,
+    quantization: Option<Quantization>,
     dir: &Path,
     output: Output,
 ) -> Result<NewArguments, CommandError> {
@@ -44,7 +46,7 @@ pub(super) async fn download(
     let from =
         options.from.as_deref().filter(|from| hub::model_name(from).is_some_and(|name| !is_session(name)));
     let Some(from) = from else { return Ok(options) };
-    check_memory(&hub::model_folder(from, Files::Settings, output).await?, &options)?;
+    check_memory(&hub::model_folder(from, Files::Settings, output).await?, &options, quantization)?;
     Ok(NewArguments { from: Some(hub::model_folder(from, Files::All, output).await?), ..options })
 }
 
@@ -52,8 +54,8 @@ pub(super) async fn download(
 pub(super) fn source(
     from: &Path,
     options: &NewArguments,
+    quantization: Option<Quantization>,
     folder: &Folder,
-    scratch: &Path,
 ) -> Result<Source, CommandError> {
     let is_gguf = from.is_file() && from.extension() == Some("gguf".as_ref());
     let is_model =
@@ -72,35 +74,39 @@ pub(super) fn source(
             found => Ok(Source::Session(found?)),
         },
         _ => {
-            check_memory(from, options)?;
-            let model = huggingface::import(from)?;
-            Ok(Source::Model(if options.tokenizer.is_some() {
-                model
-            } else {
-                model.with_vocabulary(from, scratch)?
-            }))
+            check_memory(from, options, quantization)?;
+            Ok(Source::Model(MappedModel::of_folder(from)?.into()))
         }
     }
 }
 
-/// Refuses a model that cannot be trained here even on the shortest sequences, from its configuration alone.
-fn check_memory(from: &Path, options: &NewArguments) -> Result<(), CommandError> {
+/// Refuses a model that cannot be trained here, from its configuration alone. Without `--context` it must not fit even on
+/// the shortest sequences, because the dataset may shorten them.
+fn check_memory(
+    from: &Path,
+    options: &NewArguments,
+    quantization: Option<Quantization>,
+) -> Result<(), CommandError> {
     let shape = huggingface::read_shape(from)?;
-    if let Some(language) = shape.language().filter(|_| !options.print_manifest) {
-        let smallest = LanguageShape { window: 1, adapters: adapters(options), ..language };
-        let preset = tuning::preset(terms::preset_of(&smallest.into())?);
-        let requested = Overrides { method: Some(method(options, &preset.model)), ..Overrides::default() };
-        let committee = Committee::Elected { founder: Default::default() };
-        let manifest =
-            tuning::apply(requested, preset)?.manifest(committee, Data::Private { max_tokens_per_slot: 1 });
-        check_size(&manifest)
-            .map_err(|error| CommandError::Failed(format!("this session does not fit: {error}")))?;
+    let asked = FineTuning::new(shape, options.context, options.lora, quantization)?;
+    let memory = |tuned: FineTuning| {
+        let method = Some(method(options, &terms::preset_of(&tuned.shape.into())?.model));
+        Ok::<_, CommandError>(planner::memory(
+            &tuned.draft(Overrides { method, ..overrides(options) })?,
+            options.peers,
+            1,
+        ))
+    };
+    if let Some(total) = total_memory().filter(|_| !options.print_manifest)
+        && memory(asked.with_window(options.context.unwrap_or(1)))?.held() > total
+    {
+        let (needed, available) = (bytes(memory(asked)?.total()), bytes(total));
+        let near = asked.nearest(|near| memory(near).is_ok_and(|memory| memory.total() <= total));
+        return Err(CommandError::Failed(format!(
+            "this session does not fit: it needs about {needed} of memory, but this machine has {available}. {near}"
+        )));
     }
-    check_loadable(&shape)
-}
-
-fn adapters(options: &NewArguments) -> Option<Adapters> {
-    options.lora.map(|rank| Adapters { rank: rank.into(), alpha: 2 * usize::from(rank) })
+    if options.lora.is_some() { Ok(()) } else { check_loadable(&shape) }
 }
 
 /// A pretrained model, and the files that joining peers need for it.
@@ -117,36 +123,39 @@ pub(super) struct Beginning {
 /// Resizes the embeddings for the tokenizer, and writes the files that all peers need.
 pub(super) fn beginning(
     from: &Path,
-    model: Imported,
+    model: MappedModel,
     options: &NewArguments,
+    quantization: Option<Quantization>,
     scratch: &Path,
     output: Output,
 ) -> Result<Beginning, CommandError> {
-    let tokenizer = options.tokenizer.clone().or_else(|| model.tokenizer.clone());
-    let (model, added) = match &tokenizer {
-        Some(tokenizer) => with_room_for(tokenizer, model, output)?,
-        None => (model, 0..0),
+    let (tokenizer, own) = match &options.tokenizer {
+        Some(other) => (Some(other.clone()), Some(from.join("tokenizer.json")).filter(|own| own != other)),
+        None => (huggingface::find_tokenizer(from, scratch)?, None),
+    };
+    let added = match &tokenizer {
+        Some(tokenizer) => added_tokens(tokenizer, own.as_deref(), model.shape(), output)?,
+        None => 0..0,
     };
     let companions = companions(from, options.tokenizer.as_deref(), scratch)?;
-    let new_tokens = match tokenizer.as_deref().filter(|_| options.lora.is_some()) {
-        Some(tokenizer) => NewTokens::of(&model, added, tokenizer, companions.as_deref())?,
-        None => NewTokens::default(),
-    };
-    let Imported { shape, parameters, .. } = match options.context {
-        Some(context) => {
-            model.with_context(context).map_err(|error| CommandError::Usage(format!("--context: {error}")))?
+    let base = options.lora.map(|_| scratch.join("model.safetensors"));
+    let (shape, parameters, new_tokens) = match &base {
+        Some(base) => {
+            let saved = model.save_base(base, added.end, quantization)?;
+            let found = tokenizer
+                .as_deref()
+                .map(|tokenizer| NewTokens::of(&saved, added, tokenizer, companions.as_deref()));
+            (*saved.shape(), None, found.transpose()?.unwrap_or_default())
         }
-        None => model,
+        None => {
+            let whole = Imported { shape: *model.shape(), parameters: model.parameters()?, tokenizer: None };
+            let Imported { shape, parameters, .. } = whole.with_tokens(added.end);
+            (shape, Some(parameters), NewTokens::default())
+        }
     };
-    let files = FoundingFiles { companions, ..FoundingFiles::default() };
-    let (adapters @ Some(_), Some(language)) = (adapters(options), shape.language()) else {
-        return Ok(Beginning { shape, parameters: Some(parameters), tokenizer, files, new_tokens });
-    };
-    let base = scratch.join("model.safetensors");
-    huggingface::save_weights(&base, &shape, &parameters)?;
-    let (shape, files) =
-        (Shape::from(LanguageShape { adapters, ..language }), FoundingFiles { base: Some(base), ..files });
-    Ok(Beginning { shape, parameters: None, tokenizer, files, new_tokens })
+    let shape = FineTuning::new(shape, options.context, options.lora, quantization)?.shape.into();
+    let files = FoundingFiles { companions, base, ..FoundingFiles::default() };
+    Ok(Beginning { shape, parameters, tokenizer, files, new_tokens })
 }
 
 impl Beginning {
@@ -183,16 +192,17 @@ pub(crate) fn companions(
     Ok(Some(path))
 }
 
-/// Extends the model to the tokenizer's vocabulary. Also returns the tokens that the model's own tokenizer lacks, some
-/// of which may already have unused rows.
-fn with_room_for(
+/// The tokens of `tokenizer` that the model or its `own` tokenizer lacks. Some may already have unused rows. The range ends
+/// at the tokenizer's size.
+fn added_tokens(
     tokenizer: &Path,
-    model: Imported,
+    own: Option<&Path>,
+    model: &Shape,
     output: Output,
-) -> Result<(Imported, Range<usize>), CommandError> {
+) -> Result<Range<usize>, CommandError> {
     let size = |path: &Path| Tokenizer::load(path).map(|tokenizer| tokenizer.vocabulary());
     let tokens = size(tokenizer).map_err(TermsError::from)?;
-    let known = model.shape.text().map_or(0, |text| text.vocabulary);
+    let known = model.text().map_or(0, |text| text.vocabulary);
     if tokens > known {
         let added = tokens - known;
         output.note(&format!(
@@ -200,8 +210,8 @@ fn with_room_for(
              trained"
         ));
     }
-    let own = model.tokenizer.as_deref().filter(|own| *own != tokenizer).and_then(|own| size(own).ok());
-    Ok((model.with_tokens(tokens), own.unwrap_or(known).min(known)..tokens))
+    let own = own.and_then(|own| size(own).ok());
+    Ok(own.unwrap_or(known).min(known)..tokens)
 }
 
 /// Verifies the parent session's folder and creates a session from its state.

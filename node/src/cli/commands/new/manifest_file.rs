@@ -15,6 +15,7 @@ use super::{NewArguments, table};
 use crate::cli::error::CommandError;
 use crate::cli::output::Output;
 use crate::founding::FoundingFiles;
+use crate::founding::dataset::sharding;
 use crate::founding::tables;
 use crate::founding::terms::{self, Founding, TermsError};
 use crate::founding::texts::{self, Reads};
@@ -23,6 +24,7 @@ use crate::founding::texts::{self, Reads};
 pub(super) fn create(
     path: &Path,
     options: &NewArguments,
+    request: &mut table::Request<'_>,
     signer: &Signer,
     scratch: &Path,
     output: Output,
@@ -40,7 +42,7 @@ pub(super) fn create(
     }
     let text = String::from_utf8(bytes).map_err(|error| wrong(&error.utf8_error()))?;
     let mut table: Table = toml::from_str(&text).map_err(|error| wrong(&explain(&text, &error)))?;
-    let options = &NewArguments { data: data_of(&table, options, scratch)?, ..options.clone() };
+    let options = &NewArguments { data: data_of(&table, options, scratch, output)?, ..options.clone() };
     let without_data = !table.contains_key("data");
     let whole = ["name", "seed", "data", "committee", "admission"].iter().all(|key| table.contains_key(*key));
     let manifest = if whole {
@@ -62,7 +64,7 @@ pub(super) fn create(
     let described = manifest.model.row().is_some() && tables::are_described(&options.data, Some("mlp"));
     if described && (without_data || matches!(manifest.data, Data::Private { .. })) {
         let private = !without_data || options.table.private;
-        manifest = match table::complete(manifest.clone(), options, private, output) {
+        manifest = match table::complete(manifest.clone(), options, request, private, output) {
             // Too many columns for a schema in the manifest: fall back to the reader without a schema.
             Err(CommandError::Table(TableError::TooWide { .. })) if !private => {
                 let data = terms::list_data(&options.data, None, &manifest.model, manifest.seed)?;
@@ -87,8 +89,13 @@ pub(super) fn create(
     terms::complete(manifest, None, files, signer).map_err(|error| wrong(&error))
 }
 
-/// The `--data` files, converted to plain text unless the manifest lists them unconverted.
-fn data_of(table: &Table, options: &NewArguments, scratch: &Path) -> Result<Vec<PathBuf>, CommandError> {
+/// The `--data` files, converted to plain text or to shards unless the manifest lists them unconverted.
+fn data_of(
+    table: &Table,
+    options: &NewArguments,
+    scratch: &Path,
+    output: Output,
+) -> Result<Vec<PathBuf>, CommandError> {
     let model = table.get("model").and_then(|model| model.clone().try_into::<Model>().ok());
     if !model.is_none_or(|model| model.is_of_texts()) {
         return Ok(options.data.clone());
@@ -96,8 +103,13 @@ fn data_of(table: &Table, options: &NewArguments, scratch: &Path) -> Result<Vec<
     let public = table.get("data").and_then(|data| data.get("public")?.get("files"));
     let listed: Vec<DataFile> = public.and_then(|files| files.clone().try_into().ok()).unwrap_or_default();
     let reads = Reads { tokenizer: options.tokenizer.as_deref(), ..Reads::default() };
-    let plain = texts::plain(&options.data, &listed, reads, scratch);
-    Ok(plain.map_err(TermsError::from)?)
+    let plain = texts::plain(&options.data, &listed, reads, scratch).map_err(TermsError::from)?;
+    let Some(model) = model.filter(|_| sharding::is_sharded(&listed) && sharding::is_large(&plain)) else {
+        return Ok(plain);
+    };
+    let note = move |text: &str| output.note(text);
+    let tokenizer = reads.tokenizer.map(|path| texts::tokenizer(path, false, note)).transpose()?;
+    Ok(vec![sharding::write(&plain, tokenizer.as_ref(), model.context(), scratch, note)?])
 }
 
 fn complete(table: &mut Table, options: &NewArguments, signer: &Signer) -> Result<(), CommandError> {

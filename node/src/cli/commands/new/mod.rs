@@ -8,6 +8,7 @@ pub(super) mod founding;
 pub(super) mod from;
 mod manifest_file;
 mod new_tokens;
+pub(crate) mod schema;
 pub mod table;
 
 use std::path::PathBuf;
@@ -31,6 +32,7 @@ use crate::cli::output::{Output, Progress};
 use crate::cli::report::{Line, Report, short};
 use crate::cli::settings::{NetworkArguments, Settings, SettingsWithProxy};
 use crate::engine::shape_of;
+use crate::engine::table::TableSettings;
 use crate::founding::terms::{self, Founding};
 use crate::session::node::{adopt_texts, create_session};
 use crate::store::{Folder, SessionFolder};
@@ -57,7 +59,7 @@ pub struct NewArguments {
     /// The model to train. Language models: gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m or
     /// llama:360m. Tabular models: linear, mlp, or mlp:16 (hidden units); or with all layer sizes, such as
     /// mlp:64-32-10, cnn:8x1-8-10 or logistic:14 [default: gpt:tiny for text, mlp for tables, or the model of
-    /// --from].
+    /// --from. A small private table gets linear unless mlp is clearly better on it, and so does --privacy-unit record].
     #[arg(long, conflicts_with = "manifest")]
     pub model: Option<String>,
     /// The training dataset. For language models: text, conversations or prompts with completions, as plain text, JSON,
@@ -135,10 +137,11 @@ pub struct NewArguments {
     #[arg(long, conflicts_with = "manifest", value_parser = quantity::count)]
     pub tokens: Option<u64>,
     /// Stop after this many epochs, and fit the learning rate schedule to them [default: 3 when fine-tuning on
-    /// conversations or completions; otherwise never stop, and when fine-tuning, the schedule lasts 1 epoch].
+    /// conversations or completions; otherwise no end, and when fine-tuning, the schedule lasts 1 epoch].
     #[arg(long, value_name = "N", conflicts_with_all = ["tokens", "stop_at", "manifest"], value_parser = clap::value_parser!(u32).range(1..))]
     pub epochs: Option<u32>,
-    /// Stop once this many tokens have been counted [default: never stop].
+    /// Stop once this many tokens have been counted [default: no end; training on a table stops when its validation loss no
+    /// longer improves].
     #[arg(long, conflicts_with = "manifest", value_parser = quantity::count)]
     pub stop_at: Option<u64>,
     /// The peak learning rate of AdamW. With tern-loco and muloco it applies to embeddings, gains and biases;
@@ -192,7 +195,7 @@ pub(crate) async fn run(
     }
     let options = NewArguments { data: driftless_compute::with_labels(&options.data), ..masked(options)? };
     // Download before the node handles signals, so that Ctrl-C interrupts it.
-    let options = &from::download(options, &dir, output).await?;
+    let options = &from::download(options, extra.base_bits, &dir, output).await?;
     let mut typed = extra.settings(&options.network)?;
     // The creator stays a candidate, so that it can be elected again.
     typed.settings.stand = Some(true);
@@ -201,7 +204,7 @@ pub(crate) async fn run(
         let folder = Folder::create(&config.node.dir)?;
         let signer = identity::own(&folder)?;
         let scratch = scratch_in(&folder)?;
-        let founding = founding(options, extra, &folder, &signer, scratch.path(), output)?;
+        let (founding, _) = founding(options, extra, &folder, &signer, scratch.path(), output)?;
         check_stability(options, founding.manifest.manifest(), output)?;
         let text = founding.manifest.manifest().to_toml().map_err(terms::TermsError::from)?;
         output.result(&serde_json::json!({ "manifest": text }), || text.clone());
@@ -211,10 +214,10 @@ pub(crate) async fn run(
     let folder = host.folder().clone();
     let signer = identity::own(&folder)?;
     let scratch = scratch_in(&folder)?;
-    let founding = founding(options, extra, &folder, &signer, scratch.path(), output)?;
+    let (founding, budget) = founding(options, extra, &folder, &signer, scratch.path(), output)?;
     check_stability(options, founding.manifest.manifest(), output)?;
     check_name(&folder, founding.manifest.manifest())?;
-    plan::check(founding.manifest.manifest(), options, &config, output)?;
+    plan::check(founding.manifest.manifest(), options, extra, &config, output)?;
     if !founding.manifest.manifest().model.is_external() {
         config.compute.check(&shape_of(&founding.manifest.manifest().model))?;
     }
@@ -222,12 +225,17 @@ pub(crate) async fn run(
     let own = folder.session(founding.manifest.id());
     let parent = from::parent_folder(options, founding.manifest.manifest(), &folder)?;
     host.check_inheritance(parent.as_ref())?;
-    kept::promise(&own, founding.manifest.manifest(), options.privacy.terms(), parent.as_ref(), output)?;
+    kept::promise(&own, founding.manifest.manifest(), budget, parent.as_ref(), output)?;
+    if founding.manifest.manifest().data.is_private() {
+        let inherited =
+            parent.as_ref().filter(|_| options.data.is_empty()).map(TableSettings::read).transpose()?;
+        inherited.unwrap_or(TableSettings { sheet: extra.table.sheet.clone(), missing: None }).write(&own)?;
+    }
     let session = create_session(&folder, &founding.manifest, &founding.files)?;
     adopt_texts(&folder, &founding, scratch.path())?;
-    // The files are in the session's folder now. Drop them, or the model's pages would stay in memory.
+    // The files are in the session's folder now. Drop them, or they would stay in memory and on disk.
     let Founding { manifest, files } = founding;
-    drop(files);
+    drop((files, scratch));
     let manifest = manifest.manifest();
     kept::keep(&own, &typed, None)?;
     let created = |invitation| {

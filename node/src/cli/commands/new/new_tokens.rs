@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use driftless_compute::Tokenizer;
-use driftless_compute::huggingface::{Companions, Imported};
+use driftless_compute::huggingface::{Companions, MappedModel};
 use driftless_protocol::model::{Model, TokenRowsShape};
 
 use crate::cli::commands::generation::end_token;
@@ -21,9 +21,9 @@ pub(super) struct NewTokens {
 }
 
 impl NewTokens {
-    /// The tokens of the range `added`, and those that [`Imported::untrained_tokens`] finds.
+    /// The tokens of the range `added`, and those that [`MappedModel::untrained_tokens`] finds.
     pub(super) fn of(
-        model: &Imported,
+        model: &MappedModel,
         added: Range<usize>,
         tokenizer: &Path,
         companions: Option<&Path>,

@@ -1,5 +1,6 @@
 //! `driftless plan`: estimates the cost of a session for each method and role, without running it.
 
+mod creating;
 mod shown;
 
 use clap::Args;
@@ -12,39 +13,45 @@ use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
 use driftless_protocol::model::Model;
 use driftless_protocol::planner::{
-    Advice, ByRole, Circumstances, Limits, Line, Nearest, Peers, Plan, Role, ShortenedPeriod, misfits,
-    nearest, plan, recommend,
+    Advice, ByRole, Circumstances, Limits, Line, Peers, Plan, Role, ShortenedPeriod, misfits, nearest, plan,
+    recommend,
 };
 use driftless_protocol::session::WRITES_PER_DAY;
 use serde_json::json;
 
-use super::new::NewArguments;
+use super::pretrained::FineTuning;
 use crate::bandwidth::Rate;
 use crate::cli::error::CommandError;
-use crate::cli::output::{Output, bytes};
-use crate::cli::settings::{Config, threads};
+use crate::cli::hub::Files;
+use crate::cli::invocation::ExtraOptions;
+use crate::cli::output::Output;
+use crate::cli::settings::threads;
 use crate::cli::size;
-use crate::engine::total_memory;
 use crate::founding::terms::Overrides;
+use crate::founding::tuning;
 use crate::privacy::Terms;
+pub(crate) use creating::check;
 use shown::{object, text};
 
 /// Default latency between peers, in milliseconds.
 pub(in crate::cli) const LATENCY: u64 = 25;
 
+const NONE_FITS: &str = "No similar configuration fits";
+
 /// Estimate the traffic, time, memory and disk space of a session, for each method and role.
 ///
-/// The estimate uses only the given options; nothing is trained or read. One of the methods that fit is
+/// The estimate uses only the given options and the config.json of --from; nothing is trained. One of the methods that fit is
 /// recommended, and for the others the reason is given. The exit code is 1 if no method fits.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless plan --model gpt:small --peers 8 --up 20Mbit --down 100Mbit \
                         --steps-per-second 4\n  driftless plan --model gpt:gpt2 --peers 32 --tokens 10G \
-                        --method muloco --method sparse-loco --memory 16GB --json\n  driftless plan invitation.txt")]
+                        --method muloco --method sparse-loco --memory 16GB --json\n  \
+                        driftless plan --from ./SmolLM2-135M --lora --memory 8GB\n  driftless plan invitation.txt")]
 pub struct PlanArguments {
     /// The model to train: gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m or llama:360m.
     #[arg(long, default_value = "gpt:tiny")]
     pub model: String,
-    /// A training method to estimate; may be repeated [default: compare all methods].
+    /// A training method to estimate; may be repeated [default: compare all methods; streaming-diloco with --from].
     #[arg(long, value_name = "METHOD")]
     pub method: Vec<MethodName>,
     /// Number of training peers.
@@ -84,7 +91,7 @@ pub struct PlanArguments {
     /// Batch size per peer [default: the model's].
     #[arg(long)]
     pub batch: Option<u32>,
-    /// CPU threads per peer; each thread stores its own activations.
+    /// CPU threads per peer. In a small model, up to four of them store their own activations.
     #[arg(long, default_value = "1", value_parser = threads)]
     pub threads: usize,
     /// Memory per peer, such as 16GB [default: unlimited].
@@ -102,7 +109,7 @@ pub struct PlanArguments {
 #[derive(Debug, Args)]
 pub(crate) struct InvitationArgument {
     /// Instead, ask this invitation's peers what their session would cost this machine, without joining it.
-    #[arg(conflicts_with = "PlanArguments")]
+    #[arg(conflicts_with_all = ["PlanArguments", "from"])]
     pub invitation: Option<String>,
 }
 
@@ -131,14 +138,24 @@ struct Planned {
 }
 
 /// Estimates the requested methods and recommends one.
-pub(crate) fn run(options: &PlanArguments, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(
+    options: &PlanArguments,
+    extra: &ExtraOptions,
+    output: Output,
+) -> Result<(), CommandError> {
+    let pretrained = extra.pretrained.resolve(Files::Settings, extra.base_bits, output).await?;
+    let tuned = pretrained.map(|(_, tuned)| tuned);
+    let model =
+        extra.pretrained.from.as_ref().map_or(options.model.clone(), |from| from.display().to_string());
+    let options = &PlanArguments { model, ..options.clone() };
     let names: Vec<MethodName> = match &options.method[..] {
+        [] if tuned.is_some() => vec![tuning::METHOD],
         [] => MethodName::general().collect(),
         chosen => chosen.to_vec(),
     };
     let (mut manifests, mut impossible) = (Vec::new(), Vec::new());
     for name in names {
-        match manifest(options, name) {
+        match manifest(options, tuned, name) {
             Ok(manifest) => manifests.push((name, manifest)),
             Err(error) => impossible.push((name, error)),
         }
@@ -177,10 +194,13 @@ pub(crate) fn run(options: &PlanArguments, output: Output) -> Result<(), Command
     if let Some(noise) = options.dp {
         print_privacy(noise, output)?;
     }
-    if options.method.is_empty() {
+    if options.method.is_empty() && tuned.is_none() {
         print_default(options, &around, output);
     }
-    let fitting: Vec<&Planned> = planned.iter().filter(|planned| planned.misfits.is_empty()).collect();
+    // Zeroth-order methods need the least memory, but cannot pretrain a model in any useful time.
+    let is_suitable = |name: MethodName| !name.is_fine_tuning() || !options.method.is_empty();
+    let fitting: Vec<&Planned> =
+        planned.iter().filter(|planned| planned.misfits.is_empty() && is_suitable(planned.name)).collect();
     let named: Vec<(&str, &Plan)> =
         fitting.iter().map(|planned| (planned.name.as_str(), &planned.plan)).collect();
     match recommend(&named) {
@@ -190,7 +210,17 @@ pub(crate) fn run(options: &PlanArguments, output: Output) -> Result<(), Command
             output.result(&object, || format!("Recommended: {name}. {}.", sentence(&reason)));
             Ok(())
         }
-        None => Err(CommandError::Failed(refusal(&planned[0], &around, limits))),
+        None => {
+            let Planned { name, manifest: first, misfits, .. } = &planned[0];
+            let near = match tuned {
+                Some(tuned) => {
+                    tuned.nearest(|near| fits(manifest(options, Some(near), *name), &around, limits))
+                }
+                None => nearest(first, Some(*name), &around, limits)
+                    .map_or(NONE_FITS.into(), |near| sentence(&near.to_string())),
+            };
+            Err(CommandError::Failed(format!("{name} does not fit: {}. {near}", misfits.join("; "))))
+        }
     }
 }
 
@@ -211,7 +241,7 @@ fn sized(
 fn print_default(options: &PlanArguments, around: &Circumstances, output: Output) {
     let Some(model) = Model::named(&options.model).ok().filter(Model::is_of_texts) else { return };
     let open = Open { method: true, period: options.period.is_none(), aggregation: true };
-    let draft = |name| manifest(options, name).ok();
+    let draft = |name| manifest(options, None, name).ok();
     let Some((name, manifest)) = sized(MethodName::best_for(&model), open, around, draft) else { return };
     output.text(&format!(
         "For these peers and links, `driftless new` chooses {name} with period {} and aggregation {}, which counts {:.0}% of \
@@ -236,73 +266,8 @@ fn print_privacy(noise: f64, output: Output) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Prints a one-line cost estimate for a new session, and fails if it does not fit unless `--force` is given.
-pub(crate) fn check(
-    manifest: &Manifest,
-    options: &NewArguments,
-    config: &Config,
-    output: Output,
-) -> Result<(), CommandError> {
-    let contributors = options.peers;
-    let own = Line { up: config.caps.up, down: config.caps.down };
-    let around = Circumstances {
-        peers: super::new::expected::peers(&manifest.committee, contributors),
-        // This peer is a voter. The other peers' bandwidth is unknown.
-        lines: ByRole::new(|role| if role == Role::Voter { own } else { Line::default() }),
-        latency: Span::millis(LATENCY),
-        // Not measured. It affects only times, which are not printed here.
-        steps_per_second: 1.0,
-        threads: config.compute.threads as u32,
-        tokens: manifest.stop_at.unwrap_or(manifest.training.budget_tokens),
-        writes_per_day: config.writes_per_day,
-    };
-    let limits = Limits { memory: total_memory(), disk: None };
-    let plan = plan(manifest, &around);
-    let misfits: Vec<String> =
-        misfits(manifest, &around, limits, &plan).iter().map(ToString::to_string).collect();
-    if misfits.is_empty() {
-        output.note(&short(manifest, &plan, contributors));
-        return Ok(());
-    }
-    let reasons = misfits.join("; ");
-    if options.force {
-        output.note(&format!("warning: by the estimate, this session does not fit: {reasons}"));
-        return Ok(());
-    }
-    let method = options.manifest.is_none().then(|| super::new::founding::method(options, &manifest.model));
-    let near = match nearest(manifest, method, &around, limits) {
-        Some(Nearest::Contributors(count)) => format!("With --peers {count} it fits"),
-        Some(near) => near.to_string(),
-        None => "No similar configuration fits".into(),
-    };
-    Err(CommandError::Failed(format!(
-        "with {contributors} peers this session does not fit: {reasons}. {near}; use --force to create it \
-         anyway"
-    )))
-}
-
-fn short(manifest: &Manifest, plan: &Plan, contributors: u32) -> String {
-    let needs = &plan.roles.voter;
-    let size = |count: f64| bytes(count as u64);
-    format!(
-        "plan: with {contributors} peers, each sends {} and receives {} every {} steps ({}), and needs {} \
-         of memory and {} of disk; see `driftless plan` for details",
-        size(needs.bytes.blobs_sent * plan.blobs.len() as f64),
-        size(needs.bytes.blobs_received * plan.blobs.len() as f64),
-        plan.steps,
-        manifest.method.encoding(),
-        bytes(needs.memory.total()),
-        bytes(needs.disk.total()),
-    )
-}
-
-fn refusal(planned: &Planned, around: &Circumstances, limits: Limits) -> String {
-    let Planned { name, manifest, misfits, .. } = planned;
-    let near = match nearest(manifest, Some(*name), around, limits) {
-        Some(near) => near.to_string(),
-        None => "no similar configuration fits".into(),
-    };
-    format!("{name} does not fit: {}. {}", misfits.join("; "), sentence(&near))
+fn fits(draft: Result<Manifest, CommandError>, around: &Circumstances, limits: Limits) -> bool {
+    draft.is_ok_and(|manifest| misfits(&manifest, around, limits, &plan(&manifest, around)).is_empty())
 }
 
 fn sentence(text: &str) -> String {
@@ -310,9 +275,12 @@ fn sentence(text: &str) -> String {
     letters.next().map_or(String::new(), |first| first.to_uppercase().chain(letters).collect())
 }
 
-fn manifest(options: &PlanArguments, name: MethodName) -> Result<Manifest, CommandError> {
+fn manifest(
+    options: &PlanArguments,
+    tuned: Option<FineTuning>,
+    name: MethodName,
+) -> Result<Manifest, CommandError> {
     let wrong = |error: &dyn std::fmt::Display| CommandError::Usage(error.to_string());
-    let preset = Manifest::preset(&options.model).map_err(|error| wrong(&error))?;
     let overrides = Overrides {
         method: Some(name),
         period: options.period,
@@ -324,7 +292,12 @@ fn manifest(options: &PlanArguments, name: MethodName) -> Result<Manifest, Comma
     // The creator and the dataset do not affect the estimate.
     let committee = Committee::Elected { founder: PeerKey::default() };
     let data = Data::Private { max_tokens_per_slot: 1 << 40 };
-    let manifest = overrides.apply(preset)?.manifest(committee, data);
+    let manifest = match tuned {
+        Some(tuned) => tuned.draft(overrides)?,
+        None => overrides
+            .apply(Manifest::preset(&options.model).map_err(|error| wrong(&error))?)?
+            .manifest(committee, data),
+    };
     let lines = [Some(options.up), Some(options.down), options.voter_up, options.voter_down];
     let slowest = lines.into_iter().flatten().filter_map(Rate::limit).min();
     // The session admits no slower links than these, which determines how much it keeps for joining peers.

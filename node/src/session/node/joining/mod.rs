@@ -12,7 +12,7 @@ use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::invitation::{Invitation, Ticket};
-use driftless_protocol::agreed::manifest::{Manifest, Schema, SignedManifest};
+use driftless_protocol::agreed::manifest::{Manifest, SignedManifest};
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
@@ -24,6 +24,7 @@ use crate::bandwidth::Caps;
 use crate::blobs::BlobStore;
 use crate::control::RequestError;
 use crate::engine::check_size;
+use crate::engine::table::TableReader;
 use crate::founding::dataset;
 use crate::session::wait::Scene;
 
@@ -94,15 +95,6 @@ pub enum JoinProgress {
 /// A site with fewer rows than this gets a note.
 const FEW_ROWS: usize = 30;
 
-/// Counts the rows of the files, checking them against the session's schema.
-async fn count_rows(files: Vec<PathBuf>, schema: Schema) -> Result<usize, NodeError> {
-    if files.is_empty() {
-        return Err(NodeError::PrivateData);
-    }
-    let read = tokio::task::spawn_blocking(move || driftless_tables::read(&files, &schema));
-    Ok(read.await.map_err(|error| NodeError::Crashed(error.to_string()))??.labels.len())
-}
-
 /// How this peer's own dataset is read.
 #[derive(Clone, Copy)]
 pub(crate) struct Reading<'a> {
@@ -170,12 +162,9 @@ impl Node {
         if are_own {
             files.data = self.own_texts(&charter.manifest, files.data, reading).await?;
         }
-        if let (true, Some(schema)) = (charter.manifest.data.is_private(), charter.manifest.data.schema()) {
-            // Check before creating the folder, so that the user can retry with another file.
-            let rows = count_rows(files.data.clone(), schema.clone()).await?;
-            if rows < FEW_ROWS {
-                progress(JoinProgress::FewRows { rows });
-            }
+        // Check before creating the folder, so that the user can retry with another file.
+        if let Some(rows @ ..FEW_ROWS) = self.check_table(&charter.manifest, &files.data, reading).await? {
+            progress(JoinProgress::FewRows { rows });
         }
         let this = self.clone();
         let is_public = !charter.manifest.data.is_private();
@@ -188,6 +177,25 @@ impl Node {
             .inspect_err(|_| self.discard_if_full(session))
     }
 
+    /// Compares a site's own table with the session's schema, and returns its number of rows.
+    async fn check_table(
+        &self,
+        manifest: &Manifest,
+        files: &[PathBuf],
+        reading: Reading<'_>,
+    ) -> Result<Option<usize>, NodeError> {
+        let reader = TableReader::of(manifest, &self.inner.folder.session(manifest.id()))?;
+        let Some(reader) = reader.filter(|_| manifest.data.is_private()) else { return Ok(None) };
+        if files.is_empty() {
+            return Err(NodeError::PrivateData);
+        }
+        let files = files.to_vec();
+        let checking = tokio::task::spawn_blocking(move || reader.check(&files));
+        let (rows, lines) = checking.await.map_err(|error| NodeError::Crashed(error.to_string()))??;
+        lines.iter().for_each(|line| (reading.note)(line));
+        Ok(Some(rows as usize))
+    }
+
     /// Deletes the downloads of a failed join if they have filled the disk. Otherwise the next try resumes them.
     fn discard_if_full(&self, session: Hash) {
         let folder = self.inner.folder.session(session);
@@ -196,7 +204,7 @@ impl Node {
         }
     }
 
-    /// Updates the paths of private data files that have moved.
+    /// Updates the paths of private data files that have moved, or restores the shards of a shared dataset.
     async fn take_moved(
         &self,
         session: Hash,
@@ -205,9 +213,19 @@ impl Node {
     ) -> Result<(), NodeError> {
         let folder = self.inner.folder.session(session);
         let manifest = folder.manifest()?;
-        if !manifest.manifest().data.is_private() || data.is_empty() {
+        if data.is_empty() {
             return Ok(());
         }
+        if folder.shard_index(&Charter::new(manifest.manifest().clone())?)?.is_some() {
+            let index = self.own_texts(manifest.manifest(), data, reading).await;
+            let adopted = index.and_then(|index| creating::adopt_shards(&folder, &index));
+            let _ = std::fs::remove_dir_all(folder.path().join(OWN_TEXTS));
+            return adopted;
+        }
+        if !manifest.manifest().data.is_private() {
+            return Ok(());
+        }
+        self.check_table(manifest.manifest(), &data, reading).await?;
         let data = self.own_texts(manifest.manifest(), data, reading).await?;
         creating::keep_private_list(&BlobStore::open(folder.blobs())?, &data)?;
         // Delete the converted copies of the previous files.

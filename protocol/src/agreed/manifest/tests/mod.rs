@@ -241,7 +241,7 @@ fn truncated_long_foreign_and_future_files_are_typed_errors() {
     let longer = [&bytes[..], &[0]].concat();
     let error = SignedManifest::from_bytes(&longer).unwrap_err();
     assert_eq!(error.to_string(), "manifest: malformed (1 unexpected bytes follow the value)");
-    let huge = [&bytes[..], &vec![0; Manifest::MAX_BYTES]].concat();
+    let huge = [&bytes[..], &vec![0; Manifest::MAX_SIGNED_BYTES]].concat();
     let error = SignedManifest::from_bytes(&huge).unwrap_err();
     assert!(matches!(error, ManifestError::Wire(WireError::TooLong { .. })), "{error}");
     for other in [1, 3] {
@@ -275,6 +275,20 @@ fn too_many_long_fields_together_are_refused_when_sealed() {
     let origin = Origin::Imported(vec![Hash::of(b"page"); 8000]);
     let error = SignedManifest::seal(Manifest { data, origin, ..sample() }, &creator()).unwrap_err();
     assert!(matches!(error, ManifestError::Wire(WireError::TooLong { .. })), "{error}");
+}
+
+#[test]
+fn a_model_of_more_than_8000_pages_needs_rules_6() {
+    let imported = |pages, rules| Manifest {
+        origin: Origin::Imported(vec![Hash::of(b"page"); pages]),
+        rules,
+        ..sample()
+    };
+    imported(8000, RULES).check().unwrap();
+    assert!(imported(8001, RULES).check().unwrap_err().to_string().contains("8000 initial pages"));
+    let largest = SignedManifest::seal(imported(1 << 17, STRICT_RULES), &creator()).unwrap();
+    assert_eq!(SignedManifest::from_bytes(&largest.to_bytes()).unwrap(), largest);
+    assert!(imported((1 << 17) + 1, STRICT_RULES).check().is_err());
 }
 
 /// Changes one field, and expects the error to name it.

@@ -80,7 +80,7 @@ struct OpenSlot {
     older: bool,
     /// Members whose contribution failed this voter's audit.
     disputed: BTreeMap<PeerKey, Dispute>,
-    /// All selected members left, and others are available for the next slot, so nothing is waited for.
+    /// All selected members have left, paused or lost their work, and others are available for the next slot, so nothing is waited for.
     vacated: bool,
     complete: bool,
     /// Since when nothing is waited for.
@@ -199,7 +199,8 @@ impl Slots {
         let window = self.window;
         for (stream, next) in closed.iter().enumerate() {
             for ordinal in *next..next + window {
-                if !ground.state.control.has_draw(ordinal) || !ground.charter.has_begun(&ground.state.control)
+                if !ground.state.control.has_draw(ordinal)
+                    || !ground.charter.has_open_slots(&ground.state.control)
                 {
                     // No stream runs ahead of stream 0, which selects the contributors of all streams.
                     continue;
@@ -224,7 +225,8 @@ impl Slots {
                     complete: false,
                     whole: None,
                 });
-                open.vacated = drawn.is_empty() && !ground.state.control.members.is_empty();
+                let is_idle = |key| self.behind.contains(key) && !open.entries.contains_key(key);
+                open.vacated = drawn.iter().all(is_idle) && ground.state.control.members.len() > drawn.len();
                 // A member that left is no longer selected, even if it has rejoined.
                 open.entries.retain(|key, _| drawn.binary_search(key).is_ok());
                 open.disputed.retain(|key, _| drawn.binary_search(key).is_ok());

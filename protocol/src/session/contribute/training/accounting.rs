@@ -263,7 +263,7 @@ impl Training {
         self.member = member.is_some();
         self.group_size = control.group_size(&self.me);
         self.leases = member.map(|member| member.leases.clone()).unwrap_or_default();
-        self.counted_tokens = control.counted_tokens;
+        self.counted_tokens = control.scheduled_tokens();
         self.closed = control.closed[0];
     }
 

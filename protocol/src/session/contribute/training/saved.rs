@@ -8,7 +8,8 @@ use bincode::{Decode, Encode};
 use super::{Change, Stream, Training};
 use crate::agreed::block::Work as ClaimedWork;
 use crate::agreed::membership::positions;
-use crate::agreed::state::{Array, State};
+use crate::agreed::state::{Array, State, digest_of};
+use crate::basics::identity::Hash;
 use crate::basics::positions::Positions;
 
 /// What a checkpoint keeps of the schedule.
@@ -21,6 +22,20 @@ pub struct SavedTraining {
     used: Positions,
     /// The outer parameters that theta is relative to, by fragment.
     base: Vec<Base>,
+}
+
+impl SavedTraining {
+    /// Drops the outer parameters, and returns their digest.
+    pub(in crate::session) fn leave_out_base(&mut self) -> Hash {
+        digest_of(self.base.drain(..).map(|base| base.0.digest()))
+    }
+
+    /// Takes the outer parameters of `state`, if they are the ones that were left out.
+    pub(in crate::session) fn take_base(&mut self, digest: Hash, state: &State) {
+        if digest_of(state.arrays[0].iter().map(Array::digest)) == digest {
+            self.base = state.arrays[0].iter().cloned().map(Base).collect();
+        }
+    }
 }
 
 /// A fragment's parameters, whose pages are shared; written as a plain vector.
@@ -118,5 +133,32 @@ impl Training {
     /// Whether theta is relative to the present outer parameters, so that it can be saved.
     pub fn is_settled(&self) -> bool {
         !self.reset && self.streams.iter().all(|stream| stream.changes.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::agreed::membership::{ControlPage, LeaseRules};
+
+    #[test]
+    fn outer_parameters_that_were_left_out_are_taken_only_from_an_equal_state() {
+        let state = |value: f32| {
+            let rules = LeaseRules { target: 0, max_lag: 4, window: 1, batch: 1 };
+            let arrays = vec![vec![Array::new(&[1.0]), Array::new(&[value])]];
+            State {
+                control: ControlPage::genesis(2, Vec::new(), rules).into(),
+                arrays,
+                estimates: Default::default(),
+            }
+        };
+        let (due, steps, tokens, used) = Default::default();
+        let base = state(2.0).arrays[0].iter().cloned().map(Base).collect();
+        let mut saved = SavedTraining { step: 0, due, steps, tokens, used, base };
+        let digest = saved.leave_out_base();
+        saved.take_base(digest, &state(3.0));
+        assert!(saved.base.is_empty());
+        saved.take_base(digest, &state(2.0));
+        assert_eq!(saved.base.iter().map(|base| base.0.to_vec()).collect::<Vec<_>>(), [[1.0], [2.0]]);
     }
 }

@@ -29,6 +29,21 @@ pub trait Engine {
     /// The mean loss of one batch of `samples` at the present parameters, in nats per token, and its gradient
     /// in `into`, which is as long as the parameters and laid out as they are. Nothing moves.
     fn gradient(&mut self, samples: &Samples, into: &mut [f32]) -> Result<f32, EngineFailure>;
+    /// The number of records that record-level differential privacy protects one by one, if the engine supports that.
+    #[doc(hidden)]
+    fn records(&self) -> Option<u64> {
+        None
+    }
+    /// Like [`Engine::gradient`], for the record with this index.
+    #[doc(hidden)]
+    fn record_gradient(&mut self, _record: u64, _into: &mut [f32]) -> Result<f32, EngineFailure> {
+        Err(EngineFailure::Other("this engine cannot compute the gradient of one record".into()))
+    }
+    /// Takes one optimizer step with this gradient, at this share of the token budget. It must not read any data.
+    #[doc(hidden)]
+    fn apply_gradient(&mut self, _gradient: &[f32], _progress: f32) -> Result<(), EngineFailure> {
+        Err(EngineFailure::Other("this engine cannot apply a given gradient".into()))
+    }
     /// Copies a range of the parameters out.
     fn read(&mut self, range: Range<usize>, into: &mut [f32]) -> Result<(), EngineFailure>;
     /// Replaces a range of the parameters.
@@ -57,6 +72,44 @@ pub trait Engine {
     fn save(&mut self) -> Result<Vec<u8>, EngineFailure>;
     /// Restores what `save` returned.
     fn load(&mut self, bytes: &[u8]) -> Result<(), EngineFailure>;
+    /// Like [`Engine::save`], with the method's own arrays. An engine that writes to a file can avoid copying them.
+    #[doc(hidden)]
+    fn save_with(&mut self, arrays: &[&[f32]]) -> Result<Vec<u8>, EngineFailure> {
+        saved_with(self, arrays)
+    }
+    /// Restores what `save_with` returned, and returns its arrays, which have these lengths.
+    #[doc(hidden)]
+    fn load_with(&mut self, bytes: &[u8], lengths: &[usize]) -> Result<Vec<Vec<f32>>, EngineFailure> {
+        loaded_with(self, bytes, lengths)
+    }
+}
+
+/// The default implementation of [`Engine::save_with`]: the engine's bytes, followed by the arrays.
+#[doc(hidden)]
+pub fn saved_with(engine: &mut (impl Engine + ?Sized), arrays: &[&[f32]]) -> Result<Vec<u8>, EngineFailure> {
+    let mut bytes = engine.save()?;
+    bytes.reserve_exact(arrays.iter().map(|array| size_of_val(*array)).sum());
+    arrays.iter().for_each(|array| bytes.extend_from_slice(bytemuck::cast_slice(array)));
+    Ok(bytes)
+}
+
+/// The default implementation of [`Engine::load_with`].
+#[doc(hidden)]
+pub fn loaded_with(
+    engine: &mut (impl Engine + ?Sized),
+    bytes: &[u8],
+    lengths: &[usize],
+) -> Result<Vec<Vec<f32>>, EngineFailure> {
+    let other = |reason: &str| EngineFailure::Other(reason.into());
+    let at = bytes.len().checked_sub(4 * lengths.iter().sum::<usize>());
+    let (own, mut rest) = bytes.split_at(at.ok_or_else(|| other("it is too short"))?);
+    let next =
+        |length: &usize| bytemuck::pod_collect_to_vec(rest.split_off(..4 * length).unwrap_or_default());
+    let arrays: Vec<Vec<f32>> = lengths.iter().map(next).collect();
+    if arrays.iter().flatten().any(|value| !value.is_finite()) {
+        return Err(other("its residual is not finite"));
+    }
+    engine.load(own).map(|()| arrays)
 }
 
 /// A step along a direction.

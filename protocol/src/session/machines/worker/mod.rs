@@ -31,6 +31,8 @@ pub use engine::{
     Engine, EngineFailure, Evaluation, Perturbation, Samples, difference, encoded_difference, merged,
     perturbed_loss,
 };
+#[doc(hidden)]
+pub use engine::{loaded_with, saved_with};
 
 /// Runs commands on an engine.
 pub struct Worker<E> {
@@ -189,36 +191,21 @@ impl<E: Engine> Worker<E> {
             // There is no local state to save.
             return Ok(Vec::new());
         }
-        let mut bytes = self.engine.save()?;
-        let residuals = self.residuals.iter().flat_map(Residual::values);
-        bytes.extend(residuals.flat_map(|value| value.to_le_bytes()));
-        let momentum = self.gradients.iter().flat_map(Gradients::saved);
-        bytes.extend(momentum.flat_map(|value| value.to_le_bytes()));
-        Ok(bytes)
+        let momentum = self.gradients.as_ref().map(Gradients::saved);
+        let arrays: Vec<&[f32]> =
+            self.residuals.iter().map(Residual::values).chain(momentum.as_deref()).collect();
+        self.engine.save_with(&arrays)
     }
 
     fn restore(&mut self, bytes: &[u8]) -> Result<WorkDone, EngineFailure> {
         if self.method.one_byte().is_some() {
             return Ok(WorkDone::Applied);
         }
-        let other = |reason: &str| EngineFailure::Other(reason.into());
-        let lengths: Vec<usize> = self.lengths().take(self.residuals.len()).collect();
-        let momentum = self.gradients.as_ref().map_or(0, Gradients::saved_len);
-        let values = lengths.iter().sum::<usize>() + momentum;
-        let at = bytes.len().checked_sub(4 * values).ok_or_else(|| other("it is too short"))?;
-        let (engine, residuals) = bytes.split_at(at);
-        let value = |bytes: &[u8; 4]| f32::from_le_bytes(*bytes);
-        let mut values: Vec<f32> = residuals.as_chunks().0.iter().map(value).collect();
-        if values.iter().any(|value| !value.is_finite()) {
-            return Err(other("its residual is not finite"));
-        }
-        self.engine.load(engine)?;
-        self.residuals.clear();
-        for length in lengths {
-            let rest = values.split_off(length);
-            self.residuals.push(Residual::kept(std::mem::replace(&mut values, rest)));
-        }
-        self.gradients.iter_mut().for_each(|gradients| gradients.restore(std::mem::take(&mut values)));
+        let momentum = self.gradients.as_ref().map(Gradients::saved_len);
+        let lengths: Vec<usize> = self.lengths().take(self.residuals.len()).chain(momentum).collect();
+        let mut arrays = self.engine.load_with(bytes, &lengths)?;
+        self.gradients.iter_mut().for_each(|gradients| gradients.restore(arrays.pop().unwrap_or_default()));
+        self.residuals = arrays.into_iter().map(Residual::kept).collect();
         Ok(WorkDone::Applied)
     }
 

@@ -130,6 +130,7 @@ pub enum WorkDone {
         found: Measurement,
     },
     /// `Merge`, `Rebase`, `Begin`, `Follow`, `PutBack`, `Reset`, `Restore`, and `Evaluate` without a validation set.
+    /// After `Train` or `SpotCheck`, it means that nothing was done, because the samples have not arrived yet.
     Applied,
     /// `Evaluate`.
     Evaluated(Evaluation),

@@ -1,3 +1,5 @@
+mod records;
+
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -33,6 +35,15 @@ fn charter(method: MethodName) -> Charter {
 /// An engine that knows nothing of privacy. All its parameters are 1000.
 struct Careless(Vec<(String, usize, usize)>);
 
+impl Careless {
+    fn of(charter: &Charter) -> Careless {
+        let tensors = driftless_shapes::shape_of(&charter.manifest.model).tensors();
+        Careless(
+            tensors.iter().map(|tensor| (tensor.name.clone(), tensor.offset, tensor.range().len())).collect(),
+        )
+    }
+}
+
 impl Engine for Careless {
     fn tensors(&self) -> Vec<(String, usize, usize)> {
         self.0.clone()
@@ -65,9 +76,7 @@ impl Engine for Careless {
 }
 
 fn execute(site: Site, charter: &Charter, work: Work) -> WorkDone {
-    let tensors = driftless_shapes::shape_of(&charter.manifest.model).tensors();
-    let tensors = tensors.iter().map(|tensor| (tensor.name.clone(), tensor.offset, tensor.range().len()));
-    Gate::new(Careless(tensors.collect()), charter, Arc::new(site)).unwrap().execute(work, || false)
+    Gate::new(Careless::of(charter), charter, Arc::new(site)).unwrap().execute(work, || false)
 }
 
 fn encode(site: Site, charter: &Charter) -> Result<Vec<u8>, EngineFailure> {
@@ -105,6 +114,7 @@ fn session(
     parent: Option<&SessionFolder>,
 ) -> Result<SessionFolder, PrivacyError> {
     let folder = SessionFolder::at(data.path().join("sessions").join(name));
+    let typed = typed.map(|terms| Budget::new(terms, Unit::Site));
     promise(&folder, &charter(MethodName::FedAvg).manifest, typed, parent, false)?;
     std::fs::create_dir_all(folder.path()).unwrap();
     folder.put("manifest", b"").unwrap();
@@ -191,7 +201,7 @@ fn without_a_budget_updates_and_metrics_are_logged_and_a_torn_line_is_dropped() 
 fn a_budget_cannot_be_changed_or_added_afterwards() {
     let manifest = charter(MethodName::FedAvg).manifest.clone();
     let (_data, folder) = ward(Some(FIVE_UPDATES));
-    let larger = Some(Terms { budget: 9.0, ..FIVE_UPDATES });
+    let larger = Some(Budget::new(Terms { budget: 9.0, ..FIVE_UPDATES }, Unit::Site));
     let refused = promise(&folder, &manifest, larger, None, false).unwrap_err();
     assert!(refused.to_string().contains("add up"), "{refused}");
     assert!(promise(&folder, &manifest, None, None, true).unwrap().is_some());

@@ -1,0 +1,116 @@
+//! Tests shared kernels, recomputed activations and mapped base models against the plain passes of one thread, which
+//! `gradient_tests` checks against their definition.
+
+use super::passes::Passes;
+use super::pool::Pool;
+use super::tuning_tests::{assert_near, base, engine, loss_and_gradient, models, packed, with_rows};
+use super::{Batch, CpuEngine, LARGE_WIDTH};
+use crate::cpu::matmul::bf16::Bf16;
+use crate::cpu::{Activations, Keep, Sizes};
+use crate::huggingface::{MappedModel, Quantization, save_weights};
+use crate::model::{DecoderShape, Family, GptShape, LanguageShape, Shape, TrainedShape};
+
+/// Both families, whole and with LoRA.
+fn trained(models: [LanguageShape; 2]) -> impl Iterator<Item = TrainedShape> {
+    models.into_iter().flat_map(|model| [model.into(), with_rows(model)])
+}
+
+/// [`models`] with the width of a large model, and with every option of a decoder.
+fn large() -> [LanguageShape; 2] {
+    models().map(|model| {
+        let family = match model.family {
+            Family::Gpt(gpt) => Family::Gpt(GptShape { layers: 1, width: LARGE_WIDTH, ..gpt }),
+            Family::Decoder(decoder) => Family::Decoder(DecoderShape {
+                width: LARGE_WIDTH + 8,
+                hidden: 300,
+                heads: 6,
+                kv_heads: 2,
+                biases: true,
+                head_norms: true,
+                ..decoder
+            }),
+        };
+        LanguageShape { family, ..model }
+    })
+}
+
+/// An engine whose parameters are small enough for a wide model.
+fn wide_engine(trained: &TrainedShape, threads: usize) -> CpuEngine {
+    let mut engine = engine(trained, threads);
+    engine.parameters.iter_mut().for_each(|value| *value *= 0.2);
+    engine.set_base(base(trained).iter().map(|value| value * 0.2).collect::<Vec<_>>().into());
+    engine
+}
+
+#[test]
+fn threads_share_one_set_of_activations_and_change_no_bit() {
+    let tokens = packed().repeat(2);
+    for trained in trained(large()) {
+        let [mut one, mut three, mut plain] = [1, 3, 1].map(|threads| wide_engine(&trained, threads));
+        plain.pool = Pool::Caller;
+        assert_eq!((three.workers.len(), three.shards.len()), (1, 2));
+        let (loss, gradient) = loss_and_gradient(&mut one, &tokens);
+        assert!(loss_and_gradient(&mut three, &tokens) == (loss, gradient.clone()));
+        let (plain_loss, plain_gradient) = loss_and_gradient(&mut plain, &tokens);
+        assert_near(&[loss], &[plain_loss], "the loss");
+        assert_near(&gradient, &plain_gradient, "the gradient");
+    }
+}
+
+#[test]
+fn bf16_changes_a_gradient_slightly_and_no_validation_loss() {
+    let norm = |values: &mut dyn Iterator<Item = f32>| values.map(|value| value * value).sum::<f32>().sqrt();
+    let tokens = packed();
+    for trained in trained(large()) {
+        let [mut plain, mut one, mut three] = [1, 1, 3].map(|threads| wide_engine(&trained, threads));
+        [one.bf16, three.bf16] = [Some(Bf16::EMULATED); 2];
+        let [(_, exact), (_, rounded)] =
+            [&mut plain, &mut one].map(|engine| loss_and_gradient(engine, &tokens));
+        assert!(loss_and_gradient(&mut three, &tokens).1 == rounded);
+        // Each operand is off by up to 2^-8 of its value, and a gradient passes through about ten products.
+        let error =
+            norm(&mut exact.iter().zip(&rounded).map(|(a, b)| a - b)) / norm(&mut exact.iter().copied());
+        assert!((1e-4..1e-2).contains(&error), "{error}");
+        assert_eq!(one.loss(Batch::Tokens(&tokens)).unwrap(), plain.loss(Batch::Tokens(&tokens)).unwrap());
+    }
+}
+
+#[test]
+fn recomputed_activations_change_no_bit() {
+    for trained in trained(models()).chain(trained(large())) {
+        let mut engine = wide_engine(&trained, 1);
+        let kept = loss_and_gradient(&mut engine, &packed());
+        let Passes::Text(text) = &mut engine.workers[0].passes else { panic!("a language model") };
+        let sizes = Sizes::from(&trained.shape().language().unwrap());
+        text.activations = Activations::new(sizes, text.activations.rows, Keep::Inputs);
+        assert!(loss_and_gradient(&mut engine, &packed()) == kept);
+    }
+}
+
+#[test]
+fn a_mapped_base_trains_like_its_values_in_f32() {
+    let folder = tempfile::tempdir().unwrap();
+    let (source, saved) = (folder.path().join("source"), folder.path().join("saved"));
+    for model in models().into_iter().chain(large()) {
+        let (trained, whole) = (with_rows(model), Shape::from(model));
+        let original: Vec<f32> = base(&trained).iter().map(|value| value * 0.2).collect();
+        save_weights(&source, &whole, &original).unwrap();
+        // Values are at most 0.06, and the largest gap between two NF4 levels is 0.304.
+        for (quantization, most) in
+            [(None, 0.0), (Some(Quantization::Int8), 0.06 / 253.0), (Some(Quantization::Nf4), 0.06 * 0.152)]
+        {
+            let mapped =
+                MappedModel::of_file(&source, &whole).unwrap().save_base(&saved, 0, quantization).unwrap();
+            let values = mapped.parameters().unwrap();
+            let error = values.iter().zip(&original).map(|(a, b)| (a - b).abs()).fold(0.0, f32::max);
+            assert!(error <= most && error >= most / 2.0, "{quantization:?}: {error}");
+            let mut engine = wide_engine(&trained, 2);
+            engine.set_base(values.into());
+            let (_, expected) = loss_and_gradient(&mut engine, &packed());
+            let logits = engine.logits_last(&[3, 1, 4]).unwrap();
+            engine.map_base(mapped.into());
+            assert_near(&loss_and_gradient(&mut engine, &packed()).1, &expected, "the gradient");
+            assert_near(&engine.logits_last(&[3, 1, 4]).unwrap(), &logits, "the logits");
+        }
+    }
+}

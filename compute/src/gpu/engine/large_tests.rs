@@ -1,0 +1,118 @@
+//! Tests what large models need, with small models and lowered limits.
+
+use super::tests::{GPT, LLAMA, MLP, engines, muon, same_curve_on, samples};
+use super::*;
+use crate::cpu::tuning_tests::{assert_near, base, engine, loss_and_gradient, models, packed, with_rows};
+use crate::gpu::array::Memory;
+use crate::gpu::testing::{assert_close, gpu};
+use crate::huggingface::{Quantization, save_weights};
+use crate::model::LlamaShape;
+
+const OPTIONS: EngineOptions = EngineOptions { threads: 1, batch: 4, optimizer: Optimizer::None };
+
+/// A buffer holds 64 rows of a token table, so most matrices have one of their own.
+fn with_small_buffers() -> Arc<Gpu> {
+    gpu().with(|gpu| gpu.limits.max_buffer_size = 64 * 32 * 4)
+}
+
+#[test]
+fn parameters_in_many_buffers_learn_as_on_the_cpu() {
+    let gpu = with_small_buffers();
+    same_curve_on(&gpu, GPT.into(), Optimizer::default(), 4e-3, 6);
+    same_curve_on(&gpu, LLAMA.into(), muon(), 4e-3, 6);
+}
+
+#[test]
+fn parameters_in_many_buffers_are_merged_perturbed_and_read() {
+    for shape in [GPT.into(), MLP.into()] {
+        let gpu = gpu().with(|gpu| gpu.limits.max_buffer_size = 4096);
+        let (cpu, mut there) = engines(&gpu, shape, OPTIONS, 1.0);
+        assert!(there.parameters.ranges().count() > 1);
+        let all = 0..shape.parameter_count();
+        let mut found = vec![0.0; all.end];
+        there.perturb(&Perturbation { key: [7; 32], normal: false, size: 0.5 }).unwrap();
+        there.merge(std::slice::from_ref(&all), cpu.parameters(), 0.25);
+        there.read(all, &mut found).unwrap();
+        let moved: Vec<f32> = found.iter().zip(cpu.parameters()).map(|(a, b)| (a - b).abs()).collect();
+        assert_close(&moved, &vec![0.125; moved.len()], 1e-6, "a quarter of the perturbation");
+    }
+}
+
+#[test]
+fn kernels_in_several_submissions_give_the_same_bits() {
+    let options = EngineOptions { optimizer: Optimizer::default(), ..OPTIONS };
+    let shape = Shape::from(LLAMA);
+    let [(whole, few), (cut, many)] = [1e11, 2e4].map(|most| {
+        let gpu = gpu().with(|gpu| gpu.most_flops = most);
+        let mut gradient = vec![0.0; shape.parameter_count()];
+        let (_, mut there) = engines(&gpu, shape, options, 3.0);
+        there.gradient(samples(&shape, 1, 4).batch(), &mut gradient).unwrap();
+        let costly = there.step().filter(|dispatch| dispatch.flops > 0.0).count() as u32;
+        (gradient, f64::from(*gpu.counter().submitted()) / f64::from(costly))
+    });
+    assert!(whole == cut && few < 0.1 && many > 2.0, "{few} and {many} submissions per product");
+}
+
+#[test]
+fn a_budget_leads_to_smaller_passes_and_then_to_a_refusal() {
+    let options = EngineOptions { batch: 16, optimizer: Optimizer::default(), ..OPTIONS };
+    let checking = Gpu::checking(wgpu::Limits::default(), wgpu::Features::empty());
+    let needed = |sequences| {
+        GpuEngine::in_parts(&checking.with(|_| ()), GPT, options, sequences, Keep::Everything)
+            .unwrap()
+            .allocated()
+            .1
+    };
+    let within = |budget| {
+        let open = || Ok(gpu().with(|gpu| gpu.memory = Memory::within(Some(budget)).into()));
+        GpuEngine::fitting(open, &GPT.into(), options, None)
+    };
+    assert_eq!(within(needed(4)).unwrap().sequences, 4);
+    // Parameters, gradients and two moments alone take this much.
+    let refused = within(16 * GPT.parameter_count() as u64).unwrap_err();
+    assert!(matches!(refused, EngineError::Gpu(GpuError::TooSmall { .. })), "{refused}");
+}
+
+#[test]
+fn a_base_model_is_held_once_in_its_own_format() {
+    let folder = tempfile::tempdir().unwrap();
+    let (source, saved) = (folder.path().join("source"), folder.path().join("saved"));
+    let [gpt, llama] = models();
+    for (model, quantization, bytes) in
+        [(gpt, None, 2.0), (gpt, Some(Quantization::Int8), 1.0625), (llama, Some(Quantization::Nf4), 0.5625)]
+    {
+        let (trained, whole) = (with_rows(model), Shape::from(model));
+        // bfloat16 holds these exactly, so the file has 16 bits where it is not quantized.
+        let values: Vec<f32> =
+            base(&trained).iter().map(|value| f32::from_bits(value.to_bits() & !0xffff)).collect();
+        save_weights(&source, &whole, &values).unwrap();
+        let mapped =
+            MappedModel::of_file(&source, &whole).unwrap().save_base(&saved, 0, quantization).unwrap();
+        let mut cpu = engine(&trained, 1);
+        let on = |gpu: Arc<Gpu>, base| {
+            let small = gpu.binding(64 * 32 * 4);
+            GpuEngine::with_base(&small, trained.clone(), *cpu.options(), 4, Keep::Blocks, base).unwrap()
+        };
+        let checking = Gpu::checking(wgpu::Limits::default(), wgpu::Features::empty());
+        let (mut there, in_f32) = (on(gpu().clone(), Some(&mapped)), on(checking, None));
+        let in_blocks: usize = model.family.matrices().iter().flatten().map(|range| range.len()).sum();
+        let in_tables = 67 * 32 * if model == gpt { 1 } else { 2 };
+        let saving = (4.0 - bytes) * in_blocks as f64 + 2.0 * f64::from(in_tables);
+        assert_eq!((in_f32.allocated().1 - there.allocated().1) as f64, saving, "{quantization:?}");
+
+        there.write(0..cpu.parameter_count(), cpu.parameters());
+        cpu.map_base(mapped.into());
+        let (loss, expected) = loss_and_gradient(&mut cpu, &packed());
+        let mut found = vec![0.0; expected.len()];
+        assert_near(&[there.gradient(Batch::Tokens(&packed()), &mut found).unwrap()], &[loss], "loss");
+        assert_near(&found, &expected, "gradient");
+    }
+}
+
+#[test]
+fn a_matrix_that_the_driver_cannot_bind_is_named() {
+    let limits = wgpu::Limits { max_storage_buffer_binding_size: 1 << 20, ..wgpu::Limits::default() };
+    let (gpu, wide) = (Gpu::checking(limits, wgpu::Features::empty()), LlamaShape { hidden: 8192, ..LLAMA });
+    let refused = GpuEngine::in_parts(&gpu, wide, OPTIONS, 1, Keep::Latest).unwrap_err().to_string();
+    assert!(refused.contains("needs 3 MB in one piece, and the driver allows 2 MB"), "{refused}");
+}

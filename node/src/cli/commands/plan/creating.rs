@@ -1,0 +1,86 @@
+//! The estimate that `new` makes before it creates a session.
+
+use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::basics::time::Span;
+use driftless_protocol::planner::{
+    ByRole, Circumstances, Limits, Line, Nearest, Plan, Role, misfits, nearest, plan,
+};
+
+use super::{LATENCY, NONE_FITS, fits};
+use crate::cli::commands::new::{NewArguments, expected, founding};
+use crate::cli::commands::pretrained::FineTuning;
+use crate::cli::error::CommandError;
+use crate::cli::invocation::ExtraOptions;
+use crate::cli::output::{Output, bytes};
+use crate::cli::settings::Config;
+use crate::engine::{shape_of, total_memory};
+use crate::founding::terms::Overrides;
+
+/// Prints a one-line cost estimate for a new session, and fails if it does not fit unless `--force` is given.
+pub(crate) fn check(
+    manifest: &Manifest,
+    options: &NewArguments,
+    extra: &ExtraOptions,
+    config: &Config,
+    output: Output,
+) -> Result<(), CommandError> {
+    let contributors = options.peers;
+    let own = Line { up: config.caps.up, down: config.caps.down };
+    let around = Circumstances {
+        peers: expected::peers(&manifest.committee, contributors),
+        // This peer is a voter. The other peers' bandwidth is unknown.
+        lines: ByRole::new(|role| if role == Role::Voter { own } else { Line::default() }),
+        latency: Span::millis(LATENCY),
+        // Not measured. It affects only times, which are not printed here.
+        steps_per_second: 1.0,
+        threads: config.compute.threads as u32,
+        tokens: manifest.stop_at.unwrap_or(manifest.training.budget_tokens),
+        writes_per_day: config.writes_per_day,
+    };
+    let limits = Limits { memory: total_memory(), disk: None };
+    let plan = plan(manifest, &around);
+    let misfits: Vec<String> =
+        misfits(manifest, &around, limits, &plan).iter().map(ToString::to_string).collect();
+    if misfits.is_empty() {
+        output.note(&short(manifest, &plan, contributors));
+        return Ok(());
+    }
+    let reasons = misfits.join("; ");
+    if options.force {
+        output.note(&format!("warning: by the estimate, this session does not fit: {reasons}"));
+        return Ok(());
+    }
+    let method = options.manifest.is_none().then(|| founding::method(options, &manifest.model));
+    let near = match nearest(manifest, method, &around, limits) {
+        Some(Nearest::Contributors(count)) => format!("With --peers {count} it fits"),
+        Some(near) => near.to_string(),
+        None => match shape_of(&manifest.model).language().filter(|_| options.from.is_some()) {
+            Some(shape) if manifest.origin.parent().is_none() => {
+                let draft =
+                    |near: FineTuning| near.draft(Overrides { method, ..founding::overrides(options) });
+                FineTuning { shape, quantization: extra.base_bits }
+                    .nearest(|near| fits(draft(near), &around, limits))
+            }
+            _ => NONE_FITS.into(),
+        },
+    };
+    Err(CommandError::Failed(format!(
+        "with {contributors} peers this session does not fit: {reasons}. {near}; use --force to create it \
+         anyway"
+    )))
+}
+
+fn short(manifest: &Manifest, plan: &Plan, contributors: u32) -> String {
+    let needs = &plan.roles.voter;
+    let size = |count: f64| bytes(count as u64);
+    format!(
+        "plan: with {contributors} peers, each sends {} and receives {} every {} steps ({}), and needs {} \
+         of memory and {} of disk; see `driftless plan` for details",
+        size(needs.bytes.blobs_sent * plan.blobs.len() as f64),
+        size(needs.bytes.blobs_received * plan.blobs.len() as f64),
+        plan.steps,
+        manifest.method.encoding(),
+        bytes(needs.memory.total()),
+        bytes(needs.disk.total()),
+    )
+}

@@ -1,0 +1,121 @@
+//! What members declare about their own training under rules 6: the noise that they add, and that validation has stopped
+//! improving. Neither can be verified.
+
+use bincode::{Decode, Encode};
+
+use super::ControlPage;
+use crate::agreed::block::Height;
+use crate::basics::identity::PeerKey;
+
+/// A member's statement about its training.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct Declaration {
+    /// The height of the state at which it was made. Later statements replace earlier ones.
+    pub height: Height,
+    /// The member's differential privacy, if it has a budget.
+    pub noise: Option<Noise>,
+    /// Whether the validation loss has stopped improving.
+    pub converged: bool,
+}
+
+/// A member's differential privacy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Noise {
+    /// Whether the unit of privacy is one record, and not the whole site.
+    pub per_record: bool,
+    /// The bits of the budget's epsilon, an f32.
+    pub epsilon: u32,
+}
+
+/// The latest start of the learning rate schedule.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct ScheduleStart {
+    /// Its height.
+    pub height: Height,
+    /// The tokens that had been counted by then.
+    pub tokens: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub(super) struct Declarations {
+    /// Ascending by key.
+    members: Vec<(PeerKey, Declaration)>,
+    start: ScheduleStart,
+    converged: bool,
+}
+
+impl ControlPage {
+    fn declared(&self) -> Option<&Declarations> {
+        self.strict()?.declarations.as_ref()
+    }
+
+    /// The latest declaration of each member that has made one, ascending by key.
+    #[doc(hidden)]
+    pub fn declarations(&self) -> &[(PeerKey, Declaration)] {
+        self.declared().map_or(&[], |declared| &declared.members)
+    }
+
+    /// A member's latest declaration.
+    #[doc(hidden)]
+    pub fn declaration(&self, key: &PeerKey) -> Option<Declaration> {
+        let all = self.declarations();
+        all.binary_search_by_key(key, |(member, _)| *member).ok().map(|at| all[at].1)
+    }
+
+    /// Whether training has stopped because the validation loss no longer improves.
+    #[doc(hidden)]
+    pub fn has_converged(&self) -> bool {
+        self.declared().is_some_and(|declared| declared.converged)
+    }
+
+    /// Where the learning rate schedule began.
+    #[doc(hidden)]
+    pub fn schedule_start(&self) -> ScheduleStart {
+        self.declared().map(|declared| declared.start).unwrap_or_default()
+    }
+
+    /// The tokens that have been counted since then.
+    #[doc(hidden)]
+    pub fn scheduled_tokens(&self) -> u64 {
+        self.counted_tokens.saturating_sub(self.schedule_start().tokens)
+    }
+
+    fn change_declarations(&mut self, change: impl FnOnce(&mut Declarations)) {
+        self.change_strict(|strict| change(strict.declarations.get_or_insert_default()));
+    }
+
+    pub(crate) fn declare(&mut self, key: PeerKey, declaration: Declaration) {
+        self.change_declarations(|declared| {
+            match declared.members.binary_search_by_key(&key, |(member, _)| *member) {
+                Ok(at) => declared.members[at].1 = declaration,
+                Err(at) => declared.members.insert(at, (key, declaration)),
+            }
+        });
+    }
+
+    pub(super) fn forget_declaration(&mut self, key: &PeerKey) {
+        if self.declaration(key).is_some() {
+            self.change_declarations(|declared| declared.members.retain(|(member, _)| member != key));
+        }
+    }
+
+    /// Begins the learning rate schedule again, and voids all declarations of convergence.
+    pub(crate) fn restart_schedule(&mut self) {
+        let start = ScheduleStart { height: self.height, tokens: self.counted_tokens };
+        self.change_declarations(|declared| {
+            (declared.start, declared.converged) = (start, false);
+            declared.members.iter_mut().for_each(|(_, declaration)| declaration.converged = false);
+        });
+    }
+
+    /// Stops training if at least half of the members that validate have declared convergence. Members with a privacy
+    /// budget do not validate, since their verdict would carry no noise.
+    pub(crate) fn note_convergence(&mut self) {
+        let count =
+            |is: fn(&Declaration) -> bool| self.declarations().iter().filter(|(_, one)| is(one)).count();
+        let (converged, noisy) = (count(|one| one.converged), count(|one| one.noise.is_some()));
+        if converged > 0 && 2 * converged + noisy >= self.members.len() {
+            self.change_declarations(|declared| declared.converged = true);
+        }
+    }
+}

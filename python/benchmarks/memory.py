@@ -1,0 +1,70 @@
+"""Runs a creator for a few steps, and prints its planned and its peak memory, and the time of a step. Linux only."""
+
+import argparse
+import json
+import os
+import re
+import subprocess
+import tempfile
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+NODE = ["--device=cpu", "--listen=127.0.0.1:0", "--no-upnp", "--peers=1"]
+
+
+def cpu_seconds(process: int) -> float:
+    fields = Path(f"/proc/{process}/stat").read_text().rsplit(")", 1)[1].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def gigabytes(process: int, field: str) -> float:
+    return int(re.findall(rf"{field}:\s*(\d+)", Path(f"/proc/{process}/status").read_text())[0]) * 1024 / 1e9
+
+
+@contextmanager
+def anonymous_memory(process: int) -> Iterator[list[float]]:
+    """Samples the memory that no file backs. Unlike a mapped base model, the system cannot take it back."""
+    samples, done = [0.0], threading.Event()
+
+    def sample() -> None:
+        while not done.wait(0.2):
+            samples.append(gigabytes(process, "RssAnon"))
+
+    sampler = threading.Thread(target=sample)
+    sampler.start()
+    try:
+        yield samples
+    finally:
+        done.set()
+        sampler.join()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, usage="%(prog)s [--steps N] OPTIONS_OF_NEW")
+    parser.add_argument("--steps", type=int, default=3, help="at least 2, since the first is not timed")
+    args, options = parser.parse_known_args()
+    with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryFile("w+") as notes:
+        new = ["driftless", "--json", f"--dir={folder}", "new", "memory", *options, *NODE]
+        with subprocess.Popen(new, stdout=subprocess.PIPE, stderr=notes) as creator:
+            marks = []
+            with anonymous_memory(creator.pid) as anonymous:
+                for event in map(json.loads, creator.stdout or []):
+                    if event["event"] == "error":
+                        raise SystemExit(event["text"])
+                    if event["event"] == "trained":
+                        marks.append((event["step"], event["at"], cpu_seconds(creator.pid)))
+                        if len(marks) > 1 and event["step"] >= args.steps:
+                            break
+            peak = gigabytes(creator.pid, "VmHWM")
+            creator.kill()
+        notes.seek(0)
+        planned = re.findall(r"needs (\S+ \S+) of memory", notes.read())[0]
+    steps, seconds, cpu = (last - first for first, last in zip(marks[0], marks[-1], strict=True))
+    print(f"planned {planned}, peak {peak:.2f} GB, anonymous {max(anonymous):.2f} GB")
+    print(f"a step takes {seconds / steps:.2f} s and {cpu / steps:.2f} CPU seconds")
+
+
+if __name__ == "__main__":
+    main()

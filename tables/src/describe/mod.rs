@@ -1,0 +1,264 @@
+//! Infers a schema from the creator's files: each column's type and scaling, and the label.
+
+mod codes;
+mod columns;
+mod label;
+mod names;
+
+use std::path::PathBuf;
+
+use driftless_protocol::agreed::manifest::{Column, Gaps, Kind, Label, Scale, Schema};
+
+use crate::error::{CellError, TableError};
+use crate::matching::named;
+use crate::reading::{Dialect, Reading};
+use crate::sheet::Sheet;
+use crate::survey::{self, Moments, survey};
+use columns::Verdict;
+
+/// How numbers are scaled.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Scaling {
+    /// Standardizes each column by its mean and standard deviation.
+    #[default]
+    Standard,
+    /// Divides each column by its largest value, so zeros stay zero.
+    Largest,
+    /// Divides all columns by their common largest value, which suits pixels.
+    Alike,
+}
+
+/// The options of schema inference.
+#[derive(Clone, Debug, Default)]
+pub struct Wishes {
+    /// The label column.
+    pub label: Option<String>,
+    /// Further classes that occur only at other sites.
+    pub classes: Vec<String>,
+    /// The treatment of rows with missing values.
+    pub gaps: Gaps,
+    /// The model's number of classes, or 1 for regression.
+    pub outputs: Option<usize>,
+    /// How numeric columns are scaled.
+    pub scaling: Scaling,
+    /// Whether to balance the classes by oversampling.
+    pub balanced: bool,
+}
+
+/// The result of schema inference.
+#[derive(Clone, Debug)]
+pub struct Described {
+    /// The inferred schema.
+    pub schema: Schema,
+    /// The number of rows.
+    pub rows: u64,
+    /// The columns that were dropped.
+    pub left_out: Vec<LeftOut>,
+}
+
+/// A column that is not used as a feature.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeftOut {
+    /// Its name.
+    pub name: String,
+    /// Why it was dropped.
+    pub reason: String,
+}
+
+/// Further options of schema inference. Columns are given by name.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Choices {
+    /// Columns to leave out.
+    pub ignored: Vec<String>,
+    /// Columns of categories.
+    pub categorical: Vec<String>,
+    /// Columns of numbers, even if they look like identifiers or codes.
+    pub numeric: Vec<String>,
+    /// The column whose rows stay together in the split.
+    pub group: Option<String>,
+    /// The only class to list. All others become one.
+    pub one_vs_rest: Option<String>,
+    /// Whether the schema must not list rare values.
+    pub private: bool,
+    /// Whether a table that marks missing values with `?` has them filled, instead of refused.
+    pub fills_question_marks: bool,
+}
+
+/// Infers the schema of some files, which form one table, for [`crate::read`].
+///
+/// # Errors
+/// Fails if a file cannot be read or a column is ambiguous. The error names the file, and the line where there is one.
+pub fn describe(paths: &[PathBuf], options: &Wishes) -> Result<Described, TableError> {
+    Ok(describe_as(paths, options, &Choices::default(), &Reading::RULES_5)?.0)
+}
+
+/// Like [`describe`], for any session. It also returns advice for the user.
+///
+/// # Errors
+/// As [`describe`].
+#[doc(hidden)]
+pub fn describe_as(
+    paths: &[PathBuf],
+    options: &Wishes,
+    choices: &Choices,
+    reading: &Reading,
+) -> Result<(Described, Vec<String>), TableError> {
+    let sheets: Vec<Sheet> =
+        paths.iter().map(|path| Sheet::open_as(path, reading)).collect::<Result<_, _>>()?;
+    let first = sheets.first().ok_or(TableError::NoFiles)?;
+    let roles = Roles::find(first, options, choices)?;
+    let (rows, columns) = survey(&sheets, &roles.unsurveyed())?;
+    let fills = choices.fills_question_marks && columns.iter().any(|column| column.has_question_marks);
+    let options = &Wishes { gaps: if fills { Gaps::Filled } else { options.gaps }, ..options.clone() };
+    let table = Table { sheet: first, rows, columns: &columns, options, choices, roles: &roles };
+    let at = table.label()?;
+    let label = Label { name: first.names()[at].clone(), holds: table.target(at)? };
+    let (mut described, mut left_out, mut advice) = (Vec::new(), Vec::new(), Vec::new());
+    for (position, Verdict { holds, advice: more }) in table.verdicts(&sheets, at)? {
+        let name = first.names()[position].clone();
+        advice.extend(more);
+        match holds {
+            Ok(holds) => {
+                table.check_missing_values(position, &holds)?;
+                described.push(Column { name, holds });
+            }
+            Err(reason) => {
+                // Other files are matched by position, so the schema must show how many columns there are.
+                if position + 1 == columns.len() && !first.has_header() && reading.dialect == Dialect::Rules6
+                {
+                    described.push(Column { name: name.clone(), holds: Kind::Ignored });
+                }
+                left_out.push(LeftOut { name, reason });
+            }
+        }
+    }
+    if described.iter().all(|column| column.holds.inputs() == 0) {
+        let reasons: String =
+            left_out.iter().take(8).map(|out| format!("; {}: {}", out.name, out.reason)).collect();
+        return Err(TableError::file(first.path(), format!("no column can be an input{reasons}")));
+    }
+    if options.scaling == Scaling::Alike {
+        scale_alike(&mut described);
+    }
+    let schema = Schema { label, gaps: options.gaps, columns: described, balanced: options.balanced };
+    schema.check()?;
+    Ok((Described { schema, rows, left_out }, advice))
+}
+
+/// The indices of the columns that the user named.
+struct Roles {
+    label: Option<usize>,
+    ignored: Vec<usize>,
+    categorical: Vec<usize>,
+    numeric: Vec<usize>,
+    group: Option<usize>,
+}
+
+impl Roles {
+    fn find(sheet: &Sheet, options: &Wishes, choices: &Choices) -> Result<Roles, TableError> {
+        // A name that is not a column may be several, separated by commas.
+        let all = |names: &[String], flag| -> Result<Vec<usize>, TableError> {
+            let parts = |name: &String| match named(sheet, name, flag) {
+                Ok(at) => vec![Ok(at)],
+                Err(_) => name.split(',').map(|part| named(sheet, part.trim(), flag)).collect(),
+            };
+            names.iter().flat_map(parts).collect()
+        };
+        let one =
+            |name: &Option<String>, flag| name.as_ref().map(|name| named(sheet, name, flag)).transpose();
+        let roles = Roles {
+            label: one(&options.label, "--label")?,
+            ignored: all(&choices.ignored, "--ignore")?,
+            categorical: all(&choices.categorical, "--categorical")?,
+            numeric: all(&choices.numeric, "--numeric")?,
+            group: one(&choices.group, "--group")?,
+        };
+        let flags = |at: usize| {
+            let lists = [
+                &roles.ignored[..],
+                &roles.categorical,
+                &roles.numeric,
+                roles.group.as_slice(),
+                roles.label.as_slice(),
+            ];
+            lists.iter().filter(|list| list.contains(&at)).count()
+        };
+        match (0..sheet.names().len()).find(|at| flags(*at) > 1) {
+            None => Ok(roles),
+            Some(at) => {
+                let reason = format!(
+                    "{} is named by two of --label, --ignore, --categorical, --numeric and --group",
+                    sheet.names()[at]
+                );
+                Err(TableError::file(sheet.path(), reason))
+            }
+        }
+    }
+
+    /// The columns whose cells need not be numbers, dates or words.
+    fn unsurveyed(&self) -> Vec<usize> {
+        [&self.ignored[..], &self.categorical, self.group.as_slice()].concat()
+    }
+}
+
+/// The surveyed table.
+struct Table<'a> {
+    sheet: &'a Sheet,
+    rows: u64,
+    columns: &'a [survey::Column],
+    options: &'a Wishes,
+    choices: &'a Choices,
+    roles: &'a Roles,
+}
+
+impl Table<'_> {
+    fn cell(&self, line: u64, error: CellError) -> TableError {
+        TableError::cell(self.sheet.path(), line, error)
+    }
+
+    fn check_missing_values(&self, at: usize, kind: &Kind) -> Result<(), TableError> {
+        let column = &self.columns[at];
+        let placeholder = column.first_placeholder.filter(|_| !matches!(kind, Kind::Category(_)));
+        match (column.first_missing.into_iter().chain(placeholder).min(), self.options.gaps) {
+            (Some(line), Gaps::Refused) => {
+                Err(self.cell(line, CellError::Gap { column: self.sheet.names()[at].clone() }))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn scale_alike(columns: &mut [Column]) {
+    let mut scales: Vec<&mut Scale> = columns
+        .iter_mut()
+        .filter_map(|column| if let Kind::Number(scale) = &mut column.holds { Some(scale) } else { None })
+        .collect();
+    let all = Scale { middle: 0.0, spread: scales.iter().map(|scale| scale.spread).fold(0.0, f32::max) };
+    scales.iter_mut().for_each(|scale| **scale = all);
+}
+
+fn scale_by(scaling: Scaling, numbers: &Moments) -> Scale {
+    let largest = numbers.least.abs().max(numbers.most.abs());
+    match scaling {
+        Scaling::Standard => scale(numbers),
+        Scaling::Largest | Scaling::Alike if largest > 0.0 => Scale { middle: 0.0, spread: largest },
+        Scaling::Largest | Scaling::Alike => Scale { middle: 0.0, spread: 1.0 },
+    }
+}
+
+/// The mean and standard deviation of a column, rounded because every member of the session sees them.
+///
+/// The standard deviation is at least a tenth of the range, because other sites may have more varied values.
+fn scale(numbers: &Moments) -> Scale {
+    let range = f64::from(numbers.most) - f64::from(numbers.least);
+    let spread = match numbers.deviation().max(range / 10.0) {
+        spread if spread > 0.0 => spread,
+        _ => numbers.mean().abs().max(1.0),
+    };
+    let digit = 10_f64.powf(spread.log10().floor() - 1.0);
+    let round = |value: f64| ((value / digit).round() * digit) as f32;
+    // Remove the digits that only come from representing a decimal fraction in f32.
+    let short = |value: f32| format!("{value:.6e}").parse().unwrap_or(value);
+    Scale { middle: short(round(numbers.mean())), spread: short(round(spread)) }
+}

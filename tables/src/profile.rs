@@ -1,0 +1,290 @@
+//! Compares a site's table with the session's schema, and counts what is dropped, filled or unknown. The result stays at the site.
+
+use std::collections::HashSet;
+use std::path::PathBuf;
+
+use driftless_protocol::agreed::manifest::{Gaps, Kind, Scale, Schema, Target};
+
+use crate::cell::Cell;
+use crate::encode::{Encoder, Value};
+use crate::error::{TableError, count, some};
+use crate::reading::Reading;
+use crate::sheet::Sheet;
+use crate::survey::Moments;
+
+/// The fewest values from which a column is judged.
+const FEWEST: u64 = 10;
+
+/// What a table holds, in terms of a schema.
+#[derive(Debug)]
+pub struct Profile<'s> {
+    schema: &'s Schema,
+    /// The rows that are used.
+    pub rows: u64,
+    dropped: u64,
+    ungrouped: u64,
+    columns: Vec<Tally>,
+    label: Tally,
+    remarks: Vec<String>,
+}
+
+/// The values of one column in the rows that are used.
+#[derive(Debug, Default, Clone)]
+struct Tally {
+    missing: u64,
+    numbers: Moments,
+    listed: Vec<u64>,
+    unlisted: u64,
+    first_unlisted: Option<String>,
+}
+
+impl Tally {
+    fn add(&mut self, value: Value, text: impl FnOnce() -> String) {
+        match value {
+            Value::Missing => self.missing += 1,
+            Value::Number(number) => self.numbers.add(number),
+            Value::Listed(at) => {
+                self.listed.resize(self.listed.len().max(at as usize + 1), 0);
+                self.listed[at as usize] += 1;
+            }
+            Value::Unlisted => {
+                self.unlisted += 1;
+                self.first_unlisted.get_or_insert_with(text);
+            }
+        }
+    }
+}
+
+/// A row that is used.
+struct Row<'r> {
+    /// By the schema's columns.
+    values: &'r [Value],
+    label: Value,
+    group: Option<u64>,
+    text: &'r dyn Fn(usize) -> String,
+}
+
+/// Passes each row that is used to `with`. Returns the number of dropped rows, and remarks on the files.
+fn each_row(
+    paths: &[PathBuf],
+    schema: &Schema,
+    reading: &Reading,
+    needs_label: bool,
+    with: &mut dyn FnMut(Row<'_>),
+) -> Result<(u64, Vec<String>), TableError> {
+    let (mut dropped, mut remarks, mut values) = (0, Vec::new(), Vec::new());
+    for path in paths {
+        let sheet = Sheet::open_as(path, reading)?;
+        let encoder = Encoder::new(&sheet, schema)?;
+        needs_label.then(|| encoder.needs_label()).transpose()?;
+        let last = sheet.scan(&mut |line, cells| {
+            let label = if needs_label { encoder.label_value(line, cells)? } else { Value::Unlisted };
+            values.clear();
+            for (at, column) in schema.columns.iter().enumerate() {
+                values.push(encoder.value(at, line, cells)?);
+                if schema.gaps == Gaps::Dropped && values[at] == Value::Missing && column.holds.inputs() > 0 {
+                    dropped += 1;
+                    return Ok(());
+                }
+            }
+            match label {
+                Value::Missing => dropped += 1,
+                _ => with(Row {
+                    values: &values,
+                    label,
+                    group: encoder.group(cells),
+                    text: &|at| encoder.text(at, cells),
+                }),
+            }
+            Ok(())
+        })?;
+        let last = last.map(|line| format!("skipped line {line}, which looks like a total or a note"));
+        remarks.extend(sheet.remarks().chain(last).map(|remark| format!("{}: {remark}", path.display())));
+    }
+    Ok((dropped, remarks))
+}
+
+/// The values of each of the schema's columns, and last of the label: numbers, days, or the indices of listed categories. Each
+/// group gives one row only.
+///
+/// # Errors
+/// Fails if a value does not fit the schema.
+pub fn column_values(
+    paths: &[PathBuf],
+    schema: &Schema,
+    reading: &Reading,
+) -> Result<Vec<Vec<f32>>, TableError> {
+    let (mut columns, mut groups) = (vec![Vec::new(); schema.columns.len() + 1], HashSet::new());
+    each_row(paths, schema, reading, true, &mut |row| {
+        if row.group.is_none_or(|group| groups.insert(group)) {
+            for (column, value) in columns.iter_mut().zip(row.values.iter().chain([&row.label])) {
+                match value {
+                    Value::Number(number) => column.push(*number),
+                    Value::Listed(at) => column.push(*at as f32),
+                    Value::Missing | Value::Unlisted => {}
+                }
+            }
+        }
+    })?;
+    Ok(columns)
+}
+
+impl<'s> Profile<'s> {
+    /// Reads all rows. Rows to predict need no label.
+    ///
+    /// # Errors
+    /// Fails if a value does not fit the schema.
+    pub fn read(
+        paths: &[PathBuf],
+        schema: &'s Schema,
+        reading: &Reading,
+        needs_label: bool,
+    ) -> Result<Profile<'s>, TableError> {
+        let (mut columns, mut label) = (vec![Tally::default(); schema.columns.len()], Tally::default());
+        let (mut rows, mut ungrouped) = (0, 0);
+        let (dropped, remarks) = each_row(paths, schema, reading, needs_label, &mut |row| {
+            (rows, ungrouped) = (rows + 1, ungrouped + u64::from(row.group.is_none()));
+            label.add(row.label, String::new);
+            columns
+                .iter_mut()
+                .zip(row.values)
+                .enumerate()
+                .for_each(|(at, (tally, value))| tally.add(*value, || (row.text)(at)));
+        })?;
+        Ok(Profile { schema, rows, dropped, ungrouped, columns, label, remarks })
+    }
+
+    fn inputs(&self) -> impl Iterator<Item = (&String, &Kind, &Tally)> {
+        let columns = self.schema.columns.iter().zip(&self.columns);
+        columns
+            .map(|(column, tally)| (&column.name, &column.holds, tally))
+            .filter(|(_, kind, _)| kind.inputs() > 0)
+    }
+
+    /// What was skipped, dropped, filled in or not recognized.
+    #[must_use]
+    pub fn notes(&self) -> Vec<String> {
+        let mut notes = self.remarks.clone();
+        if self.dropped > 0 {
+            let what = if self.schema.gaps == Gaps::Dropped { "missing values" } else { "a missing label" };
+            notes.push(format!("dropped {} with {what}; {} remain", count(self.dropped, "row"), self.rows));
+        }
+        let filled = self.inputs().filter(|(.., tally)| tally.missing > 0);
+        let filled: Vec<String> =
+            filled.map(|(name, _, tally)| format!("{} in {name}", tally.missing)).collect();
+        if !filled.is_empty() {
+            notes.push(format!(
+                "missing values count as the column's mean, or as no category: {}",
+                some(&filled)
+            ));
+        }
+        for (name, kind, tally) in self.inputs() {
+            let (Kind::Category(known), Some(first)) = (kind, &tally.first_unlisted) else { continue };
+            let (rows, first): (_, String) = (count(tally.unlisted, "row"), first.chars().take(40).collect());
+            // Rare values are expected beside `(other)`, and may be private.
+            notes.push(match known.iter().any(|one| one == Schema::OTHER) {
+                true => format!("{name} counts as {} in {rows}", Schema::OTHER),
+                false => format!(
+                    "{name} has unlisted values such as {first:?} in {rows}; they count as no category"
+                ),
+            });
+        }
+        notes.into_iter().map(|note| format!("note: {note}")).collect()
+    }
+
+    /// The columns that do not look like the session's.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        const SHOWN: usize = 12;
+        let label = match &self.schema.label.holds {
+            Target::Value(scale) => {
+                unlike(&self.label.numbers, scale, false).map(|text| (&self.schema.label.name, text))
+            }
+            Target::Classes(_) => None,
+        };
+        let columns =
+            self.inputs().filter_map(|(name, kind, tally)| Some((name, self.mismatch(kind, tally)?)));
+        let (names, mut warnings): (Vec<String>, Vec<String>) = label
+            .into_iter()
+            .chain(columns)
+            .map(|(name, text)| (name.clone(), format!("warning: {name} {text}")))
+            .unzip();
+        if warnings.len() > SHOWN {
+            warnings.truncate(SHOWN);
+            warnings.push(format!(
+                "warning: these columns are unlike the session's too: {}",
+                some(&names[SHOWN..])
+            ));
+        }
+        warnings
+    }
+
+    fn mismatch(&self, kind: &Kind, tally: &Tally) -> Option<String> {
+        match kind {
+            _ if self.rows < FEWEST => None,
+            _ if tally.missing == self.rows => Some("has no values".into()),
+            Kind::Number(scale) | Kind::Date(scale) => {
+                unlike(&tally.numbers, scale, matches!(kind, Kind::Date(_)))
+            }
+            Kind::Category(known) if 10 * tally.unlisted >= 9 * self.rows => Some(format!(
+                "has hardly any of the session's categories, which are {}; check how it is coded",
+                some(known)
+            )),
+            _ => None,
+        }
+    }
+
+    /// A warning if training rows cannot be split by the session's group column.
+    #[must_use]
+    pub fn ungrouped(&self) -> Option<String> {
+        let group = self.schema.columns.iter().find(|column| column.holds == Kind::Group)?;
+        let rows = count(self.ungrouped, "row");
+        (self.ungrouped > 0).then(|| {
+            format!("warning: {} is missing in {rows}; each of them is a group of its own", group.name)
+        })
+    }
+
+    /// A note on the rarest class, if a model could do well without ever predicting it.
+    #[must_use]
+    pub fn rare_class(&self) -> Option<String> {
+        let Target::Classes(names) = &self.schema.label.holds else { return None };
+        let (name, rows) = names
+            .iter()
+            .zip(&self.label.listed)
+            .filter(|(_, rows)| **rows > 0)
+            .min_by_key(|(_, rows)| **rows)?;
+        let share = *rows as f64 / self.rows as f64;
+        (share * (names.len() as f64) < 0.3 && !self.schema.balanced).then(|| {
+            format!(
+                "note: only {:.1}% of the rows have class {name}, so a model that never predicts it can have a high accuracy. \
+                 Watch the balanced accuracy, and consider --balance",
+                100.0 * share
+            )
+        })
+    }
+}
+
+/// How a column's numbers differ from the session's, if they are far off.
+fn unlike(numbers: &Moments, scale: &Scale, is_date: bool) -> Option<String> {
+    let spread = f64::from(scale.spread);
+    let (shift, ratio) =
+        ((numbers.mean() - f64::from(scale.middle)).abs() / spread, numbers.deviation() / spread);
+    let text = |value: f64| match is_date {
+        true => Cell::Date(value).to_text(),
+        false => format!("{value:.2e}").parse::<f64>().unwrap_or(value).to_string(),
+    };
+    let (own, session) = (text(numbers.mean()), text(scale.middle.into()));
+    match numbers.least == numbers.most {
+        _ if numbers.count < FEWEST => None,
+        true => (shift > 0.3).then(|| {
+            format!("is {own} in every row, but has a mean of {session} in the session. If it was not measured, leave its cells empty")
+        }),
+        false => (shift > 3.0 || ratio > 10.0 || (shift > 1.0 && ratio < 0.1)).then(|| {
+            format!(
+                "has a mean of {own} here, and of {session} in the session, with a standard deviation of {}. Check its unit, and \
+                 that the columns have not shifted",
+                scale.spread
+            )
+        }),
+    }
+}

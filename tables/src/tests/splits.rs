@@ -1,0 +1,53 @@
+//! No row, copy of a row, or row of the same subject is on both sides of the split.
+
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::{Repeats, Split, split};
+
+fn split_of(content: &str, schema: &Schema) -> Split {
+    let folder = Folder::new();
+    split(&[folder.file("a.csv", content)], schema, &Reading::default(), [7; 32], Repeats::Together).unwrap()
+}
+
+/// The first inputs of the training rows, and of the validation rows.
+fn sides(content: &str, schema: &Schema) -> [BTreeSet<u32>; 2] {
+    let Split { rows, record_ends } = split_of(content, schema);
+    let firsts: Vec<u32> =
+        rows.features.iter().step_by(schema.inputs()).map(|value| value.to_bits()).collect();
+    let (training, validation) = firsts.split_at(*record_ends.last().unwrap() as usize);
+    [training, validation].map(|side| side.iter().copied().collect())
+}
+
+#[test]
+fn appended_and_repeated_rows_move_no_row() {
+    let table = |rows, copies| {
+        lines("level,age,label", rows * copies, |at| format!("{}.25,{}", at % rows, rest(at % rows)))
+    };
+    let schema = infer(&table(1000, 1), &private()).unwrap().0.schema;
+    let [training, validation] = sides(&table(1000, 1), &schema);
+    // A fifth, within three standard deviations of a binomial.
+    assert!((162..=238).contains(&validation.len()), "{}", validation.len());
+    let grown = sides(&table(1005, 1), &schema);
+    assert!(training.is_subset(&grown[0]) && validation.is_subset(&grown[1]));
+    assert_eq!(sides(&table(1000, 10), &schema), [training, validation]);
+}
+
+#[test]
+fn a_subject_is_one_record_on_one_side() {
+    let table =
+        lines("patient,height,age,label", 400, |at| format!("P{},{}.5,{}", at % 100, at % 100, rest(at)));
+    let schema = infer(&table, &Choices { group: Some("patient".into()), ..private() }).unwrap().0.schema;
+    let [training, validation] = sides(&table, &schema);
+    assert!(training.is_disjoint(&validation) && training.len() + validation.len() == 100);
+    let expected: Vec<u32> = (1..=training.len() as u32).map(|records| 4 * records).collect();
+    assert_eq!(split_of(&table, &schema).record_ends, expected);
+}
+
+#[test]
+fn a_table_of_few_combinations_keeps_all_of_them_for_training() {
+    let table =
+        lines("grade,sex,label", 600, |at| format!("{},{},{}", at % 6, ["f", "m"][at % 12 / 6], at % 2));
+    let [training, validation] = sides(&table, &infer(&table, &private()).unwrap().0.schema);
+    assert!(training.len() == 6 && training == validation);
+}
