@@ -48,9 +48,11 @@ impl Site {
 
 #[test]
 fn sites_train_together_and_each_keeps_its_rows() {
-    let creator = Site::new(&patients(["age", "dose", "risk"], 0..200, 40));
-    let reordered = Site::new(&patients(["risk", "dose", "age"], 200..280, 40));
-    let younger = Site::new(&patients(["age", "dose", "risk"], 280..320, 20));
+    // scikit-learn's logistic regression gets 0.99 to 1 from these rows, depending on which are held out. With a tenth of them
+    // its L2 penalty matters, and it gets as little as 0.935.
+    let creator = Site::new(&patients(["age", "dose", "risk"], 0..2000, 40));
+    let reordered = Site::new(&patients(["risk", "dose", "age"], 200..1000, 40));
+    let younger = Site::new(&patients(["age", "dose", "risk"], 280..680, 20));
     let others = creator.dir.with_file_name("others.csv");
     std::fs::write(&others, patients(["dose", "age", "risk"], 320..520, 30)).unwrap();
 
