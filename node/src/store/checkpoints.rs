@@ -1,10 +1,12 @@
 //! Stores the two latest local checkpoints, as sequentially numbered files `checkpoints/NNNNNNNN.checkpoint`.
+//! A very large checkpoint is kept alone.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::archive::Kind;
+use driftless_protocol::planner::LARGE_CHECKPOINT;
 use driftless_protocol::session::event::Checkpoint;
 
 use super::disk::{Disk, numbered, numbered_path, remove_temporaries};
@@ -12,7 +14,6 @@ use super::error::{StoreError, Warning};
 use super::{engines, frame};
 
 const SUFFIX: &str = "checkpoint";
-const KEPT: usize = 2;
 
 /// The checkpoints of a session.
 #[derive(Debug)]
@@ -53,9 +54,10 @@ impl Checkpoints {
         let path = numbered_path(&self.folder, self.next, SUFFIX);
         let Checkpoint { height, bytes } = checkpoint;
         frame::write(&self.disk, &path, Kind::Checkpoint, self.session, *height, bytes)?;
+        let keep = if engines::size(&self.folder, self.next) < LARGE_CHECKPOINT { 2 } else { 1 };
         self.next += 1;
         let files = numbered(&self.folder, SUFFIX)?;
-        let (old, kept) = files.split_at(files.len().saturating_sub(KEPT));
+        let (old, kept) = files.split_at(files.len().saturating_sub(keep));
         old.iter().try_for_each(|(_, old)| self.disk.remove(old))?;
         kept.first().map_or(Ok(()), |(from, _)| engines::remove_before(&self.disk, &self.folder, *from))
     }

@@ -2,8 +2,8 @@
 //! so that the model and optimizer state are never held in memory twice.
 //!
 //! The engine's bytes carry their own hash. The method's arrays follow, as f32, and then their BLAKE3 hash. Earlier
-//! releases kept those in the checkpoint's record instead, which has another marker then. If a crash causes two files to be written for one number, the later one
-//! is kept.
+//! releases kept those in the checkpoint's record instead, which has another marker then. If a crash causes two files
+//! to be written for one number, the later one is kept.
 
 use std::fs::File;
 use std::io;
@@ -136,6 +136,11 @@ fn hash_of<'a>(arrays: impl Iterator<Item = &'a [f32]>) -> blake3::Hash {
         hasher.update(bytemuck::cast_slice(array));
     }
     hasher.finalize()
+}
+
+/// The size of a checkpoint's engine file, or 0 if it has none.
+pub(super) fn size(folder: &Path, number: u64) -> u64 {
+    numbered_path(folder, number, SUFFIX).metadata().map_or(0, |file| file.len())
 }
 
 /// Deletes the engine files of checkpoints before `from`.

@@ -31,7 +31,7 @@
 //! | `acknowledged` | how much data must be present |
 //! | `bar` | the record that this key has stopped signing |
 //! | `seatings`, `reset` | the voters at every height |
-//! | `snapshots`, `checkpoints` | the two latest of each |
+//! | `snapshots`, `checkpoints` | the two latest of each; one checkpoint if it is very large |
 //! | `engines` | the engine's part of a large checkpoint |
 //! | `shards` | the shards of a large dataset |
 //! | `sweep` | garbage collection of blobs |

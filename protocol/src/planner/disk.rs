@@ -9,8 +9,8 @@ use super::{Circumstances, Pace, Role, control};
 use crate::agreed::manifest::Manifest;
 use crate::session::follow::writes::most_between_snapshots;
 
-/// Checkpoints that are kept, and one being written.
-const CHECKPOINTS: u64 = 3;
+/// A node keeps its two latest checkpoints, but only the latest if that has this many bytes or more.
+pub const LARGE_CHECKPOINT: u64 = 1 << 30;
 /// Snapshots kept at least and at most, beside the one being written.
 const SNAPSHOTS: (f64, f64) = (2.0, 32.0);
 /// A node deletes old blocks as long as this many bytes of them remain, a file of a quarter of that at a time.
@@ -76,14 +76,16 @@ pub(super) fn disk(
     let heights = (kept * apart / height).min(slots);
     let block = control::messages(manifest, &around.peers, selected).block();
     let chain = (block * slots).min((block * heights).max(KEPT_CHAIN as f64) + KEPT_CHAIN as f64 / 4.0);
-    let residual = if method.feedback().is_some() { 4 } else { 0 };
+    let checkpoint = n * if method.feedback().is_some() { 16 } else { 12 };
+    let kept_checkpoints = if checkpoint < LARGE_CHECKPOINT { 2 } else { 1 };
     Disk {
         snapshots: (snapshot * (kept + 1.0)) as u64,
         blobs: (kept_per_slot * heights + written - kept_per_slot) as u64,
         chain: chain as u64 + RECORDS,
         checkpoints: match role {
             _ if method.one_byte().is_some() => 0,
-            Role::Contributor | Role::Voter => CHECKPOINTS * n * (12 + residual),
+            // One more is being written.
+            Role::Contributor | Role::Voter => (kept_checkpoints + 1) * checkpoint,
             Role::Follower => 0,
         },
         written_a_day: a_day as u64,

@@ -38,6 +38,22 @@ fn an_engine_beside_its_checkpoint_lives_as_long_as_that() {
 }
 
 #[test]
+fn a_checkpoint_of_a_gibibyte_is_kept_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut store, _) = open(dir.path()).unwrap();
+    let (files, folder) = (store.engine_files(), dir.path().join("checkpoints"));
+    for (number, size, kept) in [(0, 100, 1), (1, (1 << 30) - 1, 2), (2, 1 << 30, 1)] {
+        let bytes = files.write(|_| ()).unwrap();
+        let file = fs::File::options().write(true).open(folder.join(format!("{number:08}.engine")));
+        file.unwrap().set_len(size).unwrap();
+        store.persist(&Record::Checkpoint(Checkpoint { height: number, bytes }), true).unwrap();
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 2 * kept, "after checkpoint {number}");
+    }
+    store.close().unwrap();
+    assert_eq!(open(dir.path()).unwrap().1.checkpoint.unwrap().height, 2);
+}
+
+#[test]
 fn a_full_disk_leaves_the_older_engine() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path()).unwrap();
