@@ -87,7 +87,7 @@ pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
     if let Some(method) = method.one_byte() {
         return forward_only(manifest, threads, method.blob_bytes().saturating_mul(u64::from(selected)));
     }
-    let base = base(manifest);
+    let (base, activations) = (base(manifest), activations(manifest, threads));
     // An external model's own state is in another process, and often on a GPU.
     let local = |bytes: u64| if manifest.model.is_external() { 0 } else { bytes };
     let held = [
@@ -96,7 +96,7 @@ pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
         ("parameters", local(times(n, 4))),
         ("optimizer moments", local(times(moments(manifest), 4))),
         ("gradients", local(times(n, 4).saturating_add(tensors_in_work(manifest, threads)))),
-        ("activations", activations(manifest, threads)),
+        ("activations", activations),
         ("outer state", times(n, 4 * arrays)),
         // 4 bytes per parameter and member.
         ("what is known of every member's gradient", estimates),
@@ -116,8 +116,10 @@ pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
         ),
     ];
     // Pages are allocated and freed constantly. Two real peers with gpt:small used a fifth more than the
-    // other items add up to. Large blocks go back to the system at once.
-    let kept_free = (sum(&held).saturating_add(sum(&passing)) / 5).min(MOST_KEPT_FREE);
+    // other items add up to. Large blocks go back to the system at once. A base model is mapped, and a large
+    // model's activations are allocated once.
+    let lasting = base.saturating_add(if is_large(&manifest.model) { activations } else { 0 });
+    let kept_free = ((sum(&held).saturating_add(sum(&passing)) - lasting) / 5).min(MOST_KEPT_FREE);
     let passing = passing.into_iter().chain([("what the allocator keeps", kept_free)]);
     let there = |(_, bytes): &(&str, u64)| *bytes > 0;
     Memory { held: held.into_iter().filter(there).collect(), passing: passing.filter(there).collect() }
