@@ -191,6 +191,7 @@ fn options_of_a_pretrained_model_are_refused_with_a_built_in_one() {
 fn misfit(plan: &[&str]) -> String {
     let outcome = run(plan);
     assert_eq!(outcome.code, Some(1), "{outcome:?}");
+    assert!(!outcome.stdout.contains("chooses"), "{outcome:?}");
     outcome.stderr
 }
 

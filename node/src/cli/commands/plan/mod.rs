@@ -13,8 +13,8 @@ use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
 use driftless_protocol::model::Model;
 use driftless_protocol::planner::{
-    Advice, ByRole, Circumstances, Limits, Line, Peers, Plan, Role, ShortenedPeriod, misfits, nearest, plan,
-    recommend,
+    Advice, ByRole, Circumstances, Limits, Line, Misfit, Peers, Plan, Role, ShortenedPeriod, misfits,
+    nearest, plan, recommend,
 };
 use driftless_protocol::session::WRITES_PER_DAY;
 use serde_json::json;
@@ -195,7 +195,7 @@ pub(crate) async fn run(
         print_privacy(noise, output)?;
     }
     if options.method.is_empty() && tuned.is_none() {
-        print_default(options, &around, output);
+        print_default(options, &around, limits, output);
     }
     // Zeroth-order methods need the least memory, but cannot pretrain a model in any useful time.
     let is_suitable = |name: MethodName| !name.is_fine_tuning() || !options.method.is_empty();
@@ -237,18 +237,23 @@ fn sized(
     Some((sizing.method, Manifest { deadline, slowest_link, ..sizing.apply(usual) }))
 }
 
-/// Prints what `new` chooses for these peers and links.
-fn print_default(options: &PlanArguments, around: &Circumstances, output: Output) {
+/// Prints what `new` chooses for these peers and links, unless that exceeds their memory or disk.
+fn print_default(options: &PlanArguments, around: &Circumstances, limits: Limits, output: Output) {
     let Some(model) = Model::named(&options.model).ok().filter(Model::is_of_texts) else { return };
     let open = Open { method: true, period: options.period.is_none(), aggregation: true };
     let draft = |name| manifest(options, None, name).ok();
     let Some((name, manifest)) = sized(MethodName::best_for(&model), open, around, draft) else { return };
+    let plan = plan(&manifest, around);
+    let is_of_limits = |misfit: &Misfit| matches!(misfit, Misfit::Memory { .. } | Misfit::Disk { .. });
+    if misfits(&manifest, around, limits, &plan).iter().any(is_of_limits) {
+        return;
+    }
     output.text(&format!(
         "For these peers and links, `driftless new` chooses {name} with period {} and aggregation {}, which counts {:.0}% of \
          their compute.",
         manifest.method.period(),
         manifest.combine,
-        100.0 * plan(&manifest, around).counted_share(&around.peers)
+        100.0 * plan.counted_share(&around.peers)
     ));
 }
 
