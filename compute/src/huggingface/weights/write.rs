@@ -6,6 +6,7 @@ use crate::huggingface::export::Precision;
 use crate::huggingface::file::{put, remove};
 use crate::huggingface::names_of;
 use crate::model::Tensor;
+use half::bf16;
 use safetensors::tensor::{Dtype, SafeTensorError, View, serialize_to_file};
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
@@ -40,19 +41,13 @@ impl View for Values<'_, '_> {
         let values = (self.read)(self.tensor.range());
         Cow::Owned(match self.precision {
             Precision::F32 => values.iter().flat_map(|value| value.to_le_bytes()).collect(),
-            Precision::Bf16 => values.iter().flat_map(|value| bf16(*value).to_le_bytes()).collect(),
+            Precision::Bf16 => values.iter().flat_map(|value| bf16::from_f32(*value).to_le_bytes()).collect(),
         })
     }
 
     fn data_len(&self) -> usize {
         self.precision.bytes() * self.tensor.len()
     }
-}
-
-/// Converts a finite number to bfloat16, rounding to nearest even.
-fn bf16(value: f32) -> u16 {
-    let bits = value.to_bits();
-    ((bits + 0x7fff + (bits >> 16 & 1)) >> 16) as u16
 }
 
 /// Writes one file, or several and then their index. Afterwards it removes stale weights of an earlier export.
@@ -135,18 +130,4 @@ pub(in crate::huggingface) fn write_views(
         SafeTensorError::IoError(error) => error,
         other => io::Error::other(other.to_string()),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::bf16;
-
-    #[test]
-    fn halves_are_rounded_to_the_nearest_and_to_even() {
-        let numbers =
-            [(1.0, 0x3f80), (-2.0, 0xc000), (0.1, 0x3dcd), (257.0 / 256.0, 0x3f80), (259.0 / 256.0, 0x3f82)];
-        for (value, bits) in numbers {
-            assert_eq!(bf16(value), bits, "{value}");
-        }
-    }
 }
