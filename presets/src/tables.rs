@@ -168,17 +168,27 @@ pub fn site_codec(model: &Model) -> Option<Codec> {
 
 /// The schema as lines of text.
 pub fn lines(schema: &Schema) -> Vec<String> {
+    lines_with(schema, MOMENTS)
+}
+
+/// The names of a numeric column's centre and scale, unless they have noise.
+#[doc(hidden)]
+pub const MOMENTS: [&str; 2] = ["mean", "standard deviation"];
+
+/// The schema as lines of text, with these names for a numeric column's centre and scale.
+#[doc(hidden)]
+pub fn lines_with(schema: &Schema, [middle, spread]: [&str; 2]) -> Vec<String> {
     let width = schema.columns.iter().map(|column| column.name.chars().count()).max().unwrap_or(0);
     let width = width.max(schema.label.name.chars().count());
     let line = |name: &str, holds: String| format!("  {name:width$}  {holds}");
     let columns = schema.columns.iter().map(|column| {
         let holds = match &column.holds {
             Kind::Number(scale) => {
-                format!("numeric, mean {}, standard deviation {}", scale.middle, scale.spread)
+                format!("numeric, {middle} {}, {spread} {}", scale.middle, scale.spread)
             }
             Kind::Date(scale) => {
                 let day = driftless_tables::Cell::Date(f64::from(scale.middle)).to_text();
-                format!("date, mean {day}, standard deviation {} days", scale.spread)
+                format!("date, {middle} {day}, {spread} {} days", scale.spread)
             }
             Kind::Category(words) => words.join(", "),
             Kind::Group => "group: its rows are validated together; not an input".into(),
@@ -189,7 +199,7 @@ pub fn lines(schema: &Schema) -> Vec<String> {
     let learned = match &schema.label.holds {
         Target::Classes(names) => format!("label, classes: {}", names.join(", ")),
         Target::Value(scale) => {
-            format!("label, numeric, mean {}, standard deviation {}", scale.middle, scale.spread)
+            format!("label, numeric, {middle} {}, {spread} {}", scale.middle, scale.spread)
         }
     };
     let learned = line(&schema.label.name, learned);

@@ -41,9 +41,9 @@ pub(crate) fn shared(
     })
 }
 
-/// An inferred schema as text, with the columns that it leaves out.
-pub(crate) fn lines(described: &Described) -> Vec<String> {
+/// An inferred schema as text, with the columns that it leaves out. `statistics` names a column's centre and scale.
+pub(crate) fn lines(described: &Described, statistics: [&str; 2]) -> Vec<String> {
     let left_out =
         described.left_out.iter().map(|out| format!("ignoring column {}: {}", out.name, out.reason));
-    tables::lines(&described.schema).into_iter().chain(left_out).collect()
+    tables::lines_with(&described.schema, statistics).into_iter().chain(left_out).collect()
 }

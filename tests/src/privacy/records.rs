@@ -42,6 +42,8 @@ fn a_budget_adds_noise_to_the_schema_and_site_level_noise_is_warned_of() {
         printed.lines().filter(|line| line.starts_with("middle")).collect::<String>()
     };
     assert_ne!(manifest(), manifest());
+    let said = ward.run("new ward --data TABLE --private --privacy-budget 8 --print-manifest").stderr;
+    assert!(said.contains("numeric, centre ") && !said.contains("standard deviation"), "{said}");
     let said = ward.run("new ward --data TABLE --private --privacy-budget 0.001");
     assert_refused(said, 1, "--schema");
     assert_refused(ward.run(&format!("new ward --data TABLE {BUDGET}")), 2, "needs a session with --private");

@@ -60,7 +60,7 @@ fn own_table(options: &DemoArguments, wanted: &Wanted, output: Output) -> Result
     };
     let (described, _) = describe_as(&options.data, &wishes, &Choices::default(), &Reading::default())?;
     let notes = Profile::read(&options.data, &described.schema, &Reading::default(), true)?.notes();
-    table::lines(&described).iter().chain(&notes).for_each(|line| output.note(line));
+    table::lines(&described, tables::MOMENTS).iter().chain(&notes).for_each(|line| output.note(line));
     Ok(described.schema)
 }
 

@@ -12,7 +12,7 @@ use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::cli::output::Output;
 use crate::founding::table;
-use crate::founding::tables::Wanted;
+use crate::founding::tables::{MOMENTS, Wanted};
 use crate::privacy::{Budget, statistics};
 
 #[derive(Debug, Clone, Default, PartialEq, Args)]
@@ -82,7 +82,9 @@ pub(super) fn schema(
         fills_question_marks: table.gaps.is_none(),
     };
     let (mut described, mut advice) = describe_as(&options.data, &wishes, &choices, &flags.reading())?;
+    let mut names = MOMENTS;
     if let Some(budget) = budget.filter(|_| private) {
+        names = ["centre", "scale"];
         budget.terms.check().map_err(crate::cli::kept::no_privacy)?;
         let values = column_values(&options.data, &described.schema, &flags.reading())?;
         let records = values.last().map_or(0, Vec::len);
@@ -109,7 +111,7 @@ pub(super) fn schema(
         "{} rows. The following goes into the session's manifest, which every peer that joins receives:",
         described.rows
     ));
-    table::lines(&described).iter().chain(&advice).for_each(|line| output.note(line));
+    table::lines(&described, names).iter().chain(&advice).for_each(|line| output.note(line));
     Ok(described.schema)
 }
 
