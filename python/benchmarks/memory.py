@@ -1,4 +1,4 @@
-"""Runs a creator for a few steps, and prints its planned and its peak memory, and the time of a step. Linux only."""
+"""Runs a creator for a few steps, and prints its memory, its disk use and the time of a step. Linux only."""
 
 import argparse
 import json
@@ -7,7 +7,7 @@ import re
 import subprocess
 import tempfile
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -23,14 +23,17 @@ def gigabytes(process: int, field: str) -> float:
     return int(re.findall(rf"{field}:\s*(\d+)", Path(f"/proc/{process}/status").read_text())[0]) * 1024 / 1e9
 
 
+def on_disk(folder: str) -> float:
+    return int(subprocess.run(["du", "-sb", folder], capture_output=True).stdout.split()[0]) / 1e9
+
+
 @contextmanager
-def anonymous_memory(process: int) -> Iterator[list[float]]:
-    """Samples the memory that no file backs. Unlike a mapped base model, the system cannot take it back."""
+def sampled(measure: Callable[[], float]) -> Iterator[list[float]]:
     samples, done = [0.0], threading.Event()
 
     def sample() -> None:
         while not done.wait(0.2):
-            samples.append(gigabytes(process, "RssAnon"))
+            samples.append(measure())
 
     sampler = threading.Thread(target=sample)
     sampler.start()
@@ -49,7 +52,11 @@ def main() -> None:
         new = ["driftless", "--json", f"--dir={folder}", "new", "memory", *options, *NODE]
         with subprocess.Popen(new, stdout=subprocess.PIPE, stderr=notes) as creator:
             marks = []
-            with anonymous_memory(creator.pid) as anonymous:
+            # Unlike a mapped base model, anonymous memory cannot be taken back by the system.
+            with (
+                sampled(lambda: gigabytes(creator.pid, "RssAnon")) as anonymous,
+                sampled(lambda: on_disk(folder)) as disk,
+            ):
                 for event in map(json.loads, creator.stdout or []):
                     if event["event"] == "error":
                         raise SystemExit(event["text"])
@@ -60,9 +67,10 @@ def main() -> None:
             peak = gigabytes(creator.pid, "VmHWM")
             creator.kill()
         notes.seek(0)
-        planned = re.findall(r"needs (\S+ \S+) of memory", notes.read())[0]
+        planned, planned_disk = re.findall(r"needs (\S+ \S+) of memory and (\S+ \S+) of disk", notes.read())[0]
     steps, seconds, cpu = (last - first for first, last in zip(marks[0], marks[-1], strict=True))
-    print(f"planned {planned}, peak {peak:.2f} GB, anonymous {max(anonymous):.2f} GB")
+    print(f"memory: planned {planned}, peak {peak:.2f} GB, anonymous {max(anonymous):.2f} GB")
+    print(f"disk: planned {planned_disk}, peak {max(disk):.2f} GB")
     print(f"a step takes {seconds / steps:.2f} s and {cpu / steps:.2f} CPU seconds")
 
 

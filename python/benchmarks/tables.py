@@ -139,6 +139,12 @@ def main() -> None:
     pooled = statistics.mean(logistic_regression(pd.concat(sites), test) for sites, test in splits)
     alone = np.mean([[logistic_regression(site, test) for site in sites] for sites, test in splits], axis=0)
     print(f"scikit-learn: pooled {pooled:.3f}, each site alone {alone.round(3)}", flush=True)
+    draws = [
+        logistic_regression(pd.concat(sites).sample(frac=0.8, random_state=draw), test)
+        for sites, test in splits
+        for draw in range(100)
+    ]
+    print(f"pooled without a random fifth: {np.mean(draws):.3f}, standard deviation {np.std(draws):.3f}", flush=True)
     for setting in args.settings:
         latest, best = np.transpose([federated(*split, setting, args.delay) for split in splits])
         print(f"{setting}: {latest.mean():.3f} of {latest.round(3)}; with --best {best.mean():.3f}", flush=True)
