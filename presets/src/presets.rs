@@ -11,6 +11,9 @@ use driftless_shapes::model_of;
 
 use crate::TermsError;
 
+/// The default rate of SPSA and FZOO grows as a language model shrinks, but beyond this the smallest ones diverge.
+const MOST_ONE_BYTE_RATE: f32 = 0.03;
+
 /// Overrides of a preset.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Overrides {
@@ -43,6 +46,9 @@ impl Overrides {
     pub fn apply(&self, mut preset: Preset) -> Result<Preset, TermsError> {
         if let Some(name) = self.method {
             preset = preset.with_method(name);
+            if let Method::OneByte(method) = &mut preset.method {
+                method.rate = method.rate.min(MOST_ONE_BYTE_RATE);
+            }
         }
         preset = self.with_optimizer(preset)?;
         let method = &mut preset.method;

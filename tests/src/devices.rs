@@ -30,6 +30,7 @@ fn mixed(model: &str, session: &str) {
         let same = |other: &&&serde_json::Value| other["height"] == block["height"];
         assert!(blocks.iter().filter(same).all(|other| other["digest"] == block["digest"]), "{block}");
     }
+    assert!(summary["validation_loss"].as_f64().unwrap() < 256_f64.ln(), "no better than chance: {summary}");
     // All four were counted.
     let peers = summary["peers"].as_array().unwrap();
     let speeds: Vec<f64> = peers.iter().map(|peer| peer["tokens_per_second"].as_f64().unwrap()).collect();
