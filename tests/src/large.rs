@@ -109,9 +109,16 @@ fn a_printed_manifest_with_shards_creates_its_session() {
 fn a_large_checkpoint_is_one_engine_file_and_keeps_the_uncounted_work() {
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("creator");
-    let flags = "--model gpt:6-8-512-4 --method sparse-loco --batch 1 --period 1000 --learning-rate 1e-4 --tokens 400";
+    let flags = "--model gpt:6-8-512-4 --method sparse-loco --batch 16 --period 1000 --learning-rate 1e-4 --tokens 6400";
+    let (new, file) = (["new", "large", "--data", text(&data)], folder.path().join("manifest.toml"));
+    let print = ["--print-manifest", "--dir", text(&dir)];
+    let printed = run(new.into_iter().chain(print).chain(flags.split(' '))).done();
+    // At this size, a step of Muon takes seconds.
+    let muon = "\n[training.optimizer.muon]\nlearning_rate = 0.017\n";
+    assert!(printed.contains(muon), "{printed}");
+    fs::write(&file, printed.replace(muon, "")).unwrap();
     let step = |line: &Value| line["step"].as_u64().filter(|_| line["event"] == "trained");
-    let mut creator = start(&dir, &["new", "large", "--data", text(&data)], flags);
+    let mut creator = start(&dir, &[&new[..], &["--manifest", text(&file)]].concat(), "");
     creator.until("some steps", |line| step(line) >= Some(20));
     creator.interrupt();
     let losses = |node: &Running| {
@@ -128,8 +135,8 @@ fn a_large_checkpoint_is_one_engine_file_and_keeps_the_uncounted_work() {
     again.until("more steps", |line| {
         step(line) >= Some(1 + creator.said.iter().filter_map(step).max().unwrap() + 8)
     });
-    let mean = losses(&again).iter().sum::<f64>() / losses(&again).len() as f64;
+    let (before, after) = (losses(&creator), losses(&again));
     // The outer parameters are still the initial ones, with a loss of about ln 256.
-    assert!(losses(&creator)[0] > 5.0 && mean < 4.8, "{:?} and {:?}", losses(&creator), losses(&again));
+    assert!(before[0] > 5.0 && after.iter().all(|loss| *loss < 4.8), "{before:?} and {after:?}");
     assert!(!again.interrupt().contains("checkpoint"));
 }
