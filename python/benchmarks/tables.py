@@ -129,7 +129,7 @@ def main() -> None:
     parser.add_argument("settings", nargs="*", default=list(SETTINGS), help=f"some of {', '.join(SETTINGS)}")
     parser.add_argument("--seeds", type=int, default=5)
     parser.add_argument("--delay", type=float, default=0, help="the seconds until the other sites join")
-    parser.add_argument("--hold-out", action="store_true", help="Opacus too leaves out a fifth of each site's rows")
+    parser.add_argument("--hold-out", action="store_true", help="Opacus too leaves out a tenth of each site's rows")
     args = parser.parse_args()
     warnings.simplefilter("ignore")
     torch.set_num_threads(1)
@@ -140,16 +140,16 @@ def main() -> None:
     alone = np.mean([[logistic_regression(site, test) for site in sites] for sites, test in splits], axis=0)
     print(f"scikit-learn: pooled {pooled:.3f}, each site alone {alone.round(3)}", flush=True)
     draws = [
-        logistic_regression(pd.concat(sites).sample(frac=0.8, random_state=draw), test)
+        logistic_regression(pd.concat(sites).sample(frac=0.9, random_state=draw), test)
         for sites, test in splits
         for draw in range(100)
     ]
-    print(f"pooled without a random fifth: {np.mean(draws):.3f}, standard deviation {np.std(draws):.3f}", flush=True)
+    print(f"pooled without a random tenth: {np.mean(draws):.3f}, standard deviation {np.std(draws):.3f}", flush=True)
     for setting in args.settings:
         latest, best = np.transpose([federated(*split, setting, args.delay) for split in splits])
         print(f"{setting}: {latest.mean():.3f} of {latest.round(3)}; with --best {best.mean():.3f}", flush=True)
     if args.hold_out:
-        splits = [([site.sample(frac=0.8, random_state=0) for site in sites], test) for sites, test in splits]
+        splits = [([site.sample(frac=0.9, random_state=0) for site in sites], test) for sites, test in splits]
     if "epsilon-8" in args.settings:
         for rate in (0.25, 0.5, 1.0, 2.0):
             print(f"Opacus, learning rate {rate}: {statistics.mean(opacus(*split, rate) for split in splits):.3f}")

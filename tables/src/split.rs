@@ -12,7 +12,7 @@ use crate::error::TableError;
 use crate::reading::Reading;
 
 /// One in this many records is for validation.
-const ONE_IN: u64 = 5;
+const ONE_IN: u64 = 10;
 
 /// How rows with the same inputs and label are split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -26,8 +26,8 @@ fn appended_and_repeated_rows_move_no_row() {
     };
     let schema = infer(&table(1000, 1), &private()).unwrap().0.schema;
     let [training, validation] = sides(&table(1000, 1), &schema);
-    // A fifth, within three standard deviations of a binomial.
-    assert!((162..=238).contains(&validation.len()), "{}", validation.len());
+    // A tenth, within three standard deviations of a binomial.
+    assert!((72..=128).contains(&validation.len()), "{}", validation.len());
     let grown = sides(&table(1005, 1), &schema);
     assert!(training.is_subset(&grown[0]) && validation.is_subset(&grown[1]));
     assert_eq!(sides(&table(1000, 10), &schema), [training, validation]);
