@@ -65,14 +65,14 @@ fn a_private_session_without_an_end_waits_for_a_second_site() {
 
 #[test]
 fn random_labels_validate_near_chance_when_subjects_are_grouped() {
-    let ward = Site::with(&labs(0..600, 4, true));
-    let flags = "--model mlp:256 --learning-rate 0.01 --batch 64 --period 100 --codec f32 --epochs 300";
+    let ward = Site::with(&labs(0..500, 4, true));
+    let flags = "--model mlp:512 --learning-rate 0.03 --batch 256 --period 100 --codec f32 --epochs 600";
     let validated = |name: &str, group: &str| {
         let trained = ward.run(&format!("new {name} --data TABLE {flags} {group}"));
         assert_eq!(trained.stderr.contains("--group"), group.is_empty(), "{trained:?}");
         accuracy(&ward.last_line(&format!("eval {name}")))
     };
-    // 60 subjects with random labels: 0.5, with a standard deviation of 0.065.
+    // 50 subjects with random labels: 0.5, with a standard deviation of 0.071.
     let (leaky, grouped) = (validated("rows", ""), validated("subjects", "--group patient"));
     assert!(leaky > 0.8 && grouped < 0.76, "{leaky} {grouped}");
 }
