@@ -12,8 +12,10 @@ import driftless
 from driftless import DriftlessError
 
 ENDLESS = """
-import sys
+import signal, sys
 from helpers import *
+# A background job inherits that Ctrl-C is ignored.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 model, optimizer = linear()
 with create(sys.argv[1], model, optimizer, epochs=None, period=5) as peer:
     for step, (x, y, _) in enumerate(peer.batches(regression(), num_workers=1)):
