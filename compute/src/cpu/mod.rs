@@ -31,7 +31,7 @@ pub(crate) mod rotary;
 mod score;
 mod squared_error;
 pub(crate) mod swiglu;
-mod tasks;
+pub(crate) mod tasks;
 mod token_rows;
 pub(crate) mod transpose;
 mod values;

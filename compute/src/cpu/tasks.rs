@@ -25,12 +25,12 @@ pub(super) fn are_split() -> bool {
 }
 
 /// How many of `rows` rows one task takes.
-pub(super) fn rows_each(rows: usize) -> usize {
+pub(crate) fn rows_each(rows: usize) -> usize {
     if are_split() { ROWS } else { rows.max(1) }
 }
 
 /// Runs every task, in any order.
-pub(super) fn run<T: Send>(tasks: impl Iterator<Item = T>, each: impl Fn(T) + Sync) {
+pub(crate) fn run<T: Send>(tasks: impl Iterator<Item = T>, each: impl Fn(T) + Sync) {
     if are_split() && tasks.size_hint().1 != Some(1) {
         tasks.collect::<Vec<T>>().into_par_iter().with_max_len(1).for_each(&each);
     } else {
@@ -53,7 +53,7 @@ pub(super) fn run_adding<T: Send>(
 }
 
 /// Calls `each` on matching pieces of two matrices with the same number of rows, given with their row lengths.
-pub(super) fn by_rows(
+pub(crate) fn by_rows(
     (from, from_width): (&[f32], usize),
     (into, into_width): (&mut [f32], usize),
     each: impl Fn(&[f32], &mut [f32]) + Sync,

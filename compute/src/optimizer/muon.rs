@@ -11,7 +11,8 @@
 
 use crate::cpu::matmul::{Matrix, Write, multiply};
 use crate::cpu::reduce::sum_of_squares;
-use crate::cpu::transpose::transpose;
+use crate::cpu::tasks;
+use crate::cpu::transpose::transpose_dense;
 use crate::model::{Family, GptShape, LanguageShape, Shape, Tensor};
 use std::ops::Range;
 
@@ -135,25 +136,31 @@ impl Scratch {
 pub(crate) fn update(step: MuonStep, block: &Block, values: MuonValues<'_>, scratch: &mut Scratch) {
     let Block { rows, columns, matrices, .. } = *block;
     let MuonValues { parameters, momentum, gradients } = values;
-    let stride = columns * matrices;
+    let (stride, each) = (columns * matrices, tasks::rows_each(rows));
     let change = step.rate * SCALE * (rows.max(columns) as f32).sqrt();
     for matrix in 0..matrices {
-        let places = |row: usize| row * stride + matrix * columns..row * stride + (matrix + 1) * columns;
-        let u = &mut scratch.x[..rows * columns];
-        for (row, u) in u.chunks_exact_mut(columns).enumerate() {
-            let (momentum, gradients) = (&mut momentum[places(row)], &gradients[places(row)]);
-            for ((u, m), g) in u.iter_mut().zip(momentum).zip(gradients) {
-                let g = g * step.scale;
-                *m = step.momentum * *m + g;
-                *u = g + step.momentum * *m;
+        let place = matrix * columns..(matrix + 1) * columns;
+        let inputs = momentum.chunks_mut(each * stride).zip(gradients.chunks(each * stride));
+        tasks::run(inputs.zip(scratch.x.chunks_mut(each * columns)), |((momentum, gradients), u)| {
+            let inputs = momentum.chunks_exact_mut(stride).zip(gradients.chunks_exact(stride));
+            for ((momentum, gradients), u) in inputs.zip(u.chunks_exact_mut(columns)) {
+                for ((u, m), g) in
+                    u.iter_mut().zip(&mut momentum[place.clone()]).zip(&gradients[place.clone()])
+                {
+                    let g = g * step.scale;
+                    *m = step.momentum * *m + g;
+                    *u = g + step.momentum * *m;
+                }
             }
-        }
+        });
         orthogonalise(scratch, rows, columns);
-        for (row, o) in scratch.x[..rows * columns].chunks_exact(columns).enumerate() {
-            for (parameter, o) in parameters[places(row)].iter_mut().zip(o) {
-                *parameter = step.keep * *parameter - change * o;
+        tasks::by_rows((&scratch.x, columns), (parameters, stride), |o, parameters| {
+            for (parameters, o) in parameters.chunks_exact_mut(stride).zip(o.chunks_exact(columns)) {
+                for (parameter, o) in parameters[place.clone()].iter_mut().zip(o) {
+                    *parameter = step.keep * *parameter - change * o;
+                }
             }
-        }
+        });
     }
 }
 
@@ -163,7 +170,7 @@ fn orthogonalise(scratch: &mut Scratch, rows: usize, columns: usize) {
     let tall = rows > columns;
     let Scratch { x, next, a, b } = scratch;
     if tall {
-        transpose(&x[..rows * columns], rows, columns, columns, next, rows);
+        transpose_dense(x, rows, columns, next);
         std::mem::swap(x, next);
     }
     let norm = sum_of_squares(&x[..n * m]).sqrt();
@@ -177,17 +184,17 @@ fn orthogonalise(scratch: &mut Scratch, rows: usize, columns: usize) {
         let (a, b) = (&mut a[..n * n], &mut b[..n * n]);
         let view = Matrix::new(&x[..n * m], n, m, m);
         // A transposed copy costs less than the matrix library's own packing of a transposed view.
-        transpose(&x[..n * m], n, m, m, next, n);
+        transpose_dense(x, n, m, next);
         multiply(a, n, Write::Replace, 1.0, view, Matrix::new(&next[..n * m], m, n, n));
         let square = Matrix::new(a, n, n, n);
         multiply(b, n, Write::Replace, third, square, square);
-        b.iter_mut().zip(&*a).for_each(|(b, a)| *b += second * a);
+        tasks::by_rows((a, n), (b, n), |a, b| b.iter_mut().zip(a).for_each(|(b, a)| *b += second * a));
         b.iter_mut().step_by(n + 1).for_each(|diagonal| *diagonal += first);
         multiply(&mut next[..n * m], m, Write::Replace, 1.0, Matrix::new(b, n, n, n), view);
         std::mem::swap(x, next);
     }
     if tall {
-        transpose(&x[..n * m], n, m, m, next, n);
+        transpose_dense(x, n, m, next);
         std::mem::swap(x, next);
     }
 }

@@ -7,8 +7,10 @@ use super::tuning_tests::{assert_near, base, engine, loss_and_gradient, models, 
 use super::{Batch, CpuEngine, LARGE_WIDTH};
 use crate::cpu::matmul::bf16::Bf16;
 use crate::cpu::{Activations, Keep, Sizes};
+use crate::engine::EngineOptions;
 use crate::huggingface::{MappedModel, Quantization, save_weights};
 use crate::model::{DecoderShape, Family, GptShape, LanguageShape, Shape, TrainedShape};
+use crate::optimizer::{AdamW, Muon, Optimizer};
 
 /// Both families, whole and with LoRA.
 fn trained(models: [LanguageShape; 2]) -> impl Iterator<Item = TrainedShape> {
@@ -54,6 +56,25 @@ fn threads_share_one_set_of_activations_and_change_no_bit() {
         let (plain_loss, plain_gradient) = loss_and_gradient(&mut plain, &tokens);
         assert_near(&[loss], &[plain_loss], "the loss");
         assert_near(&gradient, &plain_gradient, "the gradient");
+    }
+}
+
+#[test]
+fn threads_share_muon_and_change_no_bit() {
+    let optimizer = Optimizer::Muon { muon: Muon::new(1.0), adamw: AdamW::default() };
+    for model in large() {
+        let gradient = base(&with_rows(model));
+        let [one, three, plain] = [(1, true), (3, true), (1, false)].map(|(threads, is_split)| {
+            let mut engine =
+                CpuEngine::new(Shape::from(model), EngineOptions { threads, batch: 1, optimizer }).unwrap();
+            if !is_split {
+                engine.pool = Pool::Caller;
+            }
+            engine.apply_gradient(&gradient, 1.0).unwrap();
+            engine.parameters().to_vec()
+        });
+        assert!(one == three);
+        assert_near(&one, &plain, "the parameters");
     }
 }
 
