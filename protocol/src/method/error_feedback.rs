@@ -43,15 +43,13 @@ impl Residual {
     pub fn encode(
         &mut self,
         beta: f32,
-        mut delta: Vec<f32>,
+        delta: Vec<f32>,
         codec: Codec,
         noise: u64,
         out: &mut Vec<u8>,
     ) -> Result<(), CodecError> {
-        assert_eq!(delta.len(), self.counted.len());
-        self.sent = None;
-        delta.iter_mut().zip(&self.counted).for_each(|(delta, rest)| *delta += beta * rest);
-        let mut rest = delta;
+        self.forget_pending();
+        let mut rest = self.added_to(beta, delta);
         let start = out.len();
         codec.encode(&rest, noise, out)?;
         codec.decode_add(&out[start..], -1.0, &mut rest).inspect_err(|_| out.truncate(start))?;
@@ -59,9 +57,28 @@ impl Residual {
         Ok(())
     }
 
-    /// The residual of the last contribution, until that is counted.
-    pub(crate) fn pending(&self) -> &[f32] {
-        self.sent.as_deref().unwrap_or_default()
+    fn added_to(&self, beta: f32, mut delta: Vec<f32>) -> Vec<f32> {
+        assert_eq!(delta.len(), self.counted.len());
+        delta.iter_mut().zip(&self.counted).for_each(|(delta, rest)| *delta += beta * rest);
+        delta
+    }
+
+    /// Frees the pending residual.
+    pub(crate) fn forget_pending(&mut self) {
+        self.sent = None;
+    }
+
+    /// Computes the pending residual again, from the arguments and the output of [`Residual::encode`].
+    pub(crate) fn recompute_pending(
+        &mut self,
+        beta: f32,
+        delta: Vec<f32>,
+        codec: Codec,
+        sent: &[u8],
+    ) -> Result<&[f32], CodecError> {
+        let mut rest = self.added_to(beta, delta);
+        codec.decode_add(sent, -1.0, &mut rest)?;
+        Ok(self.sent.insert(rest))
     }
 
     /// Commits the pending residual, because the last contribution was counted.

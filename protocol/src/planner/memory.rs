@@ -79,9 +79,9 @@ pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
         _ => 0,
     };
     let encoding = times(fragment, 8 + kept).saturating_add(blob);
-    // A contribution in flight has its pending residual, and perhaps an anchor. A peer alone waits for nobody.
-    let in_flight = if selected > 1 { n } else { fragment };
-    let sent = times(in_flight, if method.kept_in_theta().is_some() { 8 } else { kept });
+    // A contribution in flight keeps its pending residual, or the theta from which that follows. A peer alone waits for
+    // nobody.
+    let sent = times(if selected > 1 { n } else { fragment }, kept);
     let window = u64::from(method.window());
     let returning = if window > 1 { times(blob, window + 1) } else { 0 };
     if let Some(method) = method.one_byte() {
@@ -126,7 +126,7 @@ pub fn memory(manifest: &Manifest, selected: u32, threads: u32) -> Memory {
 }
 
 /// The values of the optimizer's moments. Muon has only a first one for the blocks' matrices.
-fn moments(manifest: &Manifest) -> u64 {
+pub(super) fn moments(manifest: &Manifest) -> u64 {
     let (model, all) = (&manifest.model, manifest.model.parameters().saturating_mul(2));
     match manifest.training.optimizer {
         Optimizer::Sgd => 0,

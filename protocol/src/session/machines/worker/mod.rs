@@ -7,6 +7,7 @@
 mod engine;
 #[allow(unreachable_pub)]
 mod gradients;
+mod in_flight;
 mod speculation;
 mod spot_check;
 #[allow(unreachable_pub)]
@@ -24,6 +25,7 @@ use crate::method::{Method, Residual, streaming_diloco};
 use crate::model::layout::LayoutError;
 use engine::{read, write};
 use gradients::Gradients;
+use in_flight::InFlight;
 use speculation::Speculation;
 use steps::Steps;
 
@@ -42,9 +44,8 @@ pub struct Worker<E> {
     ranges: Vec<Vec<Range<usize>>>,
     /// The residual of each fragment, if the method has error feedback.
     residuals: Vec<Residual>,
-    /// By fragment, from a contribution to its merge, where that keeps the steps between: what the new outer parameters replace
-    /// in theta ([`crate::method::tern_loco`]).
-    anchors: BTreeMap<usize, Vec<f32>>,
+    /// By fragment, the contribution that awaits its merge, if the method keeps the steps taken meanwhile.
+    in_flight: BTreeMap<usize, InFlight>,
     /// What was sent last, where it may be put back.
     sent: VecDeque<(Slot, Vec<u8>)>,
     /// The state for one-byte methods.
@@ -68,7 +69,7 @@ impl<E: Engine> Worker<E> {
             method: charter.manifest.method.clone(),
             ranges,
             residuals: Vec::new(),
-            anchors: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             sent: VecDeque::new(),
             speculation: Speculation::default(),
             gradients: Gradients::of(&charter.manifest),
@@ -110,9 +111,11 @@ impl<E: Engine> Worker<E> {
                 Ok(WorkDone::Encoded { slot, bytes })
             }
             Work::Merge { fragment, outer, alpha } => {
+                let sent = self.in_flight.remove(&fragment);
+                let anchor = sent.map(|sent| sent.anchor(&mut self.residuals[fragment])).transpose()?;
                 let (ranges, outer) = (&self.ranges[fragment], outer.to_vec());
                 self.steps.iter_mut().for_each(|steps| steps.begin(fragment, &outer));
-                if let Some(anchor) = self.anchors.remove(&fragment) {
+                if let Some(anchor) = anchor {
                     let mut theta = read(&mut self.engine, ranges)?;
                     streaming_diloco::rebase(&mut theta, &outer, &anchor);
                     write(&mut self.engine, ranges, &theta)?;
@@ -126,6 +129,8 @@ impl<E: Engine> Worker<E> {
                 Ok(WorkDone::Applied)
             }
             Work::Rebase { fragment, base, now } => {
+                // The slot has closed without this peer's contribution.
+                self.in_flight.remove(&fragment);
                 let (mut theta, now) = (self.read(fragment)?, now.to_vec());
                 streaming_diloco::rebase(&mut theta, &now, &base.to_vec());
                 self.steps.iter_mut().for_each(|steps| steps.begin(fragment, &now));
@@ -145,7 +150,7 @@ impl<E: Engine> Worker<E> {
                 if forget {
                     self.forget_residuals();
                 }
-                self.anchors.clear();
+                self.in_flight.clear();
                 self.begin_speculation(&outer);
                 if let Some(steps) = &mut self.steps {
                     outer.iter().enumerate().for_each(|(at, outer)| steps.begin(at, &outer.to_vec()));
@@ -210,17 +215,19 @@ impl<E: Engine> Worker<E> {
     }
 
     fn encode(&mut self, fragment: usize, outer: &Array, noise: u64) -> Result<Vec<u8>, EngineFailure> {
-        let (ranges, outer, codec) = (&self.ranges[fragment], outer.to_vec(), self.codec()?);
+        let (ranges, codec) = (&self.ranges[fragment], self.codec()?);
         let (Some(beta), Some(residual)) = (self.method.feedback(), self.residuals.get_mut(fragment)) else {
-            return self.engine.encode(ranges, outer, codec, noise);
+            return self.engine.encode(ranges, outer.to_vec(), codec, noise);
         };
-        let (mut theta, mut delta) = (read(&mut self.engine, ranges)?, outer);
+        self.in_flight.remove(&fragment);
+        let (theta, mut delta) = (read(&mut self.engine, ranges)?, outer.to_vec());
         streaming_diloco::subtract(&mut delta, &theta);
         let mut bytes = Vec::with_capacity(codec.encoded_len(delta.len()) as usize);
         residual.encode(beta, delta, codec, noise, &mut bytes)?;
         if let Some(gamma) = self.method.kept_in_theta() {
-            theta.iter_mut().zip(residual.pending()).for_each(|(theta, rest)| *theta += gamma * rest);
-            self.anchors.insert(fragment, theta);
+            residual.forget_pending();
+            let sent = InFlight { theta, outer: outer.clone(), bytes: bytes.clone(), codec, beta, gamma };
+            self.in_flight.insert(fragment, sent);
         }
         Ok(bytes)
     }

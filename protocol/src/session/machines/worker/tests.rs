@@ -386,3 +386,26 @@ fn tern_loco_keeps_a_fraction_of_the_residual_and_all_steps_since() {
     assert_eq!(peer.theta(), [-3.0 - 1.0, -3.0 - 0.5 * 4.0 - 16.0]);
     assert_eq!(peer.sends(), [0.0, 16.0 + 0.75 * 4.0]);
 }
+
+#[test]
+fn tern_loco_counts_only_the_contribution_that_was_merged() {
+    let method =
+        TernLoCo { fragments: 1, period: 4, eta: 1.0, gamma: 0.5, beta: 0.25, codec: CODEC, overrun: 3 };
+    let mut peer = Peer::of(Method::TernLoCo(method));
+    let zero = peer.outer.clone();
+    peer.work(8.0, 4.0);
+    assert_eq!(peer.sends(), [8.0, 0.0]);
+    peer.done(Work::Merge { fragment: 0, outer: zero.clone(), alpha: 0.0 });
+    // The residual is (0, 4). The next contribution misses its slot, in which the others move the outer parameters to 2.
+    peer.work(3.0, 1.0);
+    assert_eq!(peer.sends(), [3.0, 0.0]);
+    peer.outer = Array::new(&vec![2.0; zero.len()]);
+    peer.done(Work::Rebase { fragment: 0, base: zero.clone(), now: peer.outer.clone() });
+    assert!(peer.worker.in_flight.is_empty());
+    peer.theta()[0] -= 4.0;
+    assert_eq!(peer.sends(), [7.0, 0.0]);
+    peer.done(Work::Merge { fragment: 0, outer: zero, alpha: 0.0 });
+    let residual = 1.0 + 0.25 * 4.0;
+    assert_eq!(peer.worker.residuals[0].values()[..2], [0.0, residual]);
+    assert_eq!(peer.theta(), [0.0, -0.5 * residual]);
+}
