@@ -173,6 +173,9 @@ fn plan_and_bench_take_a_pretrained_model() {
     assert!(
         run(["plan", "--from", from, "--lora", "--memory", "8GB"]).done().contains("18464768 parameters")
     );
+    let plan = run(["plan", "--json", "--from", from, "--lora"]).done();
+    let plan: Value = serde_json::from_str(plan.lines().next().unwrap()).unwrap();
+    assert!(plan["roles"]["voter"]["disk"]["snapshots"].as_u64().unwrap() > 3_080_000_000, "{plan}");
     assert!(misfit(&["plan", "--from", from, "--memory", "8GB"]).contains("With --lora it fits"));
     assert!(
         misfit(&["plan", "--from", from, "--lora", "--memory", "3GB"]).contains("With --base-bits 4 it fits")

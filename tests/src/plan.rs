@@ -30,6 +30,14 @@ fn every_method_is_planned_and_one_is_recommended() {
 }
 
 #[test]
+fn a_billion_parameters_fit_in_28_gb_of_memory_and_100_gb_of_disk() {
+    let model = ["plan", "--model", "gpt:20-16-2048-1024", "--peers", "8", "--steps-per-second", "0.5"];
+    for method in ["tern-loco", "tern-loco-thin", "muloco"] {
+        run([&model[..], &["--memory", "28GB", "--disk", "100GB", "--method", method]].concat()).done();
+    }
+}
+
+#[test]
 fn what_does_not_fit_is_refused_with_the_sum_and_what_does_fit() {
     let plan = ["plan", "--model", "gpt:gpt2", "--method", "muloco", "--memory", "2GB"];
     let outcome = run(plan);

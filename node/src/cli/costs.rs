@@ -114,6 +114,8 @@ impl Costs {
         };
         let fetched = texts.saturating_add(if copy.is_whole { shards } else { 0 });
         let kept = if copy.is_whole || copy.is_given { shards } else { shards.min(SHARD_CACHE) };
+        // The plan includes a LoRA base model.
+        let unplanned = others.saturating_sub(manifest.origin.base().map_or(0, |file| file.length));
         let sum = |parts: [u64; 3]| parts.into_iter().fold(0, u64::saturating_add);
         Costs {
             name: manifest.name.clone(),
@@ -124,7 +126,7 @@ impl Costs {
             measured: measured.is_some(),
             download: sum([if copy.is_given { 0 } else { fetched }, others, snapshot]),
             memory: needs.memory.total(),
-            disk: sum([stored_texts.saturating_add(kept), others, needs.disk.total()]),
+            disk: sum([stored_texts.saturating_add(kept), unplanned, needs.disk.total()]),
             sent_per_day: (sent / plan.pace.seconds * DAY) as u64,
             received_per_day: (received / plan.pace.seconds * DAY) as u64,
             seconds_left: manifest.stop_at.map(|_| plan.pace.seconds as u64),

@@ -123,6 +123,14 @@ impl NewFile<'_> {
         self.length += bytes.len() as u64;
         Ok(())
     }
+
+    /// Like [`NewFile::put`], but leaves a hole in the file if all bytes are zero.
+    pub(super) fn put_sparse(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
+        // The last byte is always written, because a hole alone does not lengthen a file.
+        let hole = if bytes.iter().all(|byte| *byte == 0) { bytes.len().saturating_sub(1) } else { 0 };
+        self.length += hole as u64;
+        self.put(&bytes[hole..])
+    }
 }
 
 /// Keeps other users out of a file or folder, or warns once that its file system cannot.

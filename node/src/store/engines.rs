@@ -1,5 +1,6 @@
 //! Stores the engine's part of a large checkpoint in `checkpoints/NNNNNNNN.engine`. It is streamed to disk,
-//! so that the model and optimizer state are never held in memory twice.
+//! so that the model and optimizer state are never held in memory twice. The file is sparse: Muon has no second moments for
+//! its matrices, and their zeros are almost a third of a checkpoint.
 //!
 //! The engine's bytes carry their own hash. The method's arrays follow, as f32, and then their BLAKE3 hash. Earlier
 //! releases kept those in the checkpoint's record instead, which has another marker then. If a crash causes two files
@@ -45,7 +46,7 @@ impl EngineFiles {
             let mut written = Ok(());
             save(&mut |part| {
                 if written.is_ok() {
-                    written = file.put(part);
+                    written = file.put_sparse(part);
                 }
             });
             written

@@ -5,6 +5,7 @@
 //! be written in a day (`session/follow/writes.rs`). The dataset, and contributions kept with
 //! `--keep-history`, are not counted.
 
+use super::memory::{CHECKPOINTS_IN_FILES, moments};
 use super::{Circumstances, Pace, Role, control};
 use crate::agreed::manifest::Manifest;
 use crate::session::follow::writes::most_between_snapshots;
@@ -22,7 +23,7 @@ const DAY: f64 = 86_400.0;
 /// Bytes on a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Disk {
-    /// Snapshots of the outer state.
+    /// Snapshots of the outer state, and the frozen base model of LoRA adapters.
     pub snapshots: u64,
     /// Contributions since the older snapshot.
     pub blobs: u64,
@@ -78,14 +79,17 @@ pub(super) fn disk(
     let chain = (block * slots).min((block * heights).max(KEPT_CHAIN as f64) + KEPT_CHAIN as f64 / 4.0);
     let checkpoint = n * if method.feedback().is_some() { 16 } else { 12 };
     let kept_checkpoints = if checkpoint < LARGE_CHECKPOINT { 2 } else { 1 };
+    // Moments that the optimizer does not have take no space in a file.
+    let holes = if n < CHECKPOINTS_IN_FILES { 0 } else { 4 * (2 * n - moments(manifest)) };
+    let base = manifest.origin.base().map_or(0, |file| file.length);
     Disk {
-        snapshots: (snapshot * (kept + 1.0)) as u64,
+        snapshots: ((snapshot * (kept + 1.0)) as u64).saturating_add(base),
         blobs: (kept_per_slot * heights + written - kept_per_slot) as u64,
         chain: chain as u64 + RECORDS,
         checkpoints: match role {
             _ if method.one_byte().is_some() => 0,
             // One more is being written.
-            Role::Contributor | Role::Voter => (kept_checkpoints + 1) * checkpoint,
+            Role::Contributor | Role::Voter => (kept_checkpoints + 1) * (checkpoint - holes),
             Role::Follower => 0,
         },
         written_a_day: a_day as u64,

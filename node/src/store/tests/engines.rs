@@ -38,6 +38,22 @@ fn an_engine_beside_its_checkpoint_lives_as_long_as_that() {
 }
 
 #[test]
+fn zeros_are_read_back_without_being_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = open(dir.path()).unwrap();
+    let files = store.engine_files();
+    let zeros = vec![0; 1 << 20];
+    let parts = [&zeros[..], &[0, 0, 7, 0], &[], &zeros, &[0], &zeros];
+    let reference = files.write(|put| parts.into_iter().for_each(put)).unwrap();
+    assert!(files.read(&reference).unwrap().unwrap() == parts.concat());
+    #[cfg(target_os = "linux")]
+    {
+        let file = fs::metadata(dir.path().join("checkpoints/00000000.engine")).unwrap();
+        assert!(512 * std::os::unix::fs::MetadataExt::blocks(&file) < 1 << 20);
+    }
+}
+
+#[test]
 fn a_checkpoint_of_a_gibibyte_is_kept_alone() {
     let dir = tempfile::tempdir().unwrap();
     let (mut store, _) = open(dir.path()).unwrap();
