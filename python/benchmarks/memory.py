@@ -8,10 +8,10 @@ import subprocess
 import tempfile
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-NODE = ["--device=cpu", "--listen=127.0.0.1:0", "--no-upnp", "--peers=1"]
+NODE = ["--device=cpu", "--listen=127.0.0.1:0", "--no-upnp"]
 
 
 def cpu_seconds(process: int) -> float:
@@ -24,7 +24,7 @@ def gigabytes(process: int, field: str) -> float:
 
 
 def on_disk(folder: str) -> float:
-    return int(subprocess.run(["du", "-sb", folder], capture_output=True).stdout.split()[0]) / 1e9
+    return int(subprocess.run(["du", "-s", "--block-size=1", folder], capture_output=True).stdout.split()[0]) / 1e9
 
 
 @contextmanager
@@ -44,22 +44,38 @@ def sampled(measure: Callable[[], float]) -> Iterator[list[float]]:
         sampler.join()
 
 
+@contextmanager
+def partner(invitation: str, uplink: str) -> Iterator[None]:
+    with tempfile.TemporaryDirectory() as folder:
+        join = ["driftless", f"--dir={folder}", "join", invitation, "--yes", f"--up={uplink}", "--threads=1", *NODE]
+        with subprocess.Popen(join, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as peer:
+            try:
+                yield
+            finally:
+                peer.kill()
+
+
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, usage="%(prog)s [--steps N] OPTIONS_OF_NEW")
+    parser = argparse.ArgumentParser(description=__doc__, usage="%(prog)s [--steps N] [--partner RATE] OPTIONS_OF_NEW")
     parser.add_argument("--steps", type=int, default=3, help="at least 2, since the first is not timed")
+    parser.add_argument("--partner", metavar="RATE", help="adds a peer with this uplink, which delays certificates")
     args, options = parser.parse_known_args()
     with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryFile("w+") as notes:
         new = ["driftless", "--json", f"--dir={folder}", "new", "memory", *options, *NODE]
+        new.append(f"--peers={2 if args.partner else 1}")
         with subprocess.Popen(new, stdout=subprocess.PIPE, stderr=notes) as creator:
             marks = []
             # Unlike a mapped base model, anonymous memory cannot be taken back by the system.
             with (
                 sampled(lambda: gigabytes(creator.pid, "RssAnon")) as anonymous,
                 sampled(lambda: on_disk(folder)) as disk,
+                ExitStack() as partners,
             ):
                 for event in map(json.loads, creator.stdout or []):
                     if event["event"] == "error":
                         raise SystemExit(event["text"])
+                    if event["event"] == "founded" and args.partner:
+                        partners.enter_context(partner(event["invitation"], args.partner))
                     if event["event"] == "trained":
                         marks.append((event["step"], event["at"], cpu_seconds(creator.pid)))
                         if len(marks) > 1 and event["step"] >= args.steps:
