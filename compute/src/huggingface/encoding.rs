@@ -97,7 +97,7 @@ impl Quantization {
     }
 
     /// Decodes a tensor's values from `start` on.
-    pub(super) fn decode(self, codes: &[u8], scales: &[u8], mut start: usize, mut into: &mut [f32]) {
+    fn decode(self, codes: &[u8], scales: &[u8], mut start: usize, mut into: &mut [f32]) {
         while !into.is_empty() {
             let (index, skipped) = (start / BLOCK, start % BLOCK);
             let scale = f32::from_le_bytes(scales.as_chunks().0[index]);
@@ -106,13 +106,57 @@ impl Quantization {
                 Quantization::Int8 => widen_int8(&codes[start..], scale / 127.0, own),
                 Quantization::Nf4 => {
                     let levels = LEVELS.map(|level| level * scale);
-                    for (at, value) in (start..).zip(&mut *own) {
-                        *value = levels[usize::from(codes[at / 2] >> (4 - at % 2 * 4) & 15)];
-                    }
+                    let pair = |code: u8| [code >> 4, code & 15].map(|code| levels[usize::from(code)]);
+                    let (odd, rest) = own.split_at_mut(start % 2);
+                    odd.fill(pair(codes[start / 2])[1]);
+                    let ((pairs, last), codes) = (rest.as_chunks_mut(), &codes[start.div_ceil(2)..]);
+                    pairs.iter_mut().zip(codes).for_each(|(values, code)| *values = pair(*code));
+                    last.iter_mut().for_each(|value| *value = pair(codes[pairs.len()])[0]);
                 }
             }
             (start, into) = (start + own.len(), behind);
         }
+    }
+}
+
+/// The bytes of one tensor.
+#[derive(Clone, Copy)]
+pub(super) enum Encoded<'a> {
+    Floats(Dtype, &'a [u8]),
+    /// Codes, and their scales.
+    Quantized(Quantization, &'a [u8], &'a [u8]),
+}
+
+impl Encoded<'_> {
+    /// Converts the values from `start` on.
+    pub(super) fn widen(self, start: usize, into: &mut [f32]) {
+        match self {
+            Encoded::Floats(dtype, bytes) => widen(dtype, &bytes[start * dtype.bitsize() / 8..], into),
+            Encoded::Quantized(quantization, codes, scales) => {
+                quantization.decode(codes, scales, start, into)
+            }
+        }
+    }
+
+    /// Brings `len` values at each of the `starts` into the cache. The CPU does not foresee jumps between them, but it overlaps
+    /// the loads of a tight loop.
+    pub(super) fn prefetch(self, starts: impl Iterator<Item = usize>, len: usize) {
+        const CACHE_LINE: usize = 64;
+        let (bits, bytes, scales) = match self {
+            Encoded::Floats(dtype, bytes) => (dtype.bitsize(), bytes, &[][..]),
+            Encoded::Quantized(quantization, codes, scales) => {
+                (Packing::Quantized(quantization).bits(), codes, scales)
+            }
+        };
+        let mut loaded = 0;
+        for start in starts {
+            let run = bytes.get(start * bits / 8..(start + len) * bits / 8).unwrap_or_default();
+            for byte in run.iter().step_by(CACHE_LINE).chain(run.last()).chain(scales.get(start / BLOCK * 4))
+            {
+                loaded ^= byte;
+            }
+        }
+        std::hint::black_box(loaded);
     }
 }
 
@@ -183,6 +227,20 @@ mod tests {
                 decoded[1..].iter().zip(levels).all(|(found, level)| (found - 2.0 * level).abs() < 1e-6),
                 "{decoded:?}"
             );
+        }
+    }
+
+    #[test]
+    fn four_bit_codes_are_decoded_from_any_position() {
+        let expected: Vec<f32> = (0..BLOCK + 16).map(|at| LEVELS[at * 7 % 16]).collect();
+        let (mut codes, scales) = (Vec::new(), [1f32.to_le_bytes(); 2].concat());
+        expected.chunks(BLOCK).for_each(|block| Quantization::Nf4.encode(block, &mut codes));
+        for start in 0..expected.len() {
+            for end in start..=expected.len() {
+                let mut decoded = vec![9.0; end - start];
+                Quantization::Nf4.decode(&codes, &scales, start, &mut decoded);
+                assert_eq!(decoded, expected[start..end]);
+            }
         }
     }
 

@@ -1,6 +1,6 @@
 //! A model whose weights stay in their memory-mapped files, in their own precision.
 
-use super::encoding::{BLOCK, Packing, Quantization, widen};
+use super::encoding::{BLOCK, Encoded, Packing, Quantization, widen};
 use super::error::HuggingFaceError;
 use super::weights::{Place, WeightFiles, Weights};
 use super::{fused, names_of, read_shape};
@@ -11,6 +11,8 @@ use std::path::Path;
 
 /// A quantized tensor's scales have its name with this suffix.
 pub(super) const SCALES: &str = ".scales";
+/// The rows that are fetched from memory together, if there are gaps between them.
+const PREFETCHED: usize = 32;
 
 /// A language model's weights, which are read by their offsets in the engine's order.
 pub struct MappedModel {
@@ -111,17 +113,39 @@ impl MappedModel {
     /// Widens the parameters from `start` on.
     pub(crate) fn read(&self, mut start: usize, mut into: &mut [f32]) {
         while !into.is_empty() {
-            let Stored { tensor, place, format, .. } = self.holding(start);
-            let (own, behind) = into.split_at_mut((tensor.range().end - start).min(into.len()));
-            let (bytes, skipped) = (self.files.bytes(place), start - tensor.offset);
-            match format {
-                Format::Floats(dtype) => widen(*dtype, &bytes[skipped * dtype.bitsize() / 8..], own),
-                Format::Quantized(codes, scales) => {
-                    codes.decode(bytes, self.files.bytes(scales), skipped, own)
-                }
-            }
+            let stored = self.holding(start);
+            let (own, behind) = into.split_at_mut((stored.tensor.range().end - start).min(into.len()));
+            self.bytes_of(stored).widen(start - stored.tensor.offset, own);
             assert!(!own.is_empty(), "parameters beyond the model");
             (start, into) = (start + own.len(), behind);
+        }
+    }
+
+    /// Widens rows of `columns` parameters that are `stride` apart.
+    pub(crate) fn read_rows(&self, start: usize, stride: usize, columns: usize, into: &mut [f32]) {
+        if columns == stride {
+            return self.read(start, into);
+        }
+        let groups = (start..).step_by(PREFETCHED * stride).zip(into.chunks_mut(PREFETCHED * columns));
+        for (first, into) in groups {
+            let stored = self.holding(first);
+            let (bytes, within) = (self.bytes_of(stored), stored.tensor.range());
+            let rows = (first..).step_by(stride).take(into.len() / columns);
+            bytes.prefetch(rows.clone().map(|row| row - within.start), columns);
+            for (row, into) in rows.zip(into.chunks_exact_mut(columns)) {
+                match row + columns <= within.end {
+                    true => bytes.widen(row - within.start, into),
+                    false => self.read(row, into),
+                }
+            }
+        }
+    }
+
+    fn bytes_of(&self, stored: &Stored) -> Encoded<'_> {
+        let bytes = self.files.bytes(&stored.place);
+        match &stored.format {
+            Format::Floats(dtype) => Encoded::Floats(*dtype, bytes),
+            Format::Quantized(codes, scales) => Encoded::Quantized(*codes, bytes, self.files.bytes(scales)),
         }
     }
 

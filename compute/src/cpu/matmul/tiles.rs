@@ -51,15 +51,11 @@ pub(super) fn columns(matrix: Matrix<'_>, first: usize, count: usize) -> Matrix<
 
 /// The matrix in f32, with the same orientation. It is copied only if it is mapped.
 pub(super) fn widen<'a>(matrix: Matrix<'a>, into: &'a mut Buffer) -> Matrix<'a> {
-    if let Data::Floats(_) = matrix.data {
-        return matrix;
-    }
+    let Data::Mapped(model, start) = matrix.data else { return matrix };
     if matrix.column_stride != 1 {
         return widen(matrix.transposed(), into).transposed();
     }
     let into = into.at_least(matrix.rows * matrix.columns);
-    for (row, into) in into.chunks_exact_mut(matrix.columns).enumerate() {
-        matrix.copy_row(row, into);
-    }
+    model.read_rows(start, matrix.row_stride, matrix.columns, into);
     Matrix::new(into, matrix.rows, matrix.columns, matrix.columns)
 }
