@@ -4,6 +4,7 @@ import argparse
 import json
 import os
 import re
+import signal
 import subprocess
 import tempfile
 import threading
@@ -20,7 +21,8 @@ def cpu_seconds(process: int) -> float:
 
 
 def gigabytes(process: int, field: str) -> float:
-    return int(re.findall(rf"{field}:\s*(\d+)", Path(f"/proc/{process}/status").read_text())[0]) * 1024 / 1e9
+    """Zero once the process has exited."""
+    return sum(map(int, re.findall(rf"{field}:\s*(\d+)", Path(f"/proc/{process}/status").read_text()))) * 1024 / 1e9
 
 
 def on_disk(folder: str) -> float:
@@ -64,7 +66,7 @@ def main() -> None:
         new = ["driftless", "--json", f"--dir={folder}", "new", "memory", *options, *NODE]
         new.append(f"--peers={2 if args.partner else 1}")
         with subprocess.Popen(new, stdout=subprocess.PIPE, stderr=notes) as creator:
-            marks = []
+            marks, is_stopping = [], False
             # Unlike a mapped base model, anonymous memory cannot be taken back by the system.
             with (
                 sampled(lambda: gigabytes(creator.pid, "RssAnon")) as anonymous,
@@ -76,12 +78,13 @@ def main() -> None:
                         raise SystemExit(event["text"])
                     if event["event"] == "founded" and args.partner:
                         partners.enter_context(partner(event["invitation"], args.partner))
-                    if event["event"] == "trained":
+                    if event["event"] == "trained" and not is_stopping:
                         marks.append((event["step"], event["at"], cpu_seconds(creator.pid)))
-                        if len(marks) > 1 and event["step"] >= args.steps:
-                            break
-            peak = gigabytes(creator.pid, "VmHWM")
-            creator.kill()
+                        is_stopping = len(marks) > 1 and event["step"] >= args.steps
+                        if is_stopping:
+                            # It writes a checkpoint first.
+                            os.kill(creator.pid, signal.SIGTERM)
+            peak = os.wait4(creator.pid, 0)[2].ru_maxrss * 1024 / 1e9
         notes.seek(0)
         planned, planned_disk = re.findall(r"needs (\S+ \S+) of memory and (\S+ \S+) of disk", notes.read())[0]
     steps, seconds, cpu = (last - first for first, last in zip(marks[0], marks[-1], strict=True))
