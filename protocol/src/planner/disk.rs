@@ -1,14 +1,14 @@
 //! Estimates a peer's disk use: snapshots, contributions since the older one, the chain, checkpoints.
 //!
 //! After a snapshot is superseded, it is kept for four times its download time at the session's minimum
-//! bandwidth (`session/follow/snapshots.rs`); how often one is written follows from the bytes that may
-//! be written in a day (`session/follow/writes.rs`). The dataset, and contributions kept with
-//! `--keep-history`, are not counted.
+//! bandwidth, or until too many contributions have arrived (`session/follow/snapshots.rs`); how often one is
+//! written follows from the bytes that may be written in a day (`session/machines/writes.rs`). The dataset, and
+//! contributions kept with `--keep-history`, are not counted.
 
 use super::memory::{CHECKPOINTS_IN_FILES, moments};
 use super::{Circumstances, Pace, Role, control};
 use crate::agreed::manifest::Manifest;
-use crate::session::follow::writes::most_between_snapshots;
+use crate::session::follow::writes::{most_after_replacement, most_between_snapshots};
 
 /// A node keeps its two latest checkpoints, but only the latest if that has this many bytes or more.
 pub const LARGE_CHECKPOINT: u64 = 1 << 30;
@@ -68,10 +68,14 @@ pub(super) fn disk(
     let a_day = written * DAY / height;
     let budget = around.writes_per_day as f64;
     let share = (budget - a_day).clamp(budget / 5.0, budget * 0.6) / 3.0;
-    let until_full = most_between_snapshots(snapshot as u64) as f64 / kept_per_slot * height;
-    let apart = (f64::from(manifest.snapshot_every) * height).max((snapshot / share * DAY).min(until_full));
-    let download = snapshot / manifest.slowest_link as f64;
-    let kept = (1.0 + 4.0 * download / apart).clamp(SNAPSHOTS.0, SNAPSHOTS.1);
+    let time_of = |contributions: u64| contributions as f64 / kept_per_slot * height;
+    let occasions = f64::from(manifest.snapshot_every) * height;
+    let until_full = (time_of(most_between_snapshots(snapshot as u64)) / occasions).floor() * occasions;
+    let apart = occasions.max((snapshot / share * DAY).min(until_full));
+    // `new` raises the minimum bandwidth only as far as it must, however fast the planned links are.
+    let download = snapshot / manifest.slowest_link.min(Manifest::USUAL_SLOWEST_LINK) as f64;
+    let grace = (4.0 * download).min(time_of(most_after_replacement(snapshot as u64)));
+    let kept = (1.0 + (grace / apart).ceil()).clamp(SNAPSHOTS.0, SNAPSHOTS.1);
     // A session without a token limit runs on after its learning rate schedule.
     let slots = if manifest.stop_at.is_some() { slots } else { f64::INFINITY };
     let heights = (kept * apart / height).min(slots);

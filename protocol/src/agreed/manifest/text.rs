@@ -11,6 +11,9 @@ use crate::basics::identity::PeerKey;
 use crate::basics::time::Span;
 
 impl Manifest {
+    /// 1 Mbit/s.
+    pub(crate) const USUAL_SLOWEST_LINK: u64 = 125_000;
+
     /// Reads and checks a manifest. An unknown field is refused, with the nearest known name.
     pub fn from_toml(text: &str) -> Result<Manifest, ManifestError> {
         if text.len() > Manifest::MAX_BYTES {
@@ -163,9 +166,8 @@ pub(super) fn snapshot_every() -> u32 {
     16
 }
 
-/// 1 Mbit/s.
 pub(super) fn slowest_link() -> u64 {
-    125_000
+    Manifest::USUAL_SLOWEST_LINK
 }
 
 pub(super) fn five_percent() -> f32 {

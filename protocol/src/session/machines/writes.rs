@@ -12,10 +12,16 @@ const WINDOW: Span = Span::seconds(2 * 24 * 3600);
 /// Over less, a burst would be taken for a rate.
 const AT_LEAST: Span = Span::seconds(3600);
 
-/// The bytes of contributions after which a snapshot of this size is written whatever the budget. Contributions stay on
-/// disk until a snapshot replaces them, so this bounds the disk space, at the price of up to half as many writes again.
+/// The most bytes of contributions between two snapshots of this size, whatever the budget. Contributions stay on
+/// disk until a snapshot replaces them, so this bounds the disk space, at the price of about half as many writes again.
 pub(crate) fn most_between_snapshots(snapshot: u64) -> u64 {
     snapshot.saturating_mul(2).max(16_000_000_000)
+}
+
+/// The bytes of contributions after which a replaced snapshot of this size is deleted. A peer that downloads faster than
+/// contributions arrive has fetched it and the contributions up to its successor by then. A slower one can never catch up.
+pub(crate) fn most_after_replacement(snapshot: u64) -> u64 {
+    (most_between_snapshots(snapshot) / 2).saturating_mul(3)
 }
 
 /// The writes of one session.
@@ -67,9 +73,11 @@ impl Writes {
         self.backlog = self.backlog.saturating_add(bytes);
     }
 
-    /// Whether a snapshot of `bytes` bytes is due at the `number`-th occasion.
-    pub(crate) fn wants_snapshot(&self, now: Time, number: u64, bytes: u64) -> bool {
-        self.snapshots.is_due_at(now, number) || self.backlog >= most_between_snapshots(bytes)
+    /// Whether a snapshot of `bytes` bytes is due at the `number`-th occasion. Until the next one, `ahead` bytes of
+    /// contributions are expected.
+    pub(crate) fn wants_snapshot(&self, now: Time, number: u64, bytes: u64, ahead: u64) -> bool {
+        self.snapshots.is_due_at(now, number)
+            || self.backlog.saturating_add(ahead) > most_between_snapshots(bytes)
     }
 
     pub(crate) fn wrote_snapshot(&mut self, now: Time, bytes: u64) {
@@ -130,7 +138,9 @@ mod tests {
             bytes += peers * model / fragments;
             warned |= writes.excess(now).is_some();
             writes.keep(peers * model / fragments);
-            if height % 16 == 0 && writes.wants_snapshot(now, height / 16, outer) {
+            if height % 16 == 0
+                && writes.wants_snapshot(now, height / 16, outer, 16 * peers * model / fragments)
+            {
                 writes.wrote_snapshot(now, outer);
                 bytes += outer;
             }
@@ -163,7 +173,10 @@ mod tests {
                 let now = Time(Span::seconds(60 * minute).0);
                 writes.contributed(now, GB);
                 writes.keep(GB);
-                writes.wants_snapshot(now, *minute, size).then(|| writes.wrote_snapshot(now, size)).is_some()
+                writes
+                    .wants_snapshot(now, *minute, size, GB)
+                    .then(|| writes.wrote_snapshot(now, size))
+                    .is_some()
             });
             assert_eq!(written.collect::<Vec<_>>(), expected);
         }

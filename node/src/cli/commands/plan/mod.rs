@@ -305,7 +305,7 @@ fn manifest(
     };
     let lines = [Some(options.up), Some(options.down), options.voter_up, options.voter_down];
     let slowest = lines.into_iter().flatten().filter_map(Rate::limit).min();
-    // The session admits no slower links than these, which determines how much it keeps for joining peers.
+    // The session need not admit slower links than these.
     let slowest_link = slowest.unwrap_or(manifest.slowest_link);
     let manifest = Manifest { name: "plan".into(), slowest_link, ..manifest };
     manifest.check().map_err(|error| wrong(&error))?;
