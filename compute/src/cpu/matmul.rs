@@ -1,4 +1,4 @@
-//! Matrix products: a bounds-checked wrapper around the `gemm` crate.
+//! Matrix products: a bounds-checked wrapper around the `gemm-f32` crate.
 
 pub(super) mod bf16;
 mod tiles;
@@ -7,7 +7,8 @@ use super::transpose::transpose;
 use super::{Buffer, tasks};
 use crate::ending;
 use crate::huggingface::MappedModel;
-use gemm::{Parallelism, gemm};
+use gemm_common::Parallelism;
+use gemm_f32::gemm::f32::get_gemm_fn;
 use std::cell::RefCell;
 use std::marker::PhantomData;
 use std::ops::RangeInclusive;
@@ -222,17 +223,23 @@ impl<'a> Target<'a> {
         {
             return self.multiply_transposes(scale, a, b.transposed());
         }
+        // The kernel wants a column-major target, so it computes the transpose, b^T a^T. With a stride of 1 either order is
+        // column-major, and the target is passed as it is.
+        let (a, b, row_stride, column_stride) = match self.stride {
+            0 | 1 => (a, b, self.stride, 1),
+            stride => (b.transposed(), a.transposed(), 1, stride),
+        };
         // SAFETY: the assertions here, in `Target::new` and in `Matrix::new` keep every element of the three views inside
         // its slice (strides are not negative). The target is borrowed exclusively, so it overlaps neither operand, and its
-        // elements are distinct. `gemm` reads and writes nothing else.
+        // elements are distinct. The kernel reads and writes nothing else.
         unsafe {
-            gemm::<f32>(
+            get_gemm_fn()(
                 a.rows,
                 b.columns,
                 a.columns,
                 self.start,
-                1,
-                self.stride as isize,
+                column_stride as isize,
+                row_stride as isize,
                 write == Write::Add,
                 a.floats().as_ptr(),
                 a.column_stride as isize,
