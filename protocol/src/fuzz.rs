@@ -43,11 +43,11 @@ pub fn invitations(data: &[u8]) {
 /// Manifests are parsed and checked, in their binary form and as TOML, without a panic.
 pub fn manifests(data: &[u8]) {
     static VALID: LazyLock<[(Vec<u8>, String); 3]> = LazyLock::new(|| {
-        ["mlp:4-4-2", "gpt:tiny", "llama:tiny"].map(|model| {
+        [("mlp:4-4-2", 4), ("gpt:tiny", 7), ("llama:tiny", 6)].map(|(model, rules)| {
             let committee = Committee::Steward { key: PeerKey([1; 32]) };
             let data = Data::Private { max_tokens_per_slot: 1 << 20 };
             let manifest = Manifest::preset(model).expect("a preset").manifest(committee, data);
-            let manifest = Manifest { name: "fuzz".into(), ..manifest };
+            let manifest = Manifest { name: "fuzz".into(), rules, ..manifest };
             (wire::encode(&manifest), manifest.to_toml().expect("a valid manifest"))
         })
     });

@@ -38,3 +38,25 @@ impl crate::session::Session {
         self.priorities()
     }
 }
+
+impl crate::agreed::manifest::Manifest {
+    /// The former way to ask for `features().hashed_split`.
+    #[doc(hidden)]
+    pub fn has_hashed_split(&self) -> bool {
+        self.features().hashed_split
+    }
+}
+
+impl crate::agreed::charter::Charter {
+    /// The former way to ask for `features.early_stopping`.
+    #[doc(hidden)]
+    pub fn stops_early(&self) -> bool {
+        self.features.early_stopping
+    }
+
+    /// The former way to ask for `features.round_keys`.
+    #[doc(hidden)]
+    pub fn has_round_keys(&self) -> bool {
+        self.features.round_keys
+    }
+}

@@ -23,13 +23,13 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// The reading of the functions that take none.
+    /// What the functions without a `Reading` parameter use.
     pub(crate) const RULES_5: Reading = Reading { dialect: Dialect::Rules5, sheet: None };
 
     /// How a session reads files.
     #[must_use]
     pub fn of(manifest: &Manifest, sheet: Option<&str>) -> Reading {
-        let dialect = if manifest.has_hashed_split() { Dialect::Rules6 } else { Dialect::Rules5 };
+        let dialect = if manifest.features().normalized_cells { Dialect::Rules6 } else { Dialect::Rules5 };
         Reading { dialect, sheet: sheet.map(str::to_owned) }
     }
 }

@@ -62,7 +62,7 @@ impl Budget {
         Err(PrivacyError::Unit(match manifest {
             _ if manifest.data.schema().is_none() => "is for tables, and this session trains on other data",
             _ if !manifest.data.is_private() => "needs a session with --private; this one shares its table",
-            _ if !manifest.has_hashed_split() => {
+            _ if !manifest.features().record_privacy => {
                 "needs rules 6, and this session was created by an earlier release"
             }
             _ if manifest.method.one_byte().is_some() => "does not work with spsa and fzoo",

@@ -91,10 +91,10 @@ impl Requirements {
         if self.secure_aggregation && !charter.is_masked() {
             return unmet("--require-secure-aggregation", "other peers see each site's update".into());
         }
-        if self.secure_aggregation && rules < STRICT_RULES {
+        if self.secure_aggregation && !charter.features.round_keys {
             let reason = format!(
                 "it uses rules {rules}, under which a dishonest coordinator can recover a single update. Ask its creator for a \
-                 new session, with rules {STRICT_RULES}"
+                 new session, with rules {STRICT_RULES} or higher"
             );
             return unmet("--require-secure-aggregation", reason);
         }

@@ -188,6 +188,14 @@ pub enum StoreError {
         /// The cause.
         source: io::Error,
     },
+    /// A snapshot is intact, but only a later release can read it.
+    #[error("{}: {reason}", file.display())]
+    NeedsUpdate {
+        /// The snapshot's file.
+        file: PathBuf,
+        /// The extension and the version that it needs.
+        reason: String,
+    },
 }
 
 impl StoreError {

@@ -33,6 +33,7 @@ pub fn newest_snapshot(folder: &SessionFolder, charter: &Charter) -> Result<Opti
                 return Err(StoreError::corrupt(&path, reason));
             }
             Ok(snapshot) => return Ok(Some(snapshot)),
+            Err(error @ StoreError::NeedsUpdate { .. }) => return Err(error),
             Err(error) => failed = failed.or(Some(error)),
         }
     }

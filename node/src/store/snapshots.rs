@@ -94,7 +94,7 @@ impl Snapshots {
             let listing = match read_listing(&path, shape.session, height) {
                 Ok(listing) => listing,
                 Err(error) => {
-                    warnings.push(Warning::Snapshot { height, error: unless_io(error)? });
+                    warnings.push(Warning::Snapshot { height, error: only_damage(error)? });
                     continue;
                 }
             };
@@ -107,7 +107,7 @@ impl Snapshots {
                         if let StoreError::CorruptBlob { root, .. } = &error {
                             snapshots.pages.remove(root)?;
                         }
-                        warnings.push(Warning::Snapshot { height, error: unless_io(error)? });
+                        warnings.push(Warning::Snapshot { height, error: only_damage(error)? });
                         continue;
                     }
                 }
@@ -130,7 +130,7 @@ impl Snapshots {
                     if let StoreError::CorruptBlob { root, .. } = &error {
                         self.pages.remove(root)?;
                     }
-                    let error = unless_io(error)?;
+                    let error = only_damage(error)?;
                     tracing::warn!(height, %error, "a snapshot cannot be used");
                 }
             }
@@ -242,7 +242,7 @@ fn read_offer(path: &Path, session: Hash) -> Result<Option<SnapshotOffer>, Store
     match offer {
         Ok(offer) => Ok(Some(offer)),
         Err(error) => {
-            let error = unless_io(error)?;
+            let error = only_damage(error)?;
             tracing::warn!(%error, "restarting an interrupted snapshot download");
             Ok(None)
         }
@@ -271,7 +271,12 @@ pub(super) fn assemble(
     mut read: impl FnMut(&Hash) -> Result<Vec<u8>, StoreError>,
 ) -> Result<Snapshot, StoreError> {
     let corrupt = |reason: String| StoreError::corrupt(path, reason);
-    let control = ControlPage::from_bytes(&listing.control).map_err(|error| corrupt(error.to_string()))?;
+    let control = ControlPage::from_bytes(&listing.control).map_err(|error| match error {
+        wire::WireError::NeedsUpdate { reason, .. } => {
+            StoreError::NeedsUpdate { file: path.to_owned(), reason }
+        }
+        error => corrupt(error.to_string()),
+    })?;
     let mut failed = None;
     let page = |root: Hash, values: usize| match read(&root) {
         Ok(bytes) => Page::from_bytes(root, &bytes, values),
@@ -292,10 +297,10 @@ pub(super) fn assemble(
     }
 }
 
-/// Damage can be survived by falling back to an older snapshot, but an I/O error cannot.
-fn unless_io(error: StoreError) -> Result<Box<StoreError>, StoreError> {
+/// Damage can be survived by falling back to an older snapshot, but an I/O error or a later release's state cannot.
+fn only_damage(error: StoreError) -> Result<Box<StoreError>, StoreError> {
     match error {
-        StoreError::Io { .. } | StoreError::Full { .. } => Err(error),
+        StoreError::Io { .. } | StoreError::Full { .. } | StoreError::NeedsUpdate { .. } => Err(error),
         damage => Ok(Box::new(damage)),
     }
 }

@@ -14,8 +14,7 @@ use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{
-    Admission, DataFile, Held, Manifest, ManifestError, Origin, Pacing, Parent, Preset, STRICT_RULES,
-    SignedManifest,
+    Admission, DataFile, Held, Manifest, ManifestError, Origin, Pacing, Parent, Preset, SignedManifest,
 };
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::Signer;
@@ -150,6 +149,16 @@ pub fn read_parent(
 
 /// Builds and signs the manifest of a session that continues from `parent`.
 pub fn found_on(parent: &Offline, options: &Wishes, creator: &Signer) -> Result<Founding, SuccessionError> {
+    create_successor(parent, options, None, creator)
+}
+
+/// [`found_on`] under the requested `rules`, or else under the newest that can read the parent's dataset.
+pub(crate) fn create_successor(
+    parent: &Offline,
+    options: &Wishes,
+    rules: Option<u32>,
+    creator: &Signer,
+) -> Result<Founding, SuccessionError> {
     let session = parent.charter.session;
     let terms = &parent.charter.manifest;
     if options.model.is_some_and(|model| model != terms.model) {
@@ -168,7 +177,7 @@ pub fn found_on(parent: &Offline, options: &Wishes, creator: &Signer) -> Result<
         training: terms.training.clone(),
     })?;
     let clip = terms.clip.or(clip_for(&options.committee, options.admission, &method));
-    let manifest = Manifest {
+    let mut manifest = Manifest {
         name: options.name.clone(),
         method,
         training,
@@ -178,15 +187,16 @@ pub fn found_on(parent: &Offline, options: &Wishes, creator: &Signer) -> Result<
         pacing: options.pacing.unwrap_or(terms.pacing),
         stop_at: stop_at(session, terms, options, origin.tokens)?,
         clip,
-        origin: Origin::Session(origin)
-            .with_files(terms.origin.companions().cloned(), terms.origin.base().cloned()),
         ..terms.clone()
     };
+    let (companions, base) = (terms.origin.companions().cloned(), terms.origin.base().cloned());
+    manifest.set_origin(Origin::Session(origin).with_files(companions, base));
     refuse_open_median(&manifest)?;
     // The rules also determine how the dataset is stored and how a table is split, which is inherited.
-    let inherited = if terms.rules >= STRICT_RULES && terms.model.is_of_texts() { STRICT_RULES } else { 0 };
-    let rules = if terms.data.schema().is_some() { terms.rules } else { rules_for(&manifest).max(inherited) };
-    let manifest = Manifest { rules, ..manifest };
+    if terms.data.schema().is_none() && !parent.charter.features.token_datasets {
+        manifest.rules = rules_for(&manifest);
+    }
+    let manifest = manifest.with_rules(rules)?;
     let control = Charter::new(manifest.clone())?.genesis_control();
     let genesis = State { control: control.into(), ..parent.state.clone().without_estimates() }.digest();
     Ok(Founding { manifest: SignedManifest::seal(Manifest { genesis, ..manifest }, creator)?, files })

@@ -6,14 +6,10 @@ use std::collections::BTreeMap;
 use super::block::Slot;
 use super::cache::Cache;
 use super::coordination::Coordination;
-use super::manifest::{
-    Admission, DataFile, Held, Manifest, ManifestError, Pacing, STRICT_RULES, TABLE_RULES,
-};
-use super::membership::{ControlPage, Federation, LeaseRules};
+use super::manifest::{Admission, DataFile, Features, Held, Manifest, ManifestError, Pacing};
+use super::membership::{ControlPage, LeaseRules};
 use super::state::{Array, Page, PageError, Shape, State};
 use crate::basics::identity::{Hash, PeerKey};
-use crate::basics::wire::Tail;
-use crate::method::codec::Codec;
 use crate::method::masking;
 use crate::method::one_byte::Opening;
 use crate::model::Model;
@@ -31,6 +27,9 @@ pub struct Charter {
     pub layout: Layout,
     /// Number of values of each fragment.
     pub lengths: Vec<usize>,
+    /// What the session does under its rules.
+    #[doc(hidden)]
+    pub features: Features,
     pub(crate) cache: Cache,
 }
 
@@ -40,7 +39,8 @@ impl Charter {
         manifest.check()?;
         let layout = manifest.layout();
         let lengths = layout.fragments.iter().map(|fragment| fragment.len as usize).collect();
-        Ok(Charter { session: manifest.id(), manifest, layout, lengths, cache: Cache::default() })
+        let (session, features) = (manifest.id(), manifest.features());
+        Ok(Charter { session, manifest, layout, lengths, features, cache: Cache::default() })
     }
 
     /// The genesis state of a session that starts from random parameters.
@@ -117,6 +117,9 @@ impl Charter {
         let streams = self.manifest.method.streams();
         let mut control =
             ControlPage::genesis_after(done, streams, self.founding_seats(), self.lease_rules());
+        if self.features.extensions {
+            control.use_extension_list();
+        }
         if let Some(creator) = self.token_issuer() {
             control.set_group_size(creator, self.creator_group_size(), self.lease_rules());
         }
@@ -126,8 +129,8 @@ impl Charter {
             let first_members = control.members.iter().map(|member| member.key);
             first_members.for_each(|key| coordination.schedule.join(&method.rules(), 0.0, key, 0));
         }
-        let federation = Federation { coordination: Some(coordination), ..Federation::default() };
-        ControlPage { federation: Tail(Some(federation)), ..control }
+        control.federation.get_or_insert_default().coordination = Some(coordination);
+        control
     }
 
     /// The number of ranks that the session's creator may train with.
@@ -182,17 +185,6 @@ impl Charter {
         self.has_begun(control) && !control.has_converged()
     }
 
-    /// Whether training stops when the validation loss no longer improves: on a table, under rules 6, without an end.
-    #[doc(hidden)]
-    pub fn stops_early(&self) -> bool {
-        self.manifest.has_hashed_split() && self.manifest.stop_at.is_none()
-    }
-
-    /// Whether members may declare their noise.
-    pub(crate) fn takes_declarations(&self) -> bool {
-        self.manifest.rules >= STRICT_RULES
-    }
-
     /// Whether tokens are counted per round, so that more sites do not end the session sooner.
     pub fn counts_rounds(&self) -> bool {
         self.manifest.data.houses().is_some() || self.manifest.method.fedcompass().is_some()
@@ -228,23 +220,12 @@ impl Charter {
 
     /// Whether only members and invited peers may receive the session's messages and data.
     pub fn is_closed(&self) -> bool {
-        self.manifest.rules >= TABLE_RULES && self.manifest.is_for_members()
+        self.features.closed
     }
 
     /// Whether the session uses secure aggregation, which reveals only the sum of the contributions.
     pub fn is_masked(&self) -> bool {
-        self.manifest.method.codec() == Some(Codec::Masked)
-    }
-
-    /// Whether secure aggregation uses a roster and fresh keys in every round.
-    #[doc(hidden)]
-    pub fn has_round_keys(&self) -> bool {
-        self.is_masked() && self.manifest.rules >= STRICT_RULES
-    }
-
-    /// Whether contributions are clipped by chunk, and members that fail the voters' spot checks are banned.
-    pub(crate) fn screens_contributions(&self) -> bool {
-        self.manifest.rules >= STRICT_RULES && self.manifest.averages_unknown_members()
+        self.manifest.is_masked()
     }
 
     /// The length of each piece of a stream's results, and of all its pieces; zeros if the mean is not encoded.

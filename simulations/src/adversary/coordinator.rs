@@ -134,7 +134,7 @@ impl Coordinator {
     /// Takes the open round as far as the contributions, as an honest coordinator would.
     pub(super) fn collect(&mut self, chain: &mut Chain) -> Result<(), Invalid> {
         let (slot, mut sites) = (chain.slot(), chain.members());
-        if self.charter.has_round_keys() {
+        if self.charter.features.round_keys {
             for own in &self.own {
                 let key = RoundKey { slot, key: round_secret(own, slot).key() };
                 self.round_keys.insert((slot, own.key()), own.seal(Domain::RoundKey, self.scope(), key));

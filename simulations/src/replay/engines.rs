@@ -1,7 +1,7 @@
 //! Creates the engines for replaying a recorded session, and rejects sessions that cannot be replayed.
 
 use driftless_compute::shards::Index;
-use driftless_protocol::agreed::manifest::{Origin, Pacing};
+use driftless_protocol::agreed::manifest::Pacing;
 
 use super::ReplayError;
 use crate::engine::CpuEngine;
@@ -42,7 +42,7 @@ impl Engines<'_> {
         if manifest.origin.parent().is_some() {
             return no("it starts from another session's state");
         }
-        if manifest.origin != Origin::Seed {
+        if !manifest.origin.is_seed() {
             return no("it starts from an imported model");
         }
         if manifest.tokenizer.is_some() {

@@ -212,7 +212,7 @@ impl Loaded {
         if let Weights::Frozen(weights) = &self.task.weights {
             let bytes: Vec<u8> = weights.iter().flat_map(|weight| weight.to_le_bytes()).collect();
             let base = DataFile { name: "base".into(), length: bytes.len() as u64, root: Hash::of(&bytes) };
-            manifest.origin = Origin::Seed.with_files(None, Some(base));
+            manifest.set_origin(Origin::Seed.with_files(None, Some(base)));
         }
         Ok(())
     }
@@ -223,7 +223,7 @@ impl Loaded {
             let charter = Charter::new(manifest.clone()).map_err(of("session"))?;
             let genesis = self.task.genesis(&charter).map_err(of("from"))?;
             let pages = genesis.arrays[0].iter().flat_map(|array| array.pages());
-            manifest.origin = Origin::Imported(pages.map(|page| page.hash()).collect());
+            manifest.set_origin(Origin::Imported(pages.map(|page| page.hash()).collect()));
         }
         Ok(())
     }

@@ -38,7 +38,7 @@ fn every_mutant_is_caught_and_a_finding_is_made_small() {
     let mut wrong = Vec::new();
     quietly();
     for (mutant, seed, by) in CAUGHT {
-        let draw = Draw::new(seed);
+        let draw = Draw::with_oldest_rules(seed);
         Mutant::release(None);
         let whole = try_out(&draw);
         Mutant::release(Some(mutant));
@@ -53,7 +53,7 @@ fn every_mutant_is_caught_and_a_finding_is_made_small() {
     // In a session whose voters are named: it takes 64 slots until any are elected.
     let (mutant, seed, by) = (Mutant::HalfDecides, 3, "quorum");
     Mutant::release(Some(mutant));
-    let draw = Draw::new(seed);
+    let draw = Draw::with_oldest_rules(seed);
     let (cut, finding) = shrink(&draw, try_out(&draw).expect_err("lives undetected"), &mut |_| {});
     let small = cut.of(&draw);
     assert_eq!(finding.by(), by);

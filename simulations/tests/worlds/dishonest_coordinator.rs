@@ -23,7 +23,7 @@ fn assert_refused(outcome: &Outcome, phrase: &str) {
 
 #[test]
 fn a_coordinator_that_follows_the_protocol_learns_only_sums() {
-    for rules in [5, 6] {
+    for rules in [5, 6, 7] {
         assert_eq!(completed(&run(Attack::None, rules, (2, 1), Sites::Default)), (0, 4));
         assert_eq!(completed(&run(Attack::None, rules, (3, 1), Sites::PinKeys)), (0, 6));
     }
@@ -31,7 +31,7 @@ fn a_coordinator_that_follows_the_protocol_learns_only_sums() {
 
 #[test]
 fn an_update_never_enters_a_second_sum() {
-    for rules in [5, 6] {
+    for rules in [5, 6, 7] {
         assert_eq!(completed(&run(Attack::RepeatSum, rules, (3, 1), Sites::RepeatUpdates)), (1, 6));
         assert_eq!(completed(&run(Attack::RepeatSum, rules, (3, 1), Sites::Default)), (0, 6));
     }

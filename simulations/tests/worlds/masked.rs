@@ -1,6 +1,6 @@
 //! Secure aggregation with honest peers that fail before, during and after each block of a round.
 
-use driftless_protocol::agreed::manifest::{Data, Pacing, STRICT_RULES, TABLE_RULES};
+use driftless_protocol::agreed::manifest::{Data, EXTENSIBLE_RULES, Pacing, STRICT_RULES, TABLE_RULES};
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::masking::MOST;
@@ -11,7 +11,7 @@ use driftless_sim::{PeerSetup, Setup, World};
 
 use crate::support::{at, closings, complete, has_event, report, until, world};
 
-const BOTH_RULES: [u32; 2] = [TABLE_RULES, STRICT_RULES];
+const ALL_RULES: [u32; 3] = [TABLE_RULES, STRICT_RULES, EXTENSIBLE_RULES];
 
 /// A coordinator and four other sites.
 fn setup(rules: u32, seed: u64, rounds: u64) -> Setup {
@@ -45,7 +45,7 @@ fn until_gathered(world: &mut World, sites: usize) {
 
 #[test]
 fn a_site_that_drops_out_loses_only_its_own_update() {
-    for (seed, rules) in (0..4).zip(BOTH_RULES.into_iter().cycle()) {
+    for (seed, rules) in (0..4).zip(ALL_RULES.into_iter().cycle()) {
         let mut world = world(setup(rules, seed, 12));
         until_gathered(&mut world, 5);
         let slot = world.certified().control.closed[0] as usize;
@@ -60,15 +60,15 @@ fn a_site_that_drops_out_loses_only_its_own_update() {
         assert!(done, "{}", report(&world));
         let sizes = sizes(&world);
         assert_eq!(sizes[slot], 5, "{sizes:?}");
-        // Under rules 6 the restart loses the coordinator's round key, and the three others are too few for that round.
-        assert_eq!(sizes[slot + 1], if rules == STRICT_RULES { 0 } else { 4 }, "{sizes:?}");
+        // From rules 6 on, the restart loses the coordinator's round key, and the three others are too few for that round.
+        assert_eq!(sizes[slot + 1], if rules >= STRICT_RULES { 0 } else { 4 }, "{sizes:?}");
         assert!(sizes[slot + 2..].iter().all(|size| *size == 4), "{sizes:?}");
     }
 }
 
 #[test]
 fn a_power_cut_at_any_moment_is_survived() {
-    for (seed, rules) in (0..16).zip(BOTH_RULES.into_iter().cycle()) {
+    for (seed, rules) in (0..16).zip(ALL_RULES.into_iter().cycle()) {
         let mut setup = setup(rules, seed, 10);
         for (peer, moment) in [(0, 2_000), (1 + seed as usize / 2 % 4, 3_500), (0, 9_000)] {
             let outputs = (seed * 5 + peer as u64) as u32 % 13;
@@ -81,7 +81,7 @@ fn a_power_cut_at_any_moment_is_survived() {
 
 #[test]
 fn a_sum_of_two_is_never_made() {
-    BOTH_RULES.into_iter().for_each(lose_three_of_five);
+    ALL_RULES.into_iter().for_each(lose_three_of_five);
 }
 
 fn lose_three_of_five(rules: u32) {
@@ -110,7 +110,7 @@ fn announced(world: &World, peer: usize) -> usize {
 /// Encoding an update is what spends a privacy budget.
 #[test]
 fn two_sites_wait_without_sending_and_resume_with_a_third() {
-    for (rules, leaves) in BOTH_RULES.into_iter().flat_map(|rules| [(rules, true), (rules, false)]) {
+    for (rules, leaves) in ALL_RULES.into_iter().flat_map(|rules| [(rules, true), (rules, false)]) {
         let mut setup = setup(rules, 2, 12);
         setup.peers.truncate(4);
         setup.peers[3].start = at(200_000);
@@ -186,7 +186,7 @@ fn random_simulations_finish_with_secure_aggregation() {
         {
             continue;
         }
-        mask(&mut draw.setup, BOTH_RULES[usize::from(tried % 3 > 0)]);
+        mask(&mut draw.setup, ALL_RULES[tried % 3]);
         assert_eq!(try_out(&draw), Ok(()), "seed {seed}");
         tried += 1;
     }

@@ -28,7 +28,7 @@ fn regression_seeds_finish() {
 #[test]
 fn no_peer_waits_for_a_slow_link_where_others_have_the_blob() {
     for seed in [1_117, 2_184] {
-        assert_eq!(try_out(&Draw::new(seed)), Ok(()), "seed {seed}");
+        assert_eq!(try_out(&Draw::with_oldest_rules(seed)), Ok(()), "seed {seed}");
     }
 }
 
@@ -56,6 +56,12 @@ fn every_kind_of_fault_occurs_in_some_simulations() {
         };
         assert!(draw.setup.faults.iter().all(over), "{:?}", draw.setup.faults);
     }
+}
+
+#[test]
+fn about_half_of_the_simulations_have_rules_7() {
+    let newest = (0..300).filter(|seed| Draw::new(*seed).setup.manifest.rules == 7).count();
+    assert!((120..=180).contains(&newest), "{newest}");
 }
 
 /// Two of five voters that are off for good stop them; everything else is left out.

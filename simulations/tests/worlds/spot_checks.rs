@@ -7,10 +7,10 @@ use driftless_sim::scenario::Scenario;
 use crate::support::{report, until};
 
 /// Honest voters, followed by contributors with these lies.
-fn session(voters: usize, lies: &[&str]) -> World {
+fn session(rules: u32, voters: usize, lies: &[&str]) -> World {
     let mut text = format!(
         "name = 'open'\nmodel = 'gpt:1-2-32-32'\nbatch = 4\ntokens = 200_000\nmethod = 'tern-loco'\nperiod = 10\n\
-         session.rules = 6\n[[peers]]\ncount = {voters}\nrole = 'voter'\nstep = '1s'\n"
+         session.rules = {rules}\n[[peers]]\ncount = {voters}\nrole = 'voter'\nstep = '1s'\n"
     );
     text.extend(
         lies.iter().map(|lie| format!("[[peers]]\nrole = 'contributor'\nstep = '1s'\nlie = '{lie}'\n")),
@@ -38,7 +38,7 @@ fn run_for(world: &mut World, slots: u32, bans: usize) {
 /// The simulator's own checker fails if an honest peer is banned.
 #[test]
 fn liars_are_banned_within_twenty_slots_and_the_chain_says_why() {
-    let mut world = session(5, &["zeros", "noise", "flipped"]);
+    let mut world = session(6, 5, &["zeros", "noise", "flipped"]);
     run_for(&mut world, 20, 3);
     let height = world.certified().control.height;
     assert!(until(&mut world, 3_600_000, |world| world.peers()[0].disk().blocks().contains_key(&height)));
@@ -50,14 +50,14 @@ fn liars_are_banned_within_twenty_slots_and_the_chain_says_why() {
 
 #[test]
 fn a_creator_bans_a_majority_of_zeros_long_before_it_could_earn_seats() {
-    let mut world = session(1, &["zeros"; 3]);
+    let mut world = session(7, 1, &["zeros"; 3]);
     run_for(&mut world, 40, 3);
     assert_eq!(world.certified().control.convicted.len(), 3, "{}", report(&world));
 }
 
 #[test]
 fn honest_members_are_always_counted_and_checks_take_a_twentieth_of_the_time() {
-    let mut world = session(4, &[]);
+    let mut world = session(7, 4, &[]);
     run_for(&mut world, 30, 1);
     assert!(
         world.decided().iter().flat_map(|decided| &decided.closed).all(|(_, counted)| counted.len() == 4)

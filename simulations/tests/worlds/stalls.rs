@@ -169,13 +169,13 @@ fn a_session_in_which_every_link_is_slow_counts_everybody() {
 /// One member of this simulation has a twentieth of the admitted uplink.
 #[test]
 fn world_2995_ends_in_time() {
-    assert_eq!(try_out(&Draw::new(2_995)), Ok(()));
+    assert_eq!(try_out(&Draw::with_oldest_rules(2_995)), Ok(()));
 }
 
 /// The slow member of this simulation mirrors updates, and its retry begins while a slot that skips it is still open.
 #[test]
 fn a_retry_does_not_delay_an_older_slot() {
-    assert_eq!(try_out(&Draw::new(1_159)), Ok(()));
+    assert_eq!(try_out(&Draw::with_oldest_rules(1_159)), Ok(()));
 }
 
 #[test]

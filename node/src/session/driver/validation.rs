@@ -159,7 +159,7 @@ impl Driver {
             .plateau
             .offer(&reports, newest.filter(|_| charter.manifest.data.is_private()).unwrap_or(0));
         let has_decayed = control.scheduled_tokens() >= charter.manifest.training.budget_tokens;
-        let has_converged = charter.stops_early() && has_decayed && validating.plateau.is_reached();
+        let has_converged = charter.features.early_stopping && has_decayed && validating.plateau.is_reached();
         validating.latest.retain(|site, _| *site == me || control.member(site).is_some());
         let pooled = Metrics::mean(reports.values())
             .map(|mean| Event::Validated { sites: reports.len(), metrics: mean.message() });

@@ -106,7 +106,7 @@ fn dataset(prepared: &Prepared) -> Result<(Data, Vec<std::path::PathBuf>), NodeE
 fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> Result<Trainer, NodeError> {
     let (manifest, store) = (&prepared.charter.manifest, &prepared.store);
     let (data, files) = dataset(prepared)?;
-    let validating = match (&data, manifest.data.schema().filter(|_| manifest.has_hashed_split())) {
+    let validating = match (&data, manifest.data.schema().filter(|_| prepared.charter.features.validation)) {
         (Data::Rows(table), Some(schema)) => {
             let validator =
                 Validator::new(&manifest.model, schema, table, SAMPLE).map_err(EngineSetupError::from)?;

@@ -3,12 +3,15 @@
 use std::fs;
 
 use driftless_protocol::Hash;
+use driftless_protocol::agreed::archive::Kind;
+use driftless_protocol::basics::wire;
 use driftless_protocol::session::event::Record;
 
 use super::fixture::*;
 use crate::store::chain::{Chain, ChainReader};
 use crate::store::disk::Disk;
-use crate::store::{SessionFolder, StoreError, Warning};
+use crate::store::snapshots::read_listing;
+use crate::store::{SessionFolder, StoreError, Warning, frame};
 
 /// A folder with one of everything, closed.
 fn filled(path: &std::path::Path) {
@@ -241,4 +244,18 @@ fn a_database_from_an_older_copy_is_noticed() {
     copy(&old, &dir.path().join("db/sled"));
     let error = open(dir.path()).unwrap_err();
     assert!(matches!(&error, StoreError::Journal { reason, .. } if reason.contains("missing")), "{error}");
+}
+
+#[test]
+fn a_snapshot_of_a_later_release_is_not_treated_as_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    filled(dir.path());
+    let path = dir.path().join("pages/00000002.snapshot");
+    let mut listing = read_listing(&path, session(), 2).unwrap();
+    // A list with one entry, `end`, of version 7.1.2.
+    listing.control.extend(b"\x02\x01\x03end\x07\x01\x02\x01\x01");
+    frame::write(&Disk::default(), &path, Kind::Snapshot, session(), 2, &wire::encode(&listing)).unwrap();
+    let Err(error) = open(dir.path()) else { panic!("the folder was opened") };
+    assert!(!error.is_corrupt() && error.to_string().contains("needs Driftless 7.1.2 or later"), "{error}");
+    assert!(path.is_file());
 }

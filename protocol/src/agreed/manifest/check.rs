@@ -2,15 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{
-    Data, DataFile, Manifest, ManifestError, Optimizer, Origin, Pacing, Parent, RULES, Rows, STRICT_RULES,
-    Training, origin,
-};
+use super::{Data, DataFile, Manifest, ManifestError, Optimizer, Pacing, Parent, Rows, Training, origin};
 use crate::agreed::committee::Committee;
 use crate::agreed::limits;
 use crate::agreed::state::page_count;
 use crate::basics::time::Span;
-use crate::method::codec::Codec;
 use crate::method::{Combine, Method, StreamingDiLoCo, masking};
 
 /// The largest count anywhere: TOML has signed integers, and sums of a few must not overflow.
@@ -116,33 +112,6 @@ impl Manifest {
         need(link, "slowest_link", self.slowest_link, "1 to 2^40 bytes per second")
     }
 
-    fn check_rules(&self) -> Result<(), ManifestError> {
-        let known = (RULES..=STRICT_RULES).contains(&self.rules);
-        need(known, "rules", self.rules, "4, 5 or 6: this release supports no others")?;
-        let oldest = self.oldest_rules();
-        let allowed = match oldest {
-            RULES => {
-                "4 for this configuration; 5 and 6 are for sessions with private data or for members only, and 6 also for \
-                 language models and for open sessions with a clip"
-            }
-            STRICT_RULES => {
-                "6 with an encoded mean, an external model, a group column, a named sheet or more than 8000 initial \
-                 pages, or when token rows are trained beside LoRA adapters"
-            }
-            _ => {
-                "5 with a table schema, fedcompass, secure aggregation, tern-loco or its codec, or a model that \
-                 brings its own settings; 6 is for tables, language models, open sessions with a clip, and sessions with private data or \
-                 for members only"
-            }
-        };
-        let closed = self.rules > oldest && (self.data.is_private() || self.is_for_members());
-        // A dataset may be stored as tokens, which only these rules know. The manifest does not say what its files hold.
-        let strict =
-            self.rules == STRICT_RULES && (self.model.is_of_texts() || self.averages_unknown_members());
-        let strict = strict || self.has_hashed_split();
-        need(self.rules == oldest || closed || strict, "rules", self.rules, allowed)
-    }
-
     fn check_model_and_method(&self) -> Result<(), ManifestError> {
         self.model.check()?;
         self.method.check()?;
@@ -175,7 +144,7 @@ impl Manifest {
 
     /// Secure aggregation reveals only the sum, so nothing may depend on individual updates.
     fn check_masks(&self) -> Result<(), ManifestError> {
-        if self.method.codec() != Some(Codec::Masked) {
+        if !self.is_masked() {
             return Ok(());
         }
         let method = match &self.method {
@@ -315,7 +284,7 @@ impl Manifest {
         need(is_adapted == has_base, "origin.model.base", has_base, which)?;
         let pages = self.origin.pages().len();
         match self.origin.parent() {
-            None if self.origin == Origin::Seed || is_adapted => {
+            None if self.origin.is_seed() || is_adapted => {
                 need(pages == 0, "origin.model.pages", pages, "empty when LoRA adapters are trained")
             }
             None => need(

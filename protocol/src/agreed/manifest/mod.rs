@@ -7,6 +7,10 @@
 //! | file | contents |
 //! |---|---|
 //! | `mod.rs` | the fields |
+//! | `extensions.rs` | the fields that rules 7 can add |
+//! | `rules.rs` | the versions of the rules, and which a configuration may have |
+//! | `features.rs` | what a session does under its rules |
+//! | `encoding.rs` | the order of the fields on the wire, and their defaults in TOML |
 //! | `data.rs` | the dataset, and which peers hold it |
 //! | `check.rs` | validation |
 //! | `external.rs` | validation for a model that another program trains |
@@ -18,9 +22,13 @@
 
 mod check;
 mod data;
+mod encoding;
+mod extensions;
 mod external;
+mod features;
 mod origin;
 mod preset;
+mod rules;
 mod schema;
 mod signed;
 #[cfg(test)]
@@ -42,86 +50,66 @@ use crate::method::{Clip, Combine, Method, MethodNumberError, Rules};
 use crate::model::layout::Layout;
 use crate::model::{Model, ModelError};
 
+#[doc(hidden)]
+pub use extensions::{Extended, Extensions};
+#[doc(hidden)]
+pub use features::Features;
 pub use origin::{Accompanied, Origin, Parent};
 pub use preset::Preset;
+pub use rules::{EXTENSIBLE_RULES, RULES, STRICT_RULES, TABLE_RULES};
 pub use schema::{Column, Gaps, Houses, Kind, Label, Rows, Scale, Schema, Target, Weight};
 pub use schema::{Gaps as MissingValues, Houses as Sites};
 pub use signed::SignedManifest;
 
-/// The version of the state transition rules that every release supports.
-pub const RULES: u32 = 4;
-/// The next version of the rules. [`Manifest::needed_rules`] lists the features that require it.
-pub const TABLE_RULES: u32 = 5;
-/// [`TABLE_RULES`] with the encoded mean, external models and stricter checks against dishonest members. New open sessions, those on
-/// tables and those with secure aggregation use these rules, and any session with private data or for members only may use them.
-pub const STRICT_RULES: u32 = 6;
-
 /// The configuration of a session.
-#[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(from = "encoding::TextForm", into = "encoding::TextForm")]
 pub struct Manifest {
     /// A human-readable name of 1 to 64 bytes.
     pub name: String,
     /// The version of the state transition rules.
-    #[serde(default = "text::rules")]
     pub rules: u32,
     /// The model to train.
     pub model: Model,
     /// The `tokenizer.json`; `None` for bytes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tokenizer: Option<DataFile>,
     /// The seed of the initial weights and of the sample order.
-    #[serde(with = "text::seed")]
     pub seed: [u8; 32],
     /// The digest of the genesis state, which the creator fills in.
-    #[serde(default)]
     pub genesis: Hash,
-    /// The source of the genesis state.
-    #[serde(default, skip_serializing_if = "Origin::is_seed")]
+    /// The source of the genesis state. Replace it with [`Manifest::set_origin`].
     pub origin: Origin,
     /// Standard deviation of the initial weights.
-    #[serde(default = "text::init_scale")]
     pub init_scale: f32,
     /// The distributed training method.
     pub method: Method,
     /// The hyperparameters of local training.
     pub training: Training,
     /// How many steps a slot has.
-    #[serde(default)]
     pub pacing: Pacing,
     /// The voters.
-    #[serde(with = "text::CommitteeForm")]
     pub committee: Committee,
     /// Which peers may join.
     pub admission: Admission,
     /// The dataset.
     pub data: Data,
     /// Counted tokens at which the session ends.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "field::count")]
     pub stop_at: Option<u64>,
     /// Bounds of a slot's deadline.
-    #[serde(default)]
     pub deadline: DeadlineBounds,
     /// An empty block is made when no slot closed for this long.
-    #[serde(with = "text::span", default = "text::heartbeat")]
     pub heartbeat: Span,
     /// The number of slots after which a lease expires.
-    #[serde(default = "text::max_lag")]
     pub max_lag: u32,
     /// The largest number of contributors selected per slot.
-    #[serde(default = "text::max_contributors")]
     pub max_contributors: u16,
     /// Heights between two snapshots.
-    #[serde(default = "text::snapshot_every")]
     pub snapshot_every: u32,
     /// Norm clipping of contributions; off if members are trusted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clip: Option<Clip>,
     /// The aggregation rule.
-    #[serde(default)]
     pub combine: Combine,
     /// The minimum bandwidth that a peer needs, in bytes per second.
-    #[serde(default = "text::slowest_link", deserialize_with = "field::speed")]
     pub slowest_link: u64,
 }
 
@@ -253,10 +241,7 @@ pub enum ManifestError {
     #[error("manifest: the file is not a Driftless manifest")]
     NotAManifest,
     /// A manifest of another format version.
-    #[error(
-        "manifest: it has format version {found}, but this release reads only version {}: update Driftless",
-        signed::FORMAT
-    )]
+    #[error("manifest: it has format version {found}, which this release cannot read: update Driftless")]
     Version {
         /// Its version.
         found: u8,
@@ -335,34 +320,9 @@ impl Manifest {
         if self.method.trains_on() { 64 } else { self.pacing.max_lag() }
     }
 
-    /// The lowest rules that a new session with this configuration gets.
-    pub fn needed_rules(&self) -> u32 {
-        if self.method.codec() == Some(Codec::Masked) { STRICT_RULES } else { self.oldest_rules() }
-    }
-
-    /// The lowest rules under which this configuration is valid.
-    fn oldest_rules(&self) -> u32 {
-        let is_new_model = matches!(self.model, Model::TokenRows(_) | Model::External(_));
-        let is_new_table =
-            self.data.sheet().is_some() || self.data.schema().is_some_and(Schema::has_columns_without_inputs);
-        if is_new_model || is_new_table || self.origin.is_large() || self.combine.encoding().is_some() {
-            return STRICT_RULES;
-        }
-        let described = self.data.schema().is_some() || matches!(self.model, Model::Dense(_));
-        let masked = self.method.codec() == Some(Codec::Masked);
-        let terms =
-            matches!(self.training.optimizer, Optimizer::FedProx { .. }) || self.combine.follows().is_some();
-        let federated = self.method.fedcompass().is_some() || masked || terms;
-        let accompanied = matches!(self.origin, Origin::Model(_)) || matches!(self.model, Model::Language(_));
-        let ternary = matches!(self.method, Method::TernLoCo(_))
-            || matches!(self.method.codec(), Some(Codec::Ternary(_)));
-        if described || federated || accompanied || ternary { TABLE_RULES } else { RULES }
-    }
-
-    /// Whether the dataset is a table that is read under rules 6, and split by the hashes of its rows.
-    #[doc(hidden)]
-    pub fn has_hashed_split(&self) -> bool {
-        self.rules >= STRICT_RULES && self.data.schema().is_some()
+    /// Whether the session uses secure aggregation.
+    pub(crate) fn is_masked(&self) -> bool {
+        self.method.codec() == Some(Codec::Masked)
     }
 
     /// Whether the session should be closed to non-members. Updates leak information about private data,
@@ -373,7 +333,7 @@ impl Manifest {
         self.admission != Admission::Open && (self.data.is_private() || !elected || self.model.is_external())
     }
 
-    /// Whether any key may contribute to a clipped mean. Under [`STRICT_RULES`], contributions to such a session are
+    /// Whether any key may contribute to a clipped mean. From [`STRICT_RULES`] on, contributions to such a session are
     /// clipped by chunk and spot-checked.
     #[doc(hidden)]
     pub fn averages_unknown_members(&self) -> bool {

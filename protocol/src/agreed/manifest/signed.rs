@@ -9,7 +9,9 @@ use crate::basics::identity::{Domain, Hash, PeerKey, Scope, Signed, Signer};
 use crate::basics::wire;
 
 const MAGIC: [u8; 4] = *b"DLMF";
-pub(super) const FORMAT: u8 = 2;
+const FORMAT: u8 = 2;
+/// The format of a manifest with a list of extensions. Releases before rules 7 answer it with a request to update.
+const EXTENSIBLE_FORMAT: u8 = 3;
 const HEADER: usize = MAGIC.len() + 1;
 
 /// A validated manifest with a verified signature. It cannot be constructed any other way.
@@ -36,12 +38,15 @@ impl SignedManifest {
             return Err(ManifestError::NotAManifest);
         }
         let (version, body) = rest.split_first().ok_or(ManifestError::NotAManifest)?;
-        if *version != FORMAT {
+        if ![FORMAT, EXTENSIBLE_FORMAT].contains(version) {
             return Err(ManifestError::Version { found: *version });
         }
         let limit = Manifest::MAX_SIGNED_BYTES - HEADER;
         let signed: Signed<Manifest> = wire::decode("manifest", body, limit)?;
         signed.content.check()?;
+        if *version != format_of(&signed.content) {
+            return Err(ManifestError::Version { found: *version });
+        }
         check_length(&signed.content, bytes.len())?;
         let id = signed.content.id();
         if !signed.holds(Domain::Manifest, scope(id)) {
@@ -60,7 +65,7 @@ impl SignedManifest {
     /// The bytes that [`SignedManifest::from_bytes`] opens.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
-        bytes.push(FORMAT);
+        bytes.push(format_of(self.manifest()));
         bytes.extend_from_slice(&wire::encode(&self.signed));
         bytes
     }
@@ -79,6 +84,10 @@ impl SignedManifest {
     pub fn founder(&self) -> PeerKey {
         self.signed.by
     }
+}
+
+fn format_of(manifest: &Manifest) -> u8 {
+    if manifest.features().extensions { EXTENSIBLE_FORMAT } else { FORMAT }
 }
 
 /// Every field may be within its bounds while many long ones are too much together.

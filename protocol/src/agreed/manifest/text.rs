@@ -21,6 +21,7 @@ impl Manifest {
             let too_long = format!("the TOML has {} bytes, but the limit is {limit}", text.len());
             return Err(ManifestError::Toml(too_long));
         }
+        extensions::check_known(text).map_err(ManifestError::Toml)?;
         let manifest: Manifest =
             toml::from_str(text).map_err(|error| ManifestError::Toml(explain(text, &error)))?;
         manifest.check()?;
@@ -118,6 +119,75 @@ pub mod span {
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Span, D::Error> {
         let text = String::deserialize(deserializer)?;
         crate::basics::quantity::span(&text).map_err(D::Error::custom)
+    }
+}
+
+/// Extensions as tables with a `value` and, optionally, the version that it `needs`.
+pub(super) mod extensions {
+    use std::collections::BTreeMap;
+
+    use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+
+    use super::super::Extensions;
+    use crate::basics::wire::extensions::{self, Extensible};
+
+    #[derive(Serialize, Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Entry {
+        needs: Option<String>,
+        value: toml::Value,
+    }
+
+    type Entries = BTreeMap<String, Entry>;
+
+    /// Looks for unknown extensions before the other fields are read, since those may depend on them.
+    pub(super) fn check_known(text: &str) -> Result<(), String> {
+        #[derive(Deserialize)]
+        struct Outline {
+            extensions: Entries,
+        }
+        let entries = toml::from_str(text).map(|outline: Outline| outline.extensions).unwrap_or_default();
+        check_entries(&entries)
+    }
+
+    fn check_entries(entries: &Entries) -> Result<(), String> {
+        let mut versions = Vec::new();
+        for (name, Entry { needs, .. }) in entries {
+            if let Some(needs) = needs {
+                versions.push((name.as_str(), needs.parse()?));
+            }
+        }
+        extensions::check_known::<Extensions>(versions.into_iter())
+    }
+
+    pub(in super::super) fn are_unused(extensions: &Extensions) -> bool {
+        *extensions == Extensions::default()
+    }
+
+    pub(in super::super) fn serialize<S: Serializer>(
+        extensions: &Extensions,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        // Going through text keeps the shortest digits of an f32.
+        let text = toml::to_string(extensions).map_err(ser::Error::custom)?;
+        let mut values: toml::Table = toml::from_str(&text).map_err(ser::Error::custom)?;
+        let mut extensions = extensions.clone();
+        let used = extensions.fields().into_iter().filter(|field| field.value.write().is_some());
+        serializer.collect_map(used.filter_map(|field| {
+            Some((
+                field.name,
+                Entry { needs: Some(field.since.to_string()), value: values.remove(field.name)? },
+            ))
+        }))
+    }
+
+    pub(in super::super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Extensions, D::Error> {
+        let entries = Entries::deserialize(deserializer)?;
+        check_entries(&entries).map_err(de::Error::custom)?;
+        let values: toml::Table = entries.into_iter().map(|(name, entry)| (name, entry.value)).collect();
+        values.try_into().map_err(|error| de::Error::custom(error.message()))
     }
 }
 

@@ -1,4 +1,4 @@
-//! What members declare about their own training under rules 6: the noise that they add, and that validation has stopped
+//! What members declare about their own training from rules 6 on: the noise that they add, and that validation has stopped
 //! improving. Neither can be verified.
 
 use bincode::{Decode, Encode};
@@ -46,7 +46,7 @@ pub(super) struct Declarations {
 
 impl ControlPage {
     fn declared(&self) -> Option<&Declarations> {
-        self.strict()?.declarations.as_ref()
+        self.extensions()?.declarations.as_ref()
     }
 
     /// The latest declaration of each member that has made one, ascending by key.
@@ -81,7 +81,7 @@ impl ControlPage {
     }
 
     fn change_declarations(&mut self, change: impl FnOnce(&mut Declarations)) {
-        self.change_strict(|strict| change(strict.declarations.get_or_insert_default()));
+        self.change_extensions(|extensions| change(extensions.declarations.get_or_insert_default()));
     }
 
     pub(crate) fn declare(&mut self, key: PeerKey, declaration: Declaration) {

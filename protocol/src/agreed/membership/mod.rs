@@ -6,6 +6,7 @@
 //! voters forget what it announced, so they could not remind it if it came back without its folder.
 
 mod declarations;
+mod extensions;
 mod groups;
 mod leases;
 mod selection;
@@ -14,6 +15,8 @@ mod tests;
 
 #[doc(hidden)]
 pub use declarations::{Declaration, Noise, ScheduleStart};
+#[doc(hidden)]
+pub use extensions::{Extensions, Extensions as Strict};
 pub use leases::{Lease, LeaseRules, Pool};
 pub(crate) use leases::{MAX_LEASE_PIECES, consume, positions};
 pub use selection::{Draw, NEWCOMER_SLOTS};
@@ -110,12 +113,12 @@ pub struct ControlPage {
     /// Banned keys, ascending: those that equivocated, and the members and tickets that an issuer
     /// revoked.
     pub convicted: Vec<PeerKey>,
-    /// State that only closed and FedCompass sessions have.
+    /// State that only some sessions have.
     pub federation: Tail<Federation>,
 }
 
-/// Additional state of a closed or FedCompass session.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+/// Additional state of a closed or FedCompass session. Under rules 7 every session has it, as a list of extensions.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Federation {
     /// The FedCompass schedule, if the session has one.
     pub coordination: Option<Coordination>,
@@ -134,20 +137,9 @@ pub struct More {
     pub may_vote: Vec<PeerKey>,
     /// The members that may invite, besides the creator, ascending.
     pub delegates: Vec<PeerKey>,
-    /// State that only sessions under rules 6 have.
+    /// State that only sessions under rules 6 or later have.
     #[doc(hidden)]
-    pub strict: Tail<Strict>,
-}
-
-/// Additional state under rules 6.
-#[doc(hidden)]
-#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
-pub struct Strict {
-    /// The sites of the open round of secure aggregation.
-    pub(crate) roster: Option<Roster>,
-    /// The members with a group size above 1, ascending.
-    groups: Vec<(PeerKey, u16)>,
-    declarations: Tail<declarations::Declarations>,
+    pub strict: Tail<Extensions>,
 }
 
 /// The training progress before a session's first block. It is zero unless the session resumes from
@@ -217,21 +209,10 @@ impl ControlPage {
         self.federation.as_ref()?.more.as_ref()?.gathered.as_ref()
     }
 
-    /// The sites of the open round of secure aggregation, once a block has fixed them (rules 6).
+    /// The sites of the open round of secure aggregation, once a block has fixed them.
     #[doc(hidden)]
     pub fn roster(&self) -> Option<&Roster> {
-        self.strict()?.roster.as_ref()
-    }
-
-    fn strict(&self) -> Option<&Strict> {
-        self.federation.as_ref()?.more.as_ref()?.strict.as_ref()
-    }
-
-    /// Changes the state of rules 6. The page omits it while it is empty.
-    pub(crate) fn change_strict(&mut self, change: impl FnOnce(&mut Strict)) {
-        let strict = &mut *self.more().strict;
-        change(strict.get_or_insert_default());
-        strict.take_if(|strict| *strict == Strict::default());
+        self.extensions()?.roster.as_ref()
     }
 
     /// The next slot of stream 0 to close.

@@ -248,7 +248,7 @@ fn book(
     control.closed[usize::from(slot.stream)] += 1;
     if control.gathered().is_some() || control.roster().is_some() {
         control.more().gathered = None;
-        control.change_strict(|strict| strict.roster = None);
+        control.change_extensions(|extensions| extensions.roster = None);
     }
     let keys: Vec<PeerKey> = parts.iter().map(|part| part.member).collect();
     control.note_counted(usize::from(slot.stream), selected, &keys);

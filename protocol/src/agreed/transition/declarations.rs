@@ -13,7 +13,7 @@ pub(crate) fn check_declaration(
     statement: &Signed<Declaration>,
 ) -> Result<(), &'static str> {
     let Declaration { height, noise, converged } = statement.content;
-    if !charter.takes_declarations() || (converged && !charter.stops_early()) {
+    if !charter.features.declarations || (converged && !charter.features.early_stopping) {
         return Err("this session takes no such declaration");
     }
     let member = control.member(&statement.by).ok_or("the key is not a member")?;

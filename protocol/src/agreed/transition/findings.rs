@@ -26,7 +26,7 @@ pub(crate) fn check_finding(
 ) -> Result<(), &'static str> {
     let Finding { member, slot, .. } = finding.content;
     let age = control.closed.get(usize::from(slot.stream)).map(|next| next.abs_diff(slot.ordinal));
-    if !charter.screens_contributions() {
+    if !charter.features.spot_checks {
         Err("this session has no spot checks")
     } else if control.seat_of(&finding.by).is_none() || finding.by == member {
         Err("the finding is not by another voter")

@@ -3,7 +3,6 @@
 use super::statements::MAX_CONVICTED;
 use crate::agreed::block::{Admittance, Grant, Guest, Revocation, Role};
 use crate::agreed::charter::Charter;
-use crate::agreed::manifest::STRICT_RULES;
 use crate::agreed::membership::{ControlPage, Federation};
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
 
@@ -42,7 +41,7 @@ pub fn check_invited(
         granted.ok_or("the invitation is not signed by its issuer, or was issued to another key")?;
     if charter.is_closed() {
         check_ticket(control, &admittance.ticket, joiner)?;
-        if charter.manifest.rules >= STRICT_RULES && is_revoked(control, issuer, admittance.ticket) {
+        if charter.features.revocation_by_issuer && is_revoked(control, issuer, admittance.ticket) {
             return Err("the invitation was revoked");
         }
     }
@@ -167,7 +166,7 @@ pub fn check_revocation(
     if control.convicted.len() >= MAX_CONVICTED && !control.seats.contains(&key) {
         return Err("the limit on banned keys has been reached");
     }
-    Ok(if is_delegate && charter.manifest.rules >= STRICT_RULES { own_ticket(by, key) } else { key })
+    Ok(if is_delegate && charter.features.revocation_by_issuer { own_ticket(by, key) } else { key })
 }
 
 /// Whether a block has banned `key`, or holds `issuer`'s revocation of its own ticket with that key.
@@ -176,7 +175,7 @@ pub fn is_revoked(control: &ControlPage, issuer: PeerKey, key: PeerKey) -> bool 
     [key, own_ticket(issuer, key)].iter().any(|entry| control.convicted.binary_search(entry).is_ok())
 }
 
-/// Under rules 6 a delegate's revocation bans this hash instead of the key that it names. So it affects only a ticket that the
+/// From rules 6 on, a delegate's revocation bans this hash instead of the key that it names. So it affects only a ticket that the
 /// same delegate signed, and neither another issuer's ticket nor a peer.
 fn own_ticket(delegate: PeerKey, ticket: PeerKey) -> PeerKey {
     PeerKey(blake3::derive_key("driftless 2026 revoked ticket", &[delegate.0, ticket.0].concat()))
@@ -188,14 +187,14 @@ mod tests {
     use crate::agreed::block::Evidence;
     use crate::agreed::committee::Committee;
     use crate::agreed::invitation::Ticket;
-    use crate::agreed::manifest::{Admission, Data, Manifest, TABLE_RULES};
+    use crate::agreed::manifest::{Admission, Data, EXTENSIBLE_RULES, Manifest, STRICT_RULES, TABLE_RULES};
     use crate::agreed::transition::statements::convict;
     use crate::basics::identity::Signer;
 
     #[test]
-    fn under_rules_6_a_delegate_revokes_only_its_own_tickets() {
+    fn from_rules_6_on_a_delegate_revokes_only_its_own_tickets() {
         let [creator, delegate, guest] = [1, 2, 3].map(|seed| Signer::from_seed([seed; 32]));
-        for rules in [TABLE_RULES, STRICT_RULES] {
+        for rules in [TABLE_RULES, STRICT_RULES, EXTENSIBLE_RULES] {
             let committee = Committee::Steward { key: creator.key() };
             let data = Data::Private { max_tokens_per_slot: 1 << 20 };
             let manifest = Manifest::preset("mlp:4-4-2").unwrap().manifest(committee, data);
@@ -216,8 +215,8 @@ mod tests {
             };
             assert!(!admits_after(&delegate, own.key(), &own));
             assert!(!admits_after(&creator, own.key(), &own));
-            assert_eq!(admits_after(&delegate, creators.key(), &creators), rules == STRICT_RULES);
-            assert_eq!(admits_after(&delegate, guest.key(), &creators), rules == STRICT_RULES);
+            assert_eq!(admits_after(&delegate, creators.key(), &creators), rules >= STRICT_RULES);
+            assert_eq!(admits_after(&delegate, guest.key(), &creators), rules >= STRICT_RULES);
         }
     }
 }

@@ -50,7 +50,7 @@ pub fn fewest(control: &ControlPage) -> usize {
 pub(super) fn check_turn(charter: &Charter, before: &ControlPage, items: &[Item]) -> Result<(), Invalid> {
     let continues = match items {
         [Item::Reset(_) | Item::Close(_), ..] | [Item::Unmask(_), Item::Close(_), ..] => true,
-        [Item::Unmask(_), ..] => !charter.has_round_keys(),
+        [Item::Unmask(_), ..] => !charter.features.round_keys,
         _ => false,
     };
     match before.gathered() {
@@ -84,7 +84,7 @@ pub fn check_roster(charter: &Charter, slot: Slot, roster: &Roster) -> Result<()
 
 /// Applies a `Roster`.
 pub(super) fn enroll(ground: Ground<'_>, control: &mut ControlPage, roster: &Roster) -> Result<(), Invalid> {
-    if !ground.charter.has_round_keys() {
+    if !ground.charter.features.round_keys {
         return Err(Invalid::Masked("this session does not use round keys"));
     }
     if ground.control.roster().is_some() {
@@ -99,7 +99,7 @@ pub(super) fn enroll(ground: Ground<'_>, control: &mut ControlPage, roster: &Ros
     if usize::from(roster.threshold) != masking::threshold(selected.len()) {
         return Err(Invalid::Masked("the roster's threshold does not match the number of sampled sites"));
     }
-    control.change_strict(|strict| strict.roster = Some(roster.clone()));
+    control.change_extensions(|extensions| extensions.roster = Some(roster.clone()));
     Ok(())
 }
 
@@ -111,7 +111,7 @@ pub(super) fn check_sealed(
     selected: &[PeerKey],
     sealed: &Sealed,
 ) -> Result<(), &'static str> {
-    if !charter.has_round_keys() {
+    if !charter.features.round_keys {
         return sealed.check(site, selected);
     }
     // A voter may receive an announcement before the block with the roster. It checks again after that block.
@@ -126,7 +126,7 @@ pub(super) fn gather(charter: &Charter, control: &mut ControlPage, closing: &Clo
     if !charter.is_masked() {
         return Err(Invalid::Masked("this session does not use it"));
     }
-    if charter.has_round_keys() && control.roster().is_none() {
+    if charter.features.round_keys && control.roster().is_none() {
         return Err(Invalid::Masked("this round has no roster yet"));
     }
     if closing.counted.len() < fewest(control) {

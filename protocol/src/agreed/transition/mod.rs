@@ -261,7 +261,7 @@ fn plan(
         }
     }
     federated::end(charter, &mut control, &mut federated);
-    if charter.stops_early() {
+    if charter.features.early_stopping {
         if items.iter().any(|item| matches!(item, Item::Join(_))) && charter.manifest.data.is_private() {
             control.restart_schedule();
         } else if control.closed[0] > before.closed[0] || control.coordination().is_some() {

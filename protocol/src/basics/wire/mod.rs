@@ -3,10 +3,12 @@
 //!
 //! `docs/wire-format.md` describes the layout; the golden tests beside the messages pin it.
 
+pub(crate) mod extensions;
 mod tail;
 
 pub use tail::Tail;
 
+use bincode::error::DecodeError;
 use bincode::{Decode, Encode, config};
 
 /// Why bytes were refused.
@@ -43,6 +45,14 @@ pub enum WireError {
         what: &'static str,
         /// The field.
         field: &'static str,
+    },
+    /// The value has an extension that only a later release knows.
+    #[error("{what}: {reason}")]
+    NeedsUpdate {
+        /// The kind of message.
+        what: &'static str,
+        /// The extension and the version that it needs.
+        reason: String,
     },
 }
 
@@ -83,7 +93,11 @@ pub fn decode_large<T: Decode<()>>(what: &'static str, bytes: &[u8], limit: usiz
         return Err(WireError::TooLong { what, found: bytes.len(), limit });
     }
     let malformed = |reason: String| WireError::Malformed { what, reason };
-    let (value, read) = decode_front(bytes).map_err(|error| malformed(error.to_string()))?;
+    let (value, read) = decode_front(bytes).map_err(|error| match error {
+        // Only `extensions::decode` returns this kind.
+        DecodeError::OtherString(reason) => WireError::NeedsUpdate { what, reason },
+        error => malformed(error.to_string()),
+    })?;
     if read != bytes.len() {
         return Err(malformed(format!("{} unexpected bytes follow the value", bytes.len() - read)));
     }
@@ -111,7 +125,7 @@ pub fn decode<T: Decode<()> + Encode>(
 /// The decoder allocates a collection before reading it, so a malicious length must be stopped by the
 /// decoder's own limit, which is a compile-time constant. The limit on all collections of a value is 16
 /// times the upper end of the input's size class, since values are larger in memory than on the wire.
-fn decode_front<T: Decode<()>>(bytes: &[u8]) -> Result<(T, usize), bincode::error::DecodeError> {
+fn decode_front<T: Decode<()>>(bytes: &[u8]) -> Result<(T, usize), DecodeError> {
     const KIB: usize = 1 << 10;
     const MIB: usize = 1 << 20;
     let config = config::standard();

@@ -41,7 +41,7 @@ impl MaskedRound {
         let (control, slot) = (&cx.state.control, key.content.slot);
         let open = control.next_slot().ordinal;
         if cx.is_voter()
-            && cx.charter.has_round_keys()
+            && cx.charter.features.round_keys
             && from == key.by
             && control.index_of(&from).is_some()
             && slot.stream == 0
@@ -121,7 +121,7 @@ impl Collect {
                 is_open && roster.key_of(&member).is_some() && self.masked.dropouts.insert((slot, member))
             }
             // A pause outlasts the slot that it names. Dropping out of a round does not.
-            None => control.index_of(&member).is_some() && (is_open || !cx.charter.has_round_keys()),
+            None => control.index_of(&member).is_some() && (is_open || !cx.charter.features.round_keys),
         };
         if is_excused {
             self.slots.began_anew(member);
@@ -139,7 +139,7 @@ impl Collect {
             None if !self.slots.is_open(slot) => (None, false),
             None if self.masked.has_failed(cx) => (None, true),
             None if control.roster().is_some() => (self.gather(now, cx), self.slots.is_overdue(now, slot)),
-            None if cx.charter.has_round_keys() => (self.roster(now, cx), self.should_resample(now, cx)),
+            None if cx.charter.features.round_keys => (self.roster(now, cx), self.should_resample(now, cx)),
             None => (self.gather(now, cx), self.should_resample(now, cx)),
         };
         let abandoned = || abandon.then(|| vec![Item::Close(Closing { slot, counted: Vec::new() })]);
@@ -183,7 +183,7 @@ impl Collect {
             return sampled.len() + others.len() >= FEWEST;
         }
         // A site that is present may be unable to contribute to this particular slot, as after restoring a backup.
-        let is_stuck = match cx.charter.has_round_keys() {
+        let is_stuck = match cx.charter.features.round_keys {
             true => now >= cx.head_at + cx.charter.manifest.heartbeat,
             false => self.slots.is_whole(slot),
         };

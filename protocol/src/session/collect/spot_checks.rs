@@ -191,7 +191,7 @@ fn are_meaningful(cx: &Context, slot: Slot) -> bool {
     // Updates shrink to rounding errors where the learning rate ends at zero.
     let has_run_down =
         training.final_share < 0.01 && cx.state.control.counted_tokens > training.budget_tokens / 10 * 9;
-    let is_possible = cx.charter.screens_contributions() && !manifest.data.is_private();
+    let is_possible = cx.charter.features.spot_checks && !manifest.data.is_private();
     is_possible && !has_run_down && manifest.method.usual_bytes(values) >= FEWEST_BYTES
 }
 

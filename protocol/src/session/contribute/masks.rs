@@ -115,7 +115,7 @@ impl Masks {
     /// The update for `slot` is ready. Returns whether it may be encoded, which is what spends a privacy budget. If the
     /// round has no roster yet, this site applies for a place in it.
     pub(crate) fn may_encode(&mut self, now: Time, cx: &mut Context, slot: Slot) -> bool {
-        if cx.charter.has_round_keys() && cx.state.control.roster().is_none() && self.round_key.is_none() {
+        if cx.charter.features.round_keys && cx.state.control.roster().is_none() && self.round_key.is_none() {
             self.round_key = Some((slot, self.next_round_key(now, cx)));
             self.repeat_at = None;
         }
@@ -155,7 +155,7 @@ impl Masks {
     /// The sites with which this one shares masks, if it may still contribute to the open slot.
     fn partners(&self, cx: &Context) -> Option<Vec<PeerKey>> {
         let control = &cx.state.control;
-        let sites = match cx.charter.has_round_keys() {
+        let sites = match cx.charter.features.round_keys {
             _ if control.gathered().is_some() => return None,
             true => self.enrollment(cx)?.0.sites(),
             false => cx.ground().drawn(control.next_slot().ordinal),
@@ -165,7 +165,7 @@ impl Masks {
 
     fn keyring<'a>(&'a self, cx: &'a Context) -> Option<Keyring<'a>> {
         let round = Round { session: cx.charter.session, slot: cx.state.control.next_slot() };
-        match cx.charter.has_round_keys() {
+        match cx.charter.features.round_keys {
             true => self.enrollment(cx).map(|(roster, secret)| roster.keyring(round, cx.me, secret)),
             false => Some(round.with_identity_keys(&cx.signer)),
         }

@@ -29,7 +29,7 @@ impl Declaring {
 
     /// The declaration to make, if the chain does not have it yet.
     fn due(&self, cx: &Context, readiness: Readiness) -> Option<Declaration> {
-        if !cx.charter.takes_declarations() || !cx.is_member() || !readiness.may_sign() || cx.is_complete() {
+        if !cx.charter.features.declarations || !cx.is_member() || !readiness.may_sign() || cx.is_complete() {
             return None;
         }
         let control = &cx.state.control;

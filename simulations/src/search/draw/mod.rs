@@ -5,7 +5,7 @@ mod methods;
 mod stragglers;
 
 use driftless_protocol::agreed::committee::QuorumRule;
-use driftless_protocol::agreed::manifest::Pacing;
+use driftless_protocol::agreed::manifest::{EXTENSIBLE_RULES, Pacing};
 use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::method::Overrun;
 use driftless_protocol::session::event::Command;
@@ -51,9 +51,20 @@ pub struct Wish {
 }
 
 impl Draw {
-    /// The simulation of a seed.
+    /// The simulation of a seed. Half of them have the newest rules.
     #[must_use]
     pub fn new(seed: u64) -> Draw {
+        let mut draw = Draw::with_oldest_rules(seed);
+        if Random::new(seed, "rules").chance(500) {
+            draw.setup.manifest.rules = EXTENSIBLE_RULES;
+        }
+        draw
+    }
+
+    /// The same under the lowest rules that it can have. The rules change the session ID, and with it every selection.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_oldest_rules(seed: u64) -> Draw {
         if let Some(draw) = volunteers(seed).or_else(|| straggler(seed)) {
             return draw;
         }

@@ -12,7 +12,8 @@ use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::invitation::{Invitation, Ticket};
-use driftless_protocol::agreed::manifest::{Manifest, SignedManifest};
+use driftless_protocol::agreed::manifest::{Manifest, ManifestError, SignedManifest};
+use driftless_protocol::basics::wire::WireError;
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
@@ -52,6 +53,9 @@ enum Wrong {
     /// Its reply is invalid.
     #[error("{0}")]
     Answer(String),
+    /// Its manifest needs a later release.
+    #[error("{0}")]
+    NeedsUpdate(String),
 }
 
 /// Progress of joining a session.
@@ -298,7 +302,7 @@ impl Node {
                         elsewhere.insert(peer, seen.address);
                     }
                     Err(reason) => {
-                        if matches!(reason, Wrong::Refused) {
+                        if matches!(reason, Wrong::Refused | Wrong::NeedsUpdate(_)) {
                             deadline = deadline.min(Instant::now() + OTHERS);
                         }
                         wrong = Some(reason);
@@ -338,9 +342,12 @@ impl Node {
                 Message::from_reply_bytes(&reply).map_err(|error| Wrong::Answer(error.to_string()))?;
             question = match (answer, question, &invitation.ticket) {
                 (Message::Manifest(bytes), ..) => {
-                    return SignedManifest::open(&bytes, session)
-                        .map(Some)
-                        .map_err(|error| Wrong::Answer(error.to_string()));
+                    return SignedManifest::open(&bytes, session).map(Some).map_err(|error| match error {
+                        ManifestError::Wire(WireError::NeedsUpdate { reason, .. }) => {
+                            Wrong::NeedsUpdate(reason)
+                        }
+                        error => Wrong::Answer(error.to_string()),
+                    });
                 }
                 // A closed session answers only invited peers, so present the invitation and ask again.
                 (Message::Refused, Message::GetManifest, Some(ticket)) => {

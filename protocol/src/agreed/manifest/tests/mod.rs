@@ -1,4 +1,5 @@
 mod origin;
+mod rules;
 
 use proptest::prelude::*;
 

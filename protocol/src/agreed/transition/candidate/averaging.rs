@@ -64,7 +64,7 @@ impl CandidateJob {
         let (manifest, values) = (&self.charter.manifest, arrays[0].len());
         let (method, rules) = (&manifest.method, manifest.aggregation(codec));
         let (chunks, encoding) =
-            (manifest.clip.filter(|_| self.charter.screens_contributions()), manifest.combine.encoding());
+            (manifest.clip.filter(|_| self.charter.features.chunk_clipping), manifest.combine.encoding());
         if contributions.is_empty() || chunks.is_none() && encoding.is_none() {
             return method.outer_step(arrays, contributions, rules).map(|()| Vec::new());
         }

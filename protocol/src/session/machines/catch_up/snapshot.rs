@@ -8,6 +8,7 @@ use crate::agreed::election::Sitting;
 use crate::agreed::membership::ControlPage;
 use crate::agreed::state::{Page, State, state_digest};
 use crate::basics::identity::{Hash, PeerKey};
+use crate::basics::wire::WireError;
 use crate::session::message::SnapshotOffer;
 
 /// Why a snapshot offer is refused.
@@ -25,6 +26,9 @@ pub enum OfferError {
     /// The control page does not decode, or the number of pages is not the layout's.
     #[error("the snapshot is malformed: {0}")]
     Malformed(String),
+    /// The certified control page has an extension that only a later release knows.
+    #[error("{0}")]
+    NeedsUpdate(String),
 }
 
 /// Checks an offer against the charter; `head` is this peer's height. `sitting`, the latest verified
@@ -45,14 +49,17 @@ pub fn check_offer(
     if !last && !sitting.certifies(charter, &offer.block) {
         return Err(OfferError::NotCertified);
     }
-    let control = ControlPage::from_bytes(&offer.control);
-    let control = control.map_err(|error| OfferError::Malformed(error.to_string()))?;
+    // The digest comes first, so that only a certified page can ask for an update.
+    if state_digest(&offer.control, offer.pages.iter().copied()) != offer.block.block.digest {
+        return Err(OfferError::Digest);
+    }
+    let control = ControlPage::from_bytes(&offer.control).map_err(|error| match error {
+        WireError::NeedsUpdate { reason, .. } => OfferError::NeedsUpdate(reason),
+        error => OfferError::Malformed(error.to_string()),
+    })?;
     let expected = charter.shape().page_sizes(&control).len();
     if offer.pages.len() != expected {
         return Err(OfferError::Malformed(format!("{} pages instead of {expected}", offer.pages.len())));
-    }
-    if state_digest(&offer.control, offer.pages.iter().copied()) != offer.block.block.digest {
-        return Err(OfferError::Digest);
     }
     if control.height != height || control.closed.len() != usize::from(charter.manifest.method.streams()) {
         return Err(OfferError::Malformed("the control page belongs to another height or method".into()));

@@ -1,8 +1,10 @@
 use super::*;
-use crate::agreed::block::{Block, Certificate, Item, Seating};
+use crate::agreed::block::{Block, Certificate, Item, Seating, Step, Vote};
 use crate::agreed::charter::Charter;
 use crate::agreed::committee::Committee;
 use crate::agreed::manifest::{Data, Manifest};
+use crate::agreed::state::state_digest;
+use crate::basics::identity::{Domain, Scope, Signer};
 
 fn seats(keys: &[u8]) -> Vec<PeerKey> {
     keys.iter().map(|n| PeerKey([*n; 32])).collect()
@@ -43,6 +45,30 @@ fn seats_that_no_quorum_signed_are_left_out_of_an_offer() {
     let mut made_up = vec![block(1, Some(&[2])), block(2, None)];
     Sitting::founding(&charter).keep_leading(&charter, &mut made_up);
     assert_eq!(made_up, []);
+}
+
+#[test]
+fn a_certified_snapshot_with_an_unknown_extension_names_the_version_that_it_needs() {
+    let voter = Signer::from_seed([1; 32]);
+    let (committee, data) =
+        (Committee::Steward { key: voter.key() }, Data::Private { max_tokens_per_slot: 1 });
+    let manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);
+    let charter = Charter::new(Manifest { name: "later".into(), rules: 7, ..manifest }).unwrap();
+    let mut control = charter.genesis_control().to_bytes();
+    // Replace the empty list by one with the entry `end` of version 7.1.2.
+    assert_eq!(control.pop(), Some(0));
+    control.extend(b"\x01\x03end\x07\x01\x02\x01\x01");
+    let mut certified = block(9, None);
+    certified.block.digest = state_digest(&control, std::iter::empty());
+    let vote = Vote { height: 9, attempt: 0, step: Step::Precommit, block: Some(certified.block.hash()) };
+    let signed = voter.seal(Domain::Vote, Scope { session: charter.session, generation: 0 }, vote);
+    certified.certificate.precommits.push((0, signed.signature));
+    let mut offer = SnapshotOffer { control, ..offer(certified, Vec::new()) };
+    let check = |offer: &SnapshotOffer| check_offer(&charter, &mut Sitting::founding(&charter), 0, offer);
+    let error = check(&offer).unwrap_err().to_string();
+    assert!(error.starts_with("it needs Driftless 7.1.2 or later"), "{error}");
+    offer.control[0] ^= 1;
+    assert_eq!(check(&offer), Err(OfferError::Digest));
 }
 
 /// Otherwise a peer that claims a false head could keep the creator from resetting a dead committee.

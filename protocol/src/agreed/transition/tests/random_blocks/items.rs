@@ -76,7 +76,7 @@ impl<'a> Generator<'a> {
             (Some(_), _) if self.one_in(4) => vec![self.unmask(), self.leave()],
             (Some(closing), _) => vec![self.unmask(), Item::Close(closing.clone())],
             (None, Some(outsider)) if !self.one_in(4) => vec![self.join(outsider)],
-            _ if self.charter.has_round_keys() && control.roster().is_none() => vec![self.roster()],
+            _ if self.charter.features.round_keys && control.roster().is_none() => vec![self.roster()],
             _ if self.charter.is_masked() => vec![Item::Gather(self.closing())],
             _ if control.coordination().is_some() => vec![self.arrive()],
             _ => vec![Item::Close(self.closing())],

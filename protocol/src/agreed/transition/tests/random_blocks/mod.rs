@@ -12,8 +12,8 @@ use crate::agreed::block::{Block, Certificate, CertifiedBlock, Item};
 use crate::agreed::charter::Charter;
 use crate::agreed::committee::{Committee, QuorumRule};
 use crate::agreed::manifest::{
-    Admission, Column, Data, DataFile, Gaps, Houses, Kind, Label, Manifest, Pacing, Rows, STRICT_RULES,
-    Scale, Schema, TABLE_RULES, Target, Weight,
+    Admission, Column, Data, DataFile, EXTENSIBLE_RULES, Gaps, Houses, Kind, Label, Manifest, Pacing, Rows,
+    STRICT_RULES, Scale, Schema, TABLE_RULES, Target, Weight,
 };
 use crate::agreed::membership::ControlPage;
 use crate::agreed::transition::{CandidateJob, Computed, Parent, compose, follow, item_order, name_result};
@@ -60,7 +60,7 @@ fn manifest(name: MethodName, seed: u8, signers: &[Signer]) -> Manifest {
         manifest.admission = Admission::Invitation { issuer: creator };
     }
     if seed.is_multiple_of(4) {
-        manifest.rules = STRICT_RULES;
+        manifest.rules = if seed == 0 { STRICT_RULES } else { EXTENSIBLE_RULES };
     }
     if name == MethodName::StreamingDiLoCo && seed % 4 == 1 {
         manifest.pacing = Pacing::DECOUPLED;
@@ -122,7 +122,7 @@ fn signers() -> Vec<Signer> {
 fn no_well_signed_block_panics_with_any_method() {
     let (signers, mut accepted) = (signers(), BTreeSet::new());
     for name in MethodName::ALL {
-        for seed in 0..4 {
+        for seed in 0..5 {
             println!("{name:?}, seed {seed}");
             let items = accepted_items(manifest(name, seed, &signers), seed, &signers);
             // Tag 0 is `Close`, and tag 8 is `Arrive`.
@@ -140,7 +140,7 @@ fn no_well_signed_block_panics_with_any_method() {
 #[test]
 fn no_well_signed_block_panics_with_secure_aggregation() {
     let signers = signers();
-    for rules in [TABLE_RULES, STRICT_RULES] {
+    for rules in [TABLE_RULES, STRICT_RULES, EXTENSIBLE_RULES] {
         let mut accepted = BTreeSet::new();
         for seed in (0..12).step_by(2) {
             println!("rules {rules}, seed {seed}");
@@ -151,7 +151,7 @@ fn no_well_signed_block_panics_with_secure_aggregation() {
             accepted.extend(accepted_items(manifest, seed, &signers));
         }
         // The tags of `Gather`, `Unmask` and `Roster`.
-        assert_eq!([11, 12, 13].map(|tag| accepted.contains(&tag)), [true, true, rules == STRICT_RULES]);
+        assert_eq!([11, 12, 13].map(|tag| accepted.contains(&tag)), [true, true, rules >= STRICT_RULES]);
     }
 }
 

@@ -1,0 +1,106 @@
+//! The manifest's extensions: all fields that are added after those of [`Manifest`].
+//!
+//! Programs build and destructure `Manifest`, so that struct cannot gain a field. In memory the extensions are therefore
+//! attached to its `origin`, and [`Manifest::set_origin`] replaces an origin without losing them. On the wire and in TOML
+//! they have a place of their own (`encoding.rs`).
+
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use super::{Manifest, Origin};
+use crate::basics::wire::extensions::{Extensible, Field};
+
+/// The settings that only sessions under rules 7 can have. The default of each means that the session does not use it.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Extensions {
+    /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
+    #[cfg(test)]
+    pub example: Option<f32>,
+}
+
+impl Extensible for Extensions {
+    fn fields(&mut self) -> Vec<Field<'_>> {
+        let Extensions {
+            #[cfg(test)]
+            example,
+        } = self;
+        vec![
+            #[cfg(test)]
+            Field {
+                name: "example",
+                since: crate::basics::wire::extensions::Version(0, 1, 0),
+                value: example,
+            },
+        ]
+    }
+}
+
+/// An origin with the extensions of its manifest.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Debug)]
+pub struct Extended {
+    pub(super) origin: Origin,
+    pub(super) extensions: Extensions,
+}
+
+/// A valid manifest has no NaN.
+impl Eq for Extended {}
+
+/// A manifest encodes the two parts separately, so this is never part of one.
+impl Encode for Extended {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        self.origin.encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for Extended {
+    fn decode<D: Decoder<Context = Context>>(_: &mut D) -> Result<Extended, DecodeError> {
+        Err(DecodeError::Other("unknown origin"))
+    }
+}
+
+bincode::impl_borrow_decode!(Extended);
+
+impl Origin {
+    /// The origin without the manifest's extensions.
+    pub(super) fn plain(&self) -> &Origin {
+        if let Origin::Extended(extended) = self { &extended.origin } else { self }
+    }
+
+    pub(super) fn with_extensions(self, extensions: Extensions) -> Origin {
+        let origin = if let Origin::Extended(extended) = self { extended.origin } else { self };
+        match extensions == Extensions::default() {
+            true => origin,
+            false => Origin::Extended(Box::new(Extended { origin, extensions })),
+        }
+    }
+}
+
+impl Manifest {
+    /// The settings that were added after the struct's fields.
+    #[doc(hidden)]
+    pub fn extensions(&self) -> Extensions {
+        if let Origin::Extended(extended) = &self.origin {
+            extended.extensions.clone()
+        } else {
+            Extensions::default()
+        }
+    }
+
+    /// Replaces the extensions. Any but the defaults need rules 7.
+    #[doc(hidden)]
+    pub fn set_extensions(&mut self, extensions: Extensions) {
+        self.origin = std::mem::take(&mut self.origin).with_extensions(extensions);
+    }
+
+    /// Replaces the source of the genesis state. Unlike an assignment to `origin`, this keeps the manifest's extensions.
+    pub fn set_origin(&mut self, origin: Origin) {
+        self.origin = origin.with_extensions(self.extensions());
+    }
+}

@@ -1,0 +1,66 @@
+//! What a session does, as far as that depends on its rules. Other code asks here, and never compares the number.
+
+use super::{EXTENSIBLE_RULES, Manifest, STRICT_RULES, TABLE_RULES};
+
+/// One answer for each behaviour that differs between versions of the rules.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Features {
+    /// Only members and invited peers receive the session's messages and data.
+    pub closed: bool,
+    /// A delegate can revoke only the tickets that it signed.
+    pub revocation_by_issuer: bool,
+    /// Secure aggregation uses a roster and fresh keys in every round.
+    pub round_keys: bool,
+    /// Contributions are clipped chunk by chunk.
+    pub chunk_clipping: bool,
+    /// Voters spot-check contributions, and ban members that fail.
+    pub spot_checks: bool,
+    /// Members may declare their noise.
+    pub declarations: bool,
+    /// The table is split into training and validation rows by the hashes of its rows.
+    pub hashed_split: bool,
+    /// The table's cells are read in the dialect of rules 6, in which 25% is 0.25 and times are in UTC.
+    pub normalized_cells: bool,
+    /// Peers validate the table's model while they train, and keep the best one.
+    pub validation: bool,
+    /// Training stops when the validation loss no longer improves.
+    pub early_stopping: bool,
+    /// A site may protect each of its records with DP-SGD.
+    pub record_privacy: bool,
+    /// The text dataset may be stored as tokens or in shards, with its documents separated by the model's special tokens.
+    pub token_datasets: bool,
+    /// The frozen base model is quantized.
+    pub quantized_base: bool,
+    /// The manifest and the control page each have a list of extensions.
+    pub extensions: bool,
+}
+
+impl Manifest {
+    /// What a session with this manifest does. A [`Charter`](crate::agreed::charter::Charter) has it ready.
+    #[doc(hidden)]
+    pub fn features(&self) -> Features {
+        let strict = self.rules >= STRICT_RULES;
+        let table = strict && self.data.schema().is_some();
+        let screened = strict && self.averages_unknown_members();
+        let base = self.origin.base().zip(self.model.language());
+        Features {
+            closed: self.rules >= TABLE_RULES && self.is_for_members(),
+            revocation_by_issuer: strict,
+            round_keys: strict && self.is_masked(),
+            chunk_clipping: screened,
+            spot_checks: screened,
+            declarations: strict,
+            hashed_split: table,
+            normalized_cells: table,
+            validation: table,
+            early_stopping: table && self.stop_at.is_none(),
+            record_privacy: table && self.data.is_private(),
+            token_datasets: strict && self.model.is_of_texts(),
+            // The manifest has only the file's length, and every other format takes at least 16 bits per parameter.
+            quantized_base: base.is_some_and(|(file, model)| file.length / 2 < model.family.parameters()),
+            extensions: self.rules >= EXTENSIBLE_RULES,
+        }
+    }
+}

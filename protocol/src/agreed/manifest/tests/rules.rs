@@ -1,0 +1,149 @@
+//! Tests of rules 7: its encoding, its extensions, and how a manifest gets it.
+
+use super::*;
+use crate::basics::wire::extensions;
+
+fn newest() -> Manifest {
+    sample().with_rules(None).unwrap()
+}
+
+fn extended() -> Manifest {
+    let mut manifest = newest();
+    manifest.set_extensions(Extensions { example: Some(0.9) });
+    manifest
+}
+
+/// The canonical bytes of `sample`, whose ID is pinned, under rules 7 with this list.
+fn with_list(list: &[u8]) -> Vec<u8> {
+    let (old, name) = (sample().canonical_bytes(), b"\x10tiny shakespeare");
+    assert_eq!(old[..=name.len()], [&name[..], &[4]].concat());
+    [&name[..], &[7], list, &old[name.len() + 1..]].concat()
+}
+
+fn table(rules: u32) -> Manifest {
+    let scale = Scale { middle: 0.0, spread: 1.0 };
+    let schema = Schema {
+        label: Label { name: "y".into(), holds: Target::Value(scale) },
+        gaps: Gaps::Refused,
+        columns: vec![Column { name: "x".into(), holds: Kind::Number(scale) }],
+        balanced: false,
+    };
+    let data = Data::Table { schema, rows: Rows::Houses(Houses { weight: Weight::Equal, start_with: 1 }) };
+    let preset = Manifest::preset_of_rows(Model::named("linear:1-1").unwrap());
+    Manifest { name: "table".into(), rules, ..preset.manifest(other().committee, data) }
+}
+
+fn open(rules: u32) -> Manifest {
+    Manifest { rules, clip: Some(Clip { factor: 2.0 }), combine: Combine::Mean, ..sample() }
+}
+
+#[test]
+fn the_encoding_of_rules_7_is_pinned() {
+    extensions::assert_well_declared::<Extensions>();
+    assert_eq!(newest().canonical_bytes(), with_list(&[0]));
+    // One entry: its name, version 0.1.0, and five bytes for Some(0.9).
+    assert_eq!(
+        extended().canonical_bytes(),
+        with_list(b"\x01\x07example\x00\x01\x00\x05\x01\x66\x66\x66\x3f")
+    );
+    for (manifest, header) in [(sample(), b"DLMF\x02"), (newest(), b"DLMF\x03")] {
+        assert!(SignedManifest::seal(manifest, &creator()).unwrap().to_bytes().starts_with(header));
+    }
+    let control = |manifest| Charter::new(manifest).unwrap().genesis_control().to_bytes();
+    assert_eq!(control(newest()), [control(sample()), vec![2, 0]].concat());
+}
+
+/// `example` is declared in `extensions.rs` and nowhere else.
+#[test]
+fn a_new_field_is_signed_written_and_inherited() {
+    let mut manifest = extended();
+    manifest.set_origin(created().origin);
+    manifest.origin = manifest.origin.with_files(Some(tokenizer()), None);
+    assert_eq!((manifest.extensions().example, manifest.origin.parent()), (Some(0.9), Some(&parent())));
+    assert_eq!(manifest.origin.companions(), Some(&tokenizer()));
+    for manifest in [newest(), extended(), manifest] {
+        let bytes = SignedManifest::seal(manifest.clone(), &creator()).unwrap().to_bytes();
+        assert_eq!(SignedManifest::open(&bytes, manifest.id()).unwrap().manifest(), &manifest);
+        assert_eq!(Manifest::from_toml(&manifest.to_toml().unwrap()).unwrap(), manifest);
+    }
+    let plain = newest().to_toml().unwrap();
+    assert_eq!(
+        extended().to_toml().unwrap(),
+        format!("{plain}\n[extensions.example]\nneeds = \"0.1.0\"\nvalue = 0.9\n")
+    );
+    assert_eq!(Manifest::from_toml(&format!("extensions.example.value = 0.9\n{plain}")), Ok(extended()));
+    let older = Manifest { rules: STRICT_RULES, ..extended() }.check().unwrap_err();
+    assert_eq!(older.to_string(), "manifest: rules is 6, but it must be 7 with extensions");
+}
+
+/// The extension may announce something that this release cannot even parse, such as another kind of model.
+#[test]
+fn an_unknown_extension_names_its_version_whatever_follows() {
+    let expected = "manifest: it needs Driftless 7.1.2 or later for the extension \"moe\"";
+    let bytes =
+        [&b"DLMF\x03"[..], &[0; 32], b"\x01a\x07\x01\x03moe\x07\x01\x02\x01\x01", &[200; 99]].concat();
+    let text = "model = 'moe:tiny'\nexperts = 8\nextensions.moe = { needs = '7.1.2', value = true }";
+    for error in [SignedManifest::from_bytes(&bytes).unwrap_err(), Manifest::from_toml(text).unwrap_err()] {
+        assert!(error.to_string().starts_with(expected), "{error}");
+    }
+    let misspelled = format!("extensions.exemple.value = 0.9\n{}", newest().to_toml().unwrap());
+    let error = Manifest::from_toml(&misspelled).unwrap_err().to_string();
+    assert!(error.contains("did you mean `example`?"), "{error}");
+}
+
+#[test]
+fn no_flipped_byte_of_an_extended_manifest_is_accepted() {
+    let bytes = SignedManifest::seal(extended(), &creator()).unwrap().to_bytes();
+    for (index, mask) in (0..bytes.len()).flat_map(|index| [0x01, 0x04, 0xff].map(|mask| (index, mask))) {
+        let mut damaged = bytes.clone();
+        damaged[index] ^= mask;
+        assert!(SignedManifest::from_bytes(&damaged).is_err(), "byte {index}");
+    }
+}
+
+#[test]
+fn rules_7_do_what_rules_6_do() {
+    let none = Features::default();
+    assert_eq!([open(RULES).features(), table(TABLE_RULES).features(), other().features()], [none; 3]);
+    assert_eq!(Manifest { rules: TABLE_RULES, ..other() }.features(), Features { closed: true, ..none });
+    let strict = Features { revocation_by_issuer: true, declarations: true, ..none };
+    let of_table = Features {
+        hashed_split: true,
+        normalized_cells: true,
+        validation: true,
+        early_stopping: true,
+        record_privacy: true,
+        ..strict
+    };
+    let of_open = Features { chunk_clipping: true, spot_checks: true, token_datasets: true, ..strict };
+    for (manifest, expected) in [(table(STRICT_RULES), of_table), (open(STRICT_RULES), of_open)] {
+        assert_eq!(manifest.features(), expected);
+        let charter = Charter::new(manifest.with_rules(None).unwrap()).unwrap();
+        assert_eq!(charter.features, Features { extensions: true, ..expected });
+    }
+}
+
+#[test]
+fn a_new_manifest_gets_older_rules_only_if_it_loses_nothing() {
+    let rules = |manifest: Manifest, requested| manifest.with_rules(requested).map(|moved| moved.rules);
+    assert_eq!([None, Some(4), Some(6)].map(|requested| rules(sample(), requested)), [Ok(7), Ok(4), Ok(6)]);
+    assert_eq!([rules(table(TABLE_RULES), None), rules(newest(), Some(6))], [Ok(5), Ok(6)]);
+    let encoded = Manifest { combine: "encoded-mean".parse().unwrap(), ..sample() };
+    for (manifest, requested, reason) in [
+        (sample(), 8, "4 to 7"),
+        (sample(), 5, "4 or 7"),
+        (encoded, 5, "6 or higher with an encoded mean"),
+        (open(STRICT_RULES), 4, "6 or higher for an open session"),
+        (Manifest { rules: TABLE_RULES, ..other() }, 4, "5 or higher for a session with private data"),
+        (Manifest { rules: STRICT_RULES, ..sample() }, 4, "6 or higher with a dataset"),
+        (table(STRICT_RULES), 5, "6 or higher for a new session on a table"),
+        (table(TABLE_RULES), 7, "5, because"),
+        (extended(), 6, "7 with extensions"),
+    ] {
+        let error = rules(manifest, Some(requested)).unwrap_err().to_string();
+        assert!(
+            error.starts_with(&format!("manifest: rules is {requested}, but it must be {reason}")),
+            "{error}"
+        );
+    }
+}
