@@ -33,8 +33,12 @@
 //! ```
 
 pub mod cli;
+mod creation;
+pub mod daemon;
 pub mod engine;
+mod error;
 pub mod founding;
+mod inference;
 pub mod offline;
 mod privacy;
 mod released;
@@ -42,6 +46,7 @@ pub mod session;
 pub mod silos;
 pub mod store;
 pub mod succession;
+mod terminal;
 mod text;
 pub mod verify;
 

@@ -10,8 +10,8 @@ pub use crate::store::{held_out, thread as store_thread};
 
 /// Both are in `cli`.
 pub mod commands {
-    pub use crate::cli::error::CommandError;
     pub use crate::cli::run;
+    pub use crate::error::CommandError;
 }
 
 /// Arguments stand with their commands.
@@ -42,8 +42,8 @@ pub mod args {
     pub use crate::cli::commands::verify::VerifyArguments;
     pub use crate::cli::demo::DemoArguments;
     pub use crate::cli::kept::PrivacyArguments;
-    pub use crate::cli::settings::NetworkArguments;
     pub use crate::cli::{Arguments, Command};
+    pub use crate::daemon::settings::NetworkArguments;
 }
 
 #[doc(hidden)]

@@ -32,6 +32,7 @@
 //! | `delimited`, `sparse`, `workbook`, `columnar` | CSV, LIBSVM, spreadsheets and Parquet |
 //! | `cell`, `number`, `date`, `spelling`, `marks` | parsing of cells, and each column's number and date conventions |
 //! | `datasets` | the files, records and formats of a language model's dataset |
+//! | `preparation` | what a session stores of such a dataset: plain text, token files or shards |
 //! | `survey`, `describe` | column statistics and schema inference |
 //! | `matching`, `categories`, `encode` | matching a file to a schema, and encoding its rows |
 //! | `reading` | the differences between the rules of sessions |
@@ -59,6 +60,8 @@ mod marks;
 mod matching;
 mod number;
 mod onnx;
+#[doc(hidden)]
+pub mod preparation;
 mod profile;
 mod reading;
 mod sheet;

@@ -264,17 +264,20 @@ fn no_part_of_a_session_is_given_the_whole() {
 }
 
 /// The node's modules from the bottom up.
-const NODE_LAYERS: [&str; 11] = [
+const NODE_LAYERS: [&str; 14] = [
     "text.rs",
     "store",
     "privacy",
     "engine",
-    "founding",
     "session",
     "offline.rs",
     "verify",
     "silos.rs",
-    "succession",
+    "error.rs",
+    "terminal",
+    "inference",
+    "creation",
+    "daemon",
     "cli",
 ];
 
@@ -283,10 +286,11 @@ fn a_module_of_the_node_uses_only_those_below_it() {
     let names = NODE_LAYERS.map(|layer| layer.trim_end_matches(".rs"));
     for (file, _) in code_in("node", ".") {
         let module = file.split('/').nth(1).unwrap();
-        let is_root = ["lib.rs", "main.rs", "released.rs"].contains(&module);
+        let is_root = ["lib.rs", "main.rs", "released.rs", "founding.rs", "succession.rs"].contains(&module);
         assert!(is_root || NODE_LAYERS.contains(&module), "add {module} to the node's layers");
     }
-    for (at, layer) in NODE_LAYERS.iter().enumerate() {
+    // The error of a command can hold that of any module.
+    for (at, layer) in NODE_LAYERS.iter().enumerate().filter(|(_, layer)| **layer != "error.rs") {
         for (file, code) in code_in("node", layer) {
             // Hidden re-exports only keep the paths of earlier releases.
             for path in code.replace("#[doc(hidden)]pub use crate::", "").split("crate::").skip(1) {

@@ -7,7 +7,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{self, Command, Stdio};
 
-use super::report::Line;
+use crate::terminal::report::Line;
 
 /// One item of a child's output.
 #[derive(Debug)]

@@ -10,17 +10,18 @@ use driftless_protocol::basics::time::Span;
 use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Role, plan};
 use serde::Serialize;
 
-use super::commands::plan::LATENCY;
-use super::download::Activity;
-use super::error::CommandError;
-use super::foreground::count;
-use super::limits::{Guard, bytes_of, folder_size};
-use super::output::{bytes, duration};
-use super::settings::Config;
+use crate::cli::commands::plan::LATENCY;
+use crate::daemon::download::Activity;
+use crate::daemon::foreground::count;
+use crate::daemon::limits::{Guard, bytes_of};
+use crate::daemon::settings::Config;
 use crate::engine::total_memory;
-use crate::founding::dataset::sharding::is_sharded;
+use crate::error::CommandError;
 use crate::session::driver::SHARD_CACHE;
 use crate::store::Folder;
+use crate::store::size::folder_size;
+use crate::terminal::output::{bytes, duration};
+use driftless_tables::preparation::sharding::is_sharded;
 
 const DAY: f64 = 86_400.0;
 /// The speed that is assumed for a thread, in operations per second, if the session reports none.

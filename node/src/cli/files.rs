@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use driftless_output::{Inputs, OutputFile};
 
-use super::error::CommandError;
+use crate::error::CommandError;
 use crate::store::SessionFolder;
 
 /// A session's folder, the private training data that it names, and the key and settings of its data folder.

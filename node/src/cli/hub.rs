@@ -9,8 +9,8 @@ use hf_hub::api::tokio::{Api, ApiBuilder, ApiError};
 use hf_hub::{Cache, Repo, RepoType};
 use reqwest::StatusCode;
 
-use super::error::CommandError;
-use super::output::Output;
+use crate::error::CommandError;
+use crate::terminal::output::Output;
 
 /// Which of a model's files are needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

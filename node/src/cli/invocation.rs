@@ -10,22 +10,24 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser};
 use driftless_compute::huggingface::Quantization;
 
-use super::Arguments;
-use super::commands::guests::GroupFlag;
-use super::commands::join::JoinFlags;
-use super::commands::members::FormerFlag;
-use super::commands::new::expected::Expected;
-use super::commands::new::external::ExternalArguments;
-use super::commands::new::schema::ColumnFlags;
-use super::commands::plan::InvitationArgument;
-use super::commands::pretrained::{BaseBitsFlag, PretrainedFlags};
-use super::commands::run::ResumeFlags;
-use super::commands::sample::SampleFlags;
-use super::commands::sessions::PauseFlags;
-use super::commands::{BestFlag, ColumnArgument, TableFileFlags};
-use super::kept::{PrivacyArguments, UnitFlag};
-use super::settings::{self, ConfigError, NetworkArguments, ProxyArguments, ProxySetting, SettingsWithProxy};
-use super::terms::TermsArguments;
+use crate::cli::Arguments;
+use crate::cli::commands::guests::GroupFlag;
+use crate::cli::commands::join::JoinFlags;
+use crate::cli::commands::members::FormerFlag;
+use crate::cli::commands::new::expected::Expected;
+use crate::cli::commands::new::external::ExternalArguments;
+use crate::cli::commands::new::schema::ColumnFlags;
+use crate::cli::commands::plan::InvitationArgument;
+use crate::cli::commands::pretrained::{BaseBitsFlag, PretrainedFlags};
+use crate::cli::commands::run::ResumeFlags;
+use crate::cli::commands::sample::SampleFlags;
+use crate::cli::commands::sessions::PauseFlags;
+use crate::cli::commands::{BestFlag, ColumnArgument, TableFileFlags};
+use crate::cli::terms::TermsArguments;
+use crate::daemon::saved::{PrivacyArguments, UnitFlag};
+use crate::daemon::settings::{
+    self, ConfigError, NetworkArguments, ProxyArguments, ProxySetting, SettingsWithProxy,
+};
 use crate::engine::table::TableSettings;
 use crate::privacy::{Budget, Unit};
 
@@ -65,7 +67,7 @@ pub(crate) struct ExtraOptions {
 impl Invocation {
     /// Runs the command and returns the process's exit code.
     pub async fn run(self) -> ExitCode {
-        super::run_with(self.arguments, self.extra).await
+        crate::cli::run_with(self.arguments, self.extra).await
     }
 }
 

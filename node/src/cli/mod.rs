@@ -1,40 +1,26 @@
 //! Defines the command line and dispatches to the subcommands in `commands/`.
 
-mod addresses;
 #[doc(hidden)]
 pub mod child;
 #[doc(hidden)]
 pub mod commands;
 mod costs;
-mod dashboard;
 #[doc(hidden)]
 pub mod demo;
-mod download;
-pub mod error;
 mod files;
-#[allow(unreachable_pub)]
-mod foreground;
-pub(crate) mod hints;
-mod host;
 mod hub;
 mod invocation;
-#[doc(hidden)]
-pub mod kept;
-mod limits;
-#[doc(hidden)]
-pub mod local_socket;
-mod log_file;
-#[doc(hidden)]
-pub mod output;
-mod prompt;
-pub mod report;
-#[doc(hidden)]
-pub mod settings;
-#[allow(unreachable_pub)]
-mod signals;
-#[doc(hidden)]
-pub mod streams;
 mod terms;
+
+/// The error type of commands, and its mapping to exit codes.
+pub mod error {
+    pub use crate::error::CommandError;
+}
+#[doc(hidden)]
+pub use crate::daemon::{local_socket, saved as kept, settings};
+pub use crate::terminal::report;
+#[doc(hidden)]
+pub use crate::terminal::{output, streams};
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -44,6 +30,7 @@ use clap::{Parser, Subcommand};
 use driftless_protocol::basics::quantity::size;
 
 use crate::engine::thread::slow_down;
+use crate::terminal::{hints, signals};
 use commands::audit::{self, AuditArguments};
 use commands::bench::{self, BenchArguments, ServeBlobsArguments};
 use commands::chat::{self, ChatArguments};
@@ -235,7 +222,7 @@ async fn dispatch(arguments: Arguments, extra: &ExtraOptions, output: Output) ->
         Command::Stop(which) => commands::stop::run(&dir()?, which, output).await,
         Command::Remove(options) => remove::run(options, &dir()?, output).await,
         Command::Set(options) => set::run(options, &dir()?, output).await,
-        Command::Dashboard => dashboard::print_addresses(&dir()?, output).await,
+        Command::Dashboard => commands::dashboard::run(&dir()?, output).await,
         Command::Service(options) => service::run(options, &dir()?, output).await,
         Command::Doctor(options) => doctor::run(options, &dir()?, output).await,
         Command::List => commands::list::run(&dir()?, output),

@@ -7,12 +7,12 @@ use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{STRICT_RULES, SignedManifest};
 use serde::Serialize;
 
-use super::error::CommandError;
-use super::kept::{self, no_privacy};
-use super::output::Output;
+use crate::daemon::saved::{self, no_privacy};
+use crate::error::CommandError;
 use crate::privacy::{Budget, Ledger, Requirements, Terms, Unit, rows_per_update};
 use crate::session::node::NodeError;
 use crate::store::SessionFolder;
+use crate::terminal::output::Output;
 
 /// An update from fewer rows than this gets a warning.
 const FEW_ROWS: u64 = 32;
@@ -93,7 +93,7 @@ pub(super) fn accept(
     let requirements = || Requirements::read(folder).map(|stored| arguments.requirements().or(stored));
     requirements().and_then(|all| all.check(&charter, manifest.founder())).map_err(no_privacy)?;
     let parent = charter.manifest.origin.parent().map(|parent| folder.beside(parent.session));
-    let budget = kept::promise(folder, &charter.manifest, budget, parent.as_ref(), output)?;
+    let budget = saved::promise(folder, &charter.manifest, budget, parent.as_ref(), output)?;
     requirements().and_then(|all| all.write(folder)).map_err(no_privacy)?;
     Ok(SessionTerms::of(&charter, manifest.founder(), budget).text())
 }

@@ -220,6 +220,11 @@ fn say(engine: &GpuEngine) {
     }
 }
 
+/// The machine's cores; at least 1.
+pub fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -62,6 +62,7 @@ mod reset;
 mod seatings;
 mod session;
 pub(crate) mod shards;
+pub(crate) mod size;
 mod snapshots;
 mod sweep;
 #[cfg(test)]

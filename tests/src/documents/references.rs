@@ -79,7 +79,9 @@ fn collect_events(folder: &Path, events: &mut BTreeSet<String>) {
 fn the_event_reference_has_a_row_for_every_event() {
     let unknown = serde_json::from_value::<Report>(json!({ "event": "unknown" })).unwrap_err();
     let mut events = BTreeSet::from_iter(expected_names(&unknown));
-    collect_events(&root().join("node/src/cli"), &mut events);
+    for module in ["cli", "daemon", "terminal"] {
+        collect_events(&root().join("node/src").join(module), &mut events);
+    }
     assert!(events.contains("verified") && events.contains("height"), "{events:?}");
     let page = page("events.md");
     events.retain(|event| !page.contains(&format!("\n| `{event}` |")));

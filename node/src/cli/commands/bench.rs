@@ -13,13 +13,13 @@ use serde_json::json;
 use super::pretrained::PretrainedFlags;
 use crate::bandwidth::Rate;
 use crate::blobs::bench;
-use crate::cli::error::CommandError;
 use crate::cli::hub::Files;
-use crate::cli::output::{Output, bytes};
-use crate::cli::settings::threads;
+use crate::creation::config::{self, Overrides};
+use crate::daemon::settings::threads;
 use crate::engine::check_size;
 use crate::engine::device::Device;
-use crate::founding::terms::{self, Overrides};
+use crate::error::CommandError;
+use crate::terminal::output::{Output, bytes};
 
 /// Benchmark this machine: training throughput by default, or data transfer or slot latency.
 #[derive(Debug, Clone, Args)]
@@ -136,7 +136,7 @@ async fn engine(
         None => {
             let preset =
                 driftless_protocol::agreed::manifest::Manifest::preset(&options.model).map_err(wrong)?;
-            (terms::engine_shape(&options.model).map_err(wrong)?, preset.training, None)
+            (config::engine_shape(&options.model).map_err(wrong)?, preset.training, None)
         }
     };
     let model = pretrained.from.as_ref().map_or(options.model.clone(), |from| from.display().to_string());

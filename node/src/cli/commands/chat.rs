@@ -10,11 +10,11 @@ use serde_json::json;
 
 use super::StateArgument;
 use super::eval::load_built_in;
-use super::generation::{Generated, TextSettings, Writer, language_model, sampling, stream};
-use crate::cli::error::CommandError;
-use crate::cli::output::Output;
-use crate::cli::settings::threads;
-use crate::cli::streams::Stderr;
+use crate::daemon::settings::threads;
+use crate::error::CommandError;
+use crate::inference::generation::{Generated, TextSettings, Writer, language_model, sampling, stream};
+use crate::terminal::output::Output;
+use crate::terminal::streams::Stderr;
 
 /// Chat with a session's latest model, using its chat template.
 ///

@@ -3,8 +3,8 @@
 use driftless_compute::adapters;
 use serde_json::json;
 
-use crate::cli::error::CommandError;
-use crate::cli::output::Output;
+use crate::error::CommandError;
+use crate::terminal::output::Output;
 
 /// Lists the GPUs, fastest kind first.
 pub(crate) fn run(output: Output) -> Result<(), CommandError> {

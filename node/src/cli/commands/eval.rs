@@ -3,32 +3,30 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use driftless_compute::{
-    Batch, Corpus, CpuEngine, Data, EngineOptions, Optimizer, Shape, TrainedShape, evaluate,
-};
+use driftless_compute::{Batch, Corpus, Data, evaluate};
 use driftless_protocol::agreed::manifest::Origin;
 use driftless_protocol::agreed::state::State;
 use serde_json::json;
 
 use super::StateArgument;
-use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::cli::invocation::ExtraOptions;
-use crate::cli::output::Output;
-use crate::cli::settings::{cores, threads};
+use crate::daemon::settings::threads;
 use crate::engine::data::data_in;
 use crate::engine::predictor::Predictor;
 use crate::engine::quality::Quality;
 use crate::engine::quality_page::{Judged, page};
 use crate::engine::table::{TableReader, TableSettings};
 use crate::engine::validator::{Measured, train_alone};
-use crate::engine::{parameters, trained_shape_of};
-use crate::founding::dataset::{Dataset, Prepared};
-use crate::founding::texts::{self, Reads};
+use crate::error::CommandError;
+use crate::inference::evaluator;
 use crate::offline::{self, Offline};
 use crate::privacy::Ledger;
 use crate::session::node::NodeError;
 use crate::store::validation;
+use crate::terminal::output::Output;
+use driftless_tables::preparation::{Dataset, Prepared};
+use driftless_tables::preparation::{Reads, load_tokenizer};
 
 /// Compute the validation loss and other metrics of a session's latest model. A site also sees a model that is trained on its
 /// own rows alone.
@@ -206,7 +204,7 @@ fn read_others(
     let dataset = Dataset::new(&options.data, columns, reads)?.under(manifest.rules);
     let Prepared { files: texts, summary } = dataset.prepare(cache.path())?;
     summary.notes(manifest.model.context() as usize)?.iter().for_each(|line| output.note(line));
-    let read = |path| texts::tokenizer(path, companions.is_some(), move |text| output.note(text));
+    let read = |path| load_tokenizer(path, companions.is_some(), move |text| output.note(text));
     let tokenizer = tokenizer.as_deref().map(read).transpose()?;
     let tokenizer = tokenizer.as_ref().map(|tokenizer| (tokenizer, cache.path()));
     let data = Data::Texts(Corpus::unseen(&texts, tokenizer, manifest.model.context() as usize)?);
@@ -293,14 +291,6 @@ pub(crate) fn load_built_in(
     Ok(offline)
 }
 
-/// The error for an operation that needs a language model.
-pub(crate) fn no_text(shape: &Shape, what: &str) -> CommandError {
-    CommandError::Failed(format!(
-        "this session trains a tabular model ({}), which cannot be {what}",
-        shape.name()
-    ))
-}
-
 /// Batch size for inference with tabular models.
 pub(crate) const ROWS: usize = 256;
 
@@ -318,32 +308,4 @@ pub(crate) fn held_out(data: &Data, predictor: &mut Predictor) -> Option<Quality
         Batch::Rows { features, labels } => predictor.judge(features, labels).ok(),
         Batch::Tokens(_) => None,
     }
-}
-
-/// An engine that holds a state's outer parameters. The base model of LoRA adapters stays in its file.
-pub(super) fn evaluator(
-    offline: &Offline,
-    state: &State,
-    threads: Option<usize>,
-    batch: usize,
-) -> Result<CpuEngine, CommandError> {
-    let parameters = parameters::from_state(&offline.charter, state).map_err(offline::OfflineError::from)?;
-    let trained = trained_shape_of(&offline.charter.manifest.model);
-    let mut engine = reader(trained, &parameters, threads.unwrap_or_else(cores), batch)?;
-    if let Some(base) = crate::engine::map_base(offline.base().as_deref(), engine.shape())? {
-        engine.map_base(base.into());
-    }
-    Ok(engine)
-}
-
-/// An inference-only engine, without optimizer state.
-pub(crate) fn reader(
-    shape: impl Into<TrainedShape>,
-    parameters: &[f32],
-    threads: usize,
-    batch: usize,
-) -> Result<CpuEngine, CommandError> {
-    let mut engine = CpuEngine::new(shape, EngineOptions { threads, batch, optimizer: Optimizer::None })?;
-    engine.write(0..parameters.len(), parameters);
-    Ok(engine)
 }

@@ -12,15 +12,16 @@ use serde_json::{Map, Value};
 
 use super::identity::key;
 use super::join::read_invitation;
-use super::sessions::{SessionArgument, about, not_running, text_of};
-use crate::cli::error::CommandError;
-use crate::cli::local_socket::{AskError, Verb, ask};
-use crate::cli::output::Output;
-use crate::cli::report::short;
+use super::sessions::{SessionArgument, about, not_running};
+use crate::daemon::local_socket::text_of;
+use crate::daemon::local_socket::{AskError, Verb, ask};
+use crate::error::CommandError;
 use crate::offline::{self, Offline};
 use crate::session::admissions::InvitationBook;
 use crate::session::node::{InvitationOptions, private_addresses_note};
 use crate::store::Folder;
+use crate::terminal::output::Output;
+use crate::terminal::report::short;
 
 /// Print an invitation to a running session. Unless the session is open, only an invitation from its creator,
 /// or from a member with the invite role, allows training.

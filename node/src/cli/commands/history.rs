@@ -13,10 +13,10 @@ use driftless_protocol::basics::identity::Signed;
 use serde::Serialize;
 
 use super::StateArgument;
-use crate::cli::error::CommandError;
-use crate::cli::output::Output;
-use crate::cli::streams::Stdout;
+use crate::error::CommandError;
 use crate::offline;
+use crate::terminal::output::Output;
+use crate::terminal::streams::Stdout;
 use crate::verify::{Followed, charter_of, follow};
 
 /// List the contributions counted in each block, with their authors, weights and sizes.

@@ -8,9 +8,9 @@ use driftless_protocol::PeerKey;
 use driftless_protocol::basics::identity::Signer;
 use serde_json::json;
 
-use crate::cli::error::CommandError;
-use crate::cli::output::Output;
+use crate::error::CommandError;
 use crate::store::Folder;
+use crate::terminal::output::Output;
 
 /// Print this node's public key, or replace its key pair.
 #[derive(Debug, Clone, Args)]

@@ -8,13 +8,13 @@ use driftless_compute::{Family, Shape};
 use driftless_output::{Inputs, OutputFolder};
 use serde_json::json;
 
-use crate::cli::error::CommandError;
 use crate::cli::files;
-use crate::cli::hints::{dir_flag, quoted};
 use crate::cli::hub::{self, Files};
-use crate::cli::output::{Output, bytes};
 use crate::engine::total_memory;
+use crate::error::CommandError;
 use crate::store::Folder;
+use crate::terminal::hints::{dir_flag, quoted};
+use crate::terminal::output::{Output, bytes};
 
 /// Validate a Hugging Face model (GPT-2, Llama, Mistral, Phi-3, Qwen2, Qwen3 or SmolLM3) and store a copy for `new
 /// --from`.

@@ -8,10 +8,10 @@ use serde_json::json;
 
 use super::StateArgument;
 use super::eval::load;
-use crate::cli::error::CommandError;
-use crate::cli::output::Output;
+use crate::error::CommandError;
 use crate::session::admissions::{InvitationBook, Issued, open_invitations};
 use crate::store::Folder;
+use crate::terminal::output::Output;
 
 /// Lists them, oldest first.
 pub(crate) fn run(which: &StateArgument, dir: &Path, output: Output) -> Result<(), CommandError> {

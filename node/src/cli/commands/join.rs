@@ -11,16 +11,17 @@ use driftless_protocol::agreed::manifest::SignedManifest;
 
 use super::open_sessions;
 use crate::cli::costs::{Costs, DatasetCopy};
-use crate::cli::error::CommandError;
-use crate::cli::host::Host;
 use crate::cli::invocation::ExtraOptions;
-use crate::cli::kept::{self, PrivacyArguments};
-use crate::cli::limits::folder_size;
-use crate::cli::output::Output;
-use crate::cli::settings::{Config, NetworkArguments, Settings, SettingsWithProxy};
-use crate::cli::{prompt, terms};
+use crate::cli::terms;
+use crate::daemon::host::Host;
+use crate::daemon::saved::{self, PrivacyArguments};
+use crate::daemon::settings::{Config, NetworkArguments, Settings, SettingsWithProxy};
 use crate::engine::table::TableSettings;
-use crate::session::node::{NodeError, SessionOptions, private_addresses_note};
+use crate::error::CommandError;
+use crate::session::node::{NodeError, private_addresses_note};
+use crate::store::size::folder_size;
+use crate::terminal::output::Output;
+use crate::terminal::prompt;
 
 /// Characters of an invalid argument that an error shows. It may be an invitation, which is secret.
 const SHOWN: usize = 24;
@@ -91,7 +92,7 @@ pub(crate) async fn run(
     let invitation = Invitation::from_text(&read_invitation(&options.invitation)?)?;
     typed.settings.contribute = options.follow.then_some(false);
     let given = typed.clone();
-    let (typed, invitation) = kept::joined_before(&dir, typed, invitation)?;
+    let (typed, invitation) = saved::joined_before(&dir, typed, invitation)?;
     let (config, proxy) = typed.resolve(dir)?;
     if let Some(path) = options.data.iter().find(|path| !path.exists()) {
         return Err(CommandError::Failed(format!("{}: no such file", path.display())));
@@ -150,8 +151,8 @@ pub(crate) async fn run(
     has_own_table.then(|| extra.table_files.write(&own)).transpose()?;
     host.download(&invitation, (&options.data, &extra.columns), &typed, output).await?;
     extra.join.keep_dataset.then(|| own.keep_all_shards()).transpose()?;
-    kept::keep(&own, &typed, Some(&invitation.to_text()?))?;
-    kept::mark_left(host.folder(), invitation.session, false);
+    saved::keep(&own, &typed, Some(&invitation.to_text()?))?;
+    saved::mark_left(host.folder(), invitation.session, false);
     match host {
         Host::Other(node) => node.open(&own, &Settings::default(), extra.join.script, output).await,
         Host::Own(mut foreground) => {
@@ -192,14 +193,6 @@ pub(crate) async fn preview(argument: &str, dir: PathBuf, output: Output) -> Res
     output.result(&costs, || costs.text());
     terms::show(&own, &manifest, &Default::default(), None, output)?;
     costs.check(host.folder(), folder_size(own.path()))
-}
-
-/// The options of a session that was joined with this invitation.
-pub(crate) fn with_invitation(options: SessionOptions, invitation: &Invitation) -> SessionOptions {
-    let addresses = invitation.addresses.iter().filter_map(|address| address.parse().ok());
-    let peers = addresses.map(|address| (None, address)).collect();
-    let invited = Some((invitation.height, invitation.seats.clone()));
-    SessionOptions { peers, ticket: invitation.ticket.clone(), invited, ..options }
 }
 
 /// Reads an invitation from the argument, a file or standard input. A leading `driftless join` is ignored.

@@ -4,10 +4,10 @@ use std::path::Path;
 
 use serde::Serialize;
 
-use crate::cli::error::CommandError;
-use crate::cli::kept::has_left;
-use crate::cli::output::Output;
+use crate::daemon::saved::has_left;
+use crate::error::CommandError;
 use crate::store::{Folder, SessionFolder};
+use crate::terminal::output::Output;
 
 #[derive(Serialize)]
 struct Listed {

@@ -10,9 +10,9 @@ use driftless_output::{Inputs, OutputFolder};
 use serde_json::json;
 
 use crate::cli::Invocation;
-use crate::cli::error::CommandError;
 use crate::cli::files;
-use crate::cli::output::Output;
+use crate::error::CommandError;
+use crate::terminal::output::Output;
 
 /// Print a shell completion script.
 #[derive(Debug, Clone, Args)]

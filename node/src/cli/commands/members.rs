@@ -9,17 +9,17 @@ use driftless_protocol::session::credit::Total;
 use serde::Serialize;
 
 use super::StateArgument;
-use crate::cli::error::CommandError;
 use crate::cli::files;
-use crate::cli::foreground::count;
-use crate::cli::output::{Output, columns};
-use crate::cli::report::{noise_parts, noise_text};
+use crate::daemon::foreground::count;
+use crate::error::CommandError;
 use crate::offline::{self, Offline};
 use crate::privacy::log::Logbook;
 use crate::silos::{self, Silo};
 use crate::store::ChainReader;
 use crate::store::held_out::{self, Figures};
 use crate::store::validation::{self, Metrics};
+use crate::terminal::output::{Output, columns};
+use crate::terminal::report::{noise_parts, noise_text};
 use crate::verify;
 
 /// List the members of a session, past and present, with their names and total tokens. For a federated session, also show each site's steps, waiting time and

@@ -3,11 +3,11 @@
 pub mod audit;
 pub mod bench;
 pub mod chat;
+pub(crate) mod dashboard;
 pub(crate) mod devices;
 pub(crate) mod doctor;
 pub mod eval;
 pub mod export;
-mod generation;
 pub mod guests;
 pub mod history;
 pub mod identity;
@@ -32,8 +32,6 @@ pub mod sessions;
 pub(crate) mod set;
 pub(crate) mod stop;
 pub mod verify;
-
-pub(crate) use sample::write_text;
 
 use clap::Args;
 

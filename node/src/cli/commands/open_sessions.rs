@@ -12,11 +12,11 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::cli::addresses;
-use crate::cli::error::CommandError;
-use crate::cli::output::{Output, bytes};
 use crate::control::{Control, ControlConfig, ControlEvent, Proxy};
+use crate::daemon::addresses;
 use crate::directory::{self, DIRECTORY, Listed};
+use crate::error::CommandError;
+use crate::terminal::output::{Output, bytes};
 
 /// Timeout for connecting to the bootstrap node.
 const ANSWER: Duration = Duration::from_secs(15);

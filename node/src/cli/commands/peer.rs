@@ -15,15 +15,15 @@ use libp2p::Multiaddr;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::cli::demo::{Addresses, Order};
-use crate::cli::error::CommandError;
 use crate::cli::files;
-use crate::cli::foreground::Foreground;
-use crate::cli::output::Output;
-use crate::cli::settings::{self, session_options, threads};
+use crate::daemon::foreground::Foreground;
+use crate::daemon::settings::{self, session_options, threads};
 use crate::engine::device::{Compute, Device};
 use crate::engine::thread::slow_down;
-use crate::session::node::{FoundingFiles, Node, SessionOptions};
+use crate::error::CommandError;
+use crate::session::node::{Node, SessionFiles, SessionOptions};
 use crate::store::{SessionFolder, StoreError};
+use crate::terminal::output::Output;
 
 /// Time allowed for a graceful shutdown after the parent process has gone.
 const GRACE: Duration = Duration::from_secs(10);
@@ -144,7 +144,7 @@ async fn create_folder(
     folder: SessionFolder,
 ) -> Result<(), CommandError> {
     let made = tokio::task::spawn_blocking(move || {
-        node.found(&manifest, &FoundingFiles { data, ..FoundingFiles::default() })
+        node.found(&manifest, &SessionFiles { data, ..SessionFiles::default() })
     });
     made.await.map_err(|error| CommandError::Failed(format!("{}: {error}", folder.path().display())))??;
     Ok(())

@@ -10,13 +10,13 @@ use driftless_tables::{Cell, Encoder, Sheet};
 use serde_json::{Map, Value, json};
 
 use super::eval::{ROWS, load_built_in, or_best, predictor, reader_of};
-use crate::cli::error::CommandError;
 use crate::cli::files;
 use crate::cli::invocation::ExtraOptions;
-use crate::cli::output::Output;
-use crate::cli::settings::threads;
+use crate::daemon::settings::threads;
 use crate::engine::predictor::Predictor;
 use crate::engine::quality::likeliest;
+use crate::error::CommandError;
+use crate::terminal::output::Output;
 
 /// Run a session's latest model on a table, and write each row with its prediction.
 #[derive(Debug, Clone, Args)]

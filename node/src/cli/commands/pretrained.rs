@@ -10,11 +10,11 @@ use driftless_compute::{Adapters, LanguageShape, Shape};
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{Data, DataFile, Manifest};
 
-use crate::cli::error::CommandError;
 use crate::cli::hub::{self, Files};
-use crate::cli::output::Output;
-use crate::founding::terms::{self, Overrides};
-use crate::founding::tuning;
+use crate::creation::config::{self, Overrides};
+use crate::creation::tuning;
+use crate::error::CommandError;
+use crate::terminal::output::Output;
 
 /// The rank of `--lora` without a value.
 const RANK: u16 = 16;
@@ -90,7 +90,7 @@ impl FineTuning {
 
     /// A manifest for estimates. It assumes that the weights are stored in 16 bits, as nearly all are.
     pub(super) fn draft(self, overrides: Overrides) -> Result<Manifest, CommandError> {
-        let preset = tuning::apply(overrides, tuning::preset(terms::preset_of(&self.shape.into())?))?;
+        let preset = tuning::apply(overrides, tuning::preset(config::preset_of(&self.shape.into())?))?;
         let committee = Committee::Elected { founder: Default::default() };
         let mut manifest = preset.manifest(committee, Data::Private { max_tokens_per_slot: 1 << 40 });
         let whole = Shape::from(LanguageShape { adapters: None, ..self.shape });

@@ -9,11 +9,11 @@ use serde::Serialize;
 
 use super::ColumnArgument;
 use super::new::from;
-use crate::cli::error::CommandError;
 use crate::cli::hub::{self, Files};
-use crate::cli::output::Output;
-use crate::founding::dataset::Dataset;
-use crate::founding::texts::Reads;
+use crate::error::CommandError;
+use crate::terminal::output::Output;
+use driftless_tables::preparation::Dataset;
+use driftless_tables::preparation::Reads;
 
 /// The most characters that are shown of one span.
 const SHOWN: usize = 1200;

@@ -6,14 +6,14 @@ use std::path::Path;
 use clap::Args;
 
 use super::sessions::needed_by;
-use crate::cli::error::CommandError;
-use crate::cli::host::OtherNode;
-use crate::cli::limits::folder_size;
-use crate::cli::output::{Output, bytes};
-use crate::cli::prompt;
+use crate::daemon::host::OtherNode;
+use crate::error::CommandError;
 use crate::offline;
 use crate::privacy;
+use crate::store::size::folder_size;
 use crate::store::{Folder, SessionFolder};
+use crate::terminal::output::{Output, bytes};
+use crate::terminal::prompt;
 
 /// Delete a session with its model from this machine.
 ///

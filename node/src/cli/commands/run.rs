@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::error::CommandError;
-use crate::cli::foreground::Foreground;
-use crate::cli::host::OtherNode;
 use crate::cli::invocation::ExtraOptions;
-use crate::cli::kept;
-use crate::cli::output::Output;
-use crate::cli::report::{Line, Report};
-use crate::cli::settings::{Config, NetworkArguments, ProxySetting, Settings, SettingsWithProxy};
-use crate::cli::signals::Signals;
 use crate::control::{ControlError, Proxy};
+use crate::daemon::foreground::Foreground;
+use crate::daemon::host::OtherNode;
+use crate::daemon::saved;
+use crate::daemon::settings::{Config, NetworkArguments, ProxySetting, Settings, SettingsWithProxy};
 use crate::engine::table::TableReader;
+use crate::error::CommandError;
 use crate::offline;
 use crate::privacy::Ledger;
 use crate::session::node::NodeError;
 use crate::store::{Folder, SessionFolder};
+use crate::terminal::output::Output;
+use crate::terminal::report::{Line, Report};
+use crate::terminal::signals::Signals;
 
 /// Interval between attempts to bind the listen address.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
@@ -80,7 +80,7 @@ async fn resume(
         Some(name) => vec![offline::pick(&folder, Some(name))?],
         None => folder.sessions()?,
     };
-    sessions.retain(|session| !kept::has_left(session));
+    sessions.retain(|session| !saved::has_left(session));
     if sessions.is_empty() && !extra.wait {
         return Err(CommandError::Failed(format!(
             "there is no session to resume in {}; create one with `driftless new` or join one with \
@@ -180,7 +180,7 @@ async fn open(
 /// The proxy that any of the sessions stores. It applies to all, since they share the node's connections.
 pub(super) fn kept_proxy(sessions: &[SessionFolder]) -> Result<Option<ProxySetting>, CommandError> {
     let mut proxies: Vec<_> =
-        sessions.iter().filter_map(|session| kept::settings(session).ok()?.proxy).collect();
+        sessions.iter().filter_map(|session| saved::settings(session).ok()?.proxy).collect();
     proxies.dedup();
     if proxies.len() > 1 {
         let text = "the sessions of this folder store different proxies; choose one for all with --proxy";
@@ -193,7 +193,7 @@ pub(super) fn kept_proxy(sessions: &[SessionFolder]) -> Result<Option<ProxySetti
 pub(super) fn kept_addresses(sessions: &[SessionFolder]) -> Settings {
     let mut all = Settings::default();
     // Damaged settings are reported when the session is opened.
-    for kept in sessions.iter().filter_map(|session| Some(kept::settings(session).ok()?.settings)) {
+    for kept in sessions.iter().filter_map(|session| Some(saved::settings(session).ok()?.settings)) {
         // If one session disables UPnP, it is disabled for all.
         all.upnp = all.upnp.filter(|asks| !asks).or(kept.upnp).or(all.upnp);
         let lists = [
@@ -222,7 +222,7 @@ mod tests {
         let sessions = dirs.each_ref().map(|dir| SessionFolder::at(dir.path()));
         let store = |session: &SessionFolder, url: &str| {
             let proxy = Some(ProxySetting::try_from(url.to_owned()).unwrap());
-            kept::keep(
+            saved::keep(
                 session,
                 &SettingsWithProxy { settings: Settings::default(), proxy: proxy.clone() },
                 None,
@@ -242,7 +242,7 @@ mod tests {
         let sessions = dirs.each_ref().map(|dir| SessionFolder::at(dir.path()));
         assert_eq!(kept_addresses(&sessions).upnp, None);
         let settings = Settings { upnp: Some(false), ..Settings::default() };
-        kept::keep(&sessions[0], &SettingsWithProxy { settings, proxy: None }, None).unwrap();
+        saved::keep(&sessions[0], &SettingsWithProxy { settings, proxy: None }, None).unwrap();
         assert_eq!(kept_addresses(&sessions).upnp, Some(false));
     }
 }

@@ -3,16 +3,16 @@
 use std::path::Path;
 
 use clap::Args;
-use driftless_compute::sample::Sampling;
 use serde_json::json;
 
 use super::StateArgument;
 use super::eval::load_built_in;
-use super::generation::{Generated, TextSettings, Writer, language_model, sampling, stream};
-use crate::cli::error::CommandError;
-use crate::cli::output::Output;
-use crate::cli::settings::threads;
-use crate::offline::Offline;
+use crate::daemon::settings::threads;
+use crate::error::CommandError;
+use crate::inference::generation::{
+    Generated, TextSettings, Writer, encode, language_model, sampling, stream,
+};
+use crate::terminal::output::Output;
 
 /// Generate text with a session's latest model.
 #[derive(Debug, Clone, Args)]
@@ -71,23 +71,4 @@ pub(crate) fn run(
         "tokens": tokens, "ended": ended, "tokens_per_second": tokens_per_second,
     }));
     Ok(())
-}
-
-/// Returns the continuation of `prompt`.
-pub(crate) fn write_text(
-    offline: &Offline,
-    prompt: &str,
-    length: usize,
-    sampling: &Sampling,
-) -> Result<String, CommandError> {
-    let (engine, settings) = (language_model(offline, None)?, TextSettings::of(offline)?);
-    let mut writer = Writer::new(&engine, settings.tokenizer.as_ref(), settings.stops(), sampling)?;
-    Ok(writer.write(&encode(&settings, prompt)?, length, |_| {})?.text)
-}
-
-/// The tokens of a prompt, after the tokenizer's BOS unless the prompt spells that out.
-fn encode(settings: &TextSettings, prompt: &str) -> Result<Vec<u32>, CommandError> {
-    let Some(tokenizer) = &settings.tokenizer else { return Ok(prompt.bytes().map(u32::from).collect()) };
-    let (begin, tokens) = (tokenizer.begin_of_text(), tokenizer.encode(prompt)?);
-    Ok(if tokens.starts_with(&begin) { tokens } else { [begin, tokens].concat() })
 }

@@ -8,10 +8,10 @@ use driftless_output::Inputs;
 use driftless_platform::path_in;
 use serde_json::json;
 
-use crate::cli::error::CommandError;
 use crate::cli::files;
-use crate::cli::host::OtherNode;
-use crate::cli::output::Output;
+use crate::daemon::host::OtherNode;
+use crate::error::CommandError;
+use crate::terminal::output::Output;
 
 /// Run the node in the background whenever you are logged in.
 ///
@@ -188,8 +188,9 @@ pub(crate) async fn run(options: &ServiceArguments, dir: &Path, output: Output) 
             })?
         }
     };
-    output
-        .result(&json!({ "event": "service", "installed": installed }), || crate::cli::hints::with_dir(text));
+    output.result(&json!({ "event": "service", "installed": installed }), || {
+        crate::terminal::hints::with_dir(text)
+    });
     Ok(())
 }
 

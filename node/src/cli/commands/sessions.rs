@@ -9,14 +9,16 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::identity::key;
-use crate::cli::error::CommandError;
-use crate::cli::hints::with_dir;
-use crate::cli::kept::{has_left, mark_left};
-use crate::cli::local_socket::{AskError, Question, Verb, ask};
-use crate::cli::output::{Output, bytes, duration};
+use crate::daemon::foreground::needs_yes;
+use crate::daemon::local_socket::text_of;
+use crate::daemon::local_socket::{AskError, Question, Verb, ask};
+use crate::daemon::saved::{has_left, mark_left};
+use crate::error::CommandError;
 use crate::offline::{self, Offline};
 use crate::session::wait::Wait;
 use crate::store::{Folder, FolderLock, SessionFolder};
+use crate::terminal::hints::with_dir;
+use crate::terminal::output::{Output, bytes, duration};
 
 /// Selects a running session.
 #[derive(Debug, Clone, Args)]
@@ -206,14 +208,6 @@ pub(super) fn needed_by(folder: &Folder, session: &SessionFolder) -> Result<Opti
     Ok((needed && others > 0).then_some(others))
 }
 
-/// Why `finish` and `leave` ask for `--yes`.
-pub(crate) fn needs_yes(others: usize) -> String {
-    format!(
-        "there is no quorum without this peer's vote, so leaving also ends the session for its {others} \
-         other members. Use --yes to leave anyway, or stop with Ctrl-C and resume later with `driftless run`"
-    )
-}
-
 /// The error for a folder with no running node, suggesting how to start one.
 pub(in crate::cli) fn not_running(folder: &Folder) -> CommandError {
     let sessions = folder.sessions().map_or(0, |all| all.iter().filter(|session| !has_left(session)).count());
@@ -223,14 +217,6 @@ pub(in crate::cli) fn not_running(folder: &Folder) -> CommandError {
         several => format!("`driftless run` resumes its {several} sessions"),
     };
     CommandError::Failed(format!("no node is running in {}: {what}", folder.path().display()))
-}
-
-pub(crate) fn text_of(object: &Map<String, Value>, field: &str) -> String {
-    match object.get(field) {
-        None | Some(Value::Null) => "-".into(),
-        Some(Value::String(text)) => text.clone(),
-        Some(other) => other.to_string(),
-    }
 }
 
 /// A session's state for `status`, with the reason and advice if it is waiting.

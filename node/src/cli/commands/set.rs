@@ -6,11 +6,11 @@ use std::time::Instant;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::cli::error::CommandError;
-use crate::cli::limits::{Guard, Limits, Sensors};
-use crate::cli::local_socket::{AskError, Question, ask};
-use crate::cli::output::{Output, bytes};
+use crate::daemon::limits::{Guard, Limits, Sensors};
+use crate::daemon::local_socket::{AskError, Question, ask};
+use crate::error::CommandError;
 use crate::store::Folder;
+use crate::terminal::output::{Output, bytes};
 
 /// Set this machine's limits and your display name, or show them.
 ///

@@ -3,13 +3,14 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::sessions::{SessionArgument, about, send_request, text_of};
-use crate::cli::error::CommandError;
-use crate::cli::host::OtherNode;
-use crate::cli::local_socket::{Question, Verb, ask};
-use crate::cli::output::Output;
+use super::sessions::{SessionArgument, about, send_request};
+use crate::daemon::host::OtherNode;
+use crate::daemon::local_socket::text_of;
+use crate::daemon::local_socket::{Question, Verb, ask};
+use crate::error::CommandError;
 use crate::offline;
 use crate::store::Folder;
+use crate::terminal::output::Output;
 
 const POLL: Duration = Duration::from_millis(50);
 /// A session first finishes its current step and saves a checkpoint.

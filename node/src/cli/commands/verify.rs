@@ -8,10 +8,10 @@ use driftless_protocol::Hash;
 use driftless_protocol::agreed::block::Height;
 use serde_json::json;
 
-use crate::cli::error::CommandError;
-use crate::cli::output::{Output, Progress, bytes};
+use crate::error::CommandError;
 use crate::offline;
 use crate::store::{Folder, SessionFolder};
+use crate::terminal::output::{Output, Progress, bytes};
 use crate::verify::{FoundedOn, Step, Verified, verify};
 
 /// Verify a run from the files in its folder: every signature, hash link and digest.

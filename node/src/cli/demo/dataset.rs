@@ -9,11 +9,11 @@ use driftless_tables::{Choices, Profile, Reading, Scaling, TableError, Wishes, d
 
 use super::DemoArguments;
 use super::setup::write;
-use crate::cli::error::CommandError;
-use crate::cli::output::Output;
+use crate::creation::table;
+use crate::creation::tables::{self, Wanted};
 use crate::engine::shape_of;
-use crate::founding::table;
-use crate::founding::tables::{self, Wanted};
+use crate::error::CommandError;
+use crate::terminal::output::Output;
 
 /// The preset of the demo's model, and the schema if it trains on a table.
 pub(super) fn choose(

@@ -42,16 +42,16 @@ use driftless_protocol::method::{Method, MethodName};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::commands;
-use super::error::CommandError;
-use super::hints::quoted;
-use super::output::Output;
-use super::settings::{cores, threads};
-use super::signals::Signals;
+use crate::creation::config::{Overrides, deadline_for, tokens_of_slots};
+use crate::daemon::settings::{cores, threads};
 use crate::engine::device::Device;
-use crate::founding::terms::{Overrides, deadline_for, tokens_of_slots};
+use crate::error::CommandError;
+use crate::inference::generation::write_text;
 use crate::offline::{self, Offline};
 use crate::silos::{Silo, silos as silos_of};
+use crate::terminal::hints::quoted;
+use crate::terminal::output::Output;
+use crate::terminal::signals::Signals;
 use crate::verify;
 use processes::Processes;
 use setup::Plan;
@@ -317,7 +317,7 @@ fn introduce(plan: &Plan, workspace: &Workspace, output: Output) {
 fn opening_lines(dir: &Path) -> Result<String, CommandError> {
     let offline = Offline::load(offline::find(dir, None)?)?;
     let sampling = Sampling { temperature: 0.8, top_k: Some(40), seed: 1 };
-    let written = commands::write_text(&offline, "\n", 160, &sampling)?;
+    let written = write_text(&offline, "\n", 160, &sampling)?;
     // The last line may be cut anywhere.
     Ok(written.trim_end().to_owned())
 }

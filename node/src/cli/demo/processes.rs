@@ -17,10 +17,10 @@ use super::table::Table;
 use super::totals::Totals;
 use super::{Addresses, Order};
 use crate::cli::child::{Child, Said};
-use crate::cli::error::CommandError;
-use crate::cli::output::Output;
-use crate::cli::report::{Line, Report};
-use crate::cli::signals::Signals;
+use crate::error::CommandError;
+use crate::terminal::output::Output;
+use crate::terminal::report::{Line, Report};
+use crate::terminal::signals::Signals;
 
 /// Capacity of the event queue.
 const QUEUE: usize = 256;

@@ -17,15 +17,15 @@ use driftless_protocol::method::Combine;
 use super::children::ChildSpec;
 use super::silos;
 use super::totals::Facts;
-use crate::cli::error::CommandError;
 use crate::cli::files;
-use crate::cli::hints::quoted;
+use crate::creation::config::{self, MOST_TOKENS, NewSession, SessionConfig};
+use crate::creation::{table, tables};
 use crate::engine::device::Device;
 use crate::engine::shape_of;
-use crate::founding::terms::{self, Founding, MOST_TOKENS, Terms};
-use crate::founding::texts::{self, Reads};
-use crate::founding::{table, tables};
+use crate::error::CommandError;
 use crate::store::Folder;
+use crate::terminal::hints::quoted;
+use driftless_tables::preparation::{Reads, plain};
 use driftless_tables::{Reading, Repeats};
 
 /// What a demo runs.
@@ -89,7 +89,7 @@ pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
         false => Committee::Named { keys: seats.clone(), quorum: QuorumRule::TwoThirds },
     };
     let seats = committee.founding_seats();
-    let terms = Terms {
+    let terms = SessionConfig {
         pacing: Pacing::Uniform,
         name: "demo".into(),
         preset: plan.preset.clone(),
@@ -143,14 +143,17 @@ pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
     })
 }
 
-fn manifest_of(plan: &Plan, terms: &Terms, creator: &Signer) -> Result<Founding, CommandError> {
-    let seed = terms::draw_seed()?;
+fn manifest_of(plan: &Plan, terms: &SessionConfig, creator: &Signer) -> Result<NewSession, CommandError> {
+    let seed = config::random_seed()?;
     let Some(schema) = plan.schema.clone() else {
         return Ok(match plan.silos {
-            true => {
-                terms::found_on(terms, Data::Private { max_tokens_per_slot: MOST_TOKENS }, seed, creator)?
-            }
-            false => terms::found(terms, creator)?,
+            true => config::create_with_data(
+                terms,
+                Data::Private { max_tokens_per_slot: MOST_TOKENS },
+                seed,
+                creator,
+            )?,
+            false => config::create(terms, creator)?,
         });
     };
     let rows = match plan.silos {
@@ -176,7 +179,7 @@ fn arguments(plan: &Plan, dir: &Path, manifest: &Path, invitation: &Path, data: 
 /// The given files, or the built-in dataset for the model.
 fn data(plan: &Plan, dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
     if !plan.data.is_empty() && plan.preset.model.is_of_texts() {
-        return Ok(texts::plain(&plan.data, &[], Reads::default(), dir).map_err(terms::TermsError::from)?);
+        return Ok(plain(&plan.data, &[], Reads::default(), dir).map_err(config::TermsError::from)?);
     }
     if !plan.data.is_empty() {
         return Ok(plan.data.clone());

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::setup::{Plan, write};
-use crate::cli::error::CommandError;
+use crate::error::CommandError;
 
 /// Duration of a step at the fastest site.
 const FASTEST: Duration = Duration::from_millis(5);

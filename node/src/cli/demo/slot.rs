@@ -20,11 +20,11 @@ use super::totals::{Peer, Totals};
 use super::{Workspace, summary};
 use crate::blobs::bench::median;
 use crate::cli::commands::bench::BenchSlotArguments;
-use crate::cli::error::CommandError;
-use crate::cli::output::{Output, bytes};
-use crate::cli::signals::Signals;
 use crate::disk_use::DiskUse;
 use crate::engine::device::Device;
+use crate::error::CommandError;
+use crate::terminal::output::{Output, bytes};
+use crate::terminal::signals::Signals;
 
 /// Slots before the first measured one.
 const WARM_UP: u32 = 3;

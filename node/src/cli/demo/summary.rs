@@ -7,8 +7,8 @@ use driftless_protocol::{Hash, PeerKey};
 use serde::Serialize;
 
 use super::totals::{Peer, Totals};
-use crate::cli::output::{bytes, columns, duration};
 use crate::silos::{self, Silo};
+use crate::terminal::output::{bytes, columns, duration};
 
 /// The last object of `demo --json`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn the_loss_is_that_of_the_last_height() {
-        use crate::cli::report::{Line, Report};
+        use crate::terminal::report::{Line, Report};
         let mut totals = Totals::new(facts(1));
         totals.take(0, &block(1, b"a", 1), NOW);
         totals.take(0, &Line::new(Report::Evaluated { height: 1, loss: 2.5, accuracy: None }), NOW);

@@ -5,8 +5,8 @@ use std::cell::Cell;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::totals::{Facts, Peer, Totals};
-use crate::cli::output::{Output, PLAIN_EVERY, bytes, is_verbose};
-use crate::cli::streams;
+use crate::terminal::output::{Output, PLAIN_EVERY, bytes, is_verbose};
+use crate::terminal::streams;
 
 /// Shows a demo's peers.
 #[derive(Debug)]

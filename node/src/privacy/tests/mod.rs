@@ -304,7 +304,7 @@ fn each_requirement_refuses_a_session_that_does_not_meet_it() {
     let masked = |rules| {
         let codec = Some(driftless_protocol::method::codec::Codec::Masked);
         let Manifest { model, method, training, .. } = plain.manifest.clone();
-        let overrides = crate::founding::terms::Overrides { codec, ..Default::default() };
+        let overrides = driftless_presets::presets::Overrides { codec, ..Default::default() };
         let preset = overrides
             .apply(driftless_protocol::agreed::manifest::Preset { model, method, training })
             .unwrap();

@@ -1,9 +1,9 @@
 //! A running node: one identity, one control plane, any number of sessions.
 
 pub(crate) mod clock;
-mod creating;
 mod discovery;
 mod error;
+mod folder;
 mod handle;
 mod inviting;
 mod joining;
@@ -52,12 +52,12 @@ pub use super::admissions::InvitationOptions;
 #[doc(hidden)]
 pub use super::admissions::InvitationOptions as Wish;
 pub use super::driver::{SessionEvent, SessionStatus};
-pub use creating::{FoundingFiles, genesis_state};
-pub(crate) use creating::{adopt_texts, create_session};
 pub use discovery::listen::{EVERYWHERE, Listen, Reach};
 pub(crate) use discovery::neighbourhood::Neighbourhood;
 pub(crate) use discovery::tried::private_addresses_note;
 pub use error::NodeError;
+pub(crate) use folder::{OWN_TEXTS, create_folder, keep_private_list};
+pub use folder::{SessionFiles, SessionFiles as FoundingFiles, genesis_state};
 pub use handle::{SessionControl, SessionHandle};
 pub use joining::JoinProgress;
 pub(crate) use joining::Reading;

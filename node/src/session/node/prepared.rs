@@ -16,7 +16,7 @@ use libp2p::Multiaddr;
 use rand::TryRng;
 use rand::rngs::SysRng;
 
-use super::{Inner, NodeError, creating, genesis_state};
+use super::{Inner, NodeError, folder, genesis_state};
 use crate::bandwidth::Caps;
 use crate::engine::check_size;
 use crate::engine::device::Compute;
@@ -180,5 +180,5 @@ impl Prepared {
 /// longest deadline belongs to no open slot.
 fn sweep_of(charter: &Charter) -> Sweep {
     let longest = Duration::from_micros(charter.manifest.deadline.maximum.0);
-    Sweep { pinned: creating::named_blobs(charter), grace: 2 * longest + Duration::from_secs(300) }
+    Sweep { pinned: folder::named_blobs(charter), grace: 2 * longest + Duration::from_secs(300) }
 }

@@ -21,7 +21,7 @@ use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 
-use super::{FoundingFiles, Listen, Node, NodeOptions, SessionHandle, SessionOptions};
+use super::{Listen, Node, NodeOptions, SessionFiles, SessionHandle, SessionOptions};
 use crate::bandwidth::Caps;
 use crate::blobs::{BlobStore, DataPlane, Hooks, Source, Welcome};
 use crate::engine::device::Compute;
@@ -111,7 +111,7 @@ async fn four_nodes_train_a_text_and_end_with_the_same_bits() {
     for dir in dirs {
         peers.push(start(dir).await);
     }
-    let files = FoundingFiles { data: vec![text], ..FoundingFiles::default() };
+    let files = SessionFiles { data: vec![text], ..SessionFiles::default() };
     let known: Vec<(Option<PeerKey>, Multiaddr)> =
         peers.iter().map(|peer| (Some(peer.node.key()), peer.address.clone())).collect();
     let mut running = Vec::new();
@@ -163,7 +163,7 @@ async fn create_ward(folder: &Path) -> Ward {
     let genesis = Charter::new(manifest.clone()).unwrap().genesis_state().digest();
     let manifest = SignedManifest::seal(Manifest { genesis, ..manifest }, &signer).unwrap();
     let creator = start(dir).await;
-    let files = FoundingFiles { data: vec![text], ..FoundingFiles::default() };
+    let files = SessionFiles { data: vec![text], ..SessionFiles::default() };
     let session = creator.node.found(&manifest, &files).unwrap();
     let running = creator.node.open(session, options(Vec::new())).await.unwrap();
     Ward { creator, signer, manifest, session, running }

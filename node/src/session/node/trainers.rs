@@ -11,7 +11,7 @@ use driftless_protocol::session::event::Input;
 use tokio::sync::mpsc::Sender;
 
 use super::prepared::{Prepared, entropy};
-use super::{Node, NodeError, SessionHandle, SessionOptions, creating};
+use super::{Node, NodeError, SessionHandle, SessionOptions, folder};
 use crate::engine::device::Compute;
 use crate::engine::script::{Batches, Description, ScriptEngine, ScriptPort};
 use crate::engine::thread::ComputeWorker;
@@ -97,7 +97,7 @@ fn started(
 /// The dataset of a built-in model.
 fn dataset(prepared: &Prepared) -> Result<(Data, Vec<std::path::PathBuf>), NodeError> {
     let (charter, reader): (&Charter, _) = (&prepared.charter, prepared.store.reader());
-    let files = creating::data_paths(charter, &reader)?;
+    let files = folder::data_paths(charter, &reader)?;
     let tokenizer = charter.manifest.tokenizer.as_ref().map(|file| reader.blobs().path(&file.root));
     let data = data_in(&prepared.folder, charter, &files, tokenizer.as_deref())?;
     Ok((data, files))

@@ -8,7 +8,7 @@ use driftless_protocol::agreed::coordination::seconds;
 use driftless_protocol::{Hash, PeerKey};
 use serde::Serialize;
 
-use crate::cli::error::CommandError;
+use crate::error::CommandError;
 use crate::privacy::Ledger;
 use crate::privacy::log::{Entry, Logbook, Logged};
 use crate::store::SessionFolder;

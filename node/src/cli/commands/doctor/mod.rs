@@ -11,11 +11,11 @@ use driftless_compute::adapters;
 use driftless_platform::machine::free_disk;
 use serde::Serialize;
 
-use crate::cli::error::CommandError;
-use crate::cli::hints::with_dir;
-use crate::cli::output::{Output, bytes};
+use crate::error::CommandError;
 use crate::session::node::clock;
 use crate::store::Folder;
+use crate::terminal::hints::with_dir;
+use crate::terminal::output::{Output, bytes};
 
 /// Less free disk space than this gets a warning.
 const LITTLE_DISK: u64 = 2_000_000_000;

@@ -10,10 +10,10 @@ use rand::rngs::SysRng;
 
 use super::{Finding, Verdict};
 use crate::cli::commands::run::{kept_addresses, kept_proxy};
-use crate::cli::error::CommandError;
-use crate::cli::kept;
-use crate::cli::settings::{Settings, SettingsWithProxy};
 use crate::control::{Control, ControlConfig, ControlEvent, Proxy, ip_of, is_relayed};
+use crate::daemon::saved;
+use crate::daemon::settings::{Settings, SettingsWithProxy};
+use crate::error::CommandError;
 use crate::session::node::{Listen, NodeError, Reach};
 use crate::store::Folder;
 
@@ -31,7 +31,7 @@ pub(super) async fn check(
     let mut targets = config.bootstrap.concat();
     if targets.is_empty() {
         let addresses =
-            sessions.iter().filter_map(kept::invitation).flat_map(|invitation| invitation.addresses);
+            sessions.iter().filter_map(saved::invitation).flat_map(|invitation| invitation.addresses);
         targets =
             addresses.filter_map(|text| text.parse().ok()).filter(|address| !is_relayed(address)).collect();
     }

@@ -6,11 +6,11 @@ use safetensors::tensor::TensorView;
 use serde_json::json;
 
 use super::ExportArguments;
-use crate::cli::error::CommandError;
 use crate::cli::files;
-use crate::cli::output::Output;
 use crate::engine::tensor_table::TensorTable;
+use crate::error::CommandError;
 use crate::offline::Offline;
+use crate::terminal::output::Output;
 
 const WEIGHTS: &str = "model.safetensors";
 

@@ -13,12 +13,13 @@ use driftless_output::OutputFolder;
 use serde_json::json;
 
 use super::StateArgument;
-use super::eval::{load, no_text, or_best};
-use super::generation::TextSettings;
-use crate::cli::error::CommandError;
+use super::eval::{load, or_best};
 use crate::cli::files;
-use crate::cli::output::Output;
 use crate::engine::{map_base, shape_of, trained_shape_of};
+use crate::error::CommandError;
+use crate::inference::generation::TextSettings;
+use crate::inference::no_text;
+use crate::terminal::output::Output;
 
 /// Export a session's latest model: a language model as a Hugging Face folder, a tabular model as ONNX and
 /// safetensors, and the model of a training script as safetensors.

@@ -9,15 +9,15 @@ use serde_json::json;
 
 use super::model_card::{self, CARD};
 use crate::cli::commands::eval::{held_out, predictor};
-use crate::cli::error::CommandError;
 use crate::cli::files;
-use crate::cli::output::Output;
+use crate::creation::tables;
 use crate::engine::data::data_in;
 use crate::engine::quality::Quality;
 use crate::engine::shape_of;
-use crate::founding::tables;
+use crate::error::CommandError;
 use crate::offline::Offline;
 use crate::privacy::Ledger;
+use crate::terminal::output::Output;
 
 const MODEL: &str = "model.onnx";
 const WEIGHTS: &str = "model.safetensors";

@@ -6,12 +6,12 @@ use driftless_compute::{DataError, LanguageShape};
 
 use super::NewArguments;
 use super::from::Beginning;
-use crate::cli::error::CommandError;
-use crate::cli::output::Output;
-use crate::founding::dataset::{self, Dataset, Prepared, sharding};
-use crate::founding::terms::{self, Terms, TermsError};
-use crate::founding::texts::{self, Reads};
+use crate::creation::config::{self, SessionConfig, TermsError};
+use crate::error::CommandError;
 use crate::store::SessionFolder;
+use crate::terminal::output::Output;
+use driftless_tables::preparation::{self, Dataset, Prepared, sharding};
+use driftless_tables::preparation::{Reads, load_tokenizer};
 
 /// Prepares the dataset for a pretrained model, and fits the model's context length to it.
 pub(super) fn for_model(
@@ -35,7 +35,7 @@ pub(super) fn for_model(
 /// The files to store. They are prepared here unless that was done for a pretrained model.
 pub(super) fn files(
     prepared: Option<Prepared>,
-    terms: &Terms,
+    terms: &SessionConfig,
     data: &[PathBuf],
     columns: &[String],
     scratch: &Path,
@@ -52,15 +52,15 @@ pub(super) fn files(
 
 /// Shards the prepared files of a shared dataset, and returns the index.
 pub(super) fn shards(
-    terms: &Terms,
+    terms: &SessionConfig,
     is_pretrained: bool,
     scratch: &Path,
     output: Output,
 ) -> Result<PathBuf, CommandError> {
     let (model, note) = (&terms.preset.model, move |text: &str| output.note(text));
     let tokenizer =
-        terms.tokenizer.as_deref().map(|path| texts::tokenizer(path, is_pretrained, note)).transpose()?;
-    tokenizer.iter().try_for_each(|tokenizer| terms::check_vocabulary(tokenizer, model))?;
+        terms.tokenizer.as_deref().map(|path| load_tokenizer(path, is_pretrained, note)).transpose()?;
+    tokenizer.iter().try_for_each(|tokenizer| config::check_vocabulary(tokenizer, model))?;
     let index = sharding::write(&terms.data, tokenizer.as_ref(), model.context(), scratch, note)?;
     output.note(
         "note: members fetch the dataset's shards as they need them, so they can train only while this peer, or one that \
@@ -81,7 +81,8 @@ pub(super) fn for_successor(
     if !manifest.manifest().model.is_of_texts() {
         return refuse_columns(columns).map(|()| data.to_vec());
     }
-    let (files, notes) = dataset::for_session(manifest.manifest(), &parent.blobs(), data, columns, scratch)?;
+    let (files, notes) =
+        preparation::for_session(manifest.manifest(), &parent.blobs(), data, columns, scratch)?;
     notes.iter().for_each(|line| output.note(line));
     Ok(files)
 }

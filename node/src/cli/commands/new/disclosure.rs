@@ -4,9 +4,9 @@ use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{Held, Manifest};
 
 use super::NewArguments;
-use crate::cli::error::CommandError;
-use crate::cli::output::Output;
-use crate::founding::terms::TermsError;
+use crate::creation::config::TermsError;
+use crate::error::CommandError;
+use crate::terminal::output::Output;
 
 /// File names that a note lists at most.
 const NAMED: usize = 4;

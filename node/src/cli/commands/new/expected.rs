@@ -12,8 +12,8 @@ use driftless_protocol::session::WRITES_PER_DAY;
 use super::NewArguments;
 use crate::bandwidth::Rate;
 use crate::cli::commands::plan::{LATENCY, steps_per_second};
-use crate::cli::output::Output;
-use crate::founding::terms::MOST_TOKENS;
+use crate::creation::config::MOST_TOKENS;
+use crate::terminal::output::Output;
 
 /// A home link, in bytes per second up and down: 20 and 100 Mbit/s.
 const HOME: [u64; 2] = [2_500_000, 12_500_000];

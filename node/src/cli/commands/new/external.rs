@@ -13,11 +13,12 @@ use safetensors::{Dtype, SafeTensors};
 use super::NewArguments;
 use super::founding::{overrides, terms_of};
 use super::table::site_settings;
-use crate::cli::error::CommandError;
 use crate::cli::files;
+use crate::creation::config::{self, NewSession, Overrides, SessionConfig};
+use crate::creation::tuning;
 use crate::engine::tensor_table::{NamedTensor, TensorTable};
-use crate::founding::terms::{self, Founding, Overrides, Terms};
-use crate::founding::{FoundingFiles, tuning};
+use crate::error::CommandError;
+use crate::session::node::SessionFiles;
 
 /// The options that describe a built-in model or its dataset.
 const BUILT_IN: [&str; 10] =
@@ -51,7 +52,7 @@ pub(super) fn create(
     external: &ExternalArguments,
     signer: &Signer,
     scratch: &Path,
-) -> Result<Founding, CommandError> {
+) -> Result<NewSession, CommandError> {
     let bytes = std::fs::read(path).map_err(files::failed(path))?;
     let (table, parameters) =
         parse(&bytes).map_err(|reason| CommandError::Failed(format!("{}: {reason}", path.display())))?;
@@ -69,7 +70,7 @@ pub(super) fn create(
     let method = options.method.unwrap_or(external::METHOD);
     let mut preset = external::preset(shape, Overrides { method: Some(method), ..overrides(options) })?;
     external.set_outer_step(&mut preset.method, method)?;
-    let mut terms = Terms { parameters: Some(parameters), ..terms_of(options, preset, signer)? };
+    let mut terms = SessionConfig { parameters: Some(parameters), ..terms_of(options, preset, signer)? };
     let samples = external.dataset_size.unwrap_or(1);
     set_length(&mut terms, options, samples);
     let data = match options.table.private {
@@ -78,8 +79,8 @@ pub(super) fn create(
             Data::Indexed { samples_per_epoch: samples, start_with: options.table.start_with.unwrap_or(1) }
         }
     };
-    let files = FoundingFiles { companions: Some(table_path), ..FoundingFiles::default() };
-    Ok(terms::found_with(&terms, data, files, terms::draw_seed()?, signer)?)
+    let files = SessionFiles { companions: Some(table_path), ..SessionFiles::default() };
+    Ok(config::create_with_files(&terms, data, files, config::random_seed()?, signer)?)
 }
 
 impl ExternalArguments {
@@ -100,7 +101,7 @@ impl ExternalArguments {
 }
 
 /// Sets the session's end and the length of its schedule, which is one epoch if neither is given, and fits the period to it.
-fn set_length(terms: &mut Terms, options: &NewArguments, samples: u64) {
+fn set_length(terms: &mut SessionConfig, options: &NewArguments, samples: u64) {
     terms.stop_at = options.stop_at.or(options.epochs.map(|epochs| samples.saturating_mul(epochs.into())));
     let planned = options.tokens.or(terms.stop_at);
     terms.preset.training.budget_tokens = planned.unwrap_or(samples);

@@ -17,16 +17,16 @@ use super::from::{self, Beginning, Source};
 use super::schema::ColumnFlags;
 use super::table::Request;
 use super::{NewArguments, PacingName, data};
-use crate::cli::error::CommandError;
 use crate::cli::invocation::ExtraOptions;
-use crate::cli::output::Output;
-use crate::founding::FoundingFiles;
-use crate::founding::dataset::sharding;
-use crate::founding::terms::{self, Founding, Overrides, Terms};
-use crate::founding::texts;
-use crate::founding::{step_size, tables, tuning};
+use crate::creation::config::{self, NewSession, Overrides, SessionConfig};
+use crate::creation::{step_size, tables, tuning};
+use crate::error::CommandError;
 use crate::privacy::Budget;
+use crate::session::node::SessionFiles;
 use crate::store::Folder;
+use crate::terminal::output::Output;
+use driftless_tables::preparation::load_tokenizer;
+use driftless_tables::preparation::sharding;
 
 /// The manifest and the files that the options ask for, and what is left of the privacy budget. Text that has to be converted is written to `scratch`.
 pub(super) fn founding(
@@ -36,7 +36,7 @@ pub(super) fn founding(
     signer: &Signer,
     scratch: &Path,
     output: Output,
-) -> Result<(Founding, Option<Budget>), CommandError> {
+) -> Result<(NewSession, Option<Budget>), CommandError> {
     let mut budget = extra.budget(&options.privacy);
     let request = &mut Request { flags: &extra.table, budget: &mut budget };
     let founding = build(options, extra, request, folder, signer, scratch, output)?;
@@ -53,7 +53,7 @@ fn build(
     signer: &Signer,
     scratch: &Path,
     output: Output,
-) -> Result<Founding, CommandError> {
+) -> Result<NewSession, CommandError> {
     let columns = &extra.columns[..];
     if let Some(path) = &options.manifest {
         data::refuse_columns(columns)?;
@@ -117,7 +117,7 @@ fn without_schema(
     signer: &Signer,
     scratch: &Path,
     output: Output,
-) -> Result<Founding, CommandError> {
+) -> Result<NewSession, CommandError> {
     let columns = &extra.columns[..];
     let beginning = options.from.as_deref().zip(imported);
     let mut beginning = beginning
@@ -145,7 +145,7 @@ fn without_schema(
         None => with(default, options.period)?,
     };
     if let (None, Method::Ef21(_)) = (options.gamma, &preset.method)
-        && let Some(gamma) = step_size::of_data(&preset, &options.data).map_err(terms::TermsError::from)?
+        && let Some(gamma) = step_size::of_data(&preset, &options.data).map_err(config::TermsError::from)?
     {
         let known = Overrides { gamma: Some(gamma), ..Overrides::default() };
         preset = known.apply(preset)?;
@@ -155,9 +155,9 @@ fn without_schema(
     }
     let (tokenizer, parameters, files) = match beginning {
         Some(Beginning { tokenizer, parameters, files, .. }) => (tokenizer, parameters, files),
-        None => (options.tokenizer.clone(), None, FoundingFiles::default()),
+        None => (options.tokenizer.clone(), None, SessionFiles::default()),
     };
-    let mut terms = Terms { tokenizer, parameters, ..terms_of(options, preset, signer)? };
+    let mut terms = SessionConfig { tokenizer, parameters, ..terms_of(options, preset, signer)? };
     let has_prompts = prepared.as_ref().is_some_and(|prepared| prepared.summary.has_prompts());
     if terms.preset.model.is_of_texts() {
         terms.data = data::files(prepared, &terms, &options.data, columns, scratch, output)?;
@@ -168,46 +168,46 @@ fn without_schema(
     if terms.preset.model.is_of_texts() && !options.table.private && sharding::is_large(&terms.data) {
         terms.data = vec![data::shards(&terms, files.companions.is_some(), scratch, output)?];
     }
-    let Founding { manifest, files } =
+    let NewSession { manifest, files } =
         with_data(terms, files, is_tuned, has_prompts, options, signer, output)?;
-    let Some(mut sizing) = sizing else { return Ok(Founding { manifest, files }) };
+    let Some(mut sizing) = sizing else { return Ok(NewSession { manifest, files }) };
     // Fine-tuning has shortened the period by now. The genesis state depends on none of the other settings.
     sizing.period = manifest.manifest().method.period();
     let manifest = SignedManifest::seal(sizing.apply(manifest.manifest().clone()), signer)
-        .map_err(terms::TermsError::from)?;
-    Ok(Founding { manifest, files })
+        .map_err(config::TermsError::from)?;
+    Ok(NewSession { manifest, files })
 }
 
 /// Counts the samples of the prepared dataset, plans the session's length from them, and signs the manifest.
 fn with_data(
-    mut terms: Terms,
-    files: FoundingFiles,
+    mut terms: SessionConfig,
+    files: SessionFiles,
     is_tuned: bool,
     has_prompts: bool,
     options: &NewArguments,
     signer: &Signer,
     output: Output,
-) -> Result<Founding, CommandError> {
-    let seed = terms::draw_seed()?;
+) -> Result<NewSession, CommandError> {
+    let seed = config::random_seed()?;
     // Validate the dataset now, even if it is private.
     let tokenizer = terms.tokenizer.as_deref();
-    let read = |path| texts::tokenizer(path, files.companions.is_some(), move |text| output.note(text));
-    let tokenizer = tokenizer.map(read).transpose().map_err(terms::TermsError::from)?;
-    let listed = terms::list_data_as(&terms.data, tokenizer.as_ref(), &terms.preset.model, seed);
+    let read = |path| load_tokenizer(path, files.companions.is_some(), move |text| output.note(text));
+    let tokenizer = tokenizer.map(read).transpose().map_err(config::TermsError::from)?;
+    let listed = config::list_data_as(&terms.data, tokenizer.as_ref(), &terms.preset.model, seed);
     let mut data = listed.map_err(|error| data::with_given_name(error, &terms.data, &options.data))?;
     let own = match data.held() {
         Held::ByAll { samples_per_epoch, .. } => samples_per_epoch * u64::from(terms.preset.model.context()),
         Held::ByEach { .. } => 0,
     };
     if options.table.private {
-        data = Data::Private { max_tokens_per_slot: terms::MOST_TOKENS };
+        data = Data::Private { max_tokens_per_slot: config::MOST_TOKENS };
     }
     // The sizes of other sites' datasets are unknown, so assume that they match this one.
     let all = if options.table.private { own * u64::from(options.peers) } else { own };
     let is_open_ended = options.tokens.or(options.stop_at).is_none();
     let epochs = options.epochs.or((has_prompts && is_open_ended).then_some(tuning::INSTRUCTION_EPOCHS));
     plan_epochs(&mut terms, all, &NewArguments { epochs, ..options.clone() }, is_tuned, output);
-    Ok(terms::found_with(&terms, data, files, seed, signer)?)
+    Ok(config::create_with_files(&terms, data, files, seed, signer)?)
 }
 
 /// The method given with `--method`, or the default for the other options.
@@ -230,7 +230,13 @@ fn refuse_epochs(options: &NewArguments) -> Result<(), CommandError> {
 
 /// Sets the length of the learning rate schedule, and with `--epochs` of the session, from the dataset's
 /// size.
-fn plan_epochs(terms: &mut Terms, tokens: u64, options: &NewArguments, is_tuned: bool, output: Output) {
+fn plan_epochs(
+    terms: &mut SessionConfig,
+    tokens: u64,
+    options: &NewArguments,
+    is_tuned: bool,
+    output: Output,
+) {
     let planned = options.tokens.or(options.stop_at);
     let usual = Some(tuning::EPOCHS).filter(|_| is_tuned && planned.is_none());
     if let Some(epochs) = options.epochs.or(usual) {
@@ -252,13 +258,13 @@ pub(super) fn terms_of(
     options: &NewArguments,
     preset: Preset,
     signer: &Signer,
-) -> Result<Terms, CommandError> {
+) -> Result<SessionConfig, CommandError> {
     let committee = match (&preset.method, options.committee.as_str()) {
         // `elected` is only the default; FedCompass needs a sole voter as its coordinator.
         (Method::FedCompass(_), "elected") => Committee::Steward { key: signer.key() },
         (_, text) => committee(text, signer.key())?,
     };
-    Ok(Terms {
+    Ok(SessionConfig {
         name: options.name.clone(),
         preset,
         data: options.data.clone(),
@@ -268,7 +274,7 @@ pub(super) fn terms_of(
         admission: admission(options, signer),
         combine: options.combine.unwrap_or_default(),
         stop_at: options.stop_at,
-        deadline: terms::deadline_for(options.method, DeadlineBounds::default()),
+        deadline: config::deadline_for(options.method, DeadlineBounds::default()),
         pacing: pacing(options).unwrap_or(Pacing::Uniform),
     })
 }

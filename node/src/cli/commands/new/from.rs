@@ -16,16 +16,17 @@ use super::new_tokens::NewTokens;
 use crate::cli::commands::import::check_loadable;
 use crate::cli::commands::pretrained::FineTuning;
 use crate::cli::commands::verify::with_progress;
-use crate::cli::error::CommandError;
 use crate::cli::hub::{self, Files};
-use crate::cli::output::{Output, bytes};
-use crate::cli::report::ParentState;
+use crate::creation::config::{self, NewSession, Overrides, TermsError};
+use crate::creation::successor::{self, SuccessionOptions};
+use crate::creation::tuning;
 use crate::engine::total_memory;
-use crate::founding::terms::{self, Founding, Overrides, TermsError};
-use crate::founding::{FoundingFiles, tuning};
+use crate::error::CommandError;
 use crate::offline;
+use crate::session::node::SessionFiles;
 use crate::store::{Folder, SessionFolder};
-use crate::succession::{self, Wishes};
+use crate::terminal::output::{Output, bytes};
+use crate::terminal::report::ParentState;
 
 /// What a session starts from.
 pub(super) enum Source {
@@ -90,7 +91,7 @@ fn check_memory(
     let shape = huggingface::read_shape(from)?;
     let asked = FineTuning::new(shape, options.context, options.lora, quantization)?;
     let memory = |tuned: FineTuning| {
-        let method = Some(method(options, &terms::preset_of(&tuned.shape.into())?.model));
+        let method = Some(method(options, &config::preset_of(&tuned.shape.into())?.model));
         Ok::<_, CommandError>(planner::memory(
             &tuned.draft(Overrides { method, ..overrides(options) })?,
             options.peers,
@@ -116,7 +117,7 @@ pub(super) struct Beginning {
     /// The initial parameters; `None` with LoRA.
     pub parameters: Option<Vec<f32>>,
     pub tokenizer: Option<PathBuf>,
-    pub files: FoundingFiles,
+    pub files: SessionFiles,
     new_tokens: NewTokens,
 }
 
@@ -154,7 +155,7 @@ pub(super) fn beginning(
         }
     };
     let shape = FineTuning::new(shape, options.context, options.lora, quantization)?.shape.into();
-    let files = FoundingFiles { companions, base, ..FoundingFiles::default() };
+    let files = SessionFiles { companions, base, ..SessionFiles::default() };
     Ok(Beginning { shape, parameters, tokenizer, files, new_tokens })
 }
 
@@ -167,7 +168,7 @@ impl Beginning {
             companions.set_learns_answers();
             companions.save(path)?;
         }
-        let preset = tuning::preset(terms::preset_of(&self.shape)?);
+        let preset = tuning::preset(config::preset_of(&self.shape)?);
         Ok(Preset { model: self.new_tokens.train(preset.model, has_conversations, output), ..preset })
     }
 }
@@ -220,7 +221,7 @@ pub(super) fn create(
     options: &NewArguments,
     signer: &Signer,
     output: Output,
-) -> Result<Founding, CommandError> {
+) -> Result<NewSession, CommandError> {
     let model_alone = options.lora.map(|_| "--lora").or(options.context.map(|_| "--context"));
     if let Some(option) = options.method.map(|_| "--method").or(model_alone) {
         let reason =
@@ -228,7 +229,7 @@ pub(super) fn create(
         return Err(CommandError::Usage(reason));
     }
     let model = options.model.as_deref().map(Model::named).transpose();
-    let requested = Wishes {
+    let requested = SuccessionOptions {
         name: options.name.clone(),
         model: model.map_err(|error| CommandError::Usage(error.to_string()))?,
         data: options.data.clone(),
@@ -240,14 +241,14 @@ pub(super) fn create(
         pacing: pacing(options),
         stop_at: options.stop_at,
     };
-    let parent = with_progress(output, |on_progress| succession::read_parent(parent, on_progress))?;
+    let parent = with_progress(output, |on_progress| successor::read_parent(parent, on_progress))?;
     if parent.missing > 0 {
         output.note(&format!(
             "note: the last {} blocks are ignored because their contributions are not stored in the folder",
             parent.missing
         ));
     }
-    let founding = succession::found_on(&parent, &requested, signer)?;
+    let founding = successor::create(&parent, &requested, signer)?;
     warn_of_budget(founding.manifest.manifest(), output);
     Ok(founding)
 }

@@ -12,13 +12,13 @@ use driftless_tables::TableError;
 use toml::{Table, Value};
 
 use super::{NewArguments, table};
-use crate::cli::error::CommandError;
-use crate::cli::output::Output;
-use crate::founding::FoundingFiles;
-use crate::founding::dataset::sharding;
-use crate::founding::tables;
-use crate::founding::terms::{self, Founding, TermsError};
-use crate::founding::texts::{self, Reads};
+use crate::creation::config::{self, NewSession, TermsError};
+use crate::creation::tables;
+use crate::error::CommandError;
+use crate::session::node::SessionFiles;
+use crate::terminal::output::Output;
+use driftless_tables::preparation::sharding;
+use driftless_tables::preparation::{Reads, load_tokenizer, plain};
 
 /// Creates a session from a manifest file. `name`, `seed`, `data`, `committee` and `admission` are optional.
 pub(super) fn create(
@@ -28,7 +28,7 @@ pub(super) fn create(
     signer: &Signer,
     scratch: &Path,
     output: Output,
-) -> Result<Founding, CommandError> {
+) -> Result<NewSession, CommandError> {
     let failed = |source| CommandError::File { path: path.to_owned(), source };
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path).map_err(failed)?;
@@ -67,7 +67,7 @@ pub(super) fn create(
         manifest = match table::complete(manifest.clone(), options, request, private, output) {
             // Too many columns for a schema in the manifest: fall back to the reader without a schema.
             Err(CommandError::Table(TableError::TooWide { .. })) if !private => {
-                let data = terms::list_data(&options.data, None, &manifest.model, manifest.seed)?;
+                let data = config::list_data(&options.data, None, &manifest.model, manifest.seed)?;
                 Manifest { data, ..manifest }
             }
             Err(CommandError::Table(TableError::TooWide { .. })) => manifest,
@@ -75,18 +75,18 @@ pub(super) fn create(
         };
     }
     if without_data && manifest.data.is_private() {
-        manifest.rules = manifest.rules.max(terms::rules_for(&manifest));
+        manifest.rules = manifest.rules.max(config::rules_for(&manifest));
     }
     check_data(&manifest, options)?;
     let (data, tokenizer) = (options.data.clone(), options.tokenizer.clone());
-    let files = FoundingFiles { data, tokenizer, ..FoundingFiles::default() };
+    let files = SessionFiles { data, tokenizer, ..SessionFiles::default() };
     if manifest.origin != Origin::Seed {
         return Err(wrong(
             &"a manifest file cannot start from an imported model or another session; use `new --from`",
         ));
     }
     // Recompute the genesis digest, since the file may have been edited after it was printed.
-    terms::complete(manifest, None, files, signer).map_err(|error| wrong(&error))
+    config::complete(manifest, None, files, signer).map_err(|error| wrong(&error))
 }
 
 /// The `--data` files, converted to plain text or to shards unless the manifest lists them unconverted.
@@ -103,12 +103,12 @@ fn data_of(
     let public = table.get("data").and_then(|data| data.get("public")?.get("files"));
     let listed: Vec<DataFile> = public.and_then(|files| files.clone().try_into().ok()).unwrap_or_default();
     let reads = Reads { tokenizer: options.tokenizer.as_deref(), ..Reads::default() };
-    let plain = texts::plain(&options.data, &listed, reads, scratch).map_err(TermsError::from)?;
+    let plain = plain(&options.data, &listed, reads, scratch).map_err(TermsError::from)?;
     let Some(model) = model.filter(|_| sharding::is_sharded(&listed) && sharding::is_large(&plain)) else {
         return Ok(plain);
     };
     let note = move |text: &str| output.note(text);
-    let tokenizer = reads.tokenizer.map(|path| texts::tokenizer(path, false, note)).transpose()?;
+    let tokenizer = reads.tokenizer.map(|path| load_tokenizer(path, false, note)).transpose()?;
     Ok(vec![sharding::write(&plain, tokenizer.as_ref(), model.context(), scratch, note)?])
 }
 
@@ -123,7 +123,7 @@ fn complete(table: &mut Table, options: &NewArguments, signer: &Signer) -> Resul
         // An invalid seed is reported when the manifest is parsed.
         Some(None) => [0; 32],
         None => {
-            let seed = terms::draw_seed()?;
+            let seed = config::random_seed()?;
             table.insert("seed".into(), Value::String(driftless_protocol::Hash(seed).to_string()));
             seed
         }
@@ -135,8 +135,8 @@ fn complete(table: &mut Table, options: &NewArguments, signer: &Signer) -> Resul
         let is_table = model.row().is_some() && tables::are_described(&options.data, Some("mlp"));
         // A table's schema replaces this later.
         let data = match is_table || options.table.private {
-            true => Data::Private { max_tokens_per_slot: terms::MOST_TOKENS },
-            false => terms::list_data(&options.data, options.tokenizer.as_deref(), &model, seed)?,
+            true => Data::Private { max_tokens_per_slot: config::MOST_TOKENS },
+            false => config::list_data(&options.data, options.tokenizer.as_deref(), &model, seed)?,
         };
         let data = Value::try_from(&data).map_err(|error| CommandError::Failed(error.to_string()))?;
         table.insert("data".into(), data);
@@ -151,7 +151,7 @@ fn check_data(manifest: &Manifest, options: &NewArguments) -> Result<(), Command
         return Err(TermsError::NoData.into());
     }
     let (tokenizer, model) = (options.tokenizer.as_deref(), &manifest.model);
-    let given = terms::list_data(&options.data, tokenizer, model, manifest.seed)?;
+    let given = config::list_data(&options.data, tokenizer, model, manifest.seed)?;
     let Data::Public { files: given, .. } = &given else { return Ok(()) };
     let same = files.len() == given.len() && files.iter().zip(given).all(|(a, b)| a.root == b.root);
     if same { Ok(()) } else { Err(TermsError::OtherData.into()) }

@@ -20,22 +20,23 @@ use driftless_protocol::basics::quantity;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Combine, MethodName};
 
-use super::sessions::text_of;
 use super::{identity, plan};
-use crate::cli::error::CommandError;
-use crate::cli::foreground::Forecast;
-use crate::cli::host::Host;
 use crate::cli::invocation::ExtraOptions;
-use crate::cli::kept::{self, PrivacyArguments};
-use crate::cli::local_socket::{Question, Verb, ask};
-use crate::cli::output::{Output, Progress};
-use crate::cli::report::{Line, Report, short};
-use crate::cli::settings::{NetworkArguments, Settings, SettingsWithProxy};
+use crate::creation::config::{self, NewSession};
+use crate::creation::private_texts::adopt_texts;
+use crate::daemon::foreground::Forecast;
+use crate::daemon::host::Host;
+use crate::daemon::local_socket::text_of;
+use crate::daemon::local_socket::{Question, Verb, ask};
+use crate::daemon::saved::{self, PrivacyArguments};
+use crate::daemon::settings::{NetworkArguments, Settings, SettingsWithProxy};
 use crate::engine::shape_of;
 use crate::engine::table::TableSettings;
-use crate::founding::terms::{self, Founding};
-use crate::session::node::{adopt_texts, create_session};
+use crate::error::CommandError;
+use crate::session::node::create_folder;
 use crate::store::{Folder, SessionFolder};
+use crate::terminal::output::{Output, Progress};
+use crate::terminal::report::{Line, Report, short};
 use founding::founding;
 use table::TableArguments;
 
@@ -206,7 +207,7 @@ pub(crate) async fn run(
         let scratch = scratch_in(&folder)?;
         let (founding, _) = founding(options, extra, &folder, &signer, scratch.path(), output)?;
         check_stability(options, founding.manifest.manifest(), output)?;
-        let text = founding.manifest.manifest().to_toml().map_err(terms::TermsError::from)?;
+        let text = founding.manifest.manifest().to_toml().map_err(config::TermsError::from)?;
         output.result(&serde_json::json!({ "manifest": text }), || text.clone());
         return Ok(());
     }
@@ -225,19 +226,19 @@ pub(crate) async fn run(
     let own = folder.session(founding.manifest.id());
     let parent = from::parent_folder(options, founding.manifest.manifest(), &folder)?;
     host.check_inheritance(parent.as_ref())?;
-    kept::promise(&own, founding.manifest.manifest(), budget, parent.as_ref(), output)?;
+    saved::promise(&own, founding.manifest.manifest(), budget, parent.as_ref(), output)?;
     if founding.manifest.manifest().data.is_private() {
         let inherited =
             parent.as_ref().filter(|_| options.data.is_empty()).map(TableSettings::read).transpose()?;
         inherited.unwrap_or(TableSettings { sheet: extra.table.sheet.clone(), missing: None }).write(&own)?;
     }
-    let session = create_session(&folder, &founding.manifest, &founding.files)?;
+    let session = create_folder(&folder, &founding.manifest, &founding.files)?;
     adopt_texts(&folder, &founding, scratch.path())?;
     // The files are in the session's folder now. Drop them, or they would stay in memory and on disk.
-    let Founding { manifest, files } = founding;
+    let NewSession { manifest, files } = founding;
     drop((files, scratch));
     let manifest = manifest.manifest();
-    kept::keep(&own, &typed, None)?;
+    saved::keep(&own, &typed, None)?;
     let created = |invitation| {
         let report = Report::Founded {
             name: manifest.name.clone(),
@@ -303,7 +304,7 @@ fn check_name(folder: &Folder, manifest: &Manifest) -> Result<(), CommandError> 
         session.manifest().is_ok_and(|other| other.manifest().name == manifest.name)
     };
     let Some(other) = folder.sessions()?.into_iter().find(taken) else { return Ok(()) };
-    let what = match kept::has_left(&other) {
+    let what = match saved::has_left(&other) {
         true => "this peer left it, but its folder still exists",
         false => "`driftless run` resumes it",
     };

@@ -7,9 +7,9 @@ use driftless_compute::Tokenizer;
 use driftless_compute::huggingface::{Companions, MappedModel};
 use driftless_protocol::model::{Model, TokenRowsShape};
 
-use crate::cli::commands::generation::end_token;
-use crate::cli::error::CommandError;
-use crate::cli::output::Output;
+use crate::error::CommandError;
+use crate::inference::generation::end_token;
+use crate::terminal::output::Output;
 
 /// The tokens that a frozen model has not learned.
 #[derive(Debug, Default)]

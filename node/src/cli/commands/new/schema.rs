@@ -8,12 +8,12 @@ use driftless_protocol::agreed::manifest::{Gaps, Kind, Manifest, Schema};
 use driftless_tables::{Choices, LeftOut, Reading, Scaling, Wishes, column_values, describe_as};
 
 use super::NewArguments;
-use crate::cli::error::CommandError;
 use crate::cli::files;
-use crate::cli::output::Output;
-use crate::founding::table;
-use crate::founding::tables::{MOMENTS, Wanted};
+use crate::creation::table;
+use crate::creation::tables::{MOMENTS, Wanted};
+use crate::error::CommandError;
 use crate::privacy::{Budget, statistics};
+use crate::terminal::output::Output;
 
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 #[command(next_help_heading = "Tables")]
@@ -85,7 +85,7 @@ pub(super) fn schema(
     let mut names = MOMENTS;
     if let Some(budget) = budget.filter(|_| private) {
         names = ["centre", "scale"];
-        budget.terms.check().map_err(crate::cli::kept::no_privacy)?;
+        budget.terms.check().map_err(crate::daemon::saved::no_privacy)?;
         let values = column_values(&options.data, &described.schema, &flags.reading())?;
         let records = values.last().map_or(0, Vec::len);
         let noised = statistics::add_noise(&mut described.schema, &values, records, budget.terms)

@@ -14,15 +14,15 @@ use driftless_protocol::model::Model;
 use super::NewArguments;
 use super::founding::{overrides, terms_of};
 use super::schema::{ColumnFlags, schema};
-use crate::cli::error::CommandError;
-use crate::cli::output::Output;
+use crate::creation::config::{self, NewSession, Overrides, SessionConfig};
+use crate::creation::tables::{self, Wanted};
+use crate::creation::{step_size, table};
 use crate::engine::table::{TableReader, repeats_with};
 use crate::engine::validator::train_alone;
-use crate::founding::tables::{self, Wanted};
-use crate::founding::terms::{self, Founding, Overrides, Terms};
-use crate::founding::{step_size, table};
+use crate::error::CommandError;
 use crate::privacy::{Budget, Unit};
 use crate::session::node::NodeError;
+use crate::terminal::output::Output;
 
 /// A creator with fewer training rows gets a linear model by default, ...
 const FEW_ROWS: u64 = 1000;
@@ -124,11 +124,11 @@ pub(super) fn create(
     request: &mut Request<'_>,
     signer: &Signer,
     output: Output,
-) -> Result<Founding, CommandError> {
+) -> Result<NewSession, CommandError> {
     let usage = |error: &dyn std::fmt::Display| CommandError::Usage(error.to_string());
     let wanted = Wanted::named(options.model.as_deref().unwrap_or("mlp"));
     let wanted = wanted.transpose().map_err(|error| usage(&error))?.unwrap_or(Wanted::Linear);
-    let reader = read(options, request, &wanted, options.table.private, terms::draw_seed()?, output)?;
+    let reader = read(options, request, &wanted, options.table.private, config::random_seed()?, output)?;
     let data = reader.open(&options.data)?;
     let model = match wanted.for_table(&reader.schema).map_err(|reason| usage(&reason))? {
         mlp if options.model.is_none() && options.table.private => {
@@ -156,7 +156,7 @@ pub(super) fn create(
              sites, give their number with --min-sites",
         );
     }
-    let terms = Terms { stop_at, ..terms_of(options, preset, signer)? };
+    let terms = SessionConfig { stop_at, ..terms_of(options, preset, signer)? };
     Ok(table::create(&terms, reader.schema, rows, reader.seed, signer)?)
 }
 

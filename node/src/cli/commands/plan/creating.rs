@@ -9,12 +9,12 @@ use driftless_protocol::planner::{
 use super::{LATENCY, NONE_FITS, fits};
 use crate::cli::commands::new::{NewArguments, expected, founding};
 use crate::cli::commands::pretrained::FineTuning;
-use crate::cli::error::CommandError;
 use crate::cli::invocation::ExtraOptions;
-use crate::cli::output::{Output, bytes};
-use crate::cli::settings::Config;
+use crate::creation::config::Overrides;
+use crate::daemon::settings::Config;
 use crate::engine::{shape_of, total_memory};
-use crate::founding::terms::Overrides;
+use crate::error::CommandError;
+use crate::terminal::output::{Output, bytes};
 
 /// Prints a one-line cost estimate for a new session, and fails if it does not fit unless `--force` is given.
 pub(crate) fn check(

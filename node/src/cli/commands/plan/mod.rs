@@ -21,15 +21,15 @@ use serde_json::json;
 
 use super::pretrained::FineTuning;
 use crate::bandwidth::Rate;
-use crate::cli::error::CommandError;
 use crate::cli::hub::Files;
 use crate::cli::invocation::ExtraOptions;
-use crate::cli::output::Output;
-use crate::cli::settings::threads;
 use crate::cli::size;
-use crate::founding::terms::Overrides;
-use crate::founding::tuning;
+use crate::creation::config::Overrides;
+use crate::creation::tuning;
+use crate::daemon::settings::threads;
+use crate::error::CommandError;
 use crate::privacy::Terms;
+use crate::terminal::output::Output;
 pub(crate) use creating::check;
 use shown::{object, text};
 

@@ -6,7 +6,7 @@ use driftless_protocol::planner::{Circumstances, Peers, Role, measured_loss};
 use serde_json::{Value, json};
 
 use super::{PlanArguments, Planned};
-use crate::cli::output::{bytes, duration};
+use crate::terminal::output::{bytes, duration};
 
 /// The roles that at least one peer has.
 fn roles(around: &Circumstances) -> impl Iterator<Item = Role> {

@@ -17,7 +17,7 @@ use crate::bandwidth::Caps;
 use crate::blobs::{BlobStore, DataPlane, FetchError, Hooks, Source, SourceError, Welcome};
 use crate::control::RequestError;
 use crate::session::driver;
-use crate::session::node::{FoundingFiles, Neighbourhood, Node, NodeError};
+use crate::session::node::{Neighbourhood, Node, NodeError, SessionFiles};
 
 /// Interval between progress reports.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ impl Node {
         data: Vec<PathBuf>,
         caps: Caps,
         progress: &mut (dyn FnMut(JoinProgress) + Send),
-    ) -> Result<FoundingFiles, NodeError> {
+    ) -> Result<SessionFiles, NodeError> {
         let texts = if data.is_empty() { charter.texts() } else { &[] };
         let wanted: Vec<DataFile> = texts.iter().cloned().chain(charter.beginnings()).collect();
         let folder = self.inner.folder.session(charter.session);
@@ -49,7 +49,7 @@ impl Node {
         let fetched = texts.iter().map(|file| store.path(&file.root));
         let data = fetched.chain(data).collect();
         let tokenizer = charter.manifest.tokenizer.as_ref().map(|file| store.path(&file.root));
-        Ok(FoundingFiles { data, tokenizer, ..FoundingFiles::default() })
+        Ok(SessionFiles { data, tokenizer, ..SessionFiles::default() })
     }
 
     async fn fetch_blobs(

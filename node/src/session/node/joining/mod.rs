@@ -19,15 +19,15 @@ use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 use tokio::time::Instant;
 
-use super::creating::{self, OWN_TEXTS};
+use super::folder::{self, OWN_TEXTS};
 use super::{Node, NodeError};
 use crate::bandwidth::Caps;
 use crate::blobs::BlobStore;
 use crate::control::RequestError;
 use crate::engine::check_size;
 use crate::engine::table::TableReader;
-use crate::founding::dataset;
 use crate::session::wait::Scene;
+use driftless_tables::preparation;
 
 /// How long an invitation's addresses may take to answer.
 const ANSWER: Duration = Duration::from_secs(30);
@@ -222,7 +222,7 @@ impl Node {
         }
         if folder.shard_index(&Charter::new(manifest.manifest().clone())?)?.is_some() {
             let index = self.own_texts(manifest.manifest(), data, reading).await;
-            let adopted = index.and_then(|index| creating::adopt_shards(&folder, &index));
+            let adopted = index.and_then(|index| folder::adopt_shards(&folder, &index));
             let _ = std::fs::remove_dir_all(folder.path().join(OWN_TEXTS));
             return adopted;
         }
@@ -231,7 +231,7 @@ impl Node {
         }
         self.check_table(manifest.manifest(), &data, reading).await?;
         let data = self.own_texts(manifest.manifest(), data, reading).await?;
-        creating::keep_private_list(&BlobStore::open(folder.blobs())?, &data)?;
+        folder::keep_private_list(&BlobStore::open(folder.blobs())?, &data)?;
         // Delete the converted copies of the previous files.
         let old = std::fs::read_dir(folder.path().join(OWN_TEXTS)).into_iter().flatten().flatten();
         old.map(|entry| entry.path()).filter(|path| !data.contains(path)).for_each(|path| {
@@ -253,7 +253,13 @@ impl Node {
         let folder = self.inner.folder.session(manifest.id());
         let (manifest, columns) = (manifest.clone(), reading.columns.to_vec());
         let made = tokio::task::spawn_blocking(move || {
-            dataset::for_session(&manifest, &folder.blobs(), &data, &columns, &folder.path().join(OWN_TEXTS))
+            preparation::for_session(
+                &manifest,
+                &folder.blobs(),
+                &data,
+                &columns,
+                &folder.path().join(OWN_TEXTS),
+            )
         });
         let (files, notes) = made.await.map_err(|error| NodeError::Crashed(error.to_string()))??;
         notes.iter().for_each(|line| (reading.note)(line));

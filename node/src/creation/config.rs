@@ -1,0 +1,259 @@
+//! Builds and signs a manifest from the creator's configuration, including its file list and genesis digest.
+
+pub use super::listing::list_data;
+pub(crate) use super::listing::{check_vocabulary, list_data_as, list_file, list_files};
+
+use std::path::PathBuf;
+
+use driftless_compute::sequences::is_token_file;
+use driftless_compute::shards::is_index;
+use driftless_presets::defaults::combine_for;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::{
+    Admission, Data, DeadlineBounds, Manifest, Origin, Pacing, Preset, STRICT_RULES, SignedManifest,
+};
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::method::Combine;
+use driftless_protocol::model::{Model, ModelError};
+use rand::TryRng;
+use rand::rngs::SysRng;
+
+use crate::engine::{parameters, shape_of};
+use crate::session::node::SessionFiles;
+
+pub use super::presets::{Overrides, preset_for, preset_of};
+pub use driftless_presets::TermsError;
+pub use driftless_presets::defaults::{MOST_TOKENS, deadline_for};
+pub(crate) use driftless_presets::defaults::{clip_for, rules_for};
+
+/// The configuration that a session's creator chooses; the rest comes from the model's preset.
+#[derive(Debug, Clone)]
+pub struct SessionConfig {
+    /// The session's name.
+    pub name: String,
+    /// Model, method, training.
+    pub preset: Preset,
+    /// The dataset's files.
+    pub data: Vec<PathBuf>,
+    /// Their tokenizer; bytes if there is none.
+    pub tokenizer: Option<PathBuf>,
+    /// Parameters to start from, in the engine's order.
+    pub parameters: Option<Vec<f32>>,
+    /// Who votes.
+    pub committee: Committee,
+    /// Who may join.
+    pub admission: Admission,
+    /// The aggregation rule.
+    pub combine: Combine,
+    /// Counted tokens at which the session ends.
+    pub stop_at: Option<u64>,
+    /// Bounds of slot deadlines.
+    pub deadline: DeadlineBounds,
+    /// Whether a slot waits for stragglers.
+    pub pacing: Pacing,
+}
+
+/// A manifest, signed, with the files it names.
+#[derive(Debug, Clone)]
+pub struct NewSession {
+    /// The manifest.
+    pub manifest: SignedManifest,
+    /// The files to store as blobs.
+    pub files: SessionFiles,
+}
+
+/// 32 bytes of the operating system's randomness.
+pub fn random_seed() -> Result<[u8; 32], TermsError> {
+    let mut seed = [0; 32];
+    SysRng.try_fill_bytes(&mut seed).map_err(|error| TermsError::Randomness(error.to_string()))?;
+    Ok(seed)
+}
+
+/// Builds a manifest from `config` and signs it.
+pub fn create(config: &SessionConfig, creator: &Signer) -> Result<NewSession, TermsError> {
+    let seed = random_seed()?;
+    let data = list_data(&config.data, config.tokenizer.as_deref(), &config.preset.model, seed)?;
+    create_with_data(config, data, seed, creator)
+}
+
+/// The same with a data section that is known already.
+pub fn create_with_data(
+    config: &SessionConfig,
+    data: Data,
+    seed: [u8; 32],
+    creator: &Signer,
+) -> Result<NewSession, TermsError> {
+    create_with_files(config, data, SessionFiles::default(), seed, creator)
+}
+
+/// The same with the files of a pretrained model.
+pub fn create_with_files(
+    config: &SessionConfig,
+    data: Data,
+    files: SessionFiles,
+    seed: [u8; 32],
+    creator: &Signer,
+) -> Result<NewSession, TermsError> {
+    let tokenizer = config.tokenizer.as_deref().map(list_file).transpose()?;
+    let manifest = Manifest {
+        name: config.name.clone(),
+        tokenizer,
+        seed,
+        admission: config.admission,
+        stop_at: config.stop_at,
+        deadline: config.deadline,
+        clip: clip_for(&config.committee, config.admission, &config.preset.method),
+        combine: config.combine,
+        pacing: config.pacing,
+        ..config.preset.clone().manifest(config.committee.clone(), data)
+    };
+    refuse_open_median(&manifest)?;
+    let manifest = Manifest {
+        rules: rules_for(&manifest),
+        max_lag: manifest.usual_max_lag(),
+        combine: combine_for(&manifest),
+        ..manifest
+    };
+    let (data, tokenizer) = (config.data.clone(), config.tokenizer.clone());
+    let files = SessionFiles { data, tokenizer, ..files };
+    complete(manifest, config.parameters.as_deref(), files, creator)
+}
+
+/// Rejects a median or trimmed mean in an open session, where a Sybil attack could control it.
+pub(crate) fn refuse_open_median(manifest: &Manifest) -> Result<(), TermsError> {
+    let counts_heads = matches!(manifest.combine, Combine::Median | Combine::TrimmedMean { .. });
+    match counts_heads && manifest.admission == Admission::Open {
+        true => Err(TermsError::Unused {
+            option: "--open",
+            reason: "cannot be combined with a median or trimmed mean, which an attacker with many keys could \
+                 control",
+        }),
+        false => Ok(()),
+    }
+}
+
+/// Fills in the genesis digest (and an imported model's pages) and signs.
+pub fn complete(
+    mut manifest: Manifest,
+    imported: Option<&[f32]>,
+    mut files: SessionFiles,
+    creator: &Signer,
+) -> Result<NewSession, TermsError> {
+    if files.data.iter().any(|path| is_token_file(path) || is_index(path)) {
+        manifest.rules = manifest.rules.max(STRICT_RULES);
+    }
+    let companions = files.companions.as_deref().map(list_file).transpose()?;
+    let base = files.base.as_deref().map(list_file).transpose()?;
+    // Earlier releases cannot read a quantized base model, which alone is smaller than 16 bits per parameter.
+    let parameters = manifest.model.language().map_or(0, |model| model.family.parameters());
+    if base.as_ref().is_some_and(|base| base.length < 2 * parameters) {
+        manifest.rules = manifest.rules.max(STRICT_RULES);
+    }
+    let state = match imported {
+        None => {
+            manifest.origin = manifest.origin.with_files(companions, base);
+            manifest.rules = manifest.rules.max(manifest.needed_rules());
+            Charter::new(manifest.clone())?.genesis_state()
+        }
+        Some(parameters) => {
+            let charter = Charter::new(manifest.clone())?;
+            let state = charter.genesis_with(parameters::to_fragments(&charter, parameters)?);
+            let arrays = state.arrays.first().into_iter().flatten();
+            files.pages = arrays.flat_map(|array| array.pages().to_vec()).collect();
+            let pages = files.pages.iter().map(|page| page.hash()).collect();
+            manifest.origin = Origin::Imported(pages).with_files(companions, base);
+            manifest.rules = manifest.rules.max(manifest.needed_rules());
+            state
+        }
+    };
+    manifest.genesis = state.digest();
+    Ok(NewSession { manifest: SignedManifest::seal(manifest, creator)?, files })
+}
+
+/// The number of tokens that `slots` closed slots count, all streams together.
+pub fn tokens_of_slots(preset: &Preset, peers: u64, slots: u64) -> u64 {
+    let rounds = slots.div_ceil(u64::from(preset.method.streams()));
+    let steps = rounds.saturating_mul(u64::from(preset.method.period()));
+    let per_step = u64::from(preset.training.batch) * u64::from(preset.model.context());
+    steps.saturating_mul(per_step).saturating_mul(peers).max(1)
+}
+
+/// The named model's shape as the engine has it; for benchmarks.
+pub fn engine_shape(name: &str) -> Result<driftless_compute::Shape, ModelError> {
+    Ok(shape_of(&Model::named(name)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::Path;
+
+    fn config(data: Vec<PathBuf>) -> SessionConfig {
+        let key = Signer::from_seed([1; 32]).key();
+        SessionConfig {
+            pacing: Pacing::Uniform,
+            name: "test".into(),
+            preset: Manifest::preset("gpt:tiny").unwrap(),
+            data,
+            tokenizer: None,
+            parameters: None,
+            committee: Committee::Steward { key },
+            admission: Admission::Invitation { issuer: key },
+            combine: Combine::Mean,
+            stop_at: None,
+            deadline: DeadlineBounds::default(),
+        }
+    }
+
+    #[test]
+    fn a_new_manifest_names_its_files_and_its_genesis() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("text.txt");
+        std::fs::write(&path, "some text ".repeat(500)).unwrap();
+        let created = create(&config(vec![path]), &Signer::from_seed([1; 32])).unwrap();
+        let manifest = created.manifest.manifest();
+        let Data::Public { files, samples_per_epoch } = &manifest.data else { panic!("public data") };
+        assert_eq!((files[0].name.as_str(), files[0].length, *samples_per_epoch), ("text.txt", 5000, 69));
+        let charter = Charter::new(manifest.clone()).unwrap();
+        assert_eq!(charter.genesis_state().digest(), manifest.genesis);
+    }
+
+    #[test]
+    fn an_imported_model_becomes_pages() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("text.txt");
+        std::fs::write(&path, "some text ".repeat(500)).unwrap();
+        let count = Model::named("gpt:tiny").unwrap().parameters() as usize;
+        let parameters: Vec<f32> = (0..count).map(|index| index as f32).collect();
+        let config = SessionConfig { parameters: Some(parameters.clone()), ..config(vec![path]) };
+        let created = create(&config, &Signer::from_seed([1; 32])).unwrap();
+        assert_eq!(created.files.pages.len(), created.manifest.manifest().origin.pages().len());
+        let charter = Charter::new(created.manifest.manifest().clone()).unwrap();
+        let state = charter.genesis_with(parameters::to_fragments(&charter, &parameters).unwrap());
+        assert_eq!(state.digest(), charter.manifest.genesis);
+        assert_eq!(parameters::from_state(&charter, &state).unwrap(), parameters);
+    }
+
+    #[test]
+    fn missing_empty_and_short_files_are_named() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("text.txt");
+        let error = |path: &Path| {
+            create(&config(vec![path.to_owned()]), &Signer::from_seed([1; 32])).unwrap_err().to_string()
+        };
+        assert!(error(&path).ends_with("text.txt: no such file"), "{}", error(&path));
+        std::fs::write(&path, "").unwrap();
+        assert!(error(&path).ends_with("text.txt: the file is empty"));
+        std::fs::write(&path, "short").unwrap();
+        assert!(error(&path).contains("text.txt: too short"));
+        assert!(matches!(create(&config(Vec::new()), &Signer::from_seed([1; 32])), Err(TermsError::NoData)));
+    }
+
+    #[test]
+    fn slots_are_counted_over_all_streams() {
+        let preset = Manifest::preset("gpt:small").unwrap();
+        // 40 slots of 2 streams: 20 rounds of 30 steps of 8 x 256 tokens by 4 peers.
+        assert_eq!(tokens_of_slots(&preset, 4, 40), 20 * 30 * 8 * 256 * 4);
+    }
+}

@@ -1,0 +1,97 @@
+//! The two steps of joining that need the network. They run in `join`, or in the node that it hands the session to.
+
+use std::path::PathBuf;
+
+use data_encoding::BASE64;
+use driftless_protocol::agreed::invitation::Invitation;
+use driftless_protocol::agreed::manifest::SignedManifest;
+use driftless_protocol::agreed::membership::ControlPage;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::bandwidth::Caps;
+use crate::daemon::foreground::Opening;
+use crate::error::CommandError;
+use crate::session::node::{JoinProgress, Node, NodeError, Reading};
+use crate::terminal::output::bytes;
+
+/// What an invitation's peers say about their session.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Inspection {
+    /// The signed manifest, in Base64.
+    manifest: String,
+    /// `None` before the session's first snapshot.
+    pub activity: Option<Activity>,
+}
+
+/// The state of a session at its latest snapshot, as one peer claims.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Activity {
+    pub members: u32,
+    pub tokens: u64,
+    /// The median speed of the members that have been counted.
+    pub steps_per_second: Option<f64>,
+}
+
+impl Inspection {
+    pub(crate) fn manifest(&self, invitation: &Invitation) -> Result<SignedManifest, CommandError> {
+        let bytes = BASE64.decode(self.manifest.as_bytes()).unwrap_or_default();
+        Ok(SignedManifest::open(&bytes, invitation.session).map_err(NodeError::from)?)
+    }
+}
+
+pub(crate) async fn inspect(node: &Node, invitation: &Invitation) -> Result<Inspection, CommandError> {
+    let (manifest, peer) = node.fetch_manifest(invitation).await?;
+    let page = node.fetch_control_page(invitation.session, peer).await;
+    let activity = page.and_then(|bytes| ControlPage::from_bytes(&bytes).ok()).map(|page| {
+        let mut speeds: Vec<u32> =
+            page.members.iter().map(|member| member.speed).filter(|speed| *speed > 0).collect();
+        speeds.sort_unstable();
+        let steps_per_second = speeds.get(speeds.len() / 2).map(|speed| f64::from(*speed) / 1000.0);
+        Activity { members: page.members.len() as u32, tokens: page.counted_tokens, steps_per_second }
+    });
+    Ok(Inspection { manifest: BASE64.encode(&manifest.to_bytes()), activity })
+}
+
+/// Downloads the session's files and creates its folder. Returns whether the user was told that this peer only follows.
+pub(crate) async fn download(
+    node: &Node,
+    invitation: &Invitation,
+    data: Vec<PathBuf>,
+    reading: Reading<'_>,
+    caps: Caps,
+    updates: &watch::Sender<Opening>,
+) -> Result<bool, CommandError> {
+    let note = reading.note;
+    let mut follows = false;
+    let mut progress = |progress| match progress {
+        JoinProgress::Manifest { name, parent } => {
+            note(&match parent {
+                None => format!("joining {name}"),
+                Some((session, height)) => {
+                    format!("joining {name}, which was created from height {height} of session {session}")
+                }
+            });
+            updates.send_modify(|opening| opening.name = name);
+        }
+        JoinProgress::OnlyFollows { what, remedy } => {
+            note(&format!("note: {what}\n  - {remedy}"));
+            follows = true;
+        }
+        JoinProgress::FewRows { rows } => {
+            note(&format!("note: this site has only {rows} rows, so its updates may have little weight"));
+        }
+        JoinProgress::Fetching { name, length } => {
+            // Later files appear in the progress line.
+            if updates.borrow().download.is_none() {
+                note(&format!("fetching {name}, {}", bytes(length)));
+            }
+            updates.send_modify(|opening| opening.what = format!("fetching {name}"));
+        }
+        JoinProgress::Arrived { bytes, length } => {
+            updates.send_modify(|opening| opening.arrived(bytes, length))
+        }
+    };
+    node.join_reading(invitation, data, reading, caps, &mut progress).await?;
+    Ok(follows)
+}

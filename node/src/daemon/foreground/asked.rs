@@ -1,0 +1,246 @@
+//! Handles requests from the local socket and the dashboard.
+
+use driftless_platform::BlockingStream;
+use driftless_protocol::Hash;
+use driftless_protocol::session::event::{Command, Ending};
+use serde_json::{Value, json};
+
+use super::hosted::Running;
+use super::{Foreground, Opening};
+use crate::daemon::local_socket::{Question, Request, Verb};
+use crate::offline;
+use crate::session::node::InvitationOptions;
+use crate::store::Pause;
+use crate::terminal::report::short;
+
+type Answer = Result<Vec<Value>, String>;
+
+impl Foreground {
+    /// Answers a request, now or later.
+    pub(super) async fn serve(&mut self, request: Request) {
+        match request.question.command {
+            Verb::Overview => request.answer(Ok(vec![self.overview()])),
+            Verb::Dashboard => request.answer(self.dashboard().map(|addresses| vec![addresses])),
+            Verb::Set => {
+                let changed = self.change_limits(&request.question.limits.clone().unwrap_or_default());
+                self.steer().await;
+                request.answer(changed.map(|()| vec![self.overview()]).map_err(|error| error.to_string()));
+            }
+            Verb::Inspect | Verb::Fetch => self.start_errand(request).await,
+            Verb::Open => self.take_over(request),
+            _ => self.serve_sessions(request).await,
+        }
+    }
+
+    async fn serve_sessions(&mut self, request: Request) {
+        let question = request.question.clone();
+        let named = question.session.as_deref();
+        let mut openings = self.openings();
+        openings.retain(|opening| {
+            named.is_none_or(|name| offline::names(name, &short(opening.session), &opening.name))
+        });
+        let chosen = match (self.choose(named), openings.first()) {
+            (Err(reason), None) => return request.answer(Err(reason)),
+            (chosen, _) => chosen.unwrap_or_default(),
+        };
+        if question.command == Verb::Status {
+            let sessions = chosen.iter().filter_map(|session| self.sessions.get(session));
+            let sessions = sessions.map(|hosted| self.status_object(hosted));
+            return request.answer(Ok(sessions.chain(openings.iter().map(Opening::object)).collect()));
+        }
+        if let ([], Some(Opening { name, what, .. })) = (chosen.as_slice(), openings.first()) {
+            return request.answer(Err(format!(
+                "{name} is not running yet ({what}); press Ctrl-C to stop it, and repeat the same command later to resume"
+            )));
+        }
+        let live: Vec<Hash> = self.live().into_iter().filter(|session| chosen.contains(session)).collect();
+        match (question.command, live.as_slice()) {
+            (Verb::Stop, _) => request.answer(self.stop_chosen(&question, &chosen).await),
+            (Verb::Pause | Verb::Resume, _) => request.answer(self.pause(&question, &live).await),
+            (_, [one]) => self.serve_one(*one, request).await,
+            (_, []) => request.answer(Err("the session has stopped".into())),
+            _ => request.answer(Err("several sessions are running; name one".into())),
+        }
+    }
+
+    async fn stop_chosen(&mut self, question: &Question, sessions: &[Hash]) -> Answer {
+        self.waits &= question.session.is_some();
+        for session in sessions {
+            self.end(*session).await;
+        }
+        Ok(confirmations(question, sessions))
+    }
+
+    async fn pause(&mut self, question: &Question, sessions: &[Hash]) -> Answer {
+        let pause = (question.command == Verb::Pause).then_some(if question.offline {
+            Pause::Offline
+        } else {
+            Pause::Training
+        });
+        for session in sessions {
+            let Some(hosted) = self.sessions.get_mut(session) else { continue };
+            hosted.pause = pause;
+            // A session that is not paused may have stopped because it converged.
+            if let Some(running) =
+                hosted.running.as_ref().filter(|running| pause.is_none() && !running.is_paused)
+            {
+                running.control.command(Command::Resume).await;
+            }
+        }
+        let stored =
+            sessions.iter().try_for_each(|session| self.node.folder().session(*session).set_pause(pause));
+        self.steer().await;
+        stored.map_err(|error| {
+            format!(
+                "the command took effect, but a restart will undo it because it could not be saved: {error}"
+            )
+        })?;
+        let mut objects = confirmations(question, sessions);
+        for (object, session) in objects.iter_mut().zip(sessions).filter(|_| pause.is_none()) {
+            if let Some(wait) = self.sessions.get(session).and_then(|hosted| hosted.held()) {
+                object["note"] = format!("a limit still applies: {}", wait.text()).into();
+            }
+        }
+        Ok(objects)
+    }
+
+    async fn serve_one(&mut self, session: Hash, mut request: Request) {
+        let question = request.question.clone();
+        let Some(hosted) = self.sessions.get_mut(&session) else { return };
+        match (hosted.status(), hosted.held().filter(|_| hosted.is_offline())) {
+            (Some(_), _) => {}
+            (None, Some(_))
+                if question.command == Verb::Leave && question.yes && hosted.running.is_none() =>
+            {
+                self.conclude(session, Ok(Ending::Left));
+                return request.answer(Ok(confirmations(&question, &[session])));
+            }
+            (None, Some(wait)) => {
+                return request.answer(Err(format!("{} is {}", hosted.name(), wait.text())));
+            }
+            (None, None) => return hosted.deferred.push(request),
+        }
+        let answer = match (question.command, request.stream.take()) {
+            (Verb::Invite, _) => self.invite(session, question.guest, question.group),
+            (Verb::Attach, Some(stream)) => self.attach(session, stream).map(|()| Vec::new()),
+            (Verb::Revoke, _) => {
+                let key = question.key.ok_or_else(|| "name the member or invitation to revoke".to_owned());
+                match key.and_then(|key| self.revoke(session, key, question.yes)) {
+                    Ok(answer) => {
+                        return drop(tokio::spawn(async move { request.answer(Ok(vec![answer.await])) }));
+                    }
+                    Err(reason) => Err(reason),
+                }
+            }
+            _ => self.command(session, &question).await,
+        };
+        request.answer(answer);
+    }
+
+    async fn command(&mut self, session: Hash, question: &Question) -> Answer {
+        let control = self.running(session)?.control.clone();
+        let command = match question.command {
+            Verb::Vote => Command::VoteAgain,
+            Verb::Finish => Command::Finish,
+            Verb::Leave => Command::Leave,
+            Verb::Reset => Command::Reset,
+            verb => return Err(format!("{verb:?} is not a command of a session")),
+        };
+        if let (Command::Finish | Command::Leave, Some(hosted)) = (command, self.sessions.get_mut(&session)) {
+            if let Some(others) = hosted.needed_by().filter(|_| !question.yes) {
+                return Err(needs_yes(others));
+            }
+            hosted.is_ending = true;
+        }
+        match (command, question.seats.as_slice()) {
+            (Command::Reset, seats @ [_, ..]) => control.reseat(seats.to_vec()).await,
+            _ => control.command(command).await,
+        };
+        Ok(confirmations(question, &[session]))
+    }
+
+    /// The sessions that match a name or id prefix; all sessions if none is given.
+    fn choose(&self, name: Option<&str>) -> Result<Vec<Hash>, String> {
+        let Some(name) = name else { return Ok(self.sessions.keys().copied().collect()) };
+        let mut chosen: Vec<_> = self
+            .sessions
+            .iter()
+            .filter(|(_, hosted)| offline::names(name, &hosted.id, hosted.name()))
+            .collect();
+        if chosen.iter().any(|(_, hosted)| hosted.is_live()) {
+            chosen.retain(|(_, hosted)| hosted.is_live());
+        }
+        match chosen.as_slice() {
+            [] => {
+                let known: Vec<String> = self
+                    .sessions
+                    .values()
+                    .map(|hosted| format!("{} ({})", hosted.id, hosted.name()))
+                    .collect();
+                Err(format!(
+                    "no running session is called {name:?}; the running sessions are: {}",
+                    known.join(", ")
+                ))
+            }
+            [(session, _)] => Ok(vec![**session]),
+            _ => Err(format!("{name:?} matches several sessions; give a longer prefix of the id")),
+        }
+    }
+
+    pub(super) fn running(&self, session: Hash) -> Result<&Running, String> {
+        self.sessions
+            .get(&session)
+            .and_then(|hosted| hosted.running.as_ref())
+            .ok_or_else(|| "the session has stopped".into())
+    }
+
+    fn attach(&self, session: Hash, stream: BlockingStream) -> Result<(), String> {
+        let script = self.running(session)?.control.script();
+        let script = script.ok_or(
+            "this node runs the session without a training script; end it with `driftless stop` first",
+        )?;
+        script.attach(stream)
+    }
+
+    fn invite(
+        &self,
+        session: Hash,
+        restrictions: Option<InvitationOptions>,
+        group: Option<u16>,
+    ) -> Result<Vec<Value>, String> {
+        let status = self.running(session)?.status.borrow().clone();
+        let invitation = match (restrictions, group) {
+            (None, None) => self.node.invitation(session, &status),
+            _ => self.node.invitation_for_group(
+                group.unwrap_or(1),
+                restrictions.unwrap_or_default(),
+                session,
+                &status,
+            ),
+        };
+        let invitation = invitation.map_err(|error| error.to_string())?;
+        let text = invitation.to_text().map_err(|error| error.to_string())?;
+        let note = self.node.cannot_invite(session, &status).map_err(|error| error.to_string())?;
+        Ok(vec![json!({
+            "session": short(session),
+            "invitation": text,
+            "lets_train": note.is_none(),
+            "note": note,
+        })])
+    }
+}
+
+fn confirmations(question: &Question, sessions: &[Hash]) -> Vec<Value> {
+    sessions
+        .iter()
+        .map(|session| json!({ "session": short(*session), "command": question.command }))
+        .collect()
+}
+
+/// Why `finish` and `leave` ask for `--yes`.
+pub(crate) fn needs_yes(others: usize) -> String {
+    format!(
+        "there is no quorum without this peer's vote, so leaving also ends the session for its {others} \
+         other members. Use --yes to leave anyway, or stop with Ctrl-C and resume later with `driftless run`"
+    )
+}

@@ -1,0 +1,231 @@
+//! What a foreground node shows: a panel that is redrawn on a terminal, and elsewhere a line every few seconds.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use driftless_output::printable;
+use driftless_protocol::PeerKey;
+use driftless_protocol::session::event::Waiting;
+
+use super::Foreground;
+use super::history::Sample;
+use super::hosted::Hosted;
+use super::shown::state;
+use crate::store::validation::scores;
+use crate::terminal::log_file;
+use crate::terminal::output::{PLAIN_EVERY, bytes, duration, is_verbose};
+use crate::terminal::report::{Line, Report};
+
+const COLUMNS: usize = 80;
+const BAR: usize = 20;
+/// The interval between two status lines in the log file.
+const LOG_EVERY: Duration = Duration::from_secs(600);
+
+/// Lets a status through at an interval, and only if something has happened.
+#[derive(Default)]
+pub(super) struct Repeats(Option<(Instant, String)>);
+
+impl Repeats {
+    fn is_due(&mut self, every: Duration, progress: &str) -> bool {
+        let is_due = self.0.as_ref().is_none_or(|(at, before)| at.elapsed() >= every && before != progress);
+        if is_due {
+            self.0 = Some((Instant::now(), progress.into()));
+        }
+        is_due
+    }
+}
+
+impl Foreground {
+    /// Prints an event. As text, it names its session if there are several.
+    pub(crate) fn say(&self, line: Line) {
+        let is_routine = matches!(
+            line.report,
+            Report::Block { last: false, .. }
+                | Report::Evaluated { .. }
+                | Report::Validated { .. }
+                | Report::CatchingUp { .. }
+        );
+        self.output.object(&line);
+        if is_verbose() || !is_routine {
+            self.say_as_text(&line);
+        }
+    }
+
+    pub(super) fn say_as_text(&self, line: &Line) {
+        let hosted = self.sessions.values().find(|hosted| Some(&hosted.id) == line.session.as_ref());
+        let Some(text) = line.report.text().map(|text| self.labelled(hosted, &text)) else { return };
+        // An invitation is a secret, and the driver logs its own warnings.
+        if !matches!(line.report, Report::Founded { .. } | Report::Warning { .. }) {
+            log_file::write(&text);
+        }
+        if !self.output.is_json() {
+            self.progress.above(&text);
+        }
+    }
+
+    fn labelled(&self, hosted: Option<&Hosted>, text: &str) -> String {
+        match hosted.filter(|_| self.sessions.len() > 1) {
+            Some(hosted) => {
+                text.lines().map(|line| format!("{}: {line}", hosted.name())).collect::<Vec<_>>().join("\n")
+            }
+            None => text.into(),
+        }
+    }
+
+    pub(super) fn draw(&mut self) {
+        for session in self.live() {
+            let Some(hosted) = self.sessions.get_mut(&session) else { continue };
+            if let Some(news) = hosted.observe() {
+                let text = self.labelled(self.sessions.get(&session), &news);
+                log_file::write(&text);
+                // With `--json`, every wait is already reported when it begins.
+                if !self.output.is_json() {
+                    self.progress.above(&text);
+                }
+            }
+        }
+        let live = self.sessions.values().filter(|hosted| hosted.is_live());
+        let summaries: Vec<Summary> = live.map(|hosted| Summary::of(hosted, self.node.key())).collect();
+        let progress: String =
+            summaries.iter().map(|summary| format!("{} {}", summary.state, summary.work)).collect();
+        let lines = || summaries.iter().map(Summary::line).collect::<Vec<_>>().join("\n");
+        if self.output.is_live() {
+            let columns = usize::from(console::Term::stderr().size().1).min(COLUMNS);
+            self.progress.set(0, None, panel(&summaries, columns));
+        } else if !self.output.is_json()
+            && !summaries.is_empty()
+            && self.printed.is_due(PLAIN_EVERY, &progress)
+        {
+            self.output.status(&lines());
+        }
+        if !summaries.is_empty() && self.logged.is_due(LOG_EVERY, &progress) {
+            log_file::write(&lines());
+        }
+    }
+}
+
+impl Hosted {
+    /// Samples the status. Returns what to tell the user about a wait that has begun or ended.
+    fn observe(&mut self) -> Option<String> {
+        let status = self.status()?;
+        let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
+        // The loss is 0 until a step has had a token to learn.
+        let loss = status.loss.filter(|loss| *loss > 0.0 && status.tokens_per_second > 0.0);
+        let (tokens, tokens_per_second, validation_loss) =
+            (status.status.tokens, status.tokens_per_second, self.validation_loss());
+        self.history.offer(Sample { time, loss, validation_loss, tokens_per_second, tokens });
+        let is_explained = status.wait.is_some() || status.status.waiting == Waiting::No;
+        is_explained.then(|| self.waits.news(status.wait.as_ref()))?
+    }
+}
+
+/// A session's status as phrases.
+#[derive(Debug, Default)]
+struct Summary {
+    name: String,
+    state: String,
+    /// The fraction that is done, if the session has an end.
+    done: Option<f64>,
+    /// The tokens so far, and the time that is left.
+    work: String,
+    training: String,
+    own_part: String,
+}
+
+impl Summary {
+    fn of(hosted: &Hosted, own: PeerKey) -> Summary {
+        let name = hosted.name().to_owned();
+        let Some(status) = hosted.status() else {
+            return Summary { name, state: hosted.state(), ..Summary::default() };
+        };
+        let (core, stop_at, (own_tokens, share)) =
+            (&status.status, hosted.manifest.stop_at, hosted.share_of(own));
+        let goal = stop_at.map(|goal| format!(" of {}", count(goal))).unwrap_or_default();
+        let left = hosted.time_left().map(|left| format!(", {} left", duration(left))).unwrap_or_default();
+        let loss = status
+            .loss
+            .filter(|loss| *loss > 0.0)
+            .map(|loss| format!("loss {loss:.3}, "))
+            .unwrap_or_default();
+        let scores = match hosted.validation.as_ref().map(|line| &line.report) {
+            Some(Report::Validated { accuracy, balanced_accuracy, auc, .. }) => {
+                scores(*accuracy, *balanced_accuracy, *auc)
+            }
+            _ => String::new(),
+        };
+        let validation = hosted
+            .validation_loss()
+            .map(|loss| format!("validation {loss:.3}{scores}, "))
+            .unwrap_or_default();
+        let members = if core.members == 1 { "1 member".into() } else { format!("{} members", core.members) };
+        Summary {
+            name,
+            state: state(&status, stop_at).unwrap_or_else(|wait| wait.what.clone()),
+            done: stop_at.map(|goal| (core.tokens as f64 / goal as f64).min(1.0)),
+            work: format!("{}{goal} tokens{left}", count(core.tokens)),
+            training: format!(
+                "{loss}{validation}{:.1} steps/s, {members}, {} connected",
+                status.steps_per_second, status.connected
+            ),
+            own_part: format!(
+                "my share {:.0}% ({} tokens), {} sent, {} received",
+                100.0 * share,
+                count(own_tokens),
+                bytes(status.bytes_sent),
+                bytes(status.bytes_received)
+            ),
+        }
+    }
+
+    fn line(&self) -> String {
+        let parts = [&self.work, &self.training, &self.own_part, &self.state]
+            .into_iter()
+            .filter(|part| !part.is_empty());
+        format!("{}: {}", self.name, parts.map(String::as_str).collect::<Vec<_>>().join("; "))
+    }
+
+    fn rows(&self) -> Vec<String> {
+        let bar = self.done.map(|done| {
+            let full = (done * BAR as f64) as usize;
+            format!("{}{} {:.0}%  ", "█".repeat(full), "░".repeat(BAR - full), (100.0 * done).floor())
+        });
+        let details = [bar.unwrap_or_default() + &self.work, self.training.clone(), self.own_part.clone()];
+        let details = details.into_iter().filter(|row| !row.is_empty()).map(|row| format!("  {row}"));
+        std::iter::once(format!("{}: {}", self.name, self.state)).chain(details).collect()
+    }
+}
+
+fn panel(summaries: &[Summary], columns: usize) -> String {
+    let help = "Ctrl-C stops. In another terminal: driftless dashboard, invite, pause or set".to_owned();
+    let rows = summaries.iter().flat_map(Summary::rows).chain([help]);
+    let fitted = |row: String| {
+        console::truncate_str(&printable(&row).replace(['\n', '\t'], " "), columns.max(2) - 1, "…")
+            .into_owned()
+    };
+    rows.map(fitted).collect::<Vec<_>>().join("\n")
+}
+
+/// A count such as `1.54M`.
+pub(crate) fn count(number: u64) -> String {
+    bytes(number).replace(' ', "").trim_end_matches('B').into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_panel_fits_whatever_the_names_are() {
+        let summary = Summary {
+            name: "二\n\u{1b}[2J".repeat(20),
+            state: "training".into(),
+            done: Some(0.499),
+            work: format!("{} of {} tokens", count(999), count(1_536_000)),
+            ..Summary::default()
+        };
+        let panel = panel(&[summary], COLUMNS);
+        let rows: Vec<&str> = panel.lines().collect();
+        assert!(rows.len() == 3 && rows.iter().all(|row| console::measure_text_width(row) < 80), "{panel}");
+        assert_eq!(rows[1], "  █████████░░░░░░░░░░░ 49%  999 of 1.54M tokens");
+        assert!(!panel.contains('\u{1b}'));
+    }
+}

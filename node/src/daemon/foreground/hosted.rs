@@ -1,0 +1,235 @@
+//! One session of a foreground node, which limits and pauses may stop and start again.
+
+use std::time::{Duration, Instant};
+
+use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::planner;
+use driftless_protocol::session::event::{Command, Ending};
+use tokio::sync::watch;
+
+use super::history::History;
+use super::shown::{Waits, state_label};
+use crate::bandwidth::Caps;
+use crate::daemon::limits::{Demand, Hold};
+use crate::daemon::local_socket::Request;
+use crate::daemon::settings::SettingsWithProxy;
+use crate::error::CommandError;
+use crate::session::node::{SessionControl, SessionHandle, SessionOptions, SessionStatus};
+use crate::session::wait::{Matter, Wait};
+use crate::store::Pause;
+use crate::terminal::report::{Line, ending_word, short};
+
+/// After this long, a paused session is restarted without its engine.
+const LONG_PAUSE: Duration = Duration::from_secs(300);
+/// The least that a disk writes for one sync.
+const DISK_BLOCK: u64 = 4096;
+
+pub(super) struct Hosted {
+    /// The first 16 digits of its id.
+    pub id: String,
+    pub manifest: Manifest,
+    /// The flags of this run, which override the stored ones.
+    pub typed: SettingsWithProxy,
+    pub options: SessionOptions,
+    /// The limit on disk writes, if the user has given one.
+    pub writes_per_day: Option<u64>,
+    pub uses_script: bool,
+    least_memory: u64,
+    /// The user's own pause.
+    pub pause: Option<Pause>,
+    /// What keeps it from training, and since when.
+    hold: Option<(Hold, Instant)>,
+    /// `None` while it is offline or loading.
+    pub running: Option<Running>,
+    /// Whether it has been told to end for good.
+    pub is_ending: bool,
+    pub outcome: Option<Result<Ending, CommandError>>,
+    /// Requests that wait until it runs.
+    pub deferred: Vec<Request>,
+    /// When it first started.
+    pub began: Option<Instant>,
+    pub waits: Waits,
+    pub history: History,
+    /// The latest `evaluated` event.
+    pub validation: Option<Line>,
+}
+
+pub(super) struct Running {
+    pub control: SessionControl,
+    pub status: watch::Receiver<SessionStatus>,
+    /// The options that only a restart can change.
+    fixed: (Caps, u64),
+    has_engine: bool,
+    pub is_paused: bool,
+    /// Whether it is stopping, in order to go offline or to restart.
+    pub is_closing: bool,
+    /// The disk writes that have been counted.
+    written: u64,
+}
+
+impl Hosted {
+    pub(super) fn new(manifest: Manifest, options: SessionOptions, pause: Option<Pause>) -> Hosted {
+        Hosted {
+            id: short(manifest.id()),
+            typed: SettingsWithProxy::default(),
+            options,
+            writes_per_day: None,
+            uses_script: false,
+            least_memory: planner::memory(&manifest, 1, 1).held(),
+            manifest,
+            pause,
+            hold: None,
+            running: None,
+            is_ending: false,
+            outcome: None,
+            deferred: Vec::new(),
+            began: None,
+            waits: Waits::default(),
+            history: History::default(),
+            validation: None,
+        }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.manifest.name
+    }
+
+    pub(super) fn is_live(&self) -> bool {
+        self.outcome.is_none()
+    }
+
+    pub(super) fn has_script(&self) -> bool {
+        self.uses_script || self.manifest.model.is_external()
+    }
+
+    pub(super) fn demand(&self) -> Demand<'_> {
+        Demand {
+            session: &self.id,
+            memory: self.least_memory,
+            writes_per_day: self.writes_per_day,
+            has_script: self.has_script(),
+        }
+    }
+
+    /// Combines what the limits say with the user's own pause. Going offline comes first.
+    pub(super) fn set_hold(&mut self, limit: Option<Hold>) {
+        let own = self.pause.map(|pause| {
+            let flag = if pause == Pause::Offline { " --offline" } else { "" };
+            Hold {
+                pause,
+                what: format!("paused with `driftless pause{flag}`"),
+                advice: "`driftless resume` resumes training".into(),
+            }
+        });
+        let since = self.hold.as_ref().map_or_else(Instant::now, |(_, since)| *since);
+        let hold = own.into_iter().chain(limit).min_by_key(|hold| hold.pause != Pause::Offline);
+        self.hold = hold.map(|hold| (hold, since));
+    }
+
+    /// Whether it may not run.
+    pub(super) fn is_offline(&self) -> bool {
+        self.hold.as_ref().is_some_and(|(hold, _)| hold.pause == Pause::Offline)
+    }
+
+    /// Whether the next start needs an engine. A script's engine is in another process, and costs nothing here.
+    pub(super) fn wants_engine(&self) -> bool {
+        self.hold.is_none() || self.has_script()
+    }
+
+    /// Seconds since it first started.
+    pub(super) fn seconds(&self) -> f64 {
+        self.began.map_or(0.0, |began| (began.elapsed().as_secs_f64() * 1e6).round() / 1e6)
+    }
+
+    /// Records a start with these options. Returns the seconds since the first one.
+    pub(super) fn started(
+        &mut self,
+        handle: &SessionHandle,
+        options: &SessionOptions,
+        has_engine: bool,
+    ) -> f64 {
+        let earlier = self.seconds();
+        self.began.get_or_insert_with(Instant::now);
+        let (control, status, fixed) =
+            (handle.control(), handle.status.clone(), (options.caps, options.writes_per_day));
+        // The stored pause may have changed since the session read it, which `steer` corrects.
+        let is_paused = handle.starts_paused;
+        self.running =
+            Some(Running { control, status, fixed, has_engine, is_paused, is_closing: false, written: 0 });
+        earlier
+    }
+
+    /// Pauses, resumes or stops the running session, as its hold and options require.
+    pub(super) async fn steer(&mut self) {
+        let (is_offline, has_script, wants_engine) =
+            (self.is_offline(), self.has_script(), self.wants_engine());
+        let Some(running) = self.running.as_mut().filter(|running| !running.is_closing) else { return };
+        let is_long = self.hold.as_ref().is_some_and(|(_, since)| since.elapsed() >= LONG_PAUSE);
+        let engine_is_wrong = if running.has_engine { is_long } else { wants_engine };
+        // A restart would end a script's training loop.
+        let restarts = !has_script
+            && (engine_is_wrong || running.fixed != (self.options.caps, self.options.writes_per_day));
+        if (is_offline || restarts) && !self.is_ending {
+            running.is_closing = running.control.command(Command::Stop).await;
+        } else if running.is_paused != self.hold.is_some() {
+            running.is_paused = self.hold.is_some();
+            running.control.command(if running.is_paused { Command::Pause } else { Command::Resume }).await;
+        }
+    }
+
+    /// The bytes that it has written since the previous call.
+    pub(super) fn take_writes(&mut self) -> u64 {
+        let Some(running) = &mut self.running else { return 0 };
+        let disk = running.status.borrow().disk_use;
+        let written = disk.bytes_written + disk.fsyncs * DISK_BLOCK;
+        written.saturating_sub(std::mem::replace(&mut running.written, written))
+    }
+
+    /// The hold, as the explanation of a wait.
+    pub(super) fn held(&self) -> Option<Wait> {
+        let (hold, since) = self.hold.as_ref()?;
+        Some(Wait {
+            matter: Matter::Paused,
+            what: if self.is_offline() { format!("offline: {}", hold.what) } else { hold.what.clone() },
+            seconds: since.elapsed().as_secs(),
+            mends_itself: self.pause.is_none() && !self.is_offline(),
+            advice: vec![hold.advice.clone()],
+            missing: Vec::new(),
+        })
+    }
+
+    /// The explanation to show instead of the session's own, which takes every pause for the user's.
+    pub(super) fn instead_of(&self, wait: Option<&Wait>) -> Option<Wait> {
+        self.held().filter(|_| wait.is_some_and(|wait| wait.matter == Matter::Paused) && self.pause.is_none())
+    }
+
+    /// Its status, unless it is offline or loading.
+    pub(super) fn status(&self) -> Option<SessionStatus> {
+        let running = self.running.as_ref().filter(|running| !running.is_closing || !self.is_live())?;
+        let status = running.status.borrow().clone();
+        Some(SessionStatus { wait: self.instead_of(status.wait.as_ref()).or(status.wait), ..status })
+    }
+
+    /// What it is doing, in a word or a few.
+    pub(super) fn state(&self) -> String {
+        match (self.status(), &self.outcome) {
+            (Some(status), _) => match self.instead_of(status.wait.as_ref()).filter(|_| self.is_live()) {
+                Some(wait) => format!("waiting: {}", wait.what),
+                None => state_label(&status, self.manifest.stop_at),
+            },
+            (None, Some(outcome)) => outcome.as_ref().map_or("failed", |ending| ending_word(*ending)).into(),
+            (None, None) if self.running.is_some() => "saving a checkpoint".into(),
+            (None, None) => {
+                self.held().filter(|_| self.is_offline()).map_or("reading its files".into(), |wait| wait.what)
+            }
+        }
+    }
+
+    /// The number of other members, if the session cannot continue without this peer.
+    pub(super) fn needed_by(&self) -> Option<usize> {
+        let core = self.status()?.status;
+        let others = core.members.saturating_sub(usize::from(core.member));
+        let over = self.manifest.stop_at.is_some_and(|stop_at| core.tokens >= stop_at);
+        (core.all_needed && core.voter && others > 0 && !over).then_some(others)
+    }
+}

@@ -1,0 +1,162 @@
+//! Shows the progress of a session that is downloading or loading its files.
+
+use std::time::{Duration, Instant};
+
+use driftless_protocol::Hash;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::Foreground;
+use crate::error::CommandError;
+use crate::terminal::output::{Progress, bytes, duration};
+use crate::terminal::report::{Line, Report, short};
+
+/// The progress of a session that is not running yet.
+#[derive(Debug, Clone)]
+pub(crate) struct Opening {
+    /// The session.
+    pub session: Hash,
+    /// Its name, once it is known.
+    pub name: String,
+    /// The current activity.
+    pub what: String,
+    /// The download, if there is one.
+    pub download: Option<Download>,
+}
+
+/// The progress of a download.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Download {
+    /// Bytes downloaded.
+    pub arrived: u64,
+    /// Total bytes.
+    pub length: u64,
+    /// Bytes present at the start, since a download may resume an earlier one.
+    first: u64,
+    begun: Instant,
+}
+
+impl Download {
+    /// Average speed in bytes per second.
+    fn rate(&self) -> u64 {
+        let seconds = self.begun.elapsed().as_secs_f64();
+        if seconds < 0.5 { 0 } else { ((self.arrived - self.first) as f64 / seconds) as u64 }
+    }
+
+    fn left(&self) -> Option<Duration> {
+        let rate = self.rate();
+        (rate > 0).then(|| Duration::from_secs((self.length - self.arrived).div_ceil(rate)))
+    }
+
+    /// The progress as text, without the remaining time.
+    fn text(&self) -> String {
+        format!("{} of {}, {}/s", bytes(self.arrived), bytes(self.length), bytes(self.rate()))
+    }
+}
+
+impl Opening {
+    /// A starting session with its name and current activity.
+    pub fn new(session: Hash, name: &str, what: &str) -> Opening {
+        Opening { session, name: name.into(), what: what.into(), download: None }
+    }
+
+    /// Updates the download progress.
+    pub fn arrived(&mut self, bytes: u64, length: u64) {
+        let first = Download { arrived: bytes, length, first: bytes, begun: Instant::now() };
+        self.download.get_or_insert(first).arrived = bytes;
+    }
+
+    /// The JSON object for `status`.
+    pub(super) fn object(&self) -> Value {
+        let download = self.download.map(|download| {
+            let seconds_left = download.left().map(|left| left.as_secs());
+            json!({
+                "bytes": download.arrived,
+                "length": download.length,
+                "bytes_per_second": download.rate(),
+                "seconds_left": seconds_left,
+            })
+        });
+        json!({
+            "session": short(self.session),
+            "name": self.name,
+            "state": self.state(),
+            "download": download,
+        })
+    }
+
+    fn state(&self) -> String {
+        let Some(download) = self.download else { return self.what.clone() };
+        let left = download.left().map_or(String::new(), |left| format!(", {} left", duration(left)));
+        format!("{}: {}{left}", self.what, download.text())
+    }
+}
+
+impl Foreground {
+    /// Records whether the user already knows why this peer only follows.
+    pub fn set_follow_reported(&mut self, reported: bool) {
+        self.follows = reported;
+    }
+
+    /// The sessions that are being downloaded.
+    pub(super) fn openings(&self) -> Vec<Opening> {
+        let downloads = self.downloads.iter().filter(|download| download.has_changed().is_ok());
+        let all = self.opening.iter().cloned().chain(downloads.map(|download| download.borrow().clone()));
+        all.filter(|opening| !self.sessions.get(&opening.session).is_some_and(|hosted| hosted.is_live()))
+            .collect()
+    }
+
+    /// Awaits a step that precedes the session, unless the user interrupts. `updates` carries its progress.
+    pub async fn before<T>(
+        &mut self,
+        updates: watch::Receiver<Opening>,
+        what: impl Future<Output = T>,
+    ) -> Result<T, CommandError> {
+        self.meanwhile(updates, true, what).await
+    }
+
+    /// Awaits a future while serving the local socket and the other sessions.
+    pub(super) async fn meanwhile<T>(
+        &mut self,
+        mut updates: watch::Receiver<Opening>,
+        stops: bool,
+        what: impl Future<Output = T>,
+    ) -> Result<T, CommandError> {
+        tokio::pin!(what);
+        self.opening = Some(updates.borrow_and_update().clone());
+        let (mut progress, mut tick) = (None, tokio::time::interval(super::TICK));
+        let outcome = loop {
+            tokio::select! {
+                result = &mut what => break Ok(result),
+                () = self.signals.next(), if stops => break Err(CommandError::Failed("stopped".into())),
+                Some(request) = self.requests.recv() => self.serve(request).await,
+                Some(news) = self.inbox.recv() => self.take(news).await,
+                _ = tick.tick() => self.steer().await,
+                Ok(()) = updates.changed() => {
+                    let opening = updates.borrow_and_update().clone();
+                    self.show(&opening, &mut progress);
+                    self.opening = Some(opening);
+                }
+            }
+        };
+        progress.iter_mut().for_each(Progress::clear);
+        self.opening = None;
+        outcome
+    }
+
+    /// Shows the download progress.
+    fn show(&self, opening: &Opening, progress: &mut Option<Progress>) {
+        let Some(download) = opening.download else { return };
+        let Download { arrived, length, .. } = download;
+        let bar = progress.get_or_insert_with(|| Progress::new(self.output, Some(length)));
+        bar.set(arrived, Some(length), format!("{}: {}", opening.what, download.text()));
+        let report = Report::Fetching {
+            name: opening.what.clone(),
+            bytes: arrived,
+            length,
+            bytes_per_second: download.rate(),
+            seconds_left: download.left().map(|left| left.as_secs()),
+        };
+        self.output.object(&Line { session: Some(short(opening.session)), ..Line::new(report) });
+    }
+}

@@ -1,0 +1,142 @@
+//! The node and its sessions as JSON, for `status`, the dashboard and the metrics.
+
+use std::time::Duration;
+
+use driftless_protocol::PeerKey;
+use serde_json::{Value, json};
+
+use super::Foreground;
+use super::hosted::Hosted;
+use crate::terminal::hints::with_dir;
+use crate::terminal::report::Report;
+
+/// The overview lists this peer, and this many others with the most tokens.
+const LISTED_MEMBERS: usize = 50;
+
+impl Hosted {
+    /// The tokens that a peer has contributed, and their fraction of all.
+    pub(super) fn share_of(&self, peer: PeerKey) -> (u64, f64) {
+        let Some(running) = &self.running else { return (0, 0.0) };
+        let credit = &running.control.roster().credit;
+        let tokens = credit.totals.get(&peer).map_or(0, |total| total.tokens);
+        (tokens, tokens as f64 / credit.tokens().max(1) as f64)
+    }
+
+    pub(super) fn time_left(&self) -> Option<Duration> {
+        self.history.time_left(self.manifest.stop_at?)
+    }
+
+    pub(super) fn validation_loss(&self) -> Option<f64> {
+        match self.validation.as_ref()?.report {
+            Report::Evaluated { loss, .. } => Some(loss),
+            Report::Validated { loss, .. } => Some(loss.into()),
+            _ => None,
+        }
+    }
+
+    /// Past and present members, those with the most tokens first.
+    fn peers(&self, own: PeerKey) -> Vec<Value> {
+        let (Some(running), Some(status)) = (&self.running, self.status()) else { return Vec::new() };
+        let roster = running.control.roster();
+        let totals = &roster.credit.totals;
+        let mut keys: Vec<&PeerKey> =
+            totals.keys().chain(roster.members.iter().filter(|key| !totals.contains_key(key))).collect();
+        keys.sort_by_key(|key| std::cmp::Reverse(totals.get(key).map_or(0, |total| total.tokens)));
+        let listed =
+            keys.into_iter().enumerate().filter(|(rank, key)| *rank < LISTED_MEMBERS || **key == own);
+        let peer = |(_, key): (usize, &PeerKey)| {
+            let total = totals.get(key).cloned().unwrap_or_default();
+            json!({
+                "key": key, "name": total.name(), "tokens": total.tokens, "updates": total.updates, "own": *key == own,
+                "member": roster.members.contains(key), "voter": status.status.seats.contains(key),
+            })
+        };
+        listed.map(peer).collect()
+    }
+
+    /// What is wrong, each with its remedies.
+    fn problems(&self) -> Vec<Value> {
+        let status = self.status();
+        let lasts = |seconds, patience: Duration| seconds >= patience.as_secs();
+        let wait = status.as_ref().map_or_else(|| self.held(), |status| status.wait.clone());
+        let wait = wait.filter(|wait| {
+            self.is_live() && wait.matter.patience().is_some_and(|patience| lasts(wait.seconds, patience))
+        });
+        let texts = status
+            .into_iter()
+            .flat_map(|status| [status.disk, status.status.halted, status.warning])
+            .flatten();
+        let failure =
+            self.outcome.iter().filter_map(|outcome| outcome.as_ref().err()).map(ToString::to_string);
+        let all = wait
+            .map(|wait| (wait.what, wait.advice))
+            .into_iter()
+            .chain(texts.chain(failure).map(|what| (what, Vec::new())));
+        all.map(|(what, advice)| json!({ "what": with_dir(&what), "advice": with_dir(&advice.join("; ")) }))
+            .collect()
+    }
+}
+
+impl Foreground {
+    /// The object of `status --json`.
+    pub(super) fn status_object(&self, hosted: &Hosted) -> Value {
+        let Some(status) = hosted.status() else {
+            let wait = hosted.held().filter(|_| hosted.is_offline());
+            return json!({ "session": hosted.id, "name": hosted.name(), "state": hosted.state(), "wait": wait, "ended": !hosted.is_live() });
+        };
+        let (core, (own_tokens, own_share)) = (&status.status, hosted.share_of(self.node.key()));
+        json!({
+            "session": hosted.id,
+            "name": status.name,
+            "state": hosted.state(),
+            "wait": status.wait,
+            "height": core.height,
+            "digest": core.digest,
+            "tokens": core.tokens,
+            "stop_at": hosted.manifest.stop_at,
+            "members": core.members,
+            "member": core.member,
+            "voter": core.voter,
+            "seats": core.seats.len(),
+            "step": core.step,
+            "loss": status.loss,
+            "steps_per_second": status.steps_per_second,
+            "tokens_per_second": status.tokens_per_second,
+            "connected": status.connected,
+            "bytes_sent": status.bytes_sent,
+            "bytes_received": status.bytes_received,
+            "disk_use": status.disk_use,
+            "warning": status.warning,
+            "barred": core.barred,
+            "disk": status.disk,
+            "ended": !hosted.is_live(),
+            "own_tokens": own_tokens,
+            "own_share": own_share,
+            "seconds_left": hosted.time_left().map(|left| left.as_secs()),
+            "validation_loss": hosted.validation_loss(),
+            "socket": self.node.folder().socket().to_string_lossy(),
+        })
+    }
+
+    pub(super) fn overview(&self) -> Value {
+        let session = |hosted: &Hosted| {
+            let mut object = self.status_object(hosted);
+            object["paused"] = hosted.pause.is_some().into();
+            object["writes_text"] = hosted.manifest.model.is_of_texts().into();
+            object["has_script"] = hosted.has_script().into();
+            object["peers"] = hosted.peers(self.node.key()).into();
+            object["problems"] = hosted.problems().into();
+            object["history"] = json!(hosted.history.samples());
+            object
+        };
+        let (mut overview, traffic) = (self.guard.overview(), self.node.traffic());
+        let downloads = self.openings().into_iter().map(|opening| opening.object());
+        overview["sessions"] = self.sessions.values().map(session).chain(downloads).collect();
+        overview["node"] = json!({
+            "key": self.node.key(), "online": self.offline_since.is_none(), "problem": self.connect_problem,
+            "connected": self.node.connected().len(), "bytes_sent": traffic.sent, "bytes_received": traffic.received,
+            "has_proxy": self.proxy.is_some(), "waits": self.waits, "stopping": self.stopping,
+        });
+        overview
+    }
+}

@@ -1,0 +1,48 @@
+//! Answers `revoke` once a block has the revocation, or says that it is still pending.
+
+use std::time::Duration;
+
+use driftless_protocol::{Hash, PeerKey};
+use serde_json::{Value, json};
+
+use super::Foreground;
+use crate::daemon::local_socket::Verb;
+use crate::terminal::report::short;
+
+/// How long the answer waits for a block.
+const WAIT: Duration = Duration::from_secs(10);
+
+impl Foreground {
+    /// Checks and stores a revocation. The future submits it and resolves to the answer.
+    pub(super) fn revoke(
+        &self,
+        session: Hash,
+        key: PeerKey,
+        is_own: bool,
+    ) -> Result<impl Future<Output = Value> + Send + use<>, String> {
+        let running = self.running(session)?;
+        let (control, mut status) = (running.control.clone(), running.status.clone());
+        self.node.may_revoke(session, &status.borrow().clone()).map_err(|error| error.to_string())?;
+        if key == self.node.key() {
+            return Err("you cannot revoke your own key; use `driftless leave` to leave the session".into());
+        }
+        let admissions = control.admissions().ok_or("the session is not closed")?;
+        let (known, ways_back) = (admissions.knows(key), admissions.ways_back(key));
+        admissions.revoke(key, is_own).map_err(|error| error.to_string())?;
+        Ok(async move {
+            let in_a_block = async {
+                control.revoke(key).await;
+                while !admissions.is_revoked(key) && status.changed().await.is_ok() {}
+            };
+            let _ = tokio::time::timeout(WAIT, in_a_block).await;
+            json!({
+                "session": short(session),
+                "command": Verb::Revoke,
+                "key": key,
+                "known": known,
+                "in_effect": admissions.is_revoked(key),
+                "open_invitations": ways_back,
+            })
+        })
+    }
+}

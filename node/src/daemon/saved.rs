@@ -1,0 +1,207 @@
+//! Stores a session's options and invitation in its folder, so that `run` can resume it.
+
+use std::path::Path;
+
+use clap::Args;
+use driftless_protocol::Hash;
+use driftless_protocol::agreed::invitation::Invitation;
+use driftless_protocol::agreed::manifest::Manifest;
+
+use crate::daemon::settings::{ConfigError, SettingsWithProxy};
+use crate::error::CommandError;
+use crate::privacy::log::Logbook;
+use crate::privacy::{self, Budget, PrivacyError, Unit};
+use crate::session::node::SessionOptions;
+use crate::store::{Folder, SessionFolder, StoreError};
+use crate::terminal::output::Output;
+
+/// The invitation that the session was joined with.
+const INVITATION: &str = "invitation";
+/// The options given when the session was created or joined.
+const OPTIONS: &str = "options.toml";
+/// This peer left: `run` does not resume the session.
+const LEFT: &str = "left";
+
+/// Options for differential privacy of this site's updates.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Args)]
+#[command(next_help_heading = "Privacy")]
+pub struct PrivacyArguments {
+    /// Enable differential privacy with this total budget (epsilon, at delta 1e-5). This site stops contributing
+    /// before the budget is exceeded. For a table, add --privacy-unit record.
+    #[arg(long, value_name = "EPSILON")]
+    pub privacy_budget: Option<f64>,
+    /// Noise multiplier: the standard deviation of the noise divided by the clipping norm. More noise allows
+    /// more updates within the budget, or with --privacy-unit record larger batches.
+    #[arg(long, value_name = "MULTIPLIER", requires = "privacy_budget", default_value_t = 4.0)]
+    pub privacy_noise: f64,
+    /// L2 clipping norm of each update, or with --privacy-unit record of each record's gradient.
+    #[arg(long, value_name = "NORM", requires = "privacy_budget", default_value_t = 1.0)]
+    pub privacy_clip: f64,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Privacy")]
+pub(crate) struct UnitFlag {
+    /// What the privacy budget protects.
+    #[arg(long, value_enum, value_name = "UNIT", requires = "privacy_budget", default_value_t)]
+    pub privacy_unit: Unit,
+}
+
+impl PrivacyArguments {
+    /// The differential privacy settings, if enabled.
+    pub fn terms(&self) -> Option<privacy::Terms> {
+        let PrivacyArguments { privacy_noise: noise, privacy_clip: clip, .. } = *self;
+        self.privacy_budget.map(|budget| privacy::Terms { noise, clip, budget, delta: 1e-5 })
+    }
+}
+
+/// Stores the options and invitation of a session.
+pub(crate) fn keep(
+    folder: &SessionFolder,
+    typed: &SettingsWithProxy,
+    invitation: Option<&str>,
+) -> Result<(), CommandError> {
+    if let Some(text) = invitation {
+        folder.put(INVITATION, text.trim().as_bytes())?;
+    }
+    let text = toml::to_string(typed).map_err(|error| CommandError::Failed(error.to_string()))?;
+    Ok(folder.put(OPTIONS, text.as_bytes())?)
+}
+
+/// Stores the privacy budget of a session before its folder can be run: the `typed` one, or the one of the `parent` session that
+/// it continues. Returns the terms that apply.
+pub(crate) fn promise(
+    folder: &SessionFolder,
+    manifest: &Manifest,
+    typed: Option<Budget>,
+    parent: Option<&SessionFolder>,
+    output: Output,
+) -> Result<Option<Budget>, CommandError> {
+    // A folder without an audit log has sent nothing if it never got as far as storing its options.
+    let has_run = || folder.path().join(OPTIONS).exists();
+    let has_sent = match typed.map(|typed| typed.unit) {
+        // DP-SGD adds no noise to the steps that are in a checkpoint already.
+        Some(Unit::Record) => has_run(),
+        Some(Unit::Site) => Logbook::read(folder)?.map_or_else(has_run, |log| log.has_sent()),
+        None => false,
+    };
+    let ledger = privacy::promise(folder, manifest, typed, parent, has_sent).map_err(no_privacy)?;
+    let Some(ledger) = ledger else { return Ok(None) };
+    let scope = match ledger.inherited() {
+        0 => "It covers this session only: the epsilons of other sessions on the same data add to it",
+        _ => "It is carried over from the session that this one continues, which sends nothing more",
+    };
+    output.note(&format!("note: the privacy budget stands at {ledger}. {scope}"));
+    if ledger.budget().unit == Unit::Site {
+        let remedy = if manifest.has_hashed_split() {
+            ". Use --privacy-unit record to protect each row instead"
+        } else {
+            ""
+        };
+        output.note(&format!(
+            "warning: this budget protects the site as a whole. Its {} updates come to an epsilon of {:.1} for one record, and \
+             their noise is so large that a few sites will learn nothing{remedy}",
+            ledger.allowed(),
+            ledger.budget().record_epsilon(ledger.allowed())
+        ));
+    }
+    Ok(Some(ledger.budget()))
+}
+
+/// Privacy flags that cannot be honored are a usage error.
+pub(crate) fn no_privacy(error: PrivacyError) -> CommandError {
+    match error {
+        PrivacyError::Field { .. }
+        | PrivacyError::Begun(_)
+        | PrivacyError::Method
+        | PrivacyError::Unit(_) => CommandError::Usage(error.to_string()),
+        _ => CommandError::Failed(error.to_string()),
+    }
+}
+
+/// When a session is joined again, for example after its peers moved, reuses the stored options. It also
+/// keeps the old ticket if the new invitation has none.
+pub(crate) fn joined_before(
+    dir: &Path,
+    typed: SettingsWithProxy,
+    invitation: Invitation,
+) -> Result<(SettingsWithProxy, Invitation), CommandError> {
+    let Ok(folder) = Folder::open(dir.to_owned()) else { return Ok((typed, invitation)) };
+    let folder = folder.session(invitation.session);
+    if !folder.exists() {
+        return Ok((typed, invitation));
+    }
+    let mut before = settings(&folder)?;
+    before.settings.contribute = None;
+    let ticket = || self::invitation(&folder).and_then(|before| before.ticket);
+    let ticket = invitation.ticket.clone().or_else(ticket);
+    Ok((typed.or(before), Invitation { ticket, ..invitation }.shortened()))
+}
+
+/// The options given when the session was created or joined.
+pub(crate) fn settings(folder: &SessionFolder) -> Result<SettingsWithProxy, ConfigError> {
+    SettingsWithProxy::read(&folder.path().join(OPTIONS))
+}
+
+/// The invitation that a session was joined with.
+pub(crate) fn invitation(folder: &SessionFolder) -> Option<Invitation> {
+    let text = std::fs::read_to_string(folder.path().join(INVITATION)).ok()?;
+    match Invitation::from_text(&text) {
+        Ok(invitation) => Some(invitation),
+        Err(error) => {
+            tracing::warn!(%error, "ignoring the stored invitation of this session, which cannot be parsed");
+            None
+        }
+    }
+}
+
+/// Records or clears the fact that this peer left a session.
+pub(crate) fn mark_left(folder: &Folder, session: Hash, left: bool) {
+    let folder = folder.session(session);
+    let path = folder.path().join(LEFT);
+    let result = match left {
+        true => folder.put(LEFT, b""),
+        false => match std::fs::remove_file(&path) {
+            Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
+                Err(StoreError::Io { path: path.clone(), source })
+            }
+            _ => Ok(()),
+        },
+    };
+    if let Err(error) = result {
+        tracing::warn!(path = %path.display(), %error, "cannot record whether this peer has left the session");
+    }
+}
+
+/// Whether this peer left a session.
+pub(crate) fn has_left(folder: &SessionFolder) -> bool {
+    folder.path().join(LEFT).exists()
+}
+
+/// The options of a session that was joined with this invitation.
+pub(crate) fn with_invitation(options: SessionOptions, invitation: &Invitation) -> SessionOptions {
+    let addresses = invitation.addresses.iter().filter_map(|address| address.parse().ok());
+    let peers = addresses.map(|address| (None, address)).collect();
+    let invited = Some((invitation.height, invitation.seats.clone()));
+    SessionOptions { peers, ticket: invitation.ticket.clone(), invited, ..options }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::daemon::settings::Settings;
+
+    #[test]
+    fn a_session_comes_back_as_it_was_joined() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = SessionFolder::at(dir.path());
+        assert_eq!(settings(&folder).unwrap(), SettingsWithProxy::default());
+        let typed = Settings { contribute: Some(false), up: "5Mbit".parse().ok(), ..Settings::default() };
+        let typed = SettingsWithProxy { settings: typed, proxy: None };
+        keep(&folder, &typed, Some("driftless1-x\n")).unwrap();
+        assert_eq!(settings(&folder).unwrap(), typed);
+        std::fs::write(dir.path().join(OPTIONS), "follow = true").unwrap();
+        let error = settings(&folder).unwrap_err().to_string();
+        assert!(error.contains("options.toml: line 1") && error.contains("follow"), "{error}");
+    }
+}

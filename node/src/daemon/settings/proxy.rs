@@ -1,0 +1,157 @@
+//! The value of `--proxy`. It may contain a password, so it is written only to the session's private options file.
+
+use std::ffi::OsStr;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use clap::builder::TypedValueParser;
+use clap::error::ErrorKind;
+use serde::{Deserialize, Serialize};
+use toml::de::{DeTable, Deserializer};
+
+use super::{CONFIG_FILE, Config, ConfigError, Settings, read_toml, with_defaults};
+use crate::control::{InvalidProxy, Proxy};
+use crate::daemon::limits::Limits;
+
+#[derive(Debug, Args)]
+pub(crate) struct ProxyArguments {
+    /// Make all connections through a proxy: `http://[USER:PASSWORD@]HOST:PORT`, or the same with `socks5`.
+    /// The node then sends no UDP and accepts connections only if --listen is given. `none` overrides a stored proxy.
+    #[arg(long, value_name = "URL", value_parser = WithoutEcho)]
+    pub proxy: Option<ProxySetting>,
+}
+
+/// Everything that a settings file holds. [`Settings`] and [`Config`] are public, so their fields are fixed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct SettingsWithProxy {
+    #[serde(flatten)]
+    pub settings: Settings,
+    pub proxy: Option<ProxySetting>,
+}
+
+impl SettingsWithProxy {
+    /// Reads a TOML file; a missing file gives the defaults.
+    pub(crate) fn read(path: &Path) -> Result<SettingsWithProxy, ConfigError> {
+        #[derive(Deserialize)]
+        struct OnlyProxy {
+            proxy: Option<ProxySetting>,
+        }
+        // A flattened `Settings` would accept unknown keys, and its errors would have no line numbers.
+        read_toml(path, |text| {
+            let OnlyProxy { proxy } = toml::from_str(text)?;
+            let mut table = DeTable::parse(text)?;
+            table.get_mut().remove("proxy");
+            Ok(SettingsWithProxy { settings: Settings::deserialize(Deserializer::from(table))?, proxy })
+        })
+    }
+
+    /// Fills unset settings from `other`.
+    pub(crate) fn or(self, other: SettingsWithProxy) -> SettingsWithProxy {
+        SettingsWithProxy { settings: self.settings.or(other.settings), proxy: self.proxy.or(other.proxy) }
+    }
+
+    /// Fills unset settings from the data folder's limits and `config.toml`.
+    pub(crate) fn or_those_of(&self, dir: &Path) -> Result<SettingsWithProxy, ConfigError> {
+        let limits = SettingsWithProxy { settings: Limits::read(dir)?.settings(), proxy: None };
+        Ok(self.clone().or(limits).or(SettingsWithProxy::read(&dir.join(CONFIG_FILE))?))
+    }
+
+    /// Resolves these settings against those of the data folder and the defaults.
+    pub(crate) fn resolve(&self, dir: PathBuf) -> Result<(Config, Option<Proxy>), ConfigError> {
+        let all = self.or_those_of(&dir)?;
+        let proxy = all.proxy.and_then(|setting| setting.proxy);
+        let mut config = with_defaults(dir, all.settings)?;
+        // Requests to the router would bypass the proxy.
+        config.upnp &= proxy.is_none();
+        Ok((config, proxy))
+    }
+}
+
+/// A proxy's URL, or `none` to override a stored one.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(crate) struct ProxySetting {
+    text: String,
+    proxy: Option<Proxy>,
+}
+
+impl TryFrom<String> for ProxySetting {
+    type Error = InvalidProxy;
+
+    fn try_from(text: String) -> Result<ProxySetting, InvalidProxy> {
+        let proxy = if text == "none" { None } else { Some(text.parse()?) };
+        Ok(ProxySetting { text, proxy })
+    }
+}
+
+impl From<ProxySetting> for String {
+    fn from(setting: ProxySetting) -> String {
+        setting.text
+    }
+}
+
+impl fmt::Debug for ProxySetting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.proxy.fmt(f)
+    }
+}
+
+/// Parses the argument. clap's own parsers repeat an invalid value in their error.
+#[derive(Clone)]
+struct WithoutEcho;
+
+impl TypedValueParser for WithoutEcho {
+    type Value = ProxySetting;
+
+    fn parse_ref(
+        &self,
+        _: &clap::Command,
+        _: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<ProxySetting, clap::Error> {
+        let setting = ProxySetting::try_from(value.to_string_lossy().into_owned());
+        setting.map_err(|error| clap::Error::raw(ErrorKind::ValueValidation, format!("--proxy: {error}\n")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Debug, Parser)]
+    struct Command {
+        #[command(flatten)]
+        arguments: ProxyArguments,
+    }
+
+    fn typed(url: &str) -> Result<SettingsWithProxy, clap::Error> {
+        let proxy = Command::try_parse_from(["driftless", "--proxy", url])?.arguments.proxy;
+        Ok(SettingsWithProxy { settings: Settings { threads: Some(3), ..Settings::default() }, proxy })
+    }
+
+    #[test]
+    fn the_password_is_stored_and_never_shown() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("config.toml");
+        let settings = typed("http://ann:secret@proxy:3128").unwrap();
+        std::fs::write(&path, toml::to_string(&settings).unwrap()).unwrap();
+        assert_eq!(SettingsWithProxy::read(&path).unwrap(), settings);
+        let (config, proxy) = SettingsWithProxy::default().resolve(folder.path().to_owned()).unwrap();
+        assert_eq!(proxy.as_ref().unwrap().to_string(), "http://proxy:3128");
+        assert!(!config.upnp, "requests to the router would bypass the proxy");
+        assert!(typed("none").unwrap().resolve(folder.path().to_owned()).unwrap().1.is_none());
+        let public = crate::daemon::settings::resolve(folder.path().to_owned(), Settings::default());
+        assert!(public.is_err(), "a `Config` alone would ignore the proxy");
+
+        std::fs::write(&path, "proxy = 'ftp://ann:secret@proxy'").unwrap();
+        let errors = [
+            typed("ftp://ann:secret@proxy").unwrap_err().to_string(),
+            SettingsWithProxy::read(&path).unwrap_err().to_string(),
+        ];
+        assert!(errors.iter().all(|error| error.contains("scheme")), "{errors:?}");
+        assert!(!format!("{settings:?} {proxy:?} {errors:?}").contains("secret"));
+    }
+}

@@ -1,0 +1,10 @@
+//! What a user or a calling program sees: text, progress bars, `--json` events and the log, and what it answers.
+
+pub(crate) mod hints;
+pub(crate) mod log_file;
+pub mod output;
+pub(crate) mod prompt;
+pub mod report;
+#[allow(unreachable_pub)]
+pub(crate) mod signals;
+pub mod streams;

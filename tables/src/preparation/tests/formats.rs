@@ -1,0 +1,222 @@
+//! The formats of records, the types of files, and dataset folders.
+
+use crate::datasets::{Contents, Source};
+use serde_json::json;
+
+use super::templates::CALLS;
+use super::{Dataset, Model, Reads, chat, fixture};
+
+const ANSWERED: &str = "^user\nQ$\n^assistant\n[[A$]]\n";
+
+#[test]
+fn instructions_and_conversations_become_turns() {
+    let model = Model::chatml();
+    let with_input = "^user\nQ\n\nI$\n^assistant\n[[A$]]\n";
+    let with_system = format!("^system\nS$\n{ANSWERED}");
+    let shared = json!([{ "from": "human", "value": "Q" }, { "from": "gpt", "value": "A" }]);
+    let [earlier, last] =
+        [json!(["P", "O", "Q"]), json!([{ "role": "assistant", "content": "A" }])].map(chat);
+    for (record, expected, format) in [
+        (json!({ "instruction": "Q", "input": "", "output": "A" }), ANSWERED, "Alpaca (1)"),
+        (
+            json!({ "instruction": "Q", "input": "I", "output": "A", "text": "### Q" }),
+            with_input,
+            "not read: text",
+        ),
+        (json!({ "instruction": "Q", "context": "I", "response": "A" }), with_input, "Dolly (1)"),
+        (json!({ "system": "S", "conversations": shared }), with_system.as_str(), "ShareGPT (1)"),
+        (json!({ "text": "topic", "messages": shared }), ANSWERED, "not read: text"),
+        (
+            json!({ "prompt": "1 plus 1 is", "completion": " 2." }),
+            "1 plus 1 is[[ 2.$]]",
+            "prompt and completion",
+        ),
+        (
+            json!({ "prompt": earlier["messages"], "completion": last["messages"] }),
+            "^user\nP$\n^assistant\nO$\n^user\nQ$\n^assistant\n[[A$]]\n",
+            "prompt and completion",
+        ),
+    ] {
+        let (samples, notes) = model.learns("a.json", format!("{:#}", json!([record])));
+        assert_eq!(samples, [expected], "{record}");
+        assert!(notes.contains(format), "{notes}");
+    }
+}
+
+#[test]
+fn no_syntax_is_learned() {
+    let model = Model::chatml();
+    let text = "She said, \"é\".\nBye.";
+    for (name, content) in [
+        ("a.csv", "id,text\r\n1,\"She said, \"\"é\"\".\nBye.\"\r\n".to_owned()),
+        ("a.csv", "text\n\"She said, \"\"é\"\".\nBye.\"\n".to_owned()),
+        ("a.tsv", "text\tid\n\"She said, \"\"é\"\".\nBye.\"\t1\n".to_owned()),
+        ("a.json", format!("{:#}", json!({ "version": 1, "data": [{ "text": text }] }))),
+        ("a.txt", format!("{:#}", json!({ "data": [{ "text": text }] }))),
+        ("a.json", json!([text]).to_string()),
+    ] {
+        assert_eq!(model.learns(name, &content).0, [format!("[[{text}$]]")], "{content}");
+    }
+    for (name, content, reason) in [
+        ("a.json", "{\"text\": \"a\"", "object 1: not a JSON object"),
+        ("a.json", "[{\"text\": \"a\"}] x", "object 2: not a JSON object"),
+        (
+            "a.json",
+            "{\"data\": [{\"text\": \"a\"}, {\"id\": 1}]}",
+            "item 2 of \"data\": it has no column \"text\"",
+        ),
+        ("a.json", "[{\"role\": \"user\", \"content\": \"a\"}]", "a single message"),
+        ("a.csv", "id,text\n1,a\n2,b,c\n", "line 3: the row has 3 cells"),
+        ("a.csv", "id,text\n1,\"a\n2,b\n", "line 2: a quote is never closed"),
+        ("a.csv", "instruction,output,history\nQ,A,\"[('P', 'O')]\"\n", "line 2: history is not a list"),
+        ("a.csv", "messages\n\"[{'role': 'user'}]\"\n", "line 2: messages looks like a list"),
+    ] {
+        let refused = model.refuses(name, content);
+        assert!(refused.contains(reason), "{refused}");
+    }
+}
+
+#[test]
+fn every_line_is_read_or_named_or_counted() {
+    let model = Model::chatml();
+    let lines = format!("{{\"text\": \"a\"}}\n{}\n{{\"text\": \" \"}}\n", chat(json!(["Q", "A"])));
+    let (samples, notes) = model.learns("a.jsonl", &lines);
+    assert_eq!(samples, ["[[a$]]", ANSWERED]);
+    assert!(
+        notes.contains("messages (1), text in \"text\" (1)") && notes.contains("are skipped (1)"),
+        "{notes}"
+    );
+    let refused = model.refuses("a.jsonl", lines + "{\"txet\": \"b\"}");
+    assert!(refused.contains("a.jsonl: line 4: it has no column \"text\"; it has txet"), "{refused}");
+}
+
+#[test]
+fn columns_can_be_named() {
+    let model = Model::chatml();
+    let path = model.write("a.csv", "q;a;text\nQ;A;T\n");
+    assert_eq!(model.read(&path, &["q", "a"], 64).unwrap().0, [ANSWERED]);
+    assert_eq!(model.read(&path, &["a"], 64).unwrap().0, ["[[A$]]"]);
+    assert!(model.read(&path, &["b"], 64).unwrap_err().contains("no column \"b\"; it has q, a, text"));
+    let path = model.write("a.jsonl", json!({ "chosen": chat(json!(["Q", "A"]))["messages"], "text": "T" }));
+    assert_eq!(model.read(&path, &["chosen"], 64).unwrap().0, [ANSWERED]);
+}
+
+#[test]
+fn parquet_and_arrow_are_read_like_json() {
+    let model = Model::new(CALLS);
+    for name in ["calls.parquet", "calls.arrow", "calls.feather"] {
+        let expected = [
+            "^user\nDouble 1.$\n^assistant\n[[<tool_call>{\"name\": \"double\", \"arguments\": {\"x\": 1}}</tool_call>$]]\n",
+            "^user\nScale 1.$\n^assistant\n[[Yes.<tool_call>{\"name\": \"scale\", \"arguments\": {\"x\": 1, \"by\": 0.5}}</tool_call>$]]\n",
+        ];
+        assert_eq!(model.read(&fixture(name), &[], 2048).unwrap().0, expected, "{name}");
+    }
+    let (chats, _) = model.read(&fixture("chats.parquet"), &[], 2048).unwrap();
+    assert_eq!(chats[0], "^user\nWhat is 1 plus 1?$\n^assistant\n[[It is 2.$]]\n");
+    let (texts, _) = model.read(&fixture("texts.arrow"), &[], 2048).unwrap();
+    assert_eq!(texts[0], "[[Training text number 1.$]]");
+}
+
+#[test]
+fn arrow_columns_of_other_types_are_decoded_or_passed_over_and_damage_is_an_error() {
+    let model = Model::new(CALLS);
+    let (samples, notes) = model.read(&fixture("types.feather"), &[], 2048).unwrap();
+    let tool = r#"{"on": true, "n": -3, "f": 0.5, "p": [1, 2]}"#;
+    let second = format!("^system\n{tool}$\n^user\nA question of some length$\n^assistant\n[[é$]]\n");
+    assert_eq!(samples, [ANSWERED, &second]);
+    assert!(notes.contains("not read: kind, raw, when;"), "{notes}");
+
+    let (bytes, path) = (std::fs::read(fixture("calls.arrow")).unwrap(), model.write("a.arrow", ""));
+    let read = |bytes: &[u8]| {
+        std::fs::write(&path, bytes).unwrap();
+        Source::open(&path).and_then(|source| source.read(&[], &mut Contents::default(), &mut |_| Ok(())))
+    };
+    for at in (4..bytes.len()).step_by(3) {
+        assert!(read(&bytes[..at]).unwrap_err().to_string().contains("damaged"), "{at}");
+        // A changed byte may go unnoticed, but must not cause a panic.
+        let _ = read(&[&bytes[..at], &[0x7f], &bytes[at + 1..]].concat());
+    }
+}
+
+#[test]
+fn a_folder_gives_its_training_and_validation_splits() {
+    let model = Model::chatml();
+    model.write("set/README.md", "---\nlicense: mit\n---\n# Card\n");
+    model.write("set/train/state.json", "{\"_split\": \"train\"}");
+    for split in ["train", "validation", "test"] {
+        model.write(&format!("set/data/{split}-00000-of-00001.jsonl"), json!({ "text": split }));
+    }
+    let (samples, notes) = model.read(&model.folder.path().join("set"), &[], 64).unwrap();
+    assert_eq!(samples, ["[[train$]]", "[[validation$]]"]);
+    let unread = notes.lines().find(|line| line.contains("not read")).unwrap();
+    assert!(unread.contains("README.md") && unread.contains("test-00000"), "{notes}");
+    for name in ["README.md", "test.txt", "the night train.txt"] {
+        model.write(&format!("prose/{name}"), name);
+    }
+    assert_eq!(model.read(&model.folder.path().join("prose"), &[], 64).unwrap().0.len(), 3);
+}
+
+#[test]
+fn a_dataset_card_decides_the_splits_and_several_configurations_are_refused() {
+    let model = Model::chatml();
+    for name in ["data/a-0", "data/b-0", "c", "unlisted"] {
+        model.write(&format!("set/{name}.jsonl"), json!({ "text": name }));
+    }
+    let read = |configs: &str| {
+        model.write("set/README.md", format!("---\nconfigs:\n{configs}license: mit\n---\n# Card\n"));
+        model.read(&model.folder.path().join("set"), &[], 64)
+    };
+    let config = "- config_name: main\n  data_files:\n  - split: train\n    path: data/*\n  - path:\n    \
+                  - \"data/b-[0-9].jsonl\"\n    split: test\n  - split: validation\n    path: c.jsonl\n";
+    let (samples, notes) = read(config).unwrap();
+    assert_eq!(samples, ["[[c$]]", "[[data/a-0$]]"]);
+    assert!(notes.contains("c.jsonl (1)") && notes.contains("unlisted.jsonl"), "{notes}");
+    assert_eq!(read("- config_name: main\n  data_files: c.jsonl\n").unwrap().0, ["[[c$]]"]);
+    let in_flow_style = "- { config_name: main, data_files: [{ split: train, path: [c.jsonl] }] }\n";
+    assert_eq!(read(in_flow_style).unwrap().0, ["[[c$]]"]);
+    for (configs, reason) in [
+        ("- config_name: [\n".to_owned(), "cannot read its `configs`"),
+        (format!("{config}- config_name: other\n"), "several configurations (main, other)"),
+        (config.replace("validation", "train_gen"), "trained on (train, train_gen)"),
+        ("- config_name: main\n  data_files: gone.jsonl\n".to_owned(), "none of the data_files"),
+    ] {
+        let refused = read(&configs).unwrap_err();
+        assert!(refused.contains(reason), "{refused}");
+    }
+}
+
+#[test]
+fn empty_answers_are_counted() {
+    let records = [
+        json!({ "prompt": "P", "completion": null }),
+        json!({ "instruction": "Q", "output": "" }),
+        chat(json!(["Q", "A"])),
+    ];
+    let (samples, notes) = Model::chatml().learns("a.json", json!(records));
+    assert!(samples.len() == 3 && notes.contains("an empty answer are trained on (2)"), "{notes}");
+}
+
+#[test]
+fn documents_get_bos_and_eos_and_stay_plain_text_if_that_changes_nothing() {
+    let model = Model::chatml();
+    let paths = [model.write("a.txt", "Text")];
+    let needs_tokens =
+        |reads, rules| Dataset::new(&paths, &[], reads).unwrap().under(rules).needs_tokens().unwrap();
+    assert!(needs_tokens(model.reads(), 6) && !needs_tokens(model.reads(), 5));
+    assert!(!needs_tokens(Reads { companions: None, ..model.reads() }, 6));
+
+    let mut tokenizer: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(&model.tokenizer).unwrap()).unwrap();
+    let processor = &mut tokenizer["post_processor"];
+    processor["single"]
+        .as_array_mut()
+        .unwrap()
+        .insert(0, json!({ "SpecialToken": { "id": "b", "type_id": 0 } }));
+    processor["special_tokens"]["b"] = json!({ "id": "b", "ids": [257], "tokens": ["<|im_start|>"] });
+    model.write("tokenizer.json", tokenizer);
+    assert_eq!(model.read(&paths[0], &[], 64).unwrap().0, ["^[[Text$]]"]);
+    // A template writes its own BOS, and a text that has its EOS gets no second one.
+    let lines =
+        format!("{}\n{}", chat(json!(["Q", "A"])), json!({ "prompt": "P", "completion": "C<|im_end|>" }));
+    assert_eq!(model.learns("a.jsonl", lines).0, [ANSWERED, "^P[[C$]]"]);
+}
