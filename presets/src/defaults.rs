@@ -2,7 +2,6 @@
 
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{Admission, DeadlineBounds, Manifest, STRICT_RULES, TABLE_RULES};
-use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Clip, Combine, EncodedMean, Method, MethodName};
 use driftless_protocol::model::Model;
 
@@ -46,9 +45,7 @@ pub fn rules_for(manifest: &Manifest) -> u32 {
 /// model. One-byte methods clip by themselves, and the norm of a masked update is unknown.
 pub fn clip_for(committee: &Committee, admission: Admission, method: &Method) -> Option<Clip> {
     let untrusted = !matches!(committee, Committee::Named { .. }) || admission == Admission::Open;
-    let masked = method.codec() == Some(Codec::Masked);
-    let clipped = method.one_byte().is_none() && method.fedcompass().is_none() && !masked;
-    (untrusted && clipped).then_some(Clip { factor: 2.0 })
+    (untrusted && method.allows_clipping()).then_some(Clip { factor: 2.0 })
 }
 
 /// The manifest's aggregation, with fewer pieces if its results are small. Each piece costs messages and a disk write.

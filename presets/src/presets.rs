@@ -46,8 +46,8 @@ impl Overrides {
     pub fn apply(&self, mut preset: Preset) -> Result<Preset, TermsError> {
         if let Some(name) = self.method {
             preset = preset.with_method(name);
-            if let Method::OneByte(method) = &mut preset.method {
-                method.rate = method.rate.min(MOST_ONE_BYTE_RATE);
+            if let Some(rate) = preset.method.learning_rate_mut() {
+                *rate = rate.min(MOST_ONE_BYTE_RATE);
             }
         }
         preset = self.with_optimizer(preset)?;
@@ -56,7 +56,7 @@ impl Overrides {
             let reason = "does not apply to spsa and fzoo, which send one byte per sample";
             return Err(TermsError::Unused { option: "--codec", reason });
         }
-        if self.gamma.is_some() && !matches!(method, Method::Ef21(_)) {
+        if self.gamma.is_some() && !method.sends_gradients() {
             return Err(TermsError::Unused { option: "--gamma", reason: "applies only to ef21" });
         }
         self.period.into_iter().for_each(|steps| method.set_period(steps));
@@ -71,8 +71,8 @@ impl Overrides {
         }
         let training = &mut preset.training;
         training.learning_rate = self.learning_rate.unwrap_or(training.learning_rate);
-        if let (Method::OneByte(method), Some(rate)) = (&mut preset.method, self.learning_rate) {
-            method.rate = rate;
+        if let (Some(rate), Some(requested)) = (preset.method.learning_rate_mut(), self.learning_rate) {
+            *rate = requested;
         }
         training.batch = self.batch.unwrap_or(training.batch);
         training.budget_tokens = self.budget_tokens.unwrap_or(training.budget_tokens);
@@ -119,8 +119,6 @@ pub fn preset_of(shape: &Shape) -> Result<Preset, TermsError> {
     let alike: Vec<_> = named.iter().filter(|(_, named)| named.is_like(&model)).collect();
     let fitting = alike.iter().find(|(_, named)| named.parameters() >= size);
     let mut preset = Manifest::preset(fitting.or(alike.last()).map_or(Model::NAMES[0], |(name, _)| name))?;
-    if let Method::StreamingDiLoCo(method) = &mut preset.method {
-        method.fragments = model.layers().div_ceil(3);
-    }
+    preset.method.set_fragments(model.layers().div_ceil(3));
     Ok(Preset { model, ..preset })
 }

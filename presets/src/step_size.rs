@@ -18,8 +18,8 @@ use driftless_shapes::shape_of;
 /// # Errors
 /// A file cannot be read.
 pub fn of_data(preset: &Preset, files: &[PathBuf]) -> Result<Option<f32>, DataError> {
-    match (&preset.method, shape_of(&preset.model)) {
-        (Method::Ef21(_), shape @ Shape::Logistic(_)) => {
+    match shape_of(&preset.model) {
+        shape @ Shape::Logistic(_) if preset.method.sends_gradients() => {
             Ok(of_rows(preset, &Data::open(files, &shape, [0; 32])?))
         }
         _ => Ok(None),

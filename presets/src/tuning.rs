@@ -1,7 +1,7 @@
 //! Default hyperparameters for fine-tuning, chosen so that a pretrained model does not forget.
 
 use driftless_protocol::agreed::manifest::{Optimizer, Preset, Training};
-use driftless_protocol::method::{Method, MethodName};
+use driftless_protocol::method::MethodName;
 
 use crate::TermsError;
 use crate::presets::Overrides;
@@ -33,8 +33,8 @@ pub fn preset(mut preset: Preset) -> Preset {
         batch: preset.training.batch.min(BATCH),
         ..preset.training
     };
-    if let Method::StreamingDiLoCo(method) = &mut preset.method {
-        (method.eta, method.mu) = (1.0, 0.0);
+    if let Some((eta, mu)) = preset.method.nesterov_mut() {
+        (*eta, *mu) = (1.0, 0.0);
     }
     preset
 }
@@ -57,7 +57,7 @@ pub fn set_period(preset: &mut Preset, tokens: u64, peers: u32) {
     let per_step = u64::from(training.batch) * u64::from(model.context()) * u64::from(peers);
     let period = tokens / per_step.max(1) / EXCHANGES;
     let least = u64::from(method.fragments()).max(5);
-    if method.one_byte().is_none() {
+    if !method.is_lockstep() {
         method.set_period(period.clamp(least, u64::from(method.period()).max(least)) as u32);
     }
 }

@@ -68,7 +68,7 @@ pub(crate) fn usual_delay(setup: &Setup, charter: &Charter, nominal: Option<&Nom
         && setup.peers.iter().all(|peer| peer.lie.is_none())
         && !setup.elected
         && !charter.is_masked()
-        && charter.manifest.method.one_byte().is_none()
+        && !charter.manifest.method.is_lockstep()
         && !matches!(charter.manifest.pacing, Pacing::Decoupled { .. });
     let others =
         Setup { peers: setup.peers.iter().filter(|peer| !is_slow(peer)).cloned().collect(), ..setup.clone() };

@@ -155,7 +155,7 @@ impl TrainerEngine {
         let adamw = AdamW { weight_decay: training.weight_decay, clip: training.clip, ..AdamW::default() };
         let optimizer = match training.optimizer {
             // The session updates the parameters itself.
-            _ if charter.manifest.method.one_byte().is_some() => Optimizer::None,
+            _ if charter.manifest.method.is_lockstep() => Optimizer::None,
             // FedProx's term comes after the step.
             manifest::Optimizer::AdamW | manifest::Optimizer::FedProx { .. } => Optimizer::AdamW(adamw),
             manifest::Optimizer::Muon { learning_rate: peak } => {

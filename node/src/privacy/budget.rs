@@ -65,7 +65,7 @@ impl Budget {
             _ if !manifest.features().record_privacy => {
                 "needs rules 6, and this session was created by an earlier release"
             }
-            _ if manifest.method.one_byte().is_some() => "does not work with spsa and fzoo",
+            _ if manifest.method.is_lockstep() => "does not work with spsa and fzoo",
             _ => return Ok(()),
         }))
     }
@@ -127,11 +127,7 @@ impl Terms {
     /// A parameter is out of range, or the method is not covered.
     pub fn check_for(&self, manifest: &Manifest) -> Result<(), PrivacyError> {
         self.check()?;
-        let method = &manifest.method;
-        match method.feedback().is_some() || method.estimates().is_some() || method.one_byte().is_some() {
-            true => Err(PrivacyError::Method),
-            false => Ok(()),
-        }
+        if manifest.method.allows_noise() { Ok(()) } else { Err(PrivacyError::Method) }
     }
 
     /// Clips an update and adds noise to it.

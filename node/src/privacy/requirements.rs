@@ -110,7 +110,7 @@ impl Requirements {
 
 /// The fewest rows, or windows of text, that the manifest plans for one update. A row that is sampled twice counts twice.
 pub(crate) fn rows_per_update(manifest: &Manifest) -> u64 {
-    if manifest.method.one_byte().is_some() {
+    if manifest.method.is_lockstep() {
         return 1;
     }
     let steps = match (manifest.method.fedcompass().map(|compass| compass.least_steps), manifest.pacing) {

@@ -187,7 +187,7 @@ impl Charter {
 
     /// Whether tokens are counted per round, so that more sites do not end the session sooner.
     pub fn counts_rounds(&self) -> bool {
-        self.manifest.data.houses().is_some() || self.manifest.method.fedcompass().is_some()
+        self.manifest.data.houses().is_some() || self.manifest.method.is_asynchronous()
     }
 
     /// Members that have to join before anything is counted.

@@ -5,6 +5,7 @@
 //! order: no fused multiply-add and nothing transcendental, so that all machines agree.
 
 pub mod aggregate;
+mod capabilities;
 pub(crate) mod chunk_clip;
 pub mod co2;
 pub mod codec;
@@ -150,17 +151,6 @@ impl Method {
         match self {
             Method::OneByte(method) => Some(method),
             _ => None,
-        }
-    }
-
-    /// The codec, if a slot averages parameter differences that voters can read.
-    #[doc(hidden)]
-    pub fn averaged_codec(&self) -> Option<Codec> {
-        match self {
-            Method::StreamingDiLoCo(_) | Method::SparseLoCo(_) | Method::TernLoCo(_) | Method::Co2(_) => {
-                self.codec().filter(|codec| *codec != Codec::Masked)
-            }
-            Method::Ef21(_) | Method::OneByte(_) | Method::FedCompass(_) => None,
         }
     }
 

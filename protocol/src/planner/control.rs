@@ -66,7 +66,7 @@ pub(super) fn messages(manifest: &Manifest, peers: &Peers, selected: u32) -> Slo
     let precommits = (0..quorum).map(|seat| (seat as u8, SIGNATURE)).collect();
     let certificate = Certificate { attempt: 0, precommits };
     // Data that all peers get from the lists needs no mirrors.
-    let most = if manifest.method.one_byte().is_some() { 0 } else { 2 };
+    let most = if manifest.method.is_lockstep() { 0 } else { 2 };
     let mirrors = vec![PeerKey::default(); peers.count().saturating_sub(1).min(most) as usize];
     let vote = Vote { height: HEIGHT, attempt: 0, step: Step::Prevote, block: Some(HASH) };
     let proposal = Proposal { height: HEIGHT, attempt: 0, valid_attempt: None, block: HASH };

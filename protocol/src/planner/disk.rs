@@ -91,7 +91,7 @@ pub(super) fn disk(
         blobs: (kept_per_slot * heights + written - kept_per_slot) as u64,
         chain: chain as u64 + RECORDS,
         checkpoints: match role {
-            _ if method.one_byte().is_some() => 0,
+            _ if method.is_lockstep() => 0,
             // One more is being written.
             Role::Contributor | Role::Voter => (kept_checkpoints + 1) * (checkpoint - holes),
             Role::Follower => 0,

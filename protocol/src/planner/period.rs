@@ -27,7 +27,7 @@ impl ShortenedPeriod {
     /// one-byte methods decide the length of their rounds in other ways.
     pub fn of(manifest: &Manifest, step: Span) -> Option<ShortenedPeriod> {
         let method = &manifest.method;
-        if method.one_byte().is_some() || method.fedcompass().is_some() {
+        if !method.has_periodic_slots() {
             return None;
         }
         let period = match manifest.pacing {

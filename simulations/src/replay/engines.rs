@@ -33,7 +33,7 @@ impl Engines<'_> {
                  measured",
             );
         }
-        if manifest.method.one_byte().is_some() {
+        if manifest.method.is_lockstep() {
             return no(
                 "its peers applied lists of samples during a batch, which the chain does not record; you \
                  can still recompute its states with `driftless verify --replay`",

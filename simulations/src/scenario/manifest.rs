@@ -6,7 +6,7 @@ use driftless_presets::sizing::{Open, Sizing};
 use driftless_presets::{TermsError, step_size, tuning};
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{Data, DeadlineBounds, Manifest, Preset, text};
-use driftless_protocol::method::{Combine, Method, MethodName};
+use driftless_protocol::method::{Combine, MethodName};
 use driftless_protocol::model::Model;
 
 use super::method::MethodChoice;
@@ -240,11 +240,8 @@ fn refuse_conflicts(requested: &Overrides, manifest: &Manifest) -> Result<(), Sc
     fn differs<T: PartialEq>(requested: Option<T>, found: T) -> bool {
         requested.is_some_and(|requested| requested != found)
     }
-    let rate = match &manifest.method {
-        Method::OneByte(method) => method.rate,
-        _ => manifest.training.learning_rate,
-    };
     let mut method = manifest.method.clone();
+    let rate = method.learning_rate_mut().map_or(manifest.training.learning_rate, |rate| *rate);
     requested.period.into_iter().for_each(|period| method.set_period(period));
     let conflicts = [
         ("period", method != manifest.method),

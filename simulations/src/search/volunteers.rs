@@ -42,7 +42,7 @@ pub(super) fn volunteers(seed: u64) -> Option<Draw> {
     adsl_links(&mut random, &mut setup, slot);
     setup.manifest.stop_at = Some(8 * u64::from(steps) * setup.peers.len() as u64 * SLOTS);
     nights(&mut random, &mut setup, slot.times(SLOTS));
-    if setup.manifest.method.one_byte().is_some() && random.chance(500) {
+    if setup.manifest.method.is_lockstep() && random.chance(500) {
         // A batch may take longer than a slot may.
         setup.manifest.deadline.maximum = Span::seconds(15);
     }
@@ -82,7 +82,7 @@ fn adsl_links(random: &mut Random, setup: &mut Setup, slot: Span) {
     let lengths = setup.manifest.layout().fragments;
     let blobs: u64 = lengths.iter().map(|one| setup.manifest.method.usual_bytes(one.len as usize)).sum();
     let exchange = Span(slot.0 / 2 * [1, 2, 4][random.below(3) as usize]);
-    let least = if setup.manifest.method.one_byte().is_some() { 1_000 } else { 1 };
+    let least = if setup.manifest.method.is_lockstep() { 1_000 } else { 1 };
     let up = (blobs * setup.peers.len() as u64 * 1_000_000 / exchange.0).max(least);
     setup.manifest.slowest_link = up;
     for peer in &mut setup.peers {

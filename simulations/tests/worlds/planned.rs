@@ -201,7 +201,7 @@ fn on_links(mut setup: Setup, seconds: f64) -> (World, f64) {
     setup.peers.iter_mut().for_each(|peer| (peer.access, peer.engine) = (line, engine.clone()));
     setup.link = Link { latency, ..Link::default() };
     setup.manifest.slowest_link = rate;
-    if setup.manifest.method.estimates().is_some() {
+    if setup.manifest.method.sends_gradients() {
         // First contributions are whole gradients: a shorter deadline than they take is refused by the plan.
         setup.manifest.deadline.maximum = Span::seconds(600);
     }

@@ -89,7 +89,7 @@ fn language(manifest: &Manifest, blob: impl Fn(&Hash) -> PathBuf) -> Result<Valu
     let config = huggingface::config_json(&shape_of(&manifest.model)).ok_or(
         "a script can train language models, but this session trains a tabular model; use `driftless join`",
     )?;
-    if manifest.method.one_byte().is_some() || manifest.method.estimates().is_some() {
+    if !manifest.method.takes_optimizer_steps() {
         return Err("a script cannot train with spsa, fzoo or ef21, which take no optimizer steps; use `driftless join`".into());
     }
     let adapters = manifest.model.language().and_then(|model| model.adapters).zip(manifest.origin.base());

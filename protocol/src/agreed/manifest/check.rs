@@ -7,7 +7,7 @@ use crate::agreed::committee::Committee;
 use crate::agreed::limits;
 use crate::agreed::state::page_count;
 use crate::basics::time::Span;
-use crate::method::{Combine, Method, StreamingDiLoCo, masking};
+use crate::method::{Combine, StreamingDiLoCo, masking};
 
 /// The largest count anywhere: TOML has signed integers, and sums of a few must not overflow.
 const MAX_COUNT: u64 = 1 << 60;
@@ -82,7 +82,7 @@ impl Manifest {
                 "omitted, because this method already clips samples to three times their step's median",
             )?;
         }
-        if self.method.fedcompass().is_some() {
+        if self.method.is_asynchronous() {
             let sole_voter = matches!(self.committee, Committee::Steward { .. });
             need(
                 sole_voter,
@@ -147,12 +147,8 @@ impl Manifest {
         if !self.is_masked() {
             return Ok(());
         }
-        let method = match &self.method {
-            Method::StreamingDiLoCo(method) => method.fragments == 1 && method.feedback.is_none(),
-            _ => false,
-        };
         need(
-            method,
+            self.method.allows_masks(),
             "method.codec",
             "masked",
             "another codec, because secure aggregation works only with the method fedavg",
@@ -227,13 +223,8 @@ impl Manifest {
     /// attack) would control the median.
     fn check_combine(&self) -> Result<(), ManifestError> {
         if let Some(follows) = self.combine.follows() {
-            let has_room = match &self.method {
-                // FedHyper stores its history in the momentum's array.
-                Method::StreamingDiLoCo(method) => method.mu == 0.0,
-                method => method.fedcompass().is_some(),
-            };
             need(
-                has_room,
+                self.method.allows_adaptive_rates(),
                 "combine",
                 self.combine,
                 "mean, unless the method has no outer momentum (such as fedavg)",

@@ -20,13 +20,13 @@ impl Manifest {
         need((1..=limits::COUNTED).contains(&start_with.into()), "data.start_with", start_with, "1 to 256")?;
         let conflicts = [
             (
-                self.method.one_byte().is_some(),
+                self.method.is_lockstep(),
                 "method",
                 "spsa or fzoo",
                 "another one, because a training script cannot repeat a loss at perturbed parameters",
             ),
             (
-                self.method.estimates().is_some(),
+                self.method.sends_gradients(),
                 "method",
                 "ef21",
                 "another one, because a training script cannot compute a gradient without an optimizer step",

@@ -352,7 +352,7 @@ impl Manifest {
     /// Replicated arrays of each fragment; the first is the outer parameters.
     pub fn arrays(&self) -> usize {
         // The other methods reuse the array of the outer momentum.
-        let rounds = self.method.fedcompass().is_some() && self.combine.follows().is_some();
+        let rounds = self.method.is_asynchronous() && self.combine.follows().is_some();
         self.method.arrays() + usize::from(rounds)
     }
 

@@ -7,7 +7,7 @@ use crate::method::codec::{Codec, Ternary};
 use crate::method::one_byte::Estimator;
 use crate::method::{
     Co2, Combine, Ef21, FedCompass, Method, MethodName, OneByte, Overrun, SparseLoCo, StreamingDiLoCo,
-    TernLoCo, masking,
+    TernLoCo,
 };
 use crate::model::{Model, ModelError};
 
@@ -257,10 +257,7 @@ impl Preset {
     /// anyone may join, nothing is clipped, it has no name, no end, and its seed and genesis are zero.
     #[must_use]
     pub fn manifest(self, committee: Committee, data: Data) -> Manifest {
-        let most = self.method.one_byte().map_or(u16::MAX, OneByte::most_contributors);
-        let masked = self.method.codec() == Some(Codec::Masked);
-        let most = if masked { masking::MOST as u16 } else { most };
-        let max_contributors = text::max_contributors().min(most);
+        let max_contributors = text::max_contributors().min(self.method.most_contributors());
         let manifest = Manifest {
             name: String::new(),
             rules: text::rules(),

@@ -76,7 +76,7 @@ impl Manifest {
         ];
         let table = [
             (schema.is_some() || matches!(self.model, Model::Dense(_)), "5 or higher with a table schema"),
-            (self.method.fedcompass().is_some(), "5 or higher with fedcompass"),
+            (self.method.is_asynchronous(), "5 or higher with fedcompass"),
             (self.is_masked(), "5 or higher with secure aggregation"),
             (matches!(self.training.optimizer, Optimizer::FedProx { .. }), "5 or higher with fedprox"),
             (self.combine.follows().is_some(), "5 or higher with fedhyper"),

@@ -15,9 +15,7 @@ use crate::basics::wire;
 use crate::method::codec::Codec;
 use crate::method::norm::decoded_norm;
 use crate::method::one_byte::{Audit, Log, OneByte};
-use crate::method::{
-    Co2, Contribution, Ef21, Method, MethodError, SparseLoCo, StreamingDiLoCo, TernLoCo, ef21, masking,
-};
+use crate::method::{Contribution, Ef21, Method, MethodError, ef21, masking};
 
 /// The expensive half of a transition, which the session's driver runs.
 #[derive(Debug, Clone)]
@@ -249,16 +247,12 @@ impl CandidateJob {
                 Ok(())
             }
             Method::Ef21(method) => self.descend(method, aggregation, &contributions, arrays),
-            method @ Method::StreamingDiLoCo(StreamingDiLoCo { codec: Codec::Masked, .. }) => {
-                sum(aggregation, &contributions, arrays, method)
+            method if charter.is_masked() => sum(aggregation, &contributions, arrays, method),
+            method => {
+                let codec =
+                    method.averaged_codec().expect("every other method with slots averages differences");
+                self.average(codec, aggregation, &contributions, arrays).map(|encoded| pieces = encoded)
             }
-            Method::StreamingDiLoCo(StreamingDiLoCo { codec, .. })
-            | Method::SparseLoCo(SparseLoCo { codec, .. })
-            | Method::TernLoCo(TernLoCo { codec, .. })
-            | Method::Co2(Co2 { codec, .. }) => {
-                self.average(*codec, aggregation, &contributions, arrays).map(|encoded| pieces = encoded)
-            }
-            Method::FedCompass(_) => unreachable!("sessions of this method have no slots"),
         };
         stepped.map(|()| pieces).map_err(|(index, reason)| {
             let member = aggregation.parts[index].member;

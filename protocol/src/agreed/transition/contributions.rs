@@ -28,8 +28,11 @@ impl Ground<'_> {
     pub fn drawn(&self, slot: Slot) -> Result<Vec<PeerKey>, Invalid> {
         let Ground { charter, control, .. } = self;
         let next = control.closed.get(usize::from(slot.stream)) == Some(&slot.ordinal);
-        let has_slots = charter.manifest.method.fedcompass().is_none();
-        if !has_slots || !next || !control.has_draw(slot.ordinal) || !charter.has_open_slots(control) {
+        if charter.manifest.method.is_asynchronous()
+            || !next
+            || !control.has_draw(slot.ordinal)
+            || !charter.has_open_slots(control)
+        {
             return Err(Invalid::SlotNotOpen(slot));
         }
         // Use the parent's state: a member that another stream's closing removes was still selected for
@@ -179,7 +182,7 @@ fn check_lease(charter: &Charter, work: &Work, member: &Member) -> Result<(), &'
     // lease in two.
     let most = member.leases.len() + charter.manifest.method.window() as usize;
     let left = consume(&member.leases, &work.samples).len();
-    if charter.manifest.method.one_byte().is_some() {
+    if charter.manifest.method.is_lockstep() {
         // An auditor must know which samples a step used, so they have to be used in order.
         let batch = u64::from(charter.manifest.training.batch);
         if work.samples.len() < u64::from(work.steps) * batch {

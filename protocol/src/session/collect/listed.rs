@@ -9,7 +9,7 @@ use crate::session::machines::batch::Batch;
 impl Collect {
     /// Stores every contribution that a block counts and that the lists contain.
     pub(crate) fn take_listed(&mut self, cx: &mut Context, open_batch: Option<&Batch>, block: &Block) {
-        if cx.charter.manifest.method.one_byte().is_none() {
+        if !cx.charter.manifest.method.is_lockstep() {
             return;
         }
         for closing in block.closings() {

@@ -98,8 +98,7 @@ pub(super) fn batches_of_steps(setup: &mut Setup) {
 pub(super) fn encoded_mean(setup: &mut Setup) {
     let mut random = Random::new(setup.seed, "encoded mean");
     let manifest = &mut setup.manifest;
-    let averages =
-        !matches!(manifest.method, Method::Ef21(_) | Method::OneByte(_)) && manifest.combine == Combine::Mean;
+    let averages = manifest.method.averaged_codec().is_some() && manifest.combine == Combine::Mean;
     if !random.chance(300) || !averages {
         return;
     }

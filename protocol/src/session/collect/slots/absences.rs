@@ -52,7 +52,7 @@ impl Slots {
                 && !open.late.contains(&member.key)
         });
         // With one byte per sample all contributions are due at the same moment, so a skipped one is never counted.
-        let blame = match counted.is_empty() || manifest.method.one_byte().is_some() {
+        let blame = match counted.is_empty() || manifest.method.is_lockstep() {
             true => Blame::Nobody,
             false if missing.len() > counted.len() => Blame::Deadline,
             false => Blame::Member,

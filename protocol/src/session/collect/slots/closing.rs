@@ -35,7 +35,7 @@ impl LinkAllowance {
     /// `longest` says how many times as long as usual a contribution may be.
     pub fn of(ground: Ground<'_>, slot: Slot, drawn: &[PeerKey], longest: u64) -> Option<LinkAllowance> {
         let manifest = &ground.charter.manifest;
-        if manifest.method.one_byte().is_some() || ground.charter.is_masked() {
+        if manifest.method.is_lockstep() || ground.charter.is_masked() {
             return None;
         }
         let steps = |key| steps_time(ground, ground.state.control.member(key)?.speed);

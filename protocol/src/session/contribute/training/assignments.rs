@@ -19,7 +19,7 @@ fn name(client: &Client) -> Begun {
 
 impl Training {
     pub(super) fn has_assignments(&self) -> bool {
-        self.charter.manifest.method.fedcompass().is_some()
+        self.charter.manifest.method.is_asynchronous()
     }
 
     /// Adopts the state after a block.

@@ -16,7 +16,7 @@ use crate::session::machines::worker::{Samples, Work};
 
 impl Training {
     pub(super) fn has_batches(&self) -> bool {
-        self.charter.manifest.method.one_byte().is_some()
+        self.charter.manifest.method.is_lockstep()
     }
 
     /// The current batch.

@@ -201,7 +201,7 @@ impl Training {
 
     /// Whether theta always equals the outer parameters, so that work is useless once they have changed.
     fn stays_at_outer(&self) -> bool {
-        self.charter.manifest.method.estimates().is_some()
+        self.charter.manifest.method.sends_gradients()
     }
 
     fn trains_on(&self) -> bool {

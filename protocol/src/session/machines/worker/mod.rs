@@ -192,7 +192,7 @@ impl<E: Engine> Worker<E> {
     /// The engine's state followed by the residuals. The pending residual of an undecided contribution
     /// is not saved, so a restarted peer does not know it.
     fn save(&mut self) -> Result<Vec<u8>, EngineFailure> {
-        if self.method.one_byte().is_some() {
+        if self.method.is_lockstep() {
             // There is no local state to save.
             return Ok(Vec::new());
         }
@@ -203,7 +203,7 @@ impl<E: Engine> Worker<E> {
     }
 
     fn restore(&mut self, bytes: &[u8]) -> Result<WorkDone, EngineFailure> {
-        if self.method.one_byte().is_some() {
+        if self.method.is_lockstep() {
             return Ok(WorkDone::Applied);
         }
         let momentum = self.gradients.as_ref().map(Gradients::saved_len);

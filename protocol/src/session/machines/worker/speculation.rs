@@ -19,7 +19,7 @@ pub(super) struct Speculation {
 
 impl<E: Engine> Worker<E> {
     pub(super) fn begin_speculation(&mut self, outer: &[Array]) {
-        if self.method.one_byte().is_some() {
+        if self.method.is_lockstep() {
             let theta = outer.first().map(Array::to_vec).unwrap_or_default();
             self.speculation = Speculation { theta, steps: 0, done: 0 };
         }
