@@ -1,7 +1,6 @@
 //! Bootstrap nodes: the session directory, relaying and port forwarding.
 
-use driftless_tests::hosts::{Asked, Families, Home, Host, Internet, Ports};
-use driftless_tests::peers::namespace::Namespace;
+use driftless_tests::hosts::{Asked, Families, Home, Host, Internet, Namespace, Ports};
 
 use super::two_machines::{counts, takes_part};
 use driftless_tests::hosts::Person;

@@ -1,22 +1,6 @@
-//! Sessions whose voters encode the mean: a short run of `driftless-crowd`, and the choices of `new` and `plan`.
+//! Sessions whose voters encode the mean: the choices of `new` and `plan`.
 
-use std::process::Command;
-
-use driftless_tests::peers::program::{self, Outcome, folder_with_text, run, text};
-
-#[test]
-fn seven_peers_on_test_hosts_survive_a_killed_voter_and_replay() {
-    let mut crowd = Command::new(env!("CARGO_BIN_EXE_driftless-crowd"));
-    // Allow any traffic, since the machine is busy with other tests.
-    crowd
-        .args(["--peers", "7", "--slots", "2", "--model", "gpt:2-2-64-32", "--allowed", "100", "--program"])
-        .arg(program::path());
-    let outcome = Outcome::of(&mut crowd);
-    if outcome.stderr.contains("needs root") {
-        return eprintln!("skipped: {}", outcome.stderr);
-    }
-    assert!(outcome.done().contains("verify --replay passes"));
-}
+use driftless_tests::peers::program::{folder_with_text, run, text};
 
 #[test]
 fn new_chooses_for_the_expected_peers_and_says_what_is_counted() {

@@ -6,7 +6,7 @@
 //! | `adapters` | LoRA fine-tuning on chat data with two processes |
 //! | `foreign_formats` | models and datasets saved by other programs |
 //! | `chat` | a base model learns to end its answers; a model that does not fit is refused early |
-//! | `crashes` | a short run of `driftless-torture`: five times processes are killed, nothing is lost |
+//! | `measurements` | short runs of `driftless-measure`: killed processes, slow links, a crowd |
 //! | `demo` | several peers end with one state; its folders are of use afterwards |
 //! | `demo_faults` | a peer is killed; the demo is killed; Ctrl-C; a peer keeps failing |
 //! | `devices` | CPUs and GPUs train one model; GPUs are listed |
@@ -30,7 +30,6 @@
 //! | `real_and_simulated` | the simulator makes the bits of four processes again, from their chain alone |
 //! | `restricted_networks` | sites with only TCP, a proxy or another IP version; a creator with Docker bridges |
 //! | `silos` | FedCompass: silos of any speed, a coordinator that is killed |
-//! | `throttled_run` | a short run of `driftless-throttled`: two peers on slow lines beside their plan |
 //! | `two_machines` | an invitation lets another machine in, whatever is between them; who moved or was away comes back |
 //! | `volunteers` | consent, limits, several sessions, credit, the dashboard, the service and `doctor` |
 //! | `waiting` | whoever does not train is told why: a member's invitation, a slow line, a download |
@@ -49,7 +48,6 @@ mod adapters;
 mod bad_input;
 mod bootstrap_nodes;
 mod chat;
-mod crashes;
 mod demo;
 mod demo_faults;
 mod devices;
@@ -64,6 +62,7 @@ mod invitations;
 mod joining;
 mod large;
 mod life_cycle;
+mod measurements;
 mod models;
 mod outputs;
 mod plan;
@@ -77,7 +76,6 @@ mod sites;
 mod sole_voter;
 mod succession;
 mod terminal;
-mod throttled_run;
 mod two_machines;
 mod unread_output;
 mod verify;

@@ -1,4 +1,4 @@
-//! What tools with real processes share. End-to-end tests live in end_to_end.rs.
+//! Test hosts and real processes, for the end-to-end tests (`end_to_end.rs`) and `driftless-measure` (`measure/`).
 
 pub mod hosts;
 pub mod peers;

@@ -5,8 +5,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use driftless_protocol::agreed::invitation::Invitation;
-use driftless_tests::hosts::{Families, Internet, Person, Ports};
-use driftless_tests::peers::namespace::Namespace;
+use driftless_tests::hosts::{Families, Internet, Namespace, Person, Ports};
 use driftless_tests::peers::program::Running;
 use serde_json::Value;
 

@@ -3,9 +3,8 @@
 use std::cell::Cell;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use super::{Link, machine, routes};
+use super::{Link, Namespace, machine, routes};
 use crate::peers::failure::Failure;
-use crate::peers::namespace::Namespace;
 
 /// How the NAT maps source ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

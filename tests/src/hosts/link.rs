@@ -1,9 +1,12 @@
 //! A simulated link between a machine and the internet.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
+use super::Namespace;
 use crate::peers::failure::Failure;
-use crate::peers::namespace::Namespace;
 
 /// The address families of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,6 +17,31 @@ pub enum Families {
     V6,
     /// Both.
     Both,
+}
+
+/// A direction of a link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Direction {
+    /// From the machine.
+    Up,
+    /// To the machine.
+    Down,
+}
+
+impl Direction {
+    /// Up, then down.
+    pub const BOTH: [Direction; 2] = [Direction::Up, Direction::Down];
+}
+
+/// The traffic in one direction of a link.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Traffic {
+    /// Bytes, including Ethernet, IP and UDP headers.
+    pub bytes: u64,
+    /// Packets.
+    pub packets: u64,
+    /// Dropped packets.
+    pub drops: u64,
 }
 
 /// A link, and the machine at its end.
@@ -69,14 +97,63 @@ impl Link {
         self.core.ip(&(up + &self.routes("replace")))
     }
 
-    /// Limits what the machine sends, in kbit/s.
-    pub fn limit_uplink(&self, kbit: u32) -> Result<(), Failure> {
-        limit(&self.end, "eth0", kbit)
+    /// Drops all IPv4 packets between this link and another, as in a network partition.
+    pub fn separate(&self, other: &Link) -> Result<(), Failure> {
+        self.blackhole("add", other)
     }
 
-    /// Limits what the machine receives, in kbit/s.
-    pub fn limit_downlink(&self, kbit: u32) -> Result<(), Failure> {
-        limit(&self.core, &self.port(), kbit)
+    /// Undoes [`Link::separate`].
+    pub fn reconnect(&self, other: &Link) -> Result<(), Failure> {
+        self.blackhole("delete", other)
+    }
+
+    fn blackhole(&self, verb: &str, other: &Link) -> Result<(), Failure> {
+        let rules = |from: &Link, to: &Link| {
+            to.ipv4()
+                .map(|ip| format!("rule {verb} iif {} to {ip} blackhole\n", from.port()))
+                .unwrap_or_default()
+        };
+        self.core.ip(&(rules(self, other) + &rules(other, self)))
+    }
+
+    /// Limits one direction to `rate` bytes per second with a token bucket, whose queue has the length `buffer`.
+    pub fn limit(&self, direction: Direction, rate: u64, buffer: Duration) -> Result<(), Failure> {
+        let (machine, device) = self.sender(direction);
+        // Two packets, or what a clock of 100 Hz has to hand out at a time.
+        let burst = (rate / 100).max(3_200);
+        let bucket =
+            format!("tbf rate {}bit burst {burst} latency {}ms", 8 * rate, buffer.as_millis().max(1));
+        machine.run("tc", &["-batch", "-"], &format!("qdisc add dev {device} root {bucket}")).map(drop)
+    }
+
+    /// The traffic so far, as the queue of [`Link::limit`] counts it.
+    pub fn queued(&self, direction: Direction) -> Result<Traffic, Failure> {
+        let (machine, device) = self.sender(direction);
+        let output = machine.run("tc", &["-s", "-j", "qdisc", "show", "dev", &device], "")?;
+        let mut queues: Vec<Traffic> = serde_json::from_slice(&output).map_err(Failure::setup)?;
+        queues.pop().ok_or_else(|| Failure::setup(format!("tc shows no queue on {device}")))
+    }
+
+    /// The traffic so far, as the machine's network interface counts it.
+    pub fn traffic(&self, direction: Direction) -> Result<Traffic, Failure> {
+        const COUNTERS: &str = "/proc/thread-self/net/dev";
+        let table =
+            self.end.visit(|| std::fs::read_to_string(COUNTERS)).map_err(Failure::system(COUNTERS))?;
+        let row = table.lines().find_map(|line| line.trim().strip_prefix("eth0:")).unwrap_or_default();
+        let numbers: Vec<u64> = row.split_whitespace().filter_map(|word| word.parse().ok()).collect();
+        // Eight columns for what was received come first.
+        match numbers.get(if direction == Direction::Up { 8.. } else { 0.. }) {
+            Some(&[bytes, packets, _errors, drops, ..]) => Ok(Traffic { bytes, packets, drops }),
+            _ => Err(Failure::setup(format!("{COUNTERS} has no counters for eth0"))),
+        }
+    }
+
+    /// The machine and the device that send in this direction.
+    fn sender(&self, direction: Direction) -> (&Namespace, String) {
+        match direction {
+            Direction::Up => (&self.end, "eth0".into()),
+            Direction::Down => (&self.core, self.port()),
+        }
     }
 
     /// Changes its IPv4 address, as providers do overnight.
@@ -121,10 +198,4 @@ impl Link {
     fn port(&self) -> String {
         format!("line{}", self.number)
     }
-}
-
-/// Puts a token bucket on the traffic that leaves through a device.
-fn limit(host: &Namespace, device: &str, kbit: u32) -> Result<(), Failure> {
-    let shaping = format!("qdisc add dev {device} root tbf rate {kbit}kbit burst 3200 latency 200ms");
-    host.run("tc", &["-batch", "-"], &shaping).map(drop)
 }

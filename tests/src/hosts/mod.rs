@@ -6,13 +6,15 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `link` | a machine's link, which can be disconnected, reconnected and renumbered |
+//! | `namespace` | a machine: one network namespace |
+//! | `link` | a machine's link, which can be limited, measured, disconnected and renumbered |
 //! | `home` | a NAT router and the hosts behind it |
 //! | `port_forwarding` | port forwarding on request (UPnP, PCP) |
 //! | `person` | a user who runs commands on a host |
 
 mod home;
 mod link;
+mod namespace;
 mod person;
 mod port_forwarding;
 #[cfg(test)]
@@ -23,10 +25,10 @@ use std::fs;
 use std::io::{Write, stderr};
 
 use crate::peers::failure::Failure;
-use crate::peers::namespace::Namespace;
 
 pub use home::{Home, Host, Ports};
-pub use link::{Families, Link};
+pub use link::{Direction, Families, Link, Traffic};
+pub use namespace::Namespace;
 pub use person::Person;
 pub use port_forwarding::Asked;
 
@@ -37,28 +39,36 @@ pub struct Internet {
 }
 
 impl Internet {
-    /// An empty internet. Fails without the necessary privileges, or if `ip` or `nft` is missing.
+    /// An empty internet. Fails without the necessary privileges, or if `ip` is missing.
     pub fn build() -> Result<Internet, Failure> {
-        let core = machine()?;
-        core.run("nft", &["list", "tables"], "")?;
+        let core = machine().map_err(|failure| {
+            Failure::setup(format!("a network of test hosts needs root and the `ip` program: {failure}"))
+        })?;
         routes(&core)?;
         core.ip("route add blackhole 0.0.0.0/0\nroute add blackhole ::/0")?;
         Ok(Internet { core, links: Cell::new(0) })
     }
 
-    /// The same for a test. If it cannot be built, the reason is printed past the harness, which hides the
-    /// output of passing tests.
+    /// The same for a test, which may also use `nft`. If it cannot, the reason is printed past the harness, which hides
+    /// the output of passing tests.
     pub fn permitted() -> Option<Internet> {
         let skipped = |failure: &Failure| {
             drop(writeln!(stderr(), "skipped, because test hosts cannot be created: {failure}"))
         };
-        Internet::build().inspect_err(skipped).ok()
+        let with_nft =
+            |internet: Internet| internet.core.run("nft", &["list", "tables"], "").map(|_| internet);
+        Internet::build().and_then(with_nft).inspect_err(skipped).ok()
     }
 
     /// A link with a public host at its end.
     pub fn link(&self, families: Families) -> Result<Link, Failure> {
         self.links.set(self.links.get() + 1);
         Link::new(&self.core, self.links.get(), families)
+    }
+
+    /// This many links with IPv4 only.
+    pub fn links(&self, count: usize) -> Result<Vec<Link>, Failure> {
+        (0..count).map(|_| self.link(Families::V4)).collect()
     }
 
     /// A link with a NAT router at its end.

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-use crate::peers::namespace::Namespace;
+use super::Namespace;
 use crate::peers::program::{self, Outcome, Running, folder_with_text};
 
 /// A user with a home folder on a machine.
@@ -95,7 +95,8 @@ impl Person {
         None
     }
 
-    fn command(&self, argv: &str) -> Command {
+    /// The command `driftless --json WORDS`.
+    pub fn command(&self, argv: &str) -> Command {
         self.typed(program::path(), argv)
     }
 

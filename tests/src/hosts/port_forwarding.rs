@@ -1,11 +1,12 @@
 //! A router that forwards ports on request, using Debian's `miniupnpd`.
 
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
 use super::Home;
 use crate::peers::failure::Failure;
+use crate::peers::process::Process;
 
 /// The chains that it fills.
 const CHAINS: &str = "table inet upnp {
@@ -38,7 +39,10 @@ pub enum Asked {
 }
 
 /// It forwards until this is dropped.
-pub struct PortForwarding(Child, #[expect(dead_code, reason = "its files go with it")] TempDir);
+pub struct PortForwarding {
+    _daemon: Process,
+    _files: TempDir,
+}
 
 impl Home {
     /// Lets the router forward ports when it is asked to in this way. Fails where the program is not installed.
@@ -57,13 +61,6 @@ impl Home {
         program.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         router.hold(&mut program);
         let child = program.spawn().map_err(Failure::system("miniupnpd"))?;
-        Ok(PortForwarding(child, folder))
-    }
-}
-
-impl Drop for PortForwarding {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        Ok(PortForwarding { _daemon: Process(child), _files: folder })
     }
 }

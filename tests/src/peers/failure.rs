@@ -1,7 +1,6 @@
 //! The error type of the test tools.
 
 use std::io;
-use std::process::ExitCode;
 
 /// An invariant violation, or an error that prevented the check.
 #[derive(Debug, thiserror::Error)]
@@ -20,18 +19,6 @@ pub enum Failure {
         /// The underlying error.
         source: io::Error,
     },
-}
-
-/// The exit code for a run that returns whether its checks passed.
-pub fn exit_code(ended: Result<bool, Failure>) -> ExitCode {
-    match ended {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(failure) => {
-            eprintln!("error: {failure}");
-            ExitCode::FAILURE
-        }
-    }
 }
 
 impl Failure {

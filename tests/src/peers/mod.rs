@@ -1,20 +1,13 @@
-//! Runs real processes, for tests and for tools such as `driftless-torture`.
+//! Runs real processes, for the end-to-end tests and for `driftless-measure`.
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `founding` | keys, manifest and folders of a session whose peers all vote |
-//! | `processes` | starts, kills and monitors the processes |
-//! | `transcript` | tracks their events and checks invariants |
-//! | `namespace` | a private network namespace, where that is permitted |
-//! | `netns` | a switch between such namespaces |
-//! | `program` | builds the program for a test, runs it, and reads its output |
-//! | `random` | seeded random numbers |
+//! | `built` | finds the workspace's programs, and builds them if necessary |
+//! | `process` | starts a process, passes on its output, and kills it |
+//! | `program` | runs `driftless` for a test, and reads its output |
+//! | `failure` | the error type |
 
+mod built;
 pub mod failure;
-pub mod founding;
-pub mod namespace;
-pub mod netns;
-pub mod processes;
+pub mod process;
 pub mod program;
-pub mod random;
-pub mod transcript;

@@ -1,9 +1,10 @@
-//! Builds the program once, runs it, and reads its output.
+//! Runs `driftless` for a test, and reads its output.
 
 use std::ffi::OsStr;
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::{Duration, Instant};
@@ -12,8 +13,13 @@ use serde::Serialize;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use super::built;
+use super::process::{Lines, Process};
+
 /// No step of a test takes longer than this, even where four peers share one slow core.
 pub const TIMEOUT: Duration = Duration::from_secs(300);
+/// The timeout of a whole measurement, or of a command on the large folder that one leaves.
+pub const LONG_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// As many layers, fragments and positions as gpt:tiny at a fifteenth of its cost: for tests that are not about learning.
 pub const SMALL: &str = "gpt:4-2-32-64";
@@ -21,41 +27,8 @@ pub const SMALL: &str = "gpt:4-2-32-64";
 /// The path of the program, built with the same cargo and profile as the caller.
 pub fn path() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
-    PROGRAM.get_or_init(|| {
-        let own = std::env::current_exe().unwrap();
-        // TARGET/PROFILE/deps/end_to_end-HASH or TARGET/PROFILE/driftless-machines
-        let folder =
-            own.ancestors().skip(1).find(|folder| folder.file_name() != Some(OsStr::new("deps"))).unwrap();
-        // `./test` has already built it. Building it alone would select other features and recompile its
-        // dependencies.
-        if std::env::var_os("DRIFTLESS_IS_BUILT").is_some() {
-            return folder.join("driftless");
-        }
-        let mut build = Command::new(env!("CARGO"));
-        build.args([
-            "build",
-            "--quiet",
-            "--package",
-            "driftless",
-            "--package",
-            "driftless-bootstrap",
-            "--package",
-            "driftless-sim",
-            "--bins",
-            "--target-dir",
-        ]);
-        build.arg(folder.parent().unwrap()).current_dir(env!("CARGO_MANIFEST_DIR"));
-        // Cargo sets these for tests, and dependencies whose build scripts read them would be rebuilt.
-        let ours = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
-        for (name, _) in std::env::vars().filter(|(name, _)| ours(name)) {
-            build.env_remove(name);
-        }
-        if folder.file_name() == Some(OsStr::new("release")) {
-            build.arg("--release");
-        }
-        assert!(build.status().unwrap().success(), "the program does not build");
-        folder.join("driftless")
-    })
+    let packages = ["driftless", "driftless-bootstrap", "driftless-sim"];
+    PROGRAM.get_or_init(|| built::program("driftless", &packages).unwrap())
 }
 
 /// The path of `driftless-bootstrap`.
@@ -80,11 +53,31 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Runs a command of the program to its end.
+    /// Runs a command to its end, for at most [`TIMEOUT`].
+    #[track_caller]
     pub fn of(command: &mut Command) -> Outcome {
+        Outcome::within(TIMEOUT, command)
+    }
+
+    /// The same with another timeout, in whole seconds.
+    #[track_caller]
+    pub fn within(timeout: Duration, command: &mut Command) -> Outcome {
+        let seconds = u32::try_from(timeout.as_secs()).unwrap();
+        // SAFETY: between fork and exec only async-signal-safe calls are allowed; alarm is. Its timer survives exec.
+        unsafe {
+            command.pre_exec(move || {
+                libc::alarm(seconds);
+                Ok(())
+            })
+        };
         let Output { status, stdout, stderr } = command.stdin(Stdio::null()).output().unwrap();
         let [stdout, stderr] = [stdout, stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-        Outcome { code: status.code(), stdout, stderr }
+        let outcome = Outcome { code: status.code(), stdout, stderr };
+        assert!(
+            status.signal() != Some(libc::SIGALRM),
+            "{command:?} timed out after {timeout:?}: {outcome:?}"
+        );
+        outcome
     }
 
     /// Exit code 0; returns standard output.
@@ -116,7 +109,7 @@ impl Outcome {
 
 /// A running command that writes lines of JSON. Its error output becomes the test's, which is shown if the test fails.
 pub struct Running {
-    child: Child,
+    process: Process,
     /// Delivers all error output once it has ended.
     errors: Receiver<String>,
     lines: Receiver<Value>,
@@ -137,36 +130,28 @@ impl Running {
 
     /// Starts a command that already has `--json`.
     pub fn of(command: &mut Command) -> Running {
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let (id, stderr) = (child.id(), BufReader::new(child.stderr.take().unwrap()));
-        let (ended, errors) = sync_channel(1);
-        std::thread::spawn(move || {
-            let mut all = String::new();
-            for line in stderr.split(b'\n').map_while(Result::ok) {
-                let line = String::from_utf8_lossy(&line);
-                eprintln!("process {id}: {line}");
-                all.extend([&*line, "\n"]);
-            }
-            let _ = ended.send(all);
-        });
-        let stdout = BufReader::new(child.stdout.take().unwrap());
-        let (sender, lines) = sync_channel(1 << 16);
-        std::thread::spawn(move || {
-            for line in stdout.lines().map_while(Result::ok) {
-                let value = serde_json::from_str(&line);
-                if sender.send(value.unwrap_or_else(|error| panic!("{error}: {line}"))).is_err() {
-                    return;
-                }
-            }
-        });
-        Running { child, errors, lines, said: Vec::new() }
+        let ((sender, lines), (ended, errors)) = (sync_channel(1 << 16), sync_channel(1));
+        let stdout = move |lines: Lines| {
+            let parse =
+                |line: String| serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"));
+            let _ = lines.map(parse).try_for_each(|value| sender.send(value));
+        };
+        let (started, id) = sync_channel(1);
+        let stderr = move |lines: Lines| {
+            let id: u32 = id.recv().unwrap_or_default();
+            let lines = lines.inspect(|line| eprintln!("process {id}: {line}"));
+            let _ = ended.send(lines.map(|line| line + "\n").collect());
+        };
+        let process = Process::start(command, stdout, stderr).unwrap();
+        let _ = started.send(process.0.id());
+        Running { process, errors, lines, said: Vec::new() }
     }
 
     /// Writes a line of JSON to its standard input.
     #[track_caller]
     pub fn send(&mut self, line: &impl Serialize) {
         let line = serde_json::to_string(line).unwrap();
-        writeln!(self.child.stdin.as_mut().unwrap(), "{line}").unwrap();
+        writeln!(self.process.0.stdin.as_mut().unwrap(), "{line}").unwrap();
     }
 
     /// Reads until `wanted` holds for a line.
@@ -201,7 +186,7 @@ impl Running {
 
     /// Sends a signal.
     pub fn signal(&self, signal: i32) {
-        kill(self.child.id(), signal);
+        kill(self.process.0.id(), signal);
     }
 
     /// Reads to the end; returns the exit code.
@@ -211,7 +196,7 @@ impl Running {
         loop {
             match self.lines.recv_timeout(end.saturating_duration_since(Instant::now())) {
                 Ok(line) => self.said.push(line),
-                Err(RecvTimeoutError::Disconnected) => return self.child.wait().unwrap().code(),
+                Err(RecvTimeoutError::Disconnected) => return self.process.0.wait().unwrap().code(),
                 Err(RecvTimeoutError::Timeout) => panic!("it does not end: {}", self.tail()),
             }
         }
@@ -238,12 +223,11 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
         if std::thread::panicking() {
+            let _ = self.process.0.kill();
             // Its own children may keep the pipe open.
             let _ = self.errors.recv_timeout(Duration::from_secs(1));
-            eprintln!("process {} last reported:{}", self.child.id(), self.tail());
+            eprintln!("process {} last reported:{}", self.process.0.id(), self.tail());
         }
     }
 }
@@ -296,4 +280,15 @@ pub fn folder_with_text() -> (TempDir, PathBuf) {
 /// A path as an argument.
 pub fn text(path: &Path) -> &str {
     path.to_str().unwrap()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic = "timed out after 1s"]
+    fn a_command_that_does_not_end_fails_its_test() {
+        Outcome::within(Duration::from_secs(1), Command::new("tail").args(["-f", "/dev/null"]));
+    }
 }

@@ -1,0 +1,3 @@
+//! The earlier name of `driftless-measure limits`.
+
+include!("../launcher.rs");

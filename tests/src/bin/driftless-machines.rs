@@ -1,0 +1,3 @@
+//! The earlier name of `driftless-measure machines`.
+
+include!("../launcher.rs");
