@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
-use driftless_sim::commands::table::Table;
+use driftless_sim::commands::table::{Options, Table};
 use driftless_sim::commands::{self, CommandError};
 
 /// A deterministic simulator for Driftless: runs the real protocol on simulated networks and disks, in
@@ -88,8 +88,13 @@ enum Command {
     )]
     ReplayFedcompass(commands::replay_fedcompass::Arguments),
     /// Reproduce a table from a paper and print it beside the published values
-    #[command(subcommand)]
-    Table(Table),
+    Table {
+        /// Exit with code 1 if a result misses its bound, and name those that do
+        #[arg(long, global = true)]
+        check: bool,
+        #[command(subcommand)]
+        table: Table,
+    },
 }
 
 /// Parses the command line. Also returns `--tune` of `table methods`, for which the public [`Table`] has no field.
@@ -118,8 +123,7 @@ fn main() -> ExitCode {
         Command::Record(arguments) => commands::record::run(arguments),
         Command::Replay(arguments) => commands::replay::run(arguments),
         Command::ReplayFedcompass(arguments) => commands::replay_fedcompass::run(arguments),
-        Command::Table(Table::Methods(arguments)) => commands::table::methods::run_with(arguments, tune),
-        Command::Table(table) => commands::table::run(table),
+        Command::Table { check, table } => commands::table::run_with(table, Options { check: *check, tune }),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -134,6 +134,24 @@ fn the_tables_that_take_no_time_end_in_a_line_of_json() {
 }
 
 #[test]
+fn a_table_that_is_wrong_on_purpose_fails_its_check() {
+    let folder = tempfile::tempdir().unwrap();
+    let table = |words: &str| said(&sim(folder.path(), &words.split(' ').collect::<Vec<_>>()));
+    for right in ["table streaming-diloco-4 --check", "table --check streaming-diloco-traffic"] {
+        let (code, _, err) = table(right);
+        assert_eq!((code, err.as_str()), (Some(0), ""));
+    }
+    // Twice the bits need twice the bandwidth, which is between three and four steps of the grid.
+    let wrong = "table streaming-diloco-4 --bits 32 --few-bits 32";
+    let (unchecked, (code, out, err)) = (table(wrong), table(&format!("{wrong} --check")));
+    assert_eq!((code, unchecked), (Some(1), (Some(0), out, String::new())));
+    assert!(err.contains("75 of 75 results missed") && err.contains("\n  100B DiLoCo at 95%: "), "{err}");
+
+    let (code, _, err) = table("table chaos --peers 1 --minutes 7 --duration 1 --check");
+    assert!(code == Some(1) && err.contains("no result has a bound"), "{err}");
+}
+
+#[test]
 fn a_mistake_in_a_scenario_has_the_exit_code_of_one_in_a_manifest() {
     let folder = tempfile::tempdir().unwrap();
     let wrong = "name = \"x\"\ntokens = 100\n[[peers]]\nrole = \"voter\"\nstepp = \"1s\"\n";

@@ -7,6 +7,7 @@ use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
 use serde_json::json;
 
+use super::bounds::Bounds;
 use crate::commands::{CommandError, threads};
 use crate::table::chaos::{Cell, FAILURES, Outcome, PEERS, REQUIRED, Terms};
 use crate::timesheet::Timesheet;
@@ -43,12 +44,18 @@ pub struct Arguments {
 /// Published goodput under heavy failures: resilient DiLoCo with a central synchronizer, and synchronous
 /// training.
 const PUBLISHED: (f64, f64) = (0.88, 0.27);
+/// The lowest goodput in docs/benchmarks.md for each mean time between failures, rounded down to a percent.
+const LEAST_GOODPUT: [(f64, Span); 3] = [(0.97, FAILURES[0]), REQUIRED, (0.75, FAILURES[2])];
 
 /// Runs the table and prints it.
 ///
 /// # Errors
 /// An argument is out of range, or an invariant is violated.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
+    compare(arguments).map(drop)
+}
+
+pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     let wrong = |what: &str| Err(CommandError::Usage(what.into()));
     if !arguments.peers.iter().all(|peers| (1..=2_000).contains(peers)) {
         return wrong("--peers must be 1 to 2000");
@@ -60,8 +67,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let terms = Terms { seed, lasting: Span::seconds(60 * arguments.lasting), decoupled };
     let failures: Vec<Span> = arguments.minutes.iter().map(|minutes| Span::seconds(60 * minutes)).collect();
     let outcomes = run_all(arguments, terms, Cell::all(&arguments.peers, &failures))?;
-    print(arguments, terms, &outcomes);
-    Ok(())
+    Ok(print(arguments, terms, &outcomes))
 }
 
 /// Runs the independent simulations on several threads, the largest first.
@@ -99,7 +105,7 @@ fn name(cell: Cell) -> String {
 }
 
 /// Prints the rows with failures, then how many of them reach the goal.
-fn print(arguments: &Arguments, terms: Terms, outcomes: &BTreeMap<Cell, (Outcome, Timesheet)>) {
+fn print(arguments: &Arguments, terms: Terms, outcomes: &BTreeMap<Cell, (Outcome, Timesheet)>) -> Bounds {
     if !arguments.json {
         say!("counted, synchronous: tokens kept, relative to what all peers could compute in the same time");
         say!("relative: counted tokens, relative to a session without failures that runs for the same time");
@@ -114,7 +120,7 @@ fn print(arguments: &Arguments, terms: Terms, outcomes: &BTreeMap<Cell, (Outcome
             "relative"
         );
     }
-    let (mut required, mut reached) = (0, 0);
+    let (mut required, mut reached, mut bounds) = (0, 0, Bounds::default());
     for (cell, (outcome, sheet)) in outcomes {
         let Some(mean) = cell.failures else { continue };
         let undisturbed =
@@ -124,6 +130,10 @@ fn print(arguments: &Arguments, terms: Terms, outcomes: &BTreeMap<Cell, (Outcome
         if mean == REQUIRED.1 {
             required += 1;
             reached += u32::from(goodput >= REQUIRED.0);
+        }
+        if let Some((least, _)) = LEAST_GOODPUT.iter().find(|(_, failures)| *failures == mean) {
+            let miss = format_args!("{}: goodput {goodput:.3} is below {least}", name(*cell));
+            bounds.require(goodput >= *least, miss);
         }
         let (peers, minutes, heights, failures) =
             (cell.peers, mean.0 / 60_000_000, outcome.heights, outcome.crashes);
@@ -154,6 +164,7 @@ fn print(arguments: &Arguments, terms: Terms, outcomes: &BTreeMap<Cell, (Outcome
         );
     }
     say!("{}", json!({"table": "chaos", "cells": required, "reached": reached, "goal": REQUIRED.0}));
+    bounds
 }
 
 fn print_timesheets(outcomes: &BTreeMap<Cell, (Outcome, Timesheet)>) {

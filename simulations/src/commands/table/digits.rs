@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::bounds::Bounds;
 use super::cells::{self, Choice};
 use crate::commands::CommandError;
 use crate::table::Progress;
@@ -23,6 +24,10 @@ pub struct Arguments {
 /// # Errors
 /// An unknown row, or a run that failed.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
+    compare(arguments).map(drop)
+}
+
+pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     let Arguments { choice, periods } = arguments;
     let mut all = Vec::new();
     for row in cells::rows(&ROWS, |row| row.name, &choice.rows)? {
@@ -38,14 +43,16 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     if !choice.json {
         say!("row                  steps  accuracy    expected  seeds");
     }
-    let mut reached = 0;
+    let mut bounds = Bounds::default();
     for ((row, (period, expected)), found) in accuracies {
         let mean = cells::mean(found.iter().copied());
-        reached += u32::from(expected.holds(mean));
+        let name = format!("{} every {period} steps", row.name);
+        bounds
+            .require(expected.holds(mean), format_args!("{name}: accuracy {mean:.3}, expected {expected:?}"));
         print_cell(choice.json, row, period, expected, mean, &found);
     }
-    say!("{}", json!({"table": "digits", "cells": all.len(), "reached": reached}));
-    Ok(())
+    say!("{}", json!({"table": "digits", "cells": all.len(), "reached": bounds.met()}));
+    Ok(bounds)
 }
 
 fn print_cell(as_json: bool, row: &Row, period: u32, expected: Expected, mean: f64, found: &[f64]) {

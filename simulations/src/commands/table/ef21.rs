@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::bounds::Bounds;
 use super::cells;
 use crate::commands::CommandError;
 use crate::table::ef21::{CASES, holds};
@@ -25,18 +26,25 @@ pub struct Arguments {
 /// # Errors
 /// An unknown row, or a run that failed.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
+    compare(arguments).map(drop)
+}
+
+pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     let cases = cells::rows(&CASES, |case| case.name, &arguments.rows)?;
     if !arguments.json {
         say!("peers     step ratio  expected    EF21  expected  EF21-W  expected");
     }
-    let (mut cells, mut reached) = (0, 0);
+    let mut bounds = Bounds::default();
     for case in cases {
         let found = case.run(true, arguments.seed).map_err(CommandError::Failed)?;
         let ((ratio, allowed), (plain, weighted)) = (case.ratio, case.rounds);
         let near = (found.ratio / ratio - 1.0).abs() <= allowed;
         let verdicts = [near, holds(found.plain, plain), holds(found.weighted, weighted)];
-        cells += verdicts.len();
-        reached += verdicts.iter().filter(|holds| **holds).count();
+        for (holds, what) in
+            verdicts.into_iter().zip(["step size ratio", "rounds of EF21", "rounds of EF21-W"])
+        {
+            bounds.require(holds, format_args!("{}: {what} out of tolerance", case.name));
+        }
         if arguments.json {
             let line = json!({"event": "case", "row": case.name, "ratio": found.ratio, "expected_ratio": ratio,
                 "rounds": [found.plain, found.weighted], "expected": [plain, weighted], "holds": verdicts});
@@ -53,6 +61,6 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
             );
         }
     }
-    say!("{}", json!({"table": "ef21", "cells": cells, "reached": reached}));
-    Ok(())
+    say!("{}", json!({"table": "ef21", "cells": bounds.compared(), "reached": bounds.met()}));
+    Ok(bounds)
 }

@@ -1,12 +1,32 @@
 //! `driftless-sim table federated`: compares FedCompass with other federated schedulers.
 
+use std::ops::RangeInclusive;
+
 use serde_json::json;
 
+use super::bounds::Bounds;
 use super::cells::{self, Choice};
 use crate::commands::CommandError;
 use crate::federated::race::{Course, Schedulers};
 use crate::table::Progress;
 use crate::table::federated::{COMPARED_AT, OTHERS, ROWS, Row};
+
+/// The results in docs/benchmarks.md, in the order of [`Row::ratios`] and [`Row::accuracies`]. They are the bounds,
+/// because the reference has other seeds, on which some results depend more than on the scheduler.
+const PUBLISHED: [(&str, [f64; 3], [f64; 2]); 8] = [
+    ("class-equal", [0.92, 1.78, 1.25], [0.919, 0.924]),
+    ("class-normal", [1.54, 2.96, 1.99], [0.933, 0.908]),
+    ("class-slow", [1.77, 2.01, 1.25], [0.879, 0.838]),
+    ("class-exp", [2.01, 3.99, 2.64], [0.895, 0.855]),
+    ("dir-equal", [0.84, 1.41, 1.08], [0.968, 0.972]),
+    ("dir-normal", [1.22, 1.80, 1.31], [0.969, 0.968]),
+    ("dir-slow", [1.39, 1.54, 1.27], [0.956, 0.952]),
+    ("dir-exp", [2.78, 2.66, 1.75], [0.962, 0.957]),
+];
+const PUBLISHED_SEEDS: RangeInclusive<u64> = 1..=10;
+/// The allowed relative difference from a published time ratio, and the allowed difference from an accuracy.
+const RATIO_TOLERANCE: f64 = 0.15;
+const ACCURACY_TOLERANCE: f64 = 0.015;
 
 /// Arguments of `table federated`.
 #[derive(Debug, clap::Args)]
@@ -21,6 +41,10 @@ pub struct Arguments {
 /// # Errors
 /// An unknown row, or a run that failed.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
+    compare(arguments).map(drop)
+}
+
+pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     let choice = &arguments.choice;
     let rows = cells::rows(&ROWS, |row| row.name, &choice.rows)?;
     let [avg, asynchronous, buffered] = OTHERS.map(|(_, scheduler)| scheduler);
@@ -34,16 +58,20 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     if !choice.json {
         say!("clients       schedule     time  reference  accuracy  reference");
     }
-    let (mut cells, mut reached) = (0, 0);
+    let (mut cells, mut reached, mut bounds) = (0, 0, Bounds::default());
     for (row, courses) in courses {
-        for found in (0..schedulers.len()).map(|at| Found::of(at, row, &courses)) {
+        for at in 0..schedulers.len() {
+            let found = Found::of(at, row, &courses);
+            if choice.seeds.iter().copied().eq(PUBLISHED_SEEDS) {
+                found.compare(at, row, &mut bounds);
+            }
             cells += found.verdicts().count();
             reached += found.verdicts().filter(|holds| *holds).count();
-            found.tell(row, choice.json);
+            found.print(row, choice.json);
         }
     }
     say!("{}", json!({"table": "federated", "cells": cells, "reached": reached}));
-    Ok(())
+    Ok(bounds)
 }
 
 /// The result of one scheduler with one kind of clients.
@@ -83,7 +111,21 @@ impl Found {
         [self.ratio.2, self.accuracy.2].into_iter().flatten()
     }
 
-    fn tell(&self, row: &Row, as_json: bool) {
+    /// Compares the result of the scheduler with index `at` with the published one.
+    fn compare(&self, at: usize, row: &Row, bounds: &mut Bounds) {
+        let Some((_, ratios, accuracies)) = PUBLISHED.iter().find(|(name, ..)| *name == row.name) else {
+            return;
+        };
+        let name = |what| format!("{}, {what} of {}", row.name, self.name);
+        if let Some(ratio) = at.checked_sub(1).map(|other| ratios[other]) {
+            bounds.near(&name("relative time"), self.ratio.0, ratio, RATIO_TOLERANCE * ratio);
+        }
+        if let Some(accuracy) = accuracies.get(at) {
+            bounds.near(&name("accuracy"), self.accuracy.0, *accuracy, ACCURACY_TOLERANCE);
+        }
+    }
+
+    fn print(&self, row: &Row, as_json: bool) {
         let Found { name, seconds, ratio, accuracy } = self;
         if as_json {
             let line = json!({"event": "cell", "check": "F9", "row": row.name, "schedule": name,

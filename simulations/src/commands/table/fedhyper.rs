@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::bounds::Bounds;
 use super::cells::{self, Choice};
 use crate::commands::CommandError;
 use crate::table::Progress;
@@ -20,6 +21,10 @@ pub struct Arguments {
 /// # Errors
 /// An unknown row, or a run that failed.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
+    compare(arguments).map(drop)
+}
+
+pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     let choice = &arguments.choice;
     let rows = cells::rows(&ROWS, |row| row.name, &choice.rows)?;
     let all: Vec<_> = rows.iter().flat_map(|row| row.reference.iter().map(|cell| (*row, *cell))).collect();
@@ -30,11 +35,12 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     if !choice.json {
         say!("rule              lr  accuracy  reference");
     }
-    let mut reached = 0;
+    let mut bounds = Bounds::default();
     for ((row, (rate, expected)), found) in accuracies {
         let mean = cells::mean(found.iter().copied());
         let holds = holds(expected, mean);
-        reached += u32::from(holds);
+        bounds
+            .require(holds, format_args!("{} at {rate}: accuracy {mean:.3}, expected {expected}", row.name));
         if choice.json {
             let line = json!({"event": "cell", "check": "H2", "row": row.name, "rate": rate,
                 "accuracy": mean, "accuracies": found, "expected": expected, "holds": holds});
@@ -44,6 +50,6 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
             say!("{:<14}{rate:>6}{mean:>10.3}{expected:>11.3}{verdict}", row.name);
         }
     }
-    say!("{}", json!({"table": "fedhyper", "cells": all.len(), "reached": reached}));
-    Ok(())
+    say!("{}", json!({"table": "fedhyper", "cells": all.len(), "reached": bounds.met()}));
+    Ok(bounds)
 }

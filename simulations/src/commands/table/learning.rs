@@ -4,6 +4,7 @@
 use driftless_protocol::basics::quantity;
 use serde_json::json;
 
+use super::bounds::Bounds;
 use super::cells::{self, Choice};
 use crate::commands::CommandError;
 use crate::table::Progress;
@@ -29,6 +30,10 @@ pub struct Arguments {
 /// # Errors
 /// An unknown row, or a run that failed.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
+    compare(arguments).map(drop)
+}
+
+pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     let choice = &arguments.choice;
     let rows = cells::rows(&ROWS, |row| row.name, &choice.rows)?;
     if !(0.0..=1.0).contains(&arguments.warm_up) {
@@ -44,8 +49,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         report_cell(arguments, row, seed, outcome);
         Ok(outcome.loss)
     })?;
-    print(arguments, &losses);
-    Ok(())
+    Ok(print(arguments, &losses))
 }
 
 fn report_cell(arguments: &Arguments, row: &Row, seed: u64, outcome: Outcome) {
@@ -58,35 +62,43 @@ fn report_cell(arguments: &Arguments, row: &Row, seed: u64, outcome: Outcome) {
 
 /// Prints the rows, and how many are within the tolerance of their reference and within twice the
 /// tolerance.
-fn print(arguments: &Arguments, rows: &[(&Row, Vec<f64>)]) {
-    let (mut cells, mut one, mut two) = (0, 0, 0);
+fn print(arguments: &Arguments, rows: &[(&Row, Vec<f64>)]) -> Bounds {
+    let (mut bounds, mut two) = (Bounds::default(), 0);
     if !arguments.choice.json {
         say!("{:<22} {:>7}  {:<24} {:>9} {:>9}", "row", "mean", "seeds", "reference", "distance");
     }
     for (row, losses) in rows {
         let mean = cells::mean(losses.iter().copied());
         let distance = row.reference_mean().map(|reference| mean - reference);
-        if let Some(distance) = distance {
-            cells += 1;
-            one += u32::from(distance.abs() <= REQUIRED);
-            two += u32::from(distance.abs() <= 2.0 * REQUIRED);
+        if let Some(reference) = row.reference_mean() {
+            bounds.near(row.name, mean, reference, REQUIRED);
+            two += u32::from((mean - reference).abs() <= 2.0 * REQUIRED);
         }
         print_row(arguments.choice.json, row, mean, losses, distance);
     }
+    let (cells, one) = (bounds.compared(), bounds.met());
     for (row, losses) in rows {
-        print_pair(arguments, row, losses, rows);
+        print_pair(arguments, row, losses, rows, &mut bounds);
     }
     say!(
         "{}",
         json!({"table": "streaming-diloco-learning", "cells": cells, "within_one": one, "within_two": two})
     );
+    bounds
 }
 
 /// Prints the loss that 4-bit quantization adds relative to f32, if both rows were run.
-fn print_pair(arguments: &Arguments, row: &Row, losses: &[f64], rows: &[(&Row, Vec<f64>)]) {
+fn print_pair(
+    arguments: &Arguments,
+    row: &Row,
+    losses: &[f64],
+    rows: &[(&Row, Vec<f64>)],
+    bounds: &mut Bounds,
+) {
     let Some(exact) = row.name.strip_suffix("-e3m0").map(|stem| format!("{stem}-f32")) else { return };
     let Some((exact, beside)) = rows.iter().find(|(row, _)| row.name == exact) else { return };
     let mean = cells::mean(losses.iter().zip(beside).map(|(loss, beside)| loss - beside));
+    bounds.near(&format!("{} relative to {}", row.name, exact.name), mean, 0.0, REQUIRED);
     match arguments.choice.json {
         true => {
             say!("{}", json!({"event": "codec", "row": row.name, "beside": exact.name, "mean": mean}))

@@ -8,6 +8,7 @@ use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::quantity;
 use serde_json::json;
 
+use super::bounds::Bounds;
 use super::cells::{self, Choice};
 use super::frontier;
 use super::results::{Results, Run};
@@ -63,6 +64,10 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
 /// Like [`run`]. With `tune`, every row is tried with several outer learning rates.
 #[doc(hidden)]
 pub fn run_with(arguments: &Arguments, tune: bool) -> Result<(), CommandError> {
+    compare(arguments, tune).map(drop)
+}
+
+pub(super) fn compare(arguments: &Arguments, tune: bool) -> Result<Bounds, CommandError> {
     if arguments.tokens == 0 {
         return Err(CommandError::Usage("--tokens must be at least 1".into()));
     }
@@ -172,6 +177,30 @@ fn best(model: &str, row: &Row, results: &[(Cell, Vec<Outcome>)]) -> Result<Opti
     Ok(Some(Best { rate, outer, losses, mean, bits, per_token, factor: synchronous / per_token }))
 }
 
+/// The results in docs/benchmarks.md: the row, its loss, the tolerance of that loss, and its bytes per token.
+const PUBLISHED: [(&str, f64, f64, f64); 15] = [
+    ("synchronous-adamw", 1.860, THREE_SEEDS, 4345.0),
+    ("synchronous-muon", 1.627, THREE_SEEDS, 4345.0),
+    ("tern-loco-h5", 1.658, THREE_SEEDS, 17.8),
+    ("tern-loco-thin-h15", 1.776, THREE_SEEDS, 2.05),
+    ("streaming-h15", 2.006, THREE_SEEDS, 36.8),
+    ("muloco-h15", 1.738, THREE_SEEDS, 18.0),
+    ("muloco-h5-tuned", 1.672, THREE_SEEDS, 54.0),
+    ("co2-h15", 2.266, THREE_SEEDS, 37.3),
+    ("co2-h15-f32", 2.264, THREE_SEEDS, 290.0),
+    ("sparse-loco-h15", 2.233, THREE_SEEDS, 2.12),
+    ("ef21-h8", 3.354, ONE_SEED, 20.1),
+    ("streaming-h15-muon", 1.711, ONE_SEED, 36.8),
+    ("muloco-h15-inner", 1.722, ONE_SEED, 18.0),
+    ("co2-h15-muon", 1.900, ONE_SEED, 37.3),
+    ("sparse-loco-h15-muon", 1.907, ONE_SEED, 2.12),
+];
+/// The tolerance of a published loss that is a mean of three seeds, and of one that has one seed.
+const THREE_SEEDS: f64 = 0.03;
+const ONE_SEED: f64 = ALLOWED;
+/// The allowed relative difference from the published bytes per token.
+const BYTES_TOLERANCE: f64 = 0.02;
+
 /// A requirement on one row's loss relative to another's.
 struct Check {
     name: &'static str,
@@ -194,10 +223,15 @@ const CHECKS: [Check; 4] = [
 
 impl Check {
     /// Prints the check if both rows were run.
-    fn print(&self, as_json: bool, means: &BTreeMap<&str, f64>) {
+    fn print(&self, as_json: bool, means: &BTreeMap<&str, f64>, bounds: &mut Bounds) {
         let (Some(found), Some(other)) = (means.get(self.row), means.get(self.beside)) else { return };
         let most = self.share.map_or(other - self.lower, |share| share * other);
         let holds = *found <= most;
+        let Check { row, beside, .. } = self;
+        bounds.require(
+            holds,
+            format_args!("{row}: loss {found:.3} is above the {most:.3} that {beside} allows"),
+        );
         if as_json {
             let line = json!({"event": "check", "check": self.name, "row": self.row, "beside": self.beside,
                 "loss": found, "most": most, "holds": holds});
@@ -218,7 +252,7 @@ fn print(
     rows: &[&Row],
     results: &[(Cell, Vec<Outcome>)],
     figure: Option<OutputFile>,
-) -> Result<(), CommandError> {
+) -> Result<Bounds, CommandError> {
     let title = format!("{}, {PEERS} peers, {} tokens in total", arguments.model, arguments.tokens);
     // The references and checks apply only to the default task.
     let is_usual = arguments.model == "gpt:tiny" && arguments.data.is_none();
@@ -238,25 +272,37 @@ fn print(
         );
     }
     let (mut referenced, mut reached, mut means) = (0, 0, BTreeMap::new());
-    let mut points = Vec::new();
+    let (mut points, mut bounds) = (Vec::new(), Bounds::default());
     for row in rows {
         let row = &Row { reference: row.reference.filter(|_| is_usual), ..**row };
         let Some(best) = best(&arguments.model, row, results)? else {
             continue;
         };
         if let Some(reference) = row.reference {
+            let (loss, most) = (best.mean, reference + ALLOWED);
             referenced += 1;
-            reached += u32::from(best.mean <= reference + ALLOWED);
+            reached += u32::from(loss <= most);
+            bounds.require(loss <= most, format_args!("{}: loss {loss:.3} is above {most:.3}", row.name));
+        }
+        if let Some(&(name, loss, tolerance, bytes)) =
+            PUBLISHED.iter().find(|(name, ..)| is_usual && *name == row.name)
+        {
+            bounds.near(&format!("{name}, loss"), best.mean, loss, tolerance);
+            bounds.near(&format!("{name}, bytes per token"), best.per_token, bytes, BYTES_TOLERANCE * bytes);
         }
         means.insert(row.name, best.mean);
         points.push((row.name, (best.per_token, best.mean)));
         print_row(arguments.choice.json, row, &best);
     }
-    CHECKS.iter().filter(|_| is_usual).for_each(|check| check.print(arguments.choice.json, &means));
+    CHECKS
+        .iter()
+        .filter(|_| is_usual)
+        .for_each(|check| check.print(arguments.choice.json, &means, &mut bounds));
     say!("{}", json!({"table": "methods", "cells": referenced, "reached": reached}));
-    let Some((path, figure)) = arguments.figure.as_ref().zip(figure) else { return Ok(()) };
+    let Some((path, figure)) = arguments.figure.as_ref().zip(figure) else { return Ok(bounds) };
     let svg = frontier::svg(&title, &points).map_err(|error| failed(path, &*error))?;
-    figure.write(svg.as_bytes()).map_err(|error| failed(path, &error))
+    figure.write(svg.as_bytes()).map_err(|error| failed(path, &error))?;
+    Ok(bounds)
 }
 
 fn print_row(as_json: bool, row: &Row, best: &Best) {

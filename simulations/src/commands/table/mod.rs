@@ -1,5 +1,6 @@
 //! `driftless-sim table`: reproduces tables from papers.
 
+mod bounds;
 mod cells;
 pub mod chaos;
 pub mod digits;
@@ -26,7 +27,7 @@ pub enum Table {
         after_help = "Example:\n  driftless-sim table streaming-diloco-4 --bits 13.25 --few-bits 3.45\n\nEach cell is \
          the lowest of 50 log-spaced bandwidths from 0.1 to 1000 Gbit/s that reaches the utilization. The \
          last line is {\"table\",\"cells\",\"within_one\",\"within_two\"}: the number of cells, and how \
-         many are within one or two grid steps of the paper's value."
+         many are within one or two grid steps of the paper's value. --check requires two."
     )]
     Utilization(utilization::Arguments),
     /// Total traffic of a training run, compared with data parallelism
@@ -41,7 +42,8 @@ pub enum Table {
         after_help = "Example:\n  driftless-sim table streaming-diloco-learning --rows streaming-4-h15-e3m0 --seeds \
          1\n\nThe last line is {\"table\",\"cells\",\"within_one\",\"within_two\"}: the number of rows \
          that have a reference, and how many have a mean within 0.03 and within 0.06 nats per byte of it. \
-         The whole table has 33 runs and takes about an hour and a half on one core."
+         The whole table has 33 runs and takes about an hour and a half on one core. --check requires 0.03, also \
+         between 4-bit and f32 updates."
     )]
     Learning(learning::Arguments),
     /// Loss and bytes sent for all methods on one task
@@ -50,8 +52,9 @@ pub enum Table {
         after_help = "Example:\n  driftless-sim table methods --rows muloco-h15,streaming-h15 --seeds 1\n\nWithout \
              --grid, each row runs at its best known learning rate. The last line is \
              {\"table\",\"cells\",\"reached\"}: the number of rows that have a reference, and how many \
-             are at most 0.07 nats per byte above it. The whole table has 60 runs and takes about an hour \
-             and a half on one core."
+             are at most 0.07 nats per byte above it. The whole table has 72 runs and takes about two hours \
+             on one core. --check also requires the printed comparisons between rows, and the losses and \
+             bytes of docs/benchmarks.md. Another --model or --data has no bounds."
     )]
     Methods(methods::Arguments),
     /// CO2 and error feedback on handwritten digits
@@ -82,7 +85,9 @@ pub enum Table {
     #[command(
         after_help = "Example:\n  driftless-sim table federated --rows dir-normal --seeds 1,2,3,4,5\n\nThe last \
              line is {\"table\",\"cells\",\"reached\"}: the number of time ratios and accuracies that \
-             have a bound, and how many meet it."
+             have a bound from the independent reference, and how many meet it. Some do not, because results \
+             depend strongly on the seed. --check instead requires the results in docs/benchmarks.md, and \
+             needs their --seeds 1,2,3,4,5,6,7,8,9,10."
     )]
     Federated(federated::Arguments),
     /// FedHyper's adaptive learning rates, in synchronous rounds and with FedCompass
@@ -99,7 +104,7 @@ pub enum Table {
         after_help = "Example:\n  driftless-sim table chaos --peers 8,64 --minutes 15\n\nThe last line is \
              {\"table\",\"cells\",\"reached\",\"goal\"}: the number of rows with 15 minutes between \
              failures (MTBF), and how many of them count at least 91% of the tokens of a run without \
-             failures."
+             failures. --check also requires 97% with 60 minutes, and 75% with 5."
     )]
     Chaos(chaos::Arguments),
 }
@@ -109,19 +114,33 @@ pub enum Table {
 /// # Errors
 /// A row is unknown, an argument is out of range, or a run failed.
 pub fn run(table: &Table) -> Result<(), CommandError> {
-    match table {
-        Table::Utilization(arguments) => utilization::run(arguments),
-        Table::Traffic(arguments) => {
-            traffic::run(arguments);
-            Ok(())
-        }
-        Table::Learning(arguments) => learning::run(arguments),
-        Table::Methods(arguments) => methods::run(arguments),
-        Table::Digits(arguments) => digits::run(arguments),
-        Table::OneByte(arguments) => one_byte::run(arguments),
-        Table::Ef21(arguments) => ef21::run(arguments),
-        Table::Federated(arguments) => federated::run(arguments),
-        Table::Fedhyper(arguments) => fedhyper::run(arguments),
-        Table::Chaos(arguments) => chaos::run(arguments),
-    }
+    run_with(table, Options::default())
+}
+
+/// Further options of `table`, for which the public [`Table`] has no fields.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Options {
+    /// Fail if a result misses its bound.
+    pub check: bool,
+    /// Try every row of `methods` with several outer learning rates.
+    pub tune: bool,
+}
+
+/// Like [`run`], with further options.
+#[doc(hidden)]
+pub fn run_with(table: &Table, options: Options) -> Result<(), CommandError> {
+    let bounds = match table {
+        Table::Utilization(arguments) => utilization::compare(arguments)?,
+        Table::Traffic(arguments) => traffic::compare(arguments),
+        Table::Learning(arguments) => learning::compare(arguments)?,
+        Table::Methods(arguments) => methods::compare(arguments, options.tune)?,
+        Table::Digits(arguments) => digits::compare(arguments)?,
+        Table::OneByte(arguments) => one_byte::compare(arguments)?,
+        Table::Ef21(arguments) => ef21::compare(arguments)?,
+        Table::Federated(arguments) => federated::compare(arguments)?,
+        Table::Fedhyper(arguments) => fedhyper::compare(arguments)?,
+        Table::Chaos(arguments) => chaos::compare(arguments)?,
+    };
+    if options.check { bounds.check() } else { Ok(()) }
 }

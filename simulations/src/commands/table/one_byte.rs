@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::bounds::Bounds;
 use super::cells::{self, Choice};
 use crate::commands::CommandError;
 use crate::table::Progress;
@@ -23,6 +24,10 @@ pub struct Arguments {
 /// # Errors
 /// An unknown row, or a run that failed.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
+    compare(arguments).map(drop)
+}
+
+pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     let choice = &arguments.choice;
     let rows = cells::rows(&ROWS, |row| row.name, &choice.rows)?;
     let rates = if arguments.grid { usize::MAX } else { 1 };
@@ -36,7 +41,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     if !choice.json {
         say!("row              lr  accuracy    loss   reference");
     }
-    let (mut cells, mut reached) = (0, 0);
+    let mut bounds = Bounds::default();
     for row in rows {
         let mut best: f64 = 0.0;
         for ((_, rate), found) in outcomes.iter().filter(|((of, _), _)| of.name == row.name) {
@@ -53,9 +58,10 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
                 say!("{:<12}{rate:>7}{accuracy:>10.3}{loss:>8.3}   {reference}", row.name);
             }
         }
-        cells += u32::from(row.least.is_some());
-        reached += u32::from(row.least.is_some_and(|least| best >= least));
+        if let Some(least) = row.least {
+            bounds.require(best >= least, format_args!("{}: accuracy {best:.3} is below {least}", row.name));
+        }
     }
-    say!("{}", json!({"table": "one-byte", "cells": cells, "reached": reached}));
-    Ok(())
+    say!("{}", json!({"table": "one-byte", "cells": bounds.compared(), "reached": bounds.met()}));
+    Ok(bounds)
 }

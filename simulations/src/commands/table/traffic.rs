@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::bounds::Bounds;
 use crate::table::traffic::ROWS;
 
 /// Arguments of `table streaming-diloco-traffic`.
@@ -14,6 +15,10 @@ pub struct Arguments {
 
 /// Computes the table and prints it beside the paper's.
 pub fn run(arguments: &Arguments) {
+    compare(arguments);
+}
+
+pub(super) fn compare(arguments: &Arguments) -> Bounds {
     if !arguments.json {
         say!(
             "total traffic in units of 2^40 (paper, ours) for a model with 1.27e9 parameters, and one \
@@ -28,12 +33,12 @@ pub fn run(arguments: &Arguments) {
             "blobs"
         );
     }
-    let mut near = 0;
+    let mut bounds = Bounds::default();
     for row in &ROWS {
         let (ours, gigabytes) = (row.ours(), row.blobs() / 1e9);
         let ratio = ours.0 / ours.1;
-        near += usize::from((ours.0 - row.paper.0).abs() < 0.005);
-        near += usize::from((ours.1 - row.paper.1).abs() < 0.000_05);
+        bounds.near(&format!("data parallel, {} tokens", row.tokens), ours.0, row.paper.0, 0.005);
+        bounds.near(&format!("Streaming DiLoCo, {} tokens", row.tokens), ours.1, row.paper.1, 0.000_05);
         if arguments.json {
             say!(
                 "{}",
@@ -52,6 +57,9 @@ pub fn run(arguments: &Arguments) {
             );
         }
     }
-    let cells = 2 * ROWS.len();
-    say!("{}", json!({"table": "streaming-diloco-traffic", "cells": cells, "equal": near}));
+    say!(
+        "{}",
+        json!({"table": "streaming-diloco-traffic", "cells": bounds.compared(), "equal": bounds.met()})
+    );
+    bounds
 }

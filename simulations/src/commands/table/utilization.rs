@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::bounds::Bounds;
 use crate::commands::CommandError;
 use crate::table::utilization::{Bits, Cell, ROWS, Row, TARGETS};
 
@@ -24,6 +25,10 @@ pub struct Arguments {
 /// # Errors
 /// A number of bits is out of range.
 pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
+    compare(arguments).map(drop)
+}
+
+pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     let bits = Bits { full: arguments.bits, few: arguments.few_bits };
     if ![bits.full, bits.few].iter().all(|bits| (0.01..=64.0).contains(bits)) {
         return Err(CommandError::Usage("--bits and --few-bits must be 0.01 to 64".into()));
@@ -35,22 +40,31 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
         );
         say!("{:<6}{:<18}{}", "size", "method", targets.concat());
     }
-    let mut all = Vec::new();
+    let (mut all, mut bounds) = (Vec::new(), Bounds::default());
     for row in &ROWS {
         let cells = row.cells(bits);
         print(arguments.json, row, &cells);
+        for (target, cell) in TARGETS.iter().zip(&cells) {
+            let name = format!("{} {} at {:.0}%", row.size.name, row.exchange.name(), 100.0 * target);
+            let (ours, paper) = (cell.ours.unwrap_or(f64::INFINITY), cell.paper);
+            bounds.require(
+                is_within(cell, 2),
+                format_args!("{name}: {ours:.1} Gbit/s against the paper's {paper}"),
+            );
+        }
         all.extend(cells);
     }
-    let within = |points| {
-        let near = |cell: &&Cell| cell.distance.is_some_and(|distance| distance.unsigned_abs() <= points);
-        all.iter().filter(near).count()
-    };
-    let (one, two) = (within(1), within(2));
+    let [one, two] = [1, 2].map(|steps| all.iter().filter(|cell| is_within(cell, steps)).count());
     say!(
         "{}",
         json!({"table": "streaming-diloco-4", "cells": all.len(), "within_one": one, "within_two": two})
     );
-    Ok(())
+    Ok(bounds)
+}
+
+/// Whether a cell is within this many grid steps of the paper's value.
+fn is_within(cell: &Cell, steps: u64) -> bool {
+    cell.distance.is_some_and(|distance| distance.unsigned_abs() <= steps)
 }
 
 fn print(as_json: bool, row: &Row, cells: &[Cell]) {
