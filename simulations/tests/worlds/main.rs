@@ -27,6 +27,7 @@ mod full_disks; // and drivers that wait for space
 mod honest_work; // no step is contributed twice
 mod invariants; // writes, progress, bounds
 mod joining; // late joiners, followers, laggards, stewards
+mod learning; // losses beside what the data allows
 mod liars; // an equivocator
 mod masked; // sums of what nobody can read
 mod measurements; // durations, traces, lies about values, and what a summary says
