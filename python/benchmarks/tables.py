@@ -130,6 +130,7 @@ def main() -> None:
     parser.add_argument("--seeds", type=int, default=5)
     parser.add_argument("--delay", type=float, default=0, help="the seconds until the other sites join")
     parser.add_argument("--hold-out", action="store_true", help="Opacus too leaves out a tenth of each site's rows")
+    parser.add_argument("--at-least", type=float, default=0, help="fail if a setting's mean accuracy is lower")
     args = parser.parse_args()
     warnings.simplefilter("ignore")
     torch.set_num_threads(1)
@@ -145,14 +146,19 @@ def main() -> None:
         for draw in range(100)
     ]
     print(f"pooled without a random tenth: {np.mean(draws):.3f}, standard deviation {np.std(draws):.3f}", flush=True)
+    missed = []
     for setting in args.settings:
         latest, best = np.transpose([federated(*split, setting, args.delay) for split in splits])
         print(f"{setting}: {latest.mean():.3f} of {latest.round(3)}; with --best {best.mean():.3f}", flush=True)
+        if latest.mean() < args.at_least:
+            missed.append(setting)
     if args.hold_out:
         splits = [([site.sample(frac=0.9, random_state=0) for site in sites], test) for sites, test in splits]
     if "epsilon-8" in args.settings:
         for rate in (0.25, 0.5, 1.0, 2.0):
             print(f"Opacus, learning rate {rate}: {statistics.mean(opacus(*split, rate) for split in splits):.3f}")
+    if missed:
+        raise SystemExit(f"the accuracy is below {args.at_least} with {' and '.join(missed)}")
 
 
 if __name__ == "__main__":

@@ -1,0 +1,292 @@
+"""Runs the checks that take too long for ./test, with a release build. Each part compares its results with bounds."""
+
+import argparse
+import json
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+import time
+import traceback
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+ROOT = Path(__file__).resolve().parent.parent
+TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
+# Each part's files are in a folder of its name, which is also its working directory.
+RESULTS = TARGET / "long"
+PYTHON = TARGET / "python/bin"
+HEART_DISEASE = "DRIFTLESS_HEART_DISEASE"
+
+# The expected values below are those of docs/benchmarks.md. A loss may exceed them by this many nats.
+LOSS_TOLERANCE = 0.03
+
+# A check yields a description of each of its failures.
+Failures = Iterator[str]
+
+
+def run(words: str, *more: str | Path, folder: Path | None = None) -> Failures:
+    """Runs a program that checks its own bounds."""
+    command = [*words.split(), *map(str, more)]
+    print("$", shlex.join(command), flush=True)
+    if code := subprocess.run(command, cwd=folder).returncode:
+        yield f"{shlex.join(command)}: exit code {code}"
+
+
+def results(words: str, *more: str | Path) -> list[Any]:
+    """The JSON lines of a program, which must succeed."""
+    command = [*words.split(), *map(str, more), "--json"]
+    print("$", shlex.join(command), flush=True)
+    return [json.loads(line) for line in subprocess.check_output(command).splitlines()]
+
+
+def within(name: str, value: float, least: float, most: float) -> Failures:
+    line = f"{name}: {value:.4g}, expected {least:.4g} to {most:.4g}"
+    print(line, flush=True)
+    if not least <= value <= most:
+        yield line
+
+
+def sweep(file: str, *values: str, out: str = "sweep") -> list[Any]:
+    varied = (f"--vary={value}" for value in values)
+    return results("driftless-sim sweep", ROOT / "simulations" / file, *varied, f"--out={out}")
+
+
+def encoded_mean() -> Failures:
+    # The losses with the exact and the encoded mean, by the number of contributors beside four voters.
+    published = {
+        "tern-loco": {0: (2.329, 2.329), 12: (2.291, 2.284), 60: (2.280, 2.268)},
+        "tern-loco-thin": {0: (2.439, 2.440), 12: (2.459, 2.455), 60: (2.452, 2.454)},
+    }
+    losses = {
+        tuple(one["values"][field] for field in ("method", "peers.1.count", "aggregation")): one["validation_loss"]
+        for one in sweep("studies/encoded-mean.toml")
+    }
+    for method, sizes in published.items():
+        for count, expected in sizes.items():
+            name = f"{method} with {4 + count} peers"
+            exact, encoded = (losses[method, str(count), mean] for mean in ("mean", "encoded-mean"))
+            yield from within(f"{name}, loss with the exact mean", exact, 0, expected[0] + LOSS_TOLERANCE)
+            most = min(expected[1], exact) + LOSS_TOLERANCE
+            yield from within(f"{name}, loss with the encoded mean", encoded, 0, most)
+
+
+def four_liars() -> Failures:
+    """The simulator itself fails a run in which an honest peer is banned."""
+    for number, one in enumerate(sweep("studies/four-liars.toml")):
+        events = map(json.loads, Path(f"sweep/{number:04}/events.jsonl").read_text().splitlines())
+        bans = [event for event in events if event["peer"] == 0 and " was banned " in event.get("text", "")]
+        yield from within(f"banned liars with {one['values']}", len(bans), 4, 4)
+
+
+def billion(peers: int, least: float, *values: str) -> Failures:
+    (one,) = sweep(f"scenarios/billion-{peers}.toml", "seed=1", *values)
+    yield from within("counted share", one["counted_share"], least, 1)
+
+
+def time_to_loss() -> Failures:
+    def loss(peers: int, minutes: int) -> float:
+        values = ("aggregation=encoded-mean", f"peers.1.count={peers - 4}", f"duration={minutes}min")
+        (one,) = sweep("studies/time-to-loss.toml", *values, out=f"{peers}-peers-{minutes}-minutes")
+        return float(one["validation_loss"])
+
+    target = 2.11
+    for peers, minutes in ((16, 25), (4, 40)):
+        name = f"loss of {peers} peers after {minutes} minutes"
+        yield from within(name, loss(peers, minutes), target - LOSS_TOLERANCE, target + LOSS_TOLERANCE)
+
+
+def planner() -> Failures:
+    plan = results("driftless plan --model gpt:tiny --method tern-loco --peers 4")[0]
+    sent = 4 * plan["roles"]["voter"]["to_budget"]["sent"] / plan["tokens"]
+    yield from within("planned bytes per token of four peers", sent, 55, 57)
+
+    # Training this model takes 12 minutes a step, so only its plan is checked: the measured peak was 7.2 GB, and the
+    # plan 7.7 GB.
+    llama_8b = {
+        "model_type": "llama",
+        "hidden_size": 4096,
+        "intermediate_size": 14336,
+        "num_hidden_layers": 32,
+        "num_attention_heads": 32,
+        "num_key_value_heads": 8,
+        "vocab_size": 128256,
+        "max_position_embeddings": 131072,
+        "rms_norm_eps": 1e-5,
+        "rope_theta": 500000.0,
+        "tie_word_embeddings": False,
+    }
+    Path("config.json").write_text(json.dumps(llama_8b))
+    plan = results("driftless plan --from . --lora --base-bits 4 --batch 1 --peers 1 --threads 2")[0]
+    memory = plan["roles"]["voter"]["memory"]["total"] / 1e9
+    yield from within("planned GB for 8 billion parameters in 4 bits", memory, 7.2, 1.05 * 7.7)
+
+
+def fine_tuning() -> Failures:
+    """The peak may be a tenth above the published one. A short period includes an exchange of every fragment."""
+    script, text = ROOT / "python/benchmarks/memory.py", ROOT / "compute/data/tinyshakespeare.txt"
+    common = ["--from=distilbert/distilgpt2", f"--data={text}", "--batch=4", "--context=64", "--threads=2"]
+    # With so short a period, the plan for the whole session needs more disk than many machines have.
+    common += ["--steps=12", "--period=10", "--force"]
+    for options, gigabytes in (([], 2.9), (["--lora=16"], 0.55)):
+        yield from run("python3", script, f"--at-most={1.1 * gigabytes:.3f}", *common, *options)
+
+
+def install(*more: str) -> None:
+    subprocess.run([sys.executable, "-m", "venv", PYTHON.parent], check=True)
+    requirements = ROOT / "python/requirements-test.txt"
+    subprocess.run([PYTHON / "pip", "install", "--quiet", "-r", requirements, *more], check=True)
+
+
+def hospitals() -> Failures:
+    """The bound is three standard deviations of a mean below the published 0.79, and above every hospital alone."""
+    install("opacus", "pandas", "scikit-learn")
+    script, data = ROOT / "python/benchmarks/tables.py", ROOT / os.environ[HEART_DISEASE]
+    yield from run("python3", script, data, "defaults", "epsilon-8", "--at-least=0.775")
+
+
+def python_examples() -> Failures:
+    install()
+    yield from run("pytest -m long", folder=ROOT)
+
+
+def dashboard() -> Failures:
+    folder = ROOT / "tests/browser"
+    subprocess.run(["npm", "install", "--no-package-lock"], cwd=folder, check=True)
+    yield from run("node --test dashboard.test.js", folder=folder)
+
+
+@dataclass(frozen=True)
+class Part:
+    about: str
+    check: Callable[[], Failures]
+    needs: str = ""
+
+
+def table(name: str, about: str, *options: str) -> dict[str, Part]:
+    return {name: Part(about, lambda: run(f"driftless-sim table {name} --check", *options))}
+
+
+PARTS = {
+    "search": Part("20,000 random simulations", lambda: run("driftless-sim search --seeds 20000")),
+    "torture": Part(
+        "50 kills of real processes", lambda: run("driftless-measure torture --seed 7 --kills 40 --double-kills 10")
+    ),
+    "crowd": Part("24 processes with an encoded mean", lambda: run("driftless-measure crowd"), "root ip tc"),
+    "stalls": Part("a member that does not deliver", lambda: run("driftless-measure stalls"), "root ip tc nft"),
+    "limits": Part("a member's bandwidth, CPU and disk", lambda: run("driftless-measure limits"), "root ip"),
+    "python": Part("the slower Python examples", python_examples),
+    "dashboard": Part("the dashboard in a browser", dashboard, "npm node chromium promtool"),
+    "planner": Part("planned bytes per token, and memory of an 8B model", planner),
+    "fine-tuning": Part("memory to fine-tune distilgpt2, which it downloads", fine_tuning),
+    "hospitals": Part("accuracy on the heart disease data", hospitals, HEART_DISEASE),
+    "encoded-mean": Part("loss with the exact and the encoded mean", encoded_mean),
+    "four-liars": Part("every liar is banned, and no honest peer", four_liars),
+    "time-to-loss": Part("16 and 4 peers on capped links", time_to_loss),
+    # The published shares are rounded, and vary by a point between seeds, and more with failures.
+    "billion-8": Part("counted share of 8 peers", lambda: billion(8, 0.965)),
+    "billion-64": Part("counted share of 64 peers", lambda: billion(64, 0.935)),
+    "billion-64-failures": Part(
+        "the same with a failure per peer and hour",
+        lambda: billion(64, 0.80, "peers.0.fails-every=1h", "peers.1.fails-every=1h"),
+    ),
+    "billion-256": Part("counted share of 256 peers", lambda: billion(256, 0.935)),
+    **table("streaming-diloco-traffic", "Streaming DiLoCo's total traffic"),
+    **table("streaming-diloco-4", "Streaming DiLoCo's Table 4"),
+    **table("digits", "CO2 and error feedback"),
+    **table("one-byte", "zeroth-order methods"),
+    **table("ef21", "EF21's step sizes"),
+    **table("federated", "FedCompass and its baselines", "--seeds=1,2,3,4,5,6,7,8,9,10"),
+    **table("fedhyper", "FedHyper's learning rates"),
+    **table("chaos", "goodput under failures"),
+    **table("methods", "loss and bytes of every method"),
+    **table("streaming-diloco-learning", "Streaming DiLoCo's loss"),
+}
+
+REMEDIES = {
+    "root": "network namespaces are created with root's privileges",
+    "ip": "for example: apt-get install iproute2",
+    "tc": "for example: apt-get install iproute2",
+    "nft": "for example: apt-get install nftables",
+    "npm": "install Node.js 20 or later",
+    "node": "install Node.js 20 or later",
+    "chromium": "for example: apt-get install chromium",
+    "promtool": "for example: apt-get install prometheus",
+    HEART_DISEASE: "set this variable to a folder with processed.*.data from https://doi.org/10.24432/C52P4X",
+}
+
+
+def is_met(need: str) -> bool:
+    if need == "root":
+        # In a container, root may lack this privilege.
+        return subprocess.run("unshare --net true", shell=True, capture_output=True).returncode == 0
+    if need == HEART_DISEASE:
+        return need in os.environ and (ROOT / os.environ[need] / "processed.cleveland.data").is_file()
+    return shutil.which(need) is not None
+
+
+def run_part(name: str) -> list[str]:
+    print(f"\n== {name}: {PARTS[name].about}", flush=True)
+    # A sweep would reuse the results of an earlier build.
+    shutil.rmtree(RESULTS / name, ignore_errors=True)
+    (RESULTS / name).mkdir(parents=True)
+    os.chdir(RESULTS / name)
+    failures: list[str] = []
+    try:
+        failures.extend(PARTS[name].check())
+    except Exception as error:
+        traceback.print_exc()
+        failures.append(f"{type(error).__name__}: {error}")
+    return failures
+
+
+def run_parts(names: list[str]) -> bool:
+    """Runs every part, also after a failure, and prints a summary, also after Ctrl-C."""
+    summary, failed = [], 0
+    try:
+        for name in names:
+            begun = time.monotonic()
+            failures = run_part(name)
+            failed += bool(failures)
+            summary.append(
+                f"{'FAILED' if failures else 'passed'}  {name:<26}{(time.monotonic() - begun) / 60:6.1f} min"
+            )
+            summary.extend(f"        {failure}" for failure in failures)
+    finally:
+        print("", *summary, sep="\n")
+    print(f"{len(names) - failed} of {len(names)} parts passed")
+    return failed == 0
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="./test long", description=__doc__)
+    parser.add_argument("parts", nargs="*", metavar="PART", help="the parts to run [default: all]")
+    parser.add_argument("--skip", nargs="+", default=[], metavar="PART", help="leave these parts out")
+    parser.add_argument("--list", action="store_true", help="print the parts and their needs")
+    args = parser.parse_args()
+    if unknown := [name for name in args.parts + args.skip if name not in PARTS]:
+        parser.error(f"unknown part {unknown[0]}: use one of {', '.join(PARTS)}")
+    names = [name for name in args.parts or PARTS if name not in args.skip]
+    if args.list:
+        for name in names:
+            needs = ", ".join(PARTS[name].needs.split())
+            print(f"{name:<27}{PARTS[name].about}{needs and f' (needs {needs})'}")
+        return
+    unmet = [(name, need) for name in names for need in PARTS[name].needs.split() if not is_met(need)]
+    if unmet:
+        lines = [f"test: {name} needs {need}: {REMEDIES[need]}" for name, need in unmet]
+        skipped = " ".join(dict.fromkeys(name for name, _ in unmet))
+        sys.exit("\n".join([*lines, f"test: to run the other parts, add --skip {skipped}"]))
+
+    if subprocess.run(["cargo", "build", "--release", "--workspace"], cwd=ROOT).returncode:
+        sys.exit("test: the release build failed")
+    os.environ["PATH"] = os.pathsep.join([str(TARGET / "release"), str(PYTHON), os.environ["PATH"]])
+    os.environ["DRIFTLESS_IS_BUILT"] = "1"
+    sys.exit(0 if run_parts(names) else 1)
+
+
+if __name__ == "__main__":
+    main()
