@@ -7,6 +7,7 @@ use crate::creation::successor::SuccessionError;
 use crate::daemon::local_socket::AskError;
 use crate::daemon::settings::ConfigError;
 use crate::offline::OfflineError;
+use crate::privacy::PrivacyError;
 use crate::session::node::NodeError;
 use crate::store::StoreError;
 
@@ -86,5 +87,16 @@ impl CommandError {
             ) => ExitCode::from(2),
             _ => ExitCode::FAILURE,
         }
+    }
+}
+
+/// Privacy flags that cannot be honored are a usage error.
+pub(crate) fn no_privacy(error: PrivacyError) -> CommandError {
+    match error {
+        PrivacyError::Field { .. }
+        | PrivacyError::Begun(_)
+        | PrivacyError::Method
+        | PrivacyError::Unit(_) => CommandError::Usage(error.to_string()),
+        _ => CommandError::Failed(error.to_string()),
     }
 }

@@ -5,6 +5,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | [`cli`] | the commands, and their `--json` events in [`cli::report`] |
+//! | [`daemon`] | runs a data folder's sessions with limits, the dashboard and the local socket |
 //! | [`session`] | a node's identity and sockets, and the driver of each session |
 //! | [`founding`] | builds the manifest of a new session |
 //! | [`engine`] | training, on a thread of its own |
@@ -23,11 +24,8 @@
 //! Run a command in this process. This one estimates what a session would cost:
 //!
 //! ```
-//! use clap::Parser;
-//! use driftless::cli::{self, Arguments};
-//!
-//! let arguments = Arguments::try_parse_from(["driftless", "plan", "--model", "gpt:tiny", "--peers", "4"])?;
-//! let code = tokio::runtime::Runtime::new()?.block_on(cli::run(arguments));
+//! let plan = driftless::cli::run_args(["driftless", "plan", "--model", "gpt:tiny", "--peers", "4"]);
+//! let code = tokio::runtime::Runtime::new()?.block_on(plan);
 //! assert_eq!(code, std::process::ExitCode::SUCCESS);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
@@ -37,6 +35,7 @@ mod creation;
 pub mod daemon;
 pub mod engine;
 mod error;
+mod files;
 pub mod founding;
 mod inference;
 pub mod offline;

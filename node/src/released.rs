@@ -42,8 +42,8 @@ pub mod args {
     pub use crate::cli::commands::verify::VerifyArguments;
     pub use crate::cli::demo::DemoArguments;
     pub use crate::cli::kept::PrivacyArguments;
+    pub use crate::cli::settings::NetworkArguments;
     pub use crate::cli::{Arguments, Command};
-    pub use crate::daemon::settings::NetworkArguments;
 }
 
 #[doc(hidden)]

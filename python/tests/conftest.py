@@ -12,6 +12,11 @@ torch.set_num_threads(1)
 os.environ["OMP_NUM_THREADS"] = "1"
 
 
+@pytest.fixture(autouse=True)
+def seeded():
+    torch.manual_seed(0)
+
+
 @pytest.fixture
 def folders(tmp_path):
     """Three data folders. Their nodes listen on loopback only and leave the router alone."""

@@ -30,7 +30,7 @@ def linear():
 
 
 def create(folder, model, optimizer, **options):
-    options = {"dataset_size": 512, "batch_size": 8, "epochs": 1, **options}
+    options = {"dataset_size": 512, "batch_size": 8, "epochs": 1, "seed": 1, **options}
     return driftless.create("test", model, optimizer, dir=folder, **options)
 
 

@@ -16,7 +16,8 @@ from driftless._language import _sequences
 
 def create(folder, *words):
     """Starts a native creator. Returns it and its invitation."""
-    words = ["driftless", "--json", "--dir", folder, "new", "test", "--threads", 1, "--device", "cpu", *words]
+    start = ["driftless", "--json", "--dir", folder, "new", "test", "--threads", 1, "--device", "cpu"]
+    words = [*start, "--seed", 1, *words]
     creator = subprocess.Popen(list(map(str, words)), stdout=subprocess.PIPE, text=True)
     events = map(json.loads, creator.stdout)
     return creator, next(event["invitation"] for event in events if event["event"] == "founded")

@@ -54,8 +54,21 @@ fn adapters_learn_what_is_answered_and_leave_in_either_form() {
     write_model(at("hf").as_ref());
     std::fs::write(at("chats.jsonl"), chats(600)).unwrap();
     let (from, data, dir) = (at("hf"), at("chats.jsonl"), at("founder"));
-    let new =
-        ["new", "tune", "--from", &from, "--data", &data, "--dir", &dir, "--lora", "4", "--context", "32"];
+    let new = [
+        "new",
+        "tune",
+        "--from",
+        &from,
+        "--data",
+        &data,
+        "--dir",
+        &dir,
+        "--lora",
+        "4",
+        "--context",
+        "32",
+        "--seed=1",
+    ];
     let numbers =
         ["--tokens", "40000", "--batch", "2", "--learning-rate", "2e-2", "--threads", "1", "--peers", "2"];
     let mut creator = Running::start([&new[..], &numbers, &["--listen", "127.0.0.1:0"]].concat());
@@ -136,7 +149,8 @@ fn a_quantized_base_is_smaller_needs_new_rules_and_keeps_its_loss() {
     let created = |name: &str, bits: &[&str]| {
         let dir = at(name);
         let new =
-            [&["new", "tune", "--from", &from, "--data", &data, "--dir", &dir, "--lora"], bits].concat();
+            [&["new", "tune", "--from", &from, "--data", &data, "--dir", &dir, "--lora", "--seed=1"], bits]
+                .concat();
         let manifest = run([&new[..], &["--print-manifest"]].concat()).done();
         let base = manifest.split_once("[origin.model.base]").unwrap().1;
         let length: usize =

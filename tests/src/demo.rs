@@ -21,6 +21,8 @@ fn four_processes_end_with_the_same_bits_at_every_height() {
         "4",
         "--tokens",
         "49152",
+        "--seed",
+        "1",
     ]);
     assert_eq!(demo.wait(), Some(0));
 

@@ -5,13 +5,13 @@ use driftless_tests::peers::program::{Running, folder_with_text, run, text};
 
 #[test]
 fn two_cpus_and_two_gpus_hold_the_same_bits_at_every_height() {
-    mixed("gpt:2-2-32-16", "--method streaming-diloco --period 5 --tokens 61440");
+    mixed("gpt:2-2-32-16", "--method streaming-diloco --period 5 --tokens 61440 --seed 1");
 }
 
 /// With SPSA, GPUs generate the perturbations themselves.
 #[test]
 fn one_byte_per_sample_leads_cpus_and_gpus_to_the_same_bits() {
-    mixed("gpt:1-1-8-8", "--method spsa --period 8 --tokens 15360");
+    mixed("gpt:1-1-8-8", "--method spsa --period 8 --tokens 15360 --seed 1");
 }
 
 /// Runs a demo whose second and fourth peers train on a GPU.

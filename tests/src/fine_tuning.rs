@@ -45,7 +45,7 @@ fn an_imported_model_is_fine_tuned_with_kilobytes_and_a_late_joiner_replays_the_
     huggingface::export(&at("hf"), &Shape::Gpt(SHAPE), &trained(), None).unwrap();
     std::fs::write(at("text.txt"), OTHER_ENGLISH).unwrap();
 
-    let words = "new tune --method spsa --learning-rate 1e-2 --batch 4 --period 16 --committee steward --threads 1 \
+    let words = "new tune --seed 1 --method spsa --learning-rate 1e-2 --batch 4 --period 16 --committee steward --threads 1 \
                  --listen 127.0.0.1:0 --tokens 120000 --stop-at 120000";
     let mut words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
     for (option, path) in [("--from", at("hf")), ("--data", at("text.txt")), ("--dir", at("founder"))] {
@@ -104,6 +104,7 @@ fn a_pretrained_model_learns_a_new_dataset_without_forgetting() {
 
     let mut creator = Running::start([
         "new",
+        "--seed=1",
         "tune",
         "--from",
         &from,
@@ -134,7 +135,7 @@ fn a_pretrained_model_learns_a_new_dataset_without_forgetting() {
     std::fs::write(at("known.jsonl"), line.to_string()).unwrap();
     assert_eq!(losses(&path("known.jsonl")), [knew, knows]);
     run(["new", "next", "--from", "tune", "--epochs", "2", "--dir", &dir])
-        .refused(2, &["--epochs applies only to", "--stop-at"]);
+        .refused(2, &["--epochs cannot be used here", "--stop-at"]);
     assert!(after < before - 0.01 && knows < knew + 0.05, "{before} {after}, {knew} {knows}");
 }
 

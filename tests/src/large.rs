@@ -109,7 +109,7 @@ fn a_printed_manifest_with_shards_creates_its_session() {
 fn a_large_checkpoint_is_one_engine_file_and_keeps_the_uncounted_work() {
     let (folder, data) = folder_with_text();
     let dir = folder.path().join("creator");
-    let flags = "--model gpt:6-8-512-4 --method sparse-loco --batch 16 --period 1000 --learning-rate 1e-4 --tokens 6400";
+    let flags = "--model gpt:6-8-512-4 --method sparse-loco --batch 16 --period 1000 --learning-rate 1e-4 --tokens 6400 --seed 1";
     let (new, file) = (["new", "large", "--data", text(&data)], folder.path().join("manifest.toml"));
     let print = ["--print-manifest", "--dir", text(&dir)];
     let printed = run(new.into_iter().chain(print).chain(flags.split(' '))).done();

@@ -19,6 +19,7 @@ fn continue_from_an_export(model: &str, parameters: u64) {
     let at = |name: &str| folder.path().join(name);
     let mut demo = Running::start([
         "demo",
+        "--seed=1",
         "--model",
         model,
         "--peers",
@@ -76,6 +77,7 @@ fn a_missing_tensor_is_named_and_nothing_is_kept() {
     let at = |name: &str| folder.path().join(name);
     let mut demo = Running::start([
         "demo",
+        "--seed=1",
         "--peers",
         "1",
         "--dir",

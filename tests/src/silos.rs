@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::sites::patients;
 
-const CREATE: &str = "new ward --data ward.csv --private --method fedcompass --model linear --start-with 3 --period 20 \
+const CREATE: &str = "new ward --data ward.csv --private --method fedcompass --model linear --seed 1 --start-with 3 --period 20 \
                       --tokens 30000 --stop-at 30000 --threads 1";
 
 #[test]
@@ -59,7 +59,7 @@ fn each_invitation_lets_in_whom_it_was_made_for_and_can_be_taken_back() {
     let [creator, ward, lab, non_member] = &people;
     let key = |person: &Person| person.asks("identity").object()["key"].as_str().unwrap().to_owned();
     let mut new = creator.starts(
-        "new ward --data ward.csv --private --method fedavg --model linear --period 20 --threads 1 --batch 4",
+        "new ward --data ward.csv --private --method fedavg --model linear --period 20 --threads 1 --batch 4 --seed 1",
     );
     let creators = new.event("founded")["invitation"].as_str().unwrap().to_owned();
     let invite_by = |person: &Person, how: &str| {
@@ -129,7 +129,7 @@ fn of_masked_updates_only_the_sum_is_known() {
         let rows = 200 * index..200 * index + 60 * (index + 1);
         person.keeps("ward.csv", &patients(["age", "dose", "risk"], rows, 40));
     }
-    let found = "new ward --data ward.csv --private --secure-aggregation --model mlp --committee steward --start-with 5 --period 20 \
+    let found = "new ward --data ward.csv --private --secure-aggregation --model mlp --seed 1 --committee steward --start-with 5 --period 20 \
                  --tokens 30000 --stop-at 30000 --threads 1 --keep-history";
     let mut coordinator = people[0].starts(found);
     let invitation = coordinator.event("founded")["invitation"].as_str().unwrap().to_owned();
@@ -166,7 +166,8 @@ fn of_masked_updates_only_the_sum_is_known() {
 fn a_demo_shows_what_became_of_each_silo() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("D");
-    let demo = ["demo", "--method", "fedcompass", "--tokens", "6000", "--dir", text(&dir), "--json"];
+    let demo =
+        ["demo", "--method", "fedcompass", "--tokens", "6000", "--seed=1", "--dir", text(&dir), "--json"];
     let mut demo = Running::start(demo);
     assert_eq!(demo.wait(), Some(0));
     let summary = demo.said.last().unwrap();

@@ -56,7 +56,8 @@ fn sites_train_together_and_each_keeps_its_rows() {
     let others = creator.dir.with_file_name("others.csv");
     std::fs::write(&others, patients(["dose", "age", "risk"], 320..520, 30)).unwrap();
 
-    let found = ["new", "ward", "--data", text(&creator.table), "--dir", text(&creator.dir), "--private"];
+    let found =
+        ["new", "ward", "--data", text(&creator.table), "--dir", text(&creator.dir), "--private", "--seed=1"];
     let terms = ["--model", "linear", "--start-with", "3", "--tokens", "40000", "--stop-at", "40000"];
     let mut first = Running::start(found.iter().chain(&terms).chain(&NODE));
     let created = first.event("founded");
@@ -104,7 +105,8 @@ fn sites_train_together_and_each_keeps_its_rows() {
 fn a_late_joiner_is_warned_and_a_table_that_moved_is_found() {
     let creator = Site::new(&patients(["age", "dose", "risk"], 0..100, 40));
     let other = Site::new(&patients(["age", "dose", "risk"], 100..200, 40));
-    let found = ["new", "ward", "--data", text(&creator.table), "--dir", text(&creator.dir), "--private"];
+    let found =
+        ["new", "ward", "--data", text(&creator.table), "--dir", text(&creator.dir), "--private", "--seed=1"];
     // The learning rate schedule ends after the first round.
     let mut first = Running::start(found.iter().chain(&["--tokens", "100", "--stop-at", "1G"]).chain(&NODE));
     let invitation = first.event("founded")["invitation"].as_str().unwrap().to_owned();

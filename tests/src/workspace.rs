@@ -264,7 +264,7 @@ fn no_part_of_a_session_is_given_the_whole() {
 }
 
 /// The node's modules from the bottom up.
-const NODE_LAYERS: [&str; 14] = [
+const NODE_LAYERS: [&str; 15] = [
     "text.rs",
     "store",
     "privacy",
@@ -274,6 +274,7 @@ const NODE_LAYERS: [&str; 14] = [
     "verify",
     "silos.rs",
     "error.rs",
+    "files.rs",
     "terminal",
     "inference",
     "creation",

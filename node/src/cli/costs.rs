@@ -10,7 +10,7 @@ use driftless_protocol::basics::time::Span;
 use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Role, plan};
 use serde::Serialize;
 
-use crate::cli::commands::plan::LATENCY;
+use crate::creation::expected::LATENCY;
 use crate::daemon::download::Activity;
 use crate::daemon::foreground::count;
 use crate::daemon::limits::{Guard, bytes_of};

@@ -4,11 +4,12 @@ use clap::Args;
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::{STRICT_RULES, SignedManifest};
+use driftless_protocol::agreed::manifest::SignedManifest;
 use serde::Serialize;
 
-use crate::daemon::saved::{self, no_privacy};
+use crate::daemon::saved;
 use crate::error::CommandError;
+use crate::error::no_privacy;
 use crate::privacy::{Budget, Ledger, Requirements, Terms, Unit, rows_per_update};
 use crate::session::node::NodeError;
 use crate::store::SessionFolder;
@@ -112,6 +113,8 @@ struct SessionTerms {
     /// The voters that the session began with.
     voters: Vec<PeerKey>,
     secure_aggregation: bool,
+    #[serde(skip)]
+    has_round_keys: bool,
     rows_per_update: u64,
     /// This site's own differential privacy.
     privacy: Option<Budget>,
@@ -133,6 +136,7 @@ impl SessionTerms {
             },
             voters: charter.founding_seats(),
             secure_aggregation: charter.is_masked(),
+            has_round_keys: charter.features.round_keys,
             rows_per_update: rows_per_update(manifest),
             privacy,
         }
@@ -170,7 +174,7 @@ impl SessionTerms {
     fn aggregation(&self) -> String {
         match (self.secure_aggregation, self.rules) {
             (false, _) => "off: other peers see each site's update".into(),
-            (true, rules @ STRICT_RULES..) => {
+            (true, rules) if self.has_round_keys => {
                 format!(
                     "on, under rules {rules}; the creator can add keys of its own unless you use --expect-sites"
                 )

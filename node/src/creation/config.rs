@@ -5,13 +5,10 @@ pub(crate) use super::listing::{check_vocabulary, list_data_as, list_file, list_
 
 use std::path::PathBuf;
 
-use driftless_compute::sequences::is_token_file;
-use driftless_compute::shards::is_index;
 use driftless_presets::defaults::combine_for;
-use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{
-    Admission, Data, DeadlineBounds, Manifest, Origin, Pacing, Preset, STRICT_RULES, SignedManifest,
+    Admission, Data, DeadlineBounds, Manifest, Pacing, Preset, SignedManifest,
 };
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::Combine;
@@ -19,7 +16,8 @@ use driftless_protocol::model::{Model, ModelError};
 use rand::TryRng;
 use rand::rngs::SysRng;
 
-use crate::engine::{parameters, shape_of};
+use super::draft::Draft;
+use crate::engine::shape_of;
 use crate::session::node::SessionFiles;
 
 pub use super::presets::{Overrides, preset_for, preset_of};
@@ -95,29 +93,37 @@ pub fn create_with_files(
     seed: [u8; 32],
     creator: &Signer,
 ) -> Result<NewSession, TermsError> {
-    let tokenizer = config.tokenizer.as_deref().map(list_file).transpose()?;
-    let manifest = Manifest {
-        name: config.name.clone(),
-        tokenizer,
-        seed,
-        admission: config.admission,
-        stop_at: config.stop_at,
-        deadline: config.deadline,
-        clip: clip_for(&config.committee, config.admission, &config.preset.method),
-        combine: config.combine,
-        pacing: config.pacing,
-        ..config.preset.clone().manifest(config.committee.clone(), data)
-    };
-    refuse_open_median(&manifest)?;
-    let manifest = Manifest {
-        rules: rules_for(&manifest),
-        max_lag: manifest.usual_max_lag(),
-        combine: combine_for(&manifest),
-        ..manifest
-    };
-    let (data, tokenizer) = (config.data.clone(), config.tokenizer.clone());
-    let files = SessionFiles { data, tokenizer, ..files };
-    complete(manifest, config.parameters.as_deref(), files, creator)
+    config.clone().draft(data, files, seed)?.with_rules(None)?.sign(creator)
+}
+
+impl SessionConfig {
+    /// The draft of a session on this data, under the lowest rules that suit it.
+    pub(super) fn draft(self, data: Data, files: SessionFiles, seed: [u8; 32]) -> Result<Draft, TermsError> {
+        let manifest = Manifest {
+            name: self.name,
+            tokenizer: self.tokenizer.as_deref().map(list_file).transpose()?,
+            seed,
+            admission: self.admission,
+            stop_at: self.stop_at,
+            deadline: self.deadline,
+            clip: clip_for(&self.committee, self.admission, &self.preset.method),
+            combine: self.combine,
+            pacing: self.pacing,
+            ..self.preset.manifest(self.committee, data)
+        };
+        refuse_open_median(&manifest)?;
+        let manifest = Manifest {
+            rules: rules_for(&manifest),
+            max_lag: manifest.usual_max_lag(),
+            combine: combine_for(&manifest),
+            ..manifest
+        };
+        Draft::new(
+            manifest,
+            self.parameters.as_deref(),
+            SessionFiles { data: self.data, tokenizer: self.tokenizer, ..files },
+        )
+    }
 }
 
 /// Rejects a median or trimmed mean in an open session, where a Sybil attack could control it.
@@ -135,40 +141,12 @@ pub(crate) fn refuse_open_median(manifest: &Manifest) -> Result<(), TermsError> 
 
 /// Fills in the genesis digest (and an imported model's pages) and signs.
 pub fn complete(
-    mut manifest: Manifest,
+    manifest: Manifest,
     imported: Option<&[f32]>,
-    mut files: SessionFiles,
+    files: SessionFiles,
     creator: &Signer,
 ) -> Result<NewSession, TermsError> {
-    if files.data.iter().any(|path| is_token_file(path) || is_index(path)) {
-        manifest.rules = manifest.rules.max(STRICT_RULES);
-    }
-    let companions = files.companions.as_deref().map(list_file).transpose()?;
-    let base = files.base.as_deref().map(list_file).transpose()?;
-    // Earlier releases cannot read a quantized base model, which alone is smaller than 16 bits per parameter.
-    let parameters = manifest.model.language().map_or(0, |model| model.family.parameters());
-    if base.as_ref().is_some_and(|base| base.length < 2 * parameters) {
-        manifest.rules = manifest.rules.max(STRICT_RULES);
-    }
-    let state = match imported {
-        None => {
-            manifest.origin = manifest.origin.with_files(companions, base);
-            manifest.rules = manifest.rules.max(manifest.needed_rules());
-            Charter::new(manifest.clone())?.genesis_state()
-        }
-        Some(parameters) => {
-            let charter = Charter::new(manifest.clone())?;
-            let state = charter.genesis_with(parameters::to_fragments(&charter, parameters)?);
-            let arrays = state.arrays.first().into_iter().flatten();
-            files.pages = arrays.flat_map(|array| array.pages().to_vec()).collect();
-            let pages = files.pages.iter().map(|page| page.hash()).collect();
-            manifest.origin = Origin::Imported(pages).with_files(companions, base);
-            manifest.rules = manifest.rules.max(manifest.needed_rules());
-            state
-        }
-    };
-    manifest.genesis = state.digest();
-    Ok(NewSession { manifest: SignedManifest::seal(manifest, creator)?, files })
+    Draft::new(manifest, imported, files)?.sign(creator)
 }
 
 /// The number of tokens that `slots` closed slots count, all streams together.
@@ -187,6 +165,8 @@ pub fn engine_shape(name: &str) -> Result<driftless_compute::Shape, ModelError> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::parameters;
+    use driftless_protocol::agreed::charter::Charter;
     use std::path::Path;
 
     fn config(data: Vec<PathBuf>) -> SessionConfig {

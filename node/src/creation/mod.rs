@@ -1,10 +1,28 @@
 //! Creates a session: from what its creator asks for to a signed manifest and the files that it names.
+//!
+//! | File | Job |
+//! |---|---|
+//! | `request` | what `new`, `demo` and `plan` ask for |
+//! | `source/` | one file for each thing that a session can start from |
+//! | `config`, `listing`, `draft` | the manifest, its list of files, and its rules and signature |
+//! | `expected` | the peers that the creator expects, and the settings that the planner chooses for them |
+//! | `fine_tuning`, `tuning`, `hub/` | a pretrained model's memory, hyperparameters and download |
+//! | `successor/` | a session that continues another |
+//! | `disclosure`, `private_texts` | who gets the dataset, and where a private one is kept |
+//!
+//! The default hyperparameters are in `driftless-presets`, because the simulator shares them.
 
 pub(crate) mod config;
+pub(crate) mod disclosure;
+mod draft;
+pub(crate) mod expected;
+pub(crate) mod fine_tuning;
+pub(crate) mod hub;
 mod listing;
 pub(crate) mod private_texts;
+pub(crate) mod request;
+pub(crate) mod source;
 pub(crate) mod successor;
-pub(crate) mod table;
 pub(crate) mod tuning;
 
 pub(crate) use driftless_presets::{presets, step_size, tables};

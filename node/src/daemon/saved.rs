@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
-use clap::Args;
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::invitation::Invitation;
 use driftless_protocol::agreed::manifest::Manifest;
 
 use crate::daemon::settings::{ConfigError, SettingsWithProxy};
 use crate::error::CommandError;
+use crate::error::no_privacy;
 use crate::privacy::log::Logbook;
-use crate::privacy::{self, Budget, PrivacyError, Unit};
+use crate::privacy::{self, Budget, Unit};
 use crate::session::node::SessionOptions;
 use crate::store::{Folder, SessionFolder, StoreError};
 use crate::terminal::output::Output;
@@ -21,39 +21,6 @@ const INVITATION: &str = "invitation";
 const OPTIONS: &str = "options.toml";
 /// This peer left: `run` does not resume the session.
 const LEFT: &str = "left";
-
-/// Options for differential privacy of this site's updates.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Args)]
-#[command(next_help_heading = "Privacy")]
-pub struct PrivacyArguments {
-    /// Enable differential privacy with this total budget (epsilon, at delta 1e-5). This site stops contributing
-    /// before the budget is exceeded. For a table, add --privacy-unit record.
-    #[arg(long, value_name = "EPSILON")]
-    pub privacy_budget: Option<f64>,
-    /// Noise multiplier: the standard deviation of the noise divided by the clipping norm. More noise allows
-    /// more updates within the budget, or with --privacy-unit record larger batches.
-    #[arg(long, value_name = "MULTIPLIER", requires = "privacy_budget", default_value_t = 4.0)]
-    pub privacy_noise: f64,
-    /// L2 clipping norm of each update, or with --privacy-unit record of each record's gradient.
-    #[arg(long, value_name = "NORM", requires = "privacy_budget", default_value_t = 1.0)]
-    pub privacy_clip: f64,
-}
-
-#[derive(Debug, Args)]
-#[command(next_help_heading = "Privacy")]
-pub(crate) struct UnitFlag {
-    /// What the privacy budget protects.
-    #[arg(long, value_enum, value_name = "UNIT", requires = "privacy_budget", default_value_t)]
-    pub privacy_unit: Unit,
-}
-
-impl PrivacyArguments {
-    /// The differential privacy settings, if enabled.
-    pub fn terms(&self) -> Option<privacy::Terms> {
-        let PrivacyArguments { privacy_noise: noise, privacy_clip: clip, .. } = *self;
-        self.privacy_budget.map(|budget| privacy::Terms { noise, clip, budget, delta: 1e-5 })
-    }
-}
 
 /// Stores the options and invitation of a session.
 pub(crate) fn keep(
@@ -93,7 +60,7 @@ pub(crate) fn promise(
     };
     output.note(&format!("note: the privacy budget stands at {ledger}. {scope}"));
     if ledger.budget().unit == Unit::Site {
-        let remedy = if manifest.has_hashed_split() {
+        let remedy = if manifest.features().record_privacy {
             ". Use --privacy-unit record to protect each row instead"
         } else {
             ""
@@ -106,17 +73,6 @@ pub(crate) fn promise(
         ));
     }
     Ok(Some(ledger.budget()))
-}
-
-/// Privacy flags that cannot be honored are a usage error.
-pub(crate) fn no_privacy(error: PrivacyError) -> CommandError {
-    match error {
-        PrivacyError::Field { .. }
-        | PrivacyError::Begun(_)
-        | PrivacyError::Method
-        | PrivacyError::Unit(_) => CommandError::Usage(error.to_string()),
-        _ => CommandError::Failed(error.to_string()),
-    }
 }
 
 /// When a session is joined again, for example after its peers moved, reuses the stored options. It also

@@ -8,3 +8,4 @@ pub mod report;
 #[allow(unreachable_pub)]
 pub(crate) mod signals;
 pub mod streams;
+pub(crate) mod verification;

@@ -67,7 +67,7 @@ pub struct LeftOut {
 
 /// Further options of schema inference. Columns are given by name.
 #[doc(hidden)]
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Choices {
     /// Columns to leave out.
     pub ignored: Vec<String>,

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use driftless_compute::DataError;
-use driftless_protocol::agreed::manifest::{Held, Manifest, STRICT_RULES};
+use driftless_protocol::agreed::manifest::{Held, Manifest};
 
 use super::load_tokenizer;
 use super::plain_text::{self, Reads};
@@ -30,8 +30,9 @@ pub fn for_session(
     let [tokenizer, companions] = [manifest.tokenizer.as_ref(), manifest.origin.companions()]
         .map(|file| file.map(|file| blobs.join(file.root.to_string())));
     let reads = Reads { tokenizer: tokenizer.as_deref(), companions: companions.as_deref() };
-    let dataset = Dataset::new(&others, columns, reads)?.under(manifest.rules);
-    let is_old = manifest.rules < STRICT_RULES;
+    let features = manifest.features();
+    let (dataset, is_old) =
+        (Dataset::new(&others, columns, reads)?.under(features), !features.token_datasets);
     let Prepared { mut files, summary } =
         if is_old { dataset.as_plain_text(folder) } else { dataset.prepare(folder) }?;
     let is_sharded = !is_old && sharding::is_sharded(listed);

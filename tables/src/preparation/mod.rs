@@ -19,7 +19,7 @@ use crate::texts::unused_path;
 use driftless_compute::huggingface::{ChatTemplate, Companions};
 use driftless_compute::sequences::{Encoder, Sample, Writer, is_token_file};
 use driftless_compute::{DataError, Tokenizer};
-use driftless_protocol::agreed::manifest::STRICT_RULES;
+use driftless_protocol::agreed::manifest::Features;
 
 pub use existing::for_session;
 use plain_text::{BETWEEN, NO_TEMPLATE};
@@ -78,9 +78,9 @@ impl<'a> Dataset<'a> {
         Ok(Dataset { paths, columns, reads, tokenizer, template, begin, end })
     }
 
-    /// Separates documents as sessions of these rules do.
-    pub fn under(self, rules: u32) -> Self {
-        if rules < STRICT_RULES { Dataset { begin: Vec::new(), end: None, ..self } } else { self }
+    /// Separates documents as sessions with these features do.
+    pub fn under(self, features: Features) -> Self {
+        if features.token_datasets { self } else { Dataset { begin: Vec::new(), end: None, ..self } }
     }
 
     /// Whether plain text cannot express the dataset.

@@ -53,7 +53,8 @@ impl Site {
 
     /// Creates the private session `ward`, and returns its invitation too.
     fn create(&self, flags: &str) -> (Running, String) {
-        let mut creator = self.start(&format!("new ward --data TABLE --private --model linear {flags}"));
+        let mut creator =
+            self.start(&format!("new ward --data TABLE --private --model linear --seed 1 {flags}"));
         let invitation = creator.event("founded")["invitation"].as_str().unwrap().to_owned();
         (creator, invitation)
     }

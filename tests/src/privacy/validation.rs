@@ -66,7 +66,8 @@ fn a_private_session_without_an_end_waits_for_a_second_site() {
 #[test]
 fn random_labels_validate_near_chance_when_subjects_are_grouped() {
     let ward = Site::with(&labs(0..500, 4, true));
-    let flags = "--model mlp:512 --learning-rate 0.03 --batch 256 --period 100 --codec f32 --epochs 600";
+    let flags =
+        "--model mlp:512 --learning-rate 0.03 --batch 256 --period 100 --codec f32 --epochs 600 --seed 1";
     let validated = |name: &str, group: &str| {
         let trained = ward.run(&format!("new {name} --data TABLE {flags} {group}"));
         assert_eq!(trained.stderr.contains("--group"), group.is_empty(), "{trained:?}");
@@ -100,7 +101,7 @@ fn a_table_is_recognized_by_its_content_by_new_and_demo() {
     let renamed = site.table.with_extension("data");
     std::fs::rename(&site.table, &renamed).unwrap();
     let manifest = site.run(&format!("new ward --data {} --print-manifest", renamed.display())).done();
-    assert!(manifest.contains("[data.table.schema.label]") && manifest.contains("rules = 6"), "{manifest}");
+    assert!(manifest.contains("[data.table.schema.label]") && manifest.contains("rules = 7"), "{manifest}");
     let demo = site.folder.path().join("demo");
     run(["demo", "--peers", "2", "--tokens", "6000", "--data", text(&renamed), "--dir", text(&demo)]).done();
     assert!(run(["predict", text(&demo.join("peer-0")), text(&renamed)]).done().starts_with("patient,a,"));

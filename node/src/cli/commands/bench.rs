@@ -10,25 +10,28 @@ use driftless_protocol::basics::quantity::{self, size};
 use driftless_protocol::basics::time::Span;
 use serde_json::json;
 
-use super::pretrained::PretrainedFlags;
 use crate::bandwidth::Rate;
 use crate::blobs::bench;
-use crate::cli::hub::Files;
+use crate::cli::flags::PretrainedFlags;
 use crate::creation::config::{self, Overrides};
+use crate::creation::hub::Files;
 use crate::daemon::settings::threads;
 use crate::engine::check_size;
 use crate::engine::device::Device;
 use crate::error::CommandError;
 use crate::terminal::output::{Output, bytes};
 
+#[doc(hidden)]
+pub use crate::cli::released::BenchArguments;
+
 /// Benchmark this machine: training throughput by default, or data transfer or slot latency.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(after_help = "Examples:\n  driftless bench --model gpt:tiny --threads 2 --json\n  \
                         driftless bench --device gpu --model gpt:gpt2\n  \
                         driftless bench --from ./SmolLM2-135M --lora --batch 1 --threads 8\n  \
                         driftless bench blobs --size 1GiB\n  driftless bench slot")]
 #[command(args_conflicts_with_subcommands = true)]
-pub struct BenchArguments {
+pub(crate) struct Options {
     /// A benchmark other than training throughput.
     #[command(subcommand)]
     pub what: Option<BenchCommand>,
@@ -50,9 +53,11 @@ pub struct BenchArguments {
     /// Duration of the measurement.
     #[arg(long, default_value_t = 10.0, value_parser = seconds)]
     pub seconds: f64,
+    #[command(flatten)]
+    pub pretrained: PretrainedFlags,
 }
 
-fn seconds(text: &str) -> Result<f64, String> {
+pub(in crate::cli) fn seconds(text: &str) -> Result<f64, String> {
     quantity::span_in(Span::seconds(1), text).map(|time| time.0 as f64 / 1e6)
 }
 
@@ -105,32 +110,27 @@ pub struct ServeBlobsArguments {
 }
 
 /// Runs the selected benchmark.
-pub(crate) async fn run(
-    options: &BenchArguments,
-    pretrained: &PretrainedFlags,
-    output: Output,
-) -> Result<(), CommandError> {
+pub(crate) async fn run(options: &Options, output: Output) -> Result<(), CommandError> {
     match &options.what {
-        None => engine(options, pretrained, output).await,
+        None => engine(options, output).await,
         Some(BenchCommand::Blobs(options)) => blobs(options, output).await,
         Some(BenchCommand::Slot(options)) => crate::cli::demo::bench_slot(options, output).await,
     }
 }
 
-async fn engine(
-    options: &BenchArguments,
-    pretrained: &PretrainedFlags,
-    output: Output,
-) -> Result<(), CommandError> {
+async fn engine(options: &Options, output: Output) -> Result<(), CommandError> {
     if !(options.seconds > 0.0 && options.seconds <= 86_400.0) {
         return Err(CommandError::Usage("--seconds must be greater than 0 and at most 86400".into()));
     }
     let wrong = |error: driftless_protocol::model::ModelError| CommandError::Usage(error.to_string());
-    let (shape, training, base) = match pretrained.resolve(Files::All, None, output).await? {
-        Some((folder, tuned)) => {
+    let pretrained = options.pretrained.model(None);
+    let (shape, training, base) = match &pretrained {
+        Some(model) => {
+            let model = model.fetch(Files::All, output).await?;
+            let tuned = model.tuning()?;
             let draft = tuned.draft(Overrides::default())?;
             check_size(&draft).map_err(|error| CommandError::Failed(error.to_string()))?;
-            let base = tuned.shape.adapters.map(|_| MappedModel::of_folder(&folder)).transpose()?;
+            let base = tuned.shape.adapters.map(|_| MappedModel::of_folder(&model.folder)).transpose()?;
             (tuned.shape.into(), draft.training, base)
         }
         None => {
@@ -139,8 +139,8 @@ async fn engine(
             (config::engine_shape(&options.model).map_err(wrong)?, preset.training, None)
         }
     };
-    let model = pretrained.from.as_ref().map_or(options.model.clone(), |from| from.display().to_string());
-    let options = &BenchArguments { model, ..options.clone() };
+    let model = pretrained.map_or(options.model.clone(), |model| model.folder.display().to_string());
+    let options = &Options { model, ..options.clone() };
     if shape.text().is_none() {
         return Err(CommandError::Usage("--model must be a language model, such as gpt:tiny".into()));
     }
@@ -185,7 +185,7 @@ async fn engine(
 
 /// Benchmarks training steps on a GPU, and each kernel separately.
 fn gpu(
-    options: &BenchArguments,
+    options: &Options,
     shape: Shape,
     batch: usize,
     adapter: &AdapterChoice,

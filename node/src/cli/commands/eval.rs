@@ -9,8 +9,7 @@ use driftless_protocol::agreed::state::State;
 use serde_json::json;
 
 use super::StateArgument;
-use crate::cli::files;
-use crate::cli::invocation::ExtraOptions;
+use crate::cli::flags::{ColumnFlag, TableFileFlags};
 use crate::daemon::settings::threads;
 use crate::engine::data::data_in;
 use crate::engine::predictor::Predictor;
@@ -19,6 +18,7 @@ use crate::engine::quality_page::{Judged, page};
 use crate::engine::table::{TableReader, TableSettings};
 use crate::engine::validator::{Measured, train_alone};
 use crate::error::CommandError;
+use crate::files;
 use crate::inference::evaluator;
 use crate::offline::{self, Offline};
 use crate::privacy::Ledger;
@@ -28,13 +28,16 @@ use crate::terminal::output::Output;
 use driftless_tables::preparation::{Dataset, Prepared};
 use driftless_tables::preparation::{Reads, load_tokenizer};
 
+#[doc(hidden)]
+pub use crate::cli::released::EvalArguments;
+
 /// Compute the validation loss and other metrics of a session's latest model. A site also sees a model that is trained on its
 /// own rows alone.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(
     after_help = "Examples:\n  driftless eval\n  driftless eval D/peer-0 --json\n  driftless eval ward --data others.csv"
 )]
-pub struct EvalArguments {
+pub(crate) struct Options {
     /// The session to read.
     #[command(flatten)]
     pub state: StateArgument,
@@ -51,18 +54,21 @@ pub struct EvalArguments {
     /// Number of CPU threads.
     #[arg(long, value_parser = threads)]
     pub threads: Option<usize>,
+    /// Use the certified state with the lowest validation loss instead of the latest (tables only).
+    #[arg(long)]
+    pub best: bool,
+    #[command(flatten)]
+    pub columns: ColumnFlag,
+    #[command(flatten)]
+    pub table_files: TableFileFlags,
 }
 
 /// Evaluates the state of a folder.
-pub(crate) fn run(
-    options: &EvalArguments,
-    extra: &ExtraOptions,
-    dir: &Path,
-    output: Output,
-) -> Result<(), CommandError> {
-    let columns = &extra.columns[..];
-    let offline = or_best(load_built_in(dir, options.state.session.as_deref(), output)?, extra.best, output)?;
-    if extra.table_files != TableSettings::default()
+pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
+    let columns = &options.columns.names[..];
+    let offline =
+        or_best(load_built_in(dir, options.state.session.as_deref(), output)?, options.best, output)?;
+    if options.table_files.settings() != TableSettings::default()
         && (options.data.is_empty() || offline.charter.manifest.model.is_of_texts())
     {
         return Err(CommandError::Usage(
@@ -75,7 +81,7 @@ pub(crate) fn run(
             false if !columns.is_empty() => {
                 Err(CommandError::Usage("--column applies only to language models".into()))
             }
-            false => judge(&offline, options, &extra.table_files, output),
+            false => judge(&offline, options, &options.table_files.settings(), output),
         };
     }
     let manifest = &offline.charter.manifest;
@@ -153,7 +159,7 @@ pub(crate) fn or_best(offline: Offline, best: bool, output: Output) -> Result<Of
         return Ok(offline);
     }
     let Some((state, _)) = validation::best(&offline.folder, &offline.charter)? else {
-        return Err(CommandError::Failed(match offline.charter.manifest.has_hashed_split() {
+        return Err(CommandError::Failed(match offline.charter.features.validation {
             true => "no state has been validated in this folder yet; train first, or leave out --best".into(),
             false => "--best needs a session on a table under rules 6".into(),
         }));
@@ -188,7 +194,7 @@ fn no_schema() -> CommandError {
 /// Evaluates on the text files given with `--data`. For a fine-tuned model, also evaluates the base model.
 fn read_others(
     offline: &Offline,
-    options: &EvalArguments,
+    options: &Options,
     columns: &[String],
     output: Output,
 ) -> Result<(), CommandError> {
@@ -201,7 +207,7 @@ fn read_others(
     let companions = offline.companions();
     let reads = Reads { tokenizer: tokenizer.as_deref(), companions: companions.as_deref() };
     let manifest = &offline.charter.manifest;
-    let dataset = Dataset::new(&options.data, columns, reads)?.under(manifest.rules);
+    let dataset = Dataset::new(&options.data, columns, reads)?.under(offline.charter.features);
     let Prepared { files: texts, summary } = dataset.prepare(cache.path())?;
     summary.notes(manifest.model.context() as usize)?.iter().for_each(|line| output.note(line));
     let read = |path| load_tokenizer(path, companions.is_some(), move |text| output.note(text));
@@ -233,7 +239,7 @@ fn read_others(
 /// Evaluates on the tables given with `--data`.
 fn judge(
     offline: &Offline,
-    options: &EvalArguments,
+    options: &Options,
     settings: &TableSettings,
     output: Output,
 ) -> Result<(), CommandError> {

@@ -23,12 +23,15 @@ use crate::store::Folder;
 use crate::terminal::output::Output;
 use crate::terminal::report::short;
 
+#[doc(hidden)]
+pub use crate::cli::released::InviteArguments;
+
 /// Print an invitation to a running session. Unless the session is open, only an invitation from its creator,
 /// or from a member with the invite role, allows training.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(after_help = "Examples:\n  driftless invite\n  driftless invite ward --once --until 7days\n  \
                   driftless invite ward --for 5b0e...")]
-pub struct InviteArguments {
+pub(crate) struct InviteOptions {
     /// The session.
     #[command(flatten)]
     pub which: SessionArgument,
@@ -47,10 +50,6 @@ pub struct InviteArguments {
     /// that day, UTC). Peers that have already joined stay members.
     #[arg(long, value_name = "WHEN", value_parser = when)]
     pub until: Option<SystemTime>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct GroupFlag {
     /// Let the invited peer count for up to this many ranks under `torchrun`, rounded up to a power of two. This is for
     /// sessions that were created from Python.
     #[arg(long, value_name = "RANKS", value_parser = clap::value_parser!(u16).range(1..=256))]
@@ -86,7 +85,7 @@ pub struct RevokeArguments {
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Parses a duration from now, or a date (meaning the end of that day).
-fn when(text: &str) -> Result<SystemTime, String> {
+pub(in crate::cli) fn when(text: &str) -> Result<SystemTime, String> {
     let text = text.trim();
     let date = || humantime::parse_rfc3339_weak(&format!("{text} 00:00:00")).ok().map(|at| at + DAY);
     // `humantime` also understands months and years.
@@ -106,13 +105,9 @@ fn when(text: &str) -> Result<SystemTime, String> {
 }
 
 /// Prints an invitation.
-pub(crate) async fn invite(
-    dir: &Path,
-    options: &InviteArguments,
-    group_size: Option<u16>,
-    output: Output,
-) -> Result<(), CommandError> {
-    let InviteArguments { which, key, once, role, until } = options;
+pub(crate) async fn invite(dir: &Path, options: &InviteOptions, output: Output) -> Result<(), CommandError> {
+    let InviteOptions { which, key, once, role, until, group_size } = options;
+    let group_size = *group_size;
     let until = until.and_then(|at| Some(at.duration_since(UNIX_EPOCH).ok()?.as_secs()));
     let role = match role {
         RoleName::Follow => Role::Follow,

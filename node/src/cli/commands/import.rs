@@ -3,15 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use driftless_compute::Family;
 use driftless_compute::huggingface::{self, Companions, ExportOptions};
-use driftless_compute::{Family, Shape};
 use driftless_output::{Inputs, OutputFolder};
 use serde_json::json;
 
-use crate::cli::files;
-use crate::cli::hub::{self, Files};
-use crate::engine::total_memory;
+use crate::creation::fine_tuning::check_loadable;
+use crate::creation::hub::{self, Files};
 use crate::error::CommandError;
+use crate::files;
 use crate::store::Folder;
 use crate::terminal::hints::{dir_flag, quoted};
 use crate::terminal::output::{Output, bytes};
@@ -33,20 +33,6 @@ pub struct ImportArguments {
     /// does not change [default: that maximum, at most 2048].
     #[arg(long, value_name = "TOKENS")]
     pub context: Option<usize>,
-}
-
-/// Checks that the model's weights fit into memory as float32, before any is read.
-pub(super) fn check_loadable(shape: &Shape) -> Result<(), CommandError> {
-    let needed = 4 * shape.parameter_count().max(shape.base_count()) as u64;
-    match total_memory().filter(|total| needed > *total) {
-        None => Ok(()),
-        Some(total) => Err(CommandError::Failed(format!(
-            "this model does not fit: its weights alone need {} of memory, but this machine has {}; use a smaller \
-             model or a machine with more memory",
-            bytes(needed),
-            bytes(total)
-        ))),
-    }
 }
 
 /// Validates the model and copies it to `DIR/imports/NAME`, in float32 with normalized tensor names.

@@ -11,17 +11,20 @@ use driftless_protocol::agreed::manifest::SignedManifest;
 
 use super::open_sessions;
 use crate::cli::costs::{Costs, DatasetCopy};
-use crate::cli::invocation::ExtraOptions;
-use crate::cli::terms;
+use crate::cli::flags::{ColumnFlag, NodeFlags, PrivacyFlags, TableFileFlags};
+use crate::cli::terms::{self, TermsArguments};
 use crate::daemon::host::Host;
-use crate::daemon::saved::{self, PrivacyArguments};
-use crate::daemon::settings::{Config, NetworkArguments, Settings, SettingsWithProxy};
+use crate::daemon::saved;
+use crate::daemon::settings::{Config, Settings, SettingsWithProxy};
 use crate::engine::table::TableSettings;
 use crate::error::CommandError;
 use crate::session::node::{NodeError, private_addresses_note};
 use crate::store::size::folder_size;
 use crate::terminal::output::Output;
 use crate::terminal::prompt;
+
+#[doc(hidden)]
+pub use crate::cli::released::JoinArguments;
 
 /// Characters of an invalid argument that an error shows. It may be an invitation, which is secret.
 const SHOWN: usize = 24;
@@ -30,11 +33,11 @@ const SHOWN: usize = 24;
 ///
 /// It first shows what the session costs, and refuses one that does not fit. If a node is running in the data folder, that
 /// node takes the session over.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(after_help = "Examples:\n  driftless join invitation.txt --up 5Mbit --down 20Mbit\n  \
                         cat invitation.txt | driftless join -\n  driftless join driftless1-abc...\n  \
                         driftless join --list boot.example.org")]
-pub struct JoinArguments {
+pub(crate) struct Options {
     /// The invitation, a file that contains it, or - to read it from standard input.
     #[arg(
         required = false,
@@ -54,14 +57,10 @@ pub struct JoinArguments {
     pub follow: bool,
     /// Differential privacy options.
     #[command(flatten)]
-    pub privacy: PrivacyArguments,
+    pub privacy: PrivacyFlags,
     /// Network and compute options.
     #[command(flatten)]
-    pub network: NetworkArguments,
-}
-
-#[derive(Debug, Default, Args)]
-pub(crate) struct JoinFlags {
+    pub network: NodeFlags,
     /// Do not ask before a large commitment. Scripts are never asked.
     #[arg(long)]
     pub yes: bool,
@@ -75,16 +74,18 @@ pub(crate) struct JoinFlags {
     /// only those that this peer trains on].
     #[arg(long)]
     pub keep_dataset: bool,
+    #[command(flatten)]
+    pub columns: ColumnFlag,
+    #[command(flatten)]
+    pub table_files: TableFileFlags,
+    #[command(flatten)]
+    pub terms: TermsArguments,
 }
 
 /// Joins and runs until the session ends or is stopped.
-pub(crate) async fn run(
-    options: &JoinArguments,
-    extra: &ExtraOptions,
-    dir: PathBuf,
-    output: Output,
-) -> Result<(), CommandError> {
-    let mut typed = extra.settings(&options.network)?;
+pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Result<(), CommandError> {
+    options.network.slow_down();
+    let mut typed = options.network.settings()?;
     if let Some(host) = &options.list {
         let (_, proxy) = typed.resolve(dir)?;
         return open_sessions::run(host, proxy, output).await;
@@ -101,7 +102,7 @@ pub(crate) async fn run(
     let own = host.folder().session(invitation.session);
     match &host {
         Host::Own(foreground) => foreground.say_started(),
-        Host::Other(node) if node.has(&own) && !extra.terms.show_terms => {
+        Host::Other(node) if node.has(&own) && !options.terms.show_terms => {
             return Err(CommandError::Failed(
                 "this session is running already; `driftless status` shows it".into(),
             ));
@@ -111,22 +112,22 @@ pub(crate) async fn run(
     let (manifest, costs) = match own.exists() {
         true => (own.manifest()?, None),
         false => {
-            let copy = DatasetCopy { is_given: !options.data.is_empty(), is_whole: extra.join.keep_dataset };
+            let copy = DatasetCopy { is_given: !options.data.is_empty(), is_whole: options.keep_dataset };
             let (manifest, costs) = costs_of(&mut host, &invitation, &config, copy, output).await?;
             (manifest, Some(costs))
         }
     };
-    if extra.terms.show_terms {
-        return terms::show(&own, &manifest, &extra.terms, extra.budget(&options.privacy), output);
+    if options.terms.show_terms {
+        return terms::show(&own, &manifest, &options.terms, options.privacy.budget(), output);
     }
     let mut shown = None;
     if let Some(costs) = costs {
         output.note(&costs.text());
-        if !extra.join.force {
+        if !options.force {
             costs.check(host.folder(), folder_size(own.path()))?;
         }
-        if costs.are_large() && !extra.join.yes && prompt::is_possible(output) {
-            output.status(shown.insert(terms::text(&manifest, extra.budget(&options.privacy))?));
+        if costs.are_large() && !options.yes && prompt::is_possible(output) {
+            output.status(shown.insert(terms::text(&manifest, options.privacy.budget())?));
             if !host.wait_for(&invitation, prompt::confirm("Join this session?", output)).await? {
                 return Err(CommandError::Failed(
                     "not joined. `driftless set` limits hours, bandwidth and traffic".into(),
@@ -137,26 +138,26 @@ pub(crate) async fn run(
     let has_own_table = manifest.manifest().data.is_private()
         && manifest.manifest().data.schema().is_some()
         && !options.data.is_empty();
-    if !has_own_table && extra.table_files != TableSettings::default() {
+    if !has_own_table && options.table_files.settings() != TableSettings::default() {
         return Err(CommandError::Usage(
             "--sheet and --missing apply to a site's own table, given with --data".into(),
         ));
     }
     let parent = manifest.manifest().origin.parent().filter(|_| !own.exists());
     host.check_inheritance(parent.map(|parent| own.beside(parent.session)).as_ref())?;
-    let accepted = terms::accept(&own, &manifest, &extra.terms, extra.budget(&options.privacy), output)?;
+    let accepted = terms::accept(&own, &manifest, &options.terms, options.privacy.budget(), output)?;
     if shown.as_ref() != Some(&accepted) {
         output.note(&accepted);
     }
-    has_own_table.then(|| extra.table_files.write(&own)).transpose()?;
-    host.download(&invitation, (&options.data, &extra.columns), &typed, output).await?;
-    extra.join.keep_dataset.then(|| own.keep_all_shards()).transpose()?;
+    has_own_table.then(|| options.table_files.settings().write(&own)).transpose()?;
+    host.download(&invitation, (&options.data, &options.columns.names), &typed, output).await?;
+    options.keep_dataset.then(|| own.keep_all_shards()).transpose()?;
     saved::keep(&own, &typed, Some(&invitation.to_text()?))?;
     saved::mark_left(host.folder(), invitation.session, false);
     match host {
-        Host::Other(node) => node.open(&own, &Settings::default(), extra.join.script, output).await,
+        Host::Other(node) => node.open(&own, &Settings::default(), options.script, output).await,
         Host::Own(mut foreground) => {
-            let session = foreground.add(&own, SettingsWithProxy::default(), extra.join.script)?;
+            let session = foreground.add(&own, SettingsWithProxy::default(), options.script)?;
             foreground.resume(session).await?;
             foreground.run(std::future::pending()).await
         }

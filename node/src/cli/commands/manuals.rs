@@ -10,8 +10,8 @@ use driftless_output::{Inputs, OutputFolder};
 use serde_json::json;
 
 use crate::cli::Invocation;
-use crate::cli::files;
 use crate::error::CommandError;
+use crate::files;
 use crate::terminal::output::Output;
 
 /// Print a shell completion script.

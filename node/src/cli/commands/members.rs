@@ -9,9 +9,9 @@ use driftless_protocol::session::credit::Total;
 use serde::Serialize;
 
 use super::StateArgument;
-use crate::cli::files;
 use crate::daemon::foreground::count;
 use crate::error::CommandError;
+use crate::files;
 use crate::offline::{self, Offline};
 use crate::privacy::log::Logbook;
 use crate::silos::{self, Silo};
@@ -22,23 +22,22 @@ use crate::terminal::output::{Output, columns};
 use crate::terminal::report::{noise_parts, noise_text};
 use crate::verify;
 
+#[doc(hidden)]
+pub use crate::cli::released::MembersArguments;
+
 /// List the members of a session, past and present, with their names and total tokens. For a federated session, also show each site's steps, waiting time and
 /// weight.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(
     after_help = "Examples:\n  driftless members ward\n  driftless members D/peer-0 --json\n  driftless members ward --page ward.html"
 )]
-pub struct MembersArguments {
+pub(crate) struct Options {
     /// The session to read.
     #[command(flatten)]
     pub state: StateArgument,
     /// Also write the list to this file as an HTML page.
     #[arg(long, value_name = "FILE")]
     pub page: Option<PathBuf>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct FormerFlag {
     /// With --json, also list former members.
     #[arg(long)]
     pub former: bool,
@@ -152,12 +151,7 @@ fn details(rows: &[Row<'_>]) -> Option<String> {
 }
 
 /// Lists the members.
-pub(crate) fn run(
-    options: &MembersArguments,
-    lists_former: bool,
-    dir: &Path,
-    output: Output,
-) -> Result<(), CommandError> {
+pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let folder = offline::find(dir, options.state.session.as_deref())?;
     let Offline { charter, state, folder, .. } = Offline::load(folder)?;
     let federated = charter.manifest.method.fedcompass().is_some();
@@ -197,7 +191,7 @@ pub(crate) fn run(
     output.text(&columns(&head));
     rows.iter().for_each(|row| output.result(row, || columns(row.cells())));
     // Programs count the objects of the present members, so these are in the JSON only on request.
-    for one in former.iter().filter(|_| lists_former || !output.is_json()) {
+    for one in former.iter().filter(|_| options.former || !output.is_json()) {
         output.result(one, || columns(one.cells(head.len())));
     }
     let first = ChainReader::open(&folder, charter.session)?.next().and_then(Result::ok);

@@ -15,12 +15,12 @@ use libp2p::Multiaddr;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::cli::demo::{Addresses, Order};
-use crate::cli::files;
 use crate::daemon::foreground::Foreground;
 use crate::daemon::settings::{self, session_options, threads};
 use crate::engine::device::{Compute, Device};
 use crate::engine::thread::slow_down;
 use crate::error::CommandError;
+use crate::files;
 use crate::session::node::{Node, SessionFiles, SessionOptions};
 use crate::store::{SessionFolder, StoreError};
 use crate::terminal::output::Output;

@@ -10,18 +10,21 @@ use driftless_tables::{Cell, Encoder, Sheet};
 use serde_json::{Map, Value, json};
 
 use super::eval::{ROWS, load_built_in, or_best, predictor, reader_of};
-use crate::cli::files;
-use crate::cli::invocation::ExtraOptions;
+use crate::cli::flags::TableFileFlags;
 use crate::daemon::settings::threads;
 use crate::engine::predictor::Predictor;
 use crate::engine::quality::likeliest;
 use crate::error::CommandError;
+use crate::files;
 use crate::terminal::output::Output;
 
+#[doc(hidden)]
+pub use crate::cli::released::PredictArguments;
+
 /// Run a session's latest model on a table, and write each row with its prediction.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(after_help = "Example: driftless predict ward new.csv --out predictions.csv")]
-pub struct PredictArguments {
+pub(crate) struct Options {
     /// The session's name or a prefix of its id, or the path of a data folder or session folder.
     pub session: String,
     /// A table with the session's columns. The label column is optional.
@@ -32,31 +35,32 @@ pub struct PredictArguments {
     /// Number of CPU threads.
     #[arg(long, value_parser = threads)]
     pub threads: Option<usize>,
+    /// Use the certified state with the lowest validation loss instead of the latest (tables only).
+    #[arg(long)]
+    pub best: bool,
+    #[command(flatten)]
+    pub table_files: TableFileFlags,
 }
 
 /// Writes each row followed by the predicted class and its probabilities, or the predicted value.
-pub(crate) fn run(
-    options: &PredictArguments,
-    extra: &ExtraOptions,
-    dir: &Path,
-    output: Output,
-) -> Result<(), CommandError> {
-    match predict(options, extra, dir, output) {
+pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
+    match predict(options, dir, output) {
         // The reader closed the pipe, as `head` does.
         Err(CommandError::File { source, .. }) if source.kind() == ErrorKind::BrokenPipe => Ok(()),
         done => done,
     }
 }
 
-fn predict(
-    options: &PredictArguments,
-    extra: &ExtraOptions,
-    dir: &Path,
-    output: Output,
-) -> Result<(), CommandError> {
-    let offline = or_best(load_built_in(dir, Some(&options.session), output)?, extra.best, output)?;
+fn predict(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
+    let offline = or_best(load_built_in(dir, Some(&options.session), output)?, options.best, output)?;
     let predictor = predictor(&offline, options.threads)?;
-    let reader = reader_of(&offline, std::slice::from_ref(&options.file), &extra.table_files, false, output)?;
+    let reader = reader_of(
+        &offline,
+        std::slice::from_ref(&options.file),
+        &options.table_files.settings(),
+        false,
+        output,
+    )?;
     let (schema, sheet) = (&reader.schema, Sheet::open_as(&options.file, &reader.reading)?);
     let encoder = Encoder::new(&sheet, schema)?;
     let name = &schema.label.name;

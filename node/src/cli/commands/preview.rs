@@ -7,9 +7,9 @@ use driftless_compute::huggingface::{self, Imported};
 use driftless_compute::sequences::Sample;
 use serde::Serialize;
 
-use super::ColumnArgument;
-use super::new::from;
-use crate::cli::hub::{self, Files};
+use crate::cli::flags::ColumnFlag;
+use crate::creation::hub::{self, Files};
+use crate::creation::source::pretrained;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 use driftless_tables::preparation::Dataset;
@@ -34,7 +34,7 @@ pub struct PreviewArguments {
     pub data: Vec<PathBuf>,
     /// The columns to read.
     #[command(flatten)]
-    columns: ColumnArgument,
+    columns: ColumnFlag,
     /// A Hugging Face tokenizer.json to use instead of the model's.
     #[arg(long, value_name = "FILE")]
     pub tokenizer: Option<PathBuf>,
@@ -81,7 +81,7 @@ fn model_of(options: &PreviewArguments, folder: &Path, scratch: &Path) -> Result
     Ok(Model {
         context: model.shape.text().map_or(0, |text| text.context),
         tokenizer: model.tokenizer,
-        companions: from::companions(folder, options.tokenizer.as_deref(), scratch)?,
+        companions: pretrained::companions(folder, options.tokenizer.as_deref(), scratch)?,
     })
 }
 

@@ -14,10 +14,13 @@ use crate::inference::generation::{
 };
 use crate::terminal::output::Output;
 
+#[doc(hidden)]
+pub use crate::cli::released::SampleArguments;
+
 /// Generate text with a session's latest model.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(after_help = "Example: driftless sample --prompt \"ROMEO:\" --length 200")]
-pub struct SampleArguments {
+pub(crate) struct Options {
     /// The session to read.
     #[command(flatten)]
     pub state: StateArgument,
@@ -39,26 +42,17 @@ pub struct SampleArguments {
     /// Number of CPU threads.
     #[arg(long, value_parser = threads)]
     pub threads: Option<usize>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct SampleFlags {
     /// Continue after an EOS token.
     #[arg(long)]
     pub ignore_eos: bool,
 }
 
 /// Generates and prints text.
-pub(crate) fn run(
-    options: &SampleArguments,
-    ignore_eos: bool,
-    dir: &Path,
-    output: Output,
-) -> Result<(), CommandError> {
+pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let offline = load_built_in(dir, options.state.session.as_deref(), output)?;
     let engine = language_model(&offline, options.threads)?;
     let settings = TextSettings::of(&offline)?;
-    let stops = if ignore_eos { Vec::new() } else { settings.stops() };
+    let stops = if options.ignore_eos { Vec::new() } else { settings.stops() };
     let sampling = sampling(options.temperature, options.top_k, options.seed);
     let mut writer = Writer::new(&engine, settings.tokenizer.as_ref(), stops, &sampling)?;
     let prompt = encode(&settings, &options.prompt)?;

@@ -8,9 +8,9 @@ use driftless_output::Inputs;
 use driftless_platform::path_in;
 use serde_json::json;
 
-use crate::cli::files;
 use crate::daemon::host::OtherNode;
 use crate::error::CommandError;
+use crate::files;
 use crate::terminal::output::Output;
 
 /// Run the node in the background whenever you are logged in.

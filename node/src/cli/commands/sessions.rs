@@ -21,15 +21,17 @@ use crate::terminal::hints::with_dir;
 use crate::terminal::output::{Output, bytes, duration};
 
 /// Selects a running session.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct SessionArgument {
     /// The session's name or a prefix of its id [default: the only session; for status, pause, resume and stop, all
     /// sessions].
     pub session: Option<String>,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct PauseFlags {
+#[derive(Debug, Default, Args)]
+pub(crate) struct PauseOptions {
+    #[command(flatten)]
+    pub which: SessionArgument,
     /// Stop all traffic too. The peer then neither follows nor votes.
     #[arg(long)]
     pub offline: bool,

@@ -11,8 +11,9 @@ use serde_json::json;
 use crate::error::CommandError;
 use crate::offline;
 use crate::store::{Folder, SessionFolder};
-use crate::terminal::output::{Output, Progress, bytes};
-use crate::verify::{FoundedOn, Step, Verified, verify};
+use crate::terminal::output::{Output, bytes};
+use crate::terminal::verification::with_progress;
+use crate::verify::{FoundedOn, Verified, verify};
 
 /// Verify a run from the files in its folder: every signature, hash link and digest.
 ///
@@ -89,23 +90,6 @@ fn peers_of(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
         peers.push(Folder::open(peer)?.path().to_owned());
     }
     Ok(peers)
-}
-
-/// Runs a verification while showing its progress.
-pub(crate) fn with_progress<T>(output: Output, work: impl FnOnce(&mut dyn FnMut(Step)) -> T) -> T {
-    let mut progress = Progress::new(output, None);
-    let mut on_progress = |step: Step| match step {
-        Step::Block(height) => progress.set(height, None, format!("block {height}")),
-        Step::Bytes(done, all) => {
-            progress.set(done, Some(all), format!("{} of {} hashed", bytes(done), bytes(all)));
-        }
-        Step::State(done, all) => {
-            progress.set(done, Some(all), format!("{done} of {all} states recomputed"));
-        }
-    };
-    let result = work(&mut on_progress);
-    progress.clear();
-    result
 }
 
 fn verify_one(folder: &SessionFolder, replay: bool, output: Output) -> Result<Verified, CommandError> {

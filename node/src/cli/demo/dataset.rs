@@ -7,19 +7,16 @@ use driftless_protocol::agreed::manifest::{Gaps, Manifest, Preset, Schema};
 use driftless_protocol::model::Model;
 use driftless_tables::{Choices, Profile, Reading, Scaling, TableError, Wishes, describe_as};
 
-use super::DemoArguments;
+use super::Options;
 use super::setup::write;
-use crate::creation::table;
+use crate::creation::source::schema;
 use crate::creation::tables::{self, Wanted};
 use crate::engine::shape_of;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 
 /// The preset of the demo's model, and the schema if it trains on a table.
-pub(super) fn choose(
-    options: &DemoArguments,
-    output: Output,
-) -> Result<(Preset, Option<Schema>), CommandError> {
+pub(super) fn choose(options: &Options, output: Output) -> Result<(Preset, Option<Schema>), CommandError> {
     let usage = |error: driftless_protocol::model::ModelError| CommandError::Usage(error.to_string());
     if tables::are_described(&options.data, options.model.as_deref()) {
         let wanted = Wanted::named(options.model.as_deref().unwrap_or("mlp"))
@@ -51,7 +48,7 @@ pub(super) fn choose(
 }
 
 /// The demo has no options for columns, so it fills missing values.
-fn own_table(options: &DemoArguments, wanted: &Wanted, output: Output) -> Result<Schema, TableError> {
+fn own_table(options: &Options, wanted: &Wanted, output: Output) -> Result<Schema, TableError> {
     let wishes = Wishes {
         gaps: Gaps::Filled,
         outputs: wanted.outputs(),
@@ -60,7 +57,7 @@ fn own_table(options: &DemoArguments, wanted: &Wanted, output: Output) -> Result
     };
     let (described, _) = describe_as(&options.data, &wishes, &Choices::default(), &Reading::default())?;
     let notes = Profile::read(&options.data, &described.schema, &Reading::default(), true)?.notes();
-    table::lines(&described, tables::MOMENTS).iter().chain(&notes).for_each(|line| output.note(line));
+    schema::lines(&described, tables::MOMENTS).iter().chain(&notes).for_each(|line| output.note(line));
     Ok(described.schema)
 }
 

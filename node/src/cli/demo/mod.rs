@@ -43,6 +43,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::creation::config::{Overrides, deadline_for, tokens_of_slots};
+use crate::creation::source::preset::FixedPreset;
 use crate::daemon::settings::{cores, threads};
 use crate::engine::device::Device;
 use crate::error::CommandError;
@@ -59,13 +60,16 @@ use summary::{Summary, losses_differ};
 use table::Table;
 use totals::Totals;
 
+#[doc(hidden)]
+pub use crate::cli::released::{DemoArguments, run_demo as run};
+
 pub use slot::run as bench_slot;
 
 /// Run a real training session with several peer processes on this machine.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(after_help = "Examples:\n  driftless demo\n  driftless demo --peers 2 --tokens 200000\n  \
                         driftless demo --json --dir D")]
-pub struct DemoArguments {
+pub(crate) struct Options {
     /// Number of peer processes; the first 16 vote [default: 4; with fedcompass and fedavg 5 sites, of which
     /// the first is the coordinator].
     #[arg(
@@ -114,6 +118,9 @@ pub struct DemoArguments {
     /// CPU threads per peer [default: the number of cores divided by the number of peers].
     #[arg(long, value_parser = threads)]
     pub threads: Option<usize>,
+    /// Fixes the initial weights, the sample order and the split into training and validation data [default: random].
+    #[arg(long, value_name = "N")]
+    pub seed: Option<u64>,
 }
 
 /// Where a peer listens: what a peer writes to `DIR/addresses`.
@@ -167,8 +174,8 @@ impl Workspace {
 /// Runs a demo and prints its summary.
 ///
 /// `verbose` sets the log level of the peers.
-pub async fn run(
-    options: &DemoArguments,
+pub(crate) async fn train(
+    options: &Options,
     dir: Option<&Path>,
     verbose: u8,
     output: Output,
@@ -218,7 +225,7 @@ pub async fn run(
 /// Default length of a demo in tokens, which takes a few minutes with gpt:tiny.
 const TOKENS: u64 = 1_536_000;
 
-pub(crate) fn plan(options: &DemoArguments, output: Output) -> Result<Plan, CommandError> {
+pub(crate) fn plan(options: &Options, output: Output) -> Result<Plan, CommandError> {
     let (preset, schema) = dataset::choose(options, output)?;
     let usual =
         if options.codec.is_some() { MethodName::DEFAULT } else { MethodName::best_for(&preset.model) };
@@ -256,11 +263,14 @@ pub(crate) fn plan(options: &DemoArguments, output: Output) -> Result<Plan, Comm
     Ok(Plan {
         peers,
         silos,
-        preset,
-        schema,
+        source: FixedPreset {
+            preset,
+            schema,
+            deadline: deadline_for(Some(method), DeadlineBounds { minimum: shortest, maximum: longest }),
+        },
+        seed: options.seed,
         stop_at,
         data: driftless_compute::with_labels(&options.data),
-        deadline: deadline_for(Some(method), DeadlineBounds { minimum: shortest, maximum: longest }),
         threads: options.threads.unwrap_or_else(|| (cores() / peers).max(1)),
         devices: match &options.device[..] {
             [gpu @ Device::Gpu(_)] => vec![Device::Cpu, gpu.clone()],
@@ -289,7 +299,7 @@ fn fit_fragments(method: &mut Method, slots: u64, output: Output) {
 }
 
 fn introduce(plan: &Plan, workspace: &Workspace, output: Output) {
-    let model = plan.preset.model.parameters();
+    let model = plan.source.preset.model.parameters();
     output.note(&format!(
         "{} peer processes train a model of {model} parameters on {} tokens, in {}",
         plan.peers,

@@ -6,27 +6,25 @@ use std::time::Duration;
 
 use driftless_compute::Example;
 use driftless_output::Inputs;
-use driftless_protocol::agreed::committee::{Committee, MAX_SEATS, QuorumRule};
+use driftless_protocol::agreed::committee::MAX_SEATS;
 use driftless_protocol::agreed::invitation::{Invitation, Ticket};
-use driftless_protocol::agreed::manifest::{
-    Admission, Data, DeadlineBounds, Houses, Pacing, Preset, Rows, Schema, Weight,
-};
 use driftless_protocol::basics::identity::Signer;
-use driftless_protocol::method::Combine;
 
 use super::children::ChildSpec;
 use super::silos;
 use super::totals::Facts;
-use crate::cli::files;
-use crate::creation::config::{self, MOST_TOKENS, NewSession, SessionConfig};
-use crate::creation::{table, tables};
+use crate::creation::config::{self};
+use crate::creation::request::{Creator, Request, Sites, Voters};
+use crate::creation::source::Source;
+use crate::creation::source::preset::FixedPreset;
 use crate::engine::device::Device;
 use crate::engine::shape_of;
 use crate::error::CommandError;
+use crate::files;
 use crate::store::Folder;
 use crate::terminal::hints::quoted;
+use crate::terminal::output::Output;
 use driftless_tables::preparation::{Reads, plain};
-use driftless_tables::{Reading, Repeats};
 
 /// What a demo runs.
 #[derive(Debug, Clone)]
@@ -35,16 +33,14 @@ pub struct Plan {
     pub peers: usize,
     /// Whether this is a federated demo, in which each peer has its own data and the first coordinates.
     pub silos: bool,
-    /// Model, method, training.
-    pub preset: Preset,
-    /// The schema, if the dataset is a table.
-    pub schema: Option<Schema>,
+    /// The model, its hyperparameters and the slot deadlines.
+    pub source: FixedPreset,
+    /// The value of `--seed`.
+    pub seed: Option<u64>,
     /// Counted tokens at which it ends.
     pub stop_at: u64,
     /// The dataset's files; empty for the built-in dataset.
     pub data: Vec<PathBuf>,
-    /// Bounds of slot deadlines.
-    pub deadline: DeadlineBounds,
     /// Compute threads of a peer.
     pub threads: usize,
     /// The devices assigned to the peers in turn; at least one.
@@ -82,35 +78,31 @@ pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
     let data = data(plan, dir)?;
     let creator =
         signers.first().ok_or_else(|| CommandError::Usage("a demo needs at least 1 peer".into()))?;
-    let mut seats: Vec<_> = signers.iter().take(MAX_SEATS).map(Signer::key).collect();
-    seats.sort_unstable();
-    let committee = match plan.silos {
-        true => Committee::Steward { key: creator.key() },
-        false => Committee::Named { keys: seats.clone(), quorum: QuorumRule::TwoThirds },
-    };
-    let seats = committee.founding_seats();
-    let terms = SessionConfig {
-        pacing: Pacing::Uniform,
-        name: "demo".into(),
-        preset: plan.preset.clone(),
+    let mut voters: Vec<_> = signers.iter().take(MAX_SEATS).map(Signer::key).collect();
+    voters.sort_unstable();
+    let request = Request {
         data: data.clone(),
-        tokenizer: None,
-        parameters: None,
-        committee,
-        admission: Admission::Invitation { issuer: creator.key() },
-        combine: Combine::Mean,
+        seed: plan.seed,
+        voters: if plan.silos { Voters::Sole } else { Voters::Named(voters) },
+        sites: Sites { are_private: plan.silos, have_equal_weights: true, minimum: None },
         stop_at: Some(plan.stop_at),
-        deadline: plan.deadline,
+        ..Request::new("demo", Source::Preset(plan.source.clone()))
     };
-    let founding = manifest_of(plan, &terms, creator)?;
+    let (created, _) = request.create(Creator {
+        signer: creator,
+        scratch: dir,
+        output: Output::new(false),
+        will_run: true,
+    })?;
+    let seats = created.manifest.manifest().committee.founding_seats();
     let parts: Vec<Vec<PathBuf>> = match plan.silos {
         true => silos::parts(plan, &data, dir)?.into_iter().map(|part| vec![part]).collect(),
         false => vec![data; plan.peers],
     };
-    let session = founding.manifest.id();
+    let session = created.manifest.id();
     let manifest = dir.join("manifest");
     let inputs = Inputs::new(&plan.data);
-    files::write(&manifest, founding.manifest.to_bytes(), &inputs)?;
+    files::write(&manifest, created.manifest.to_bytes(), &inputs)?;
     let ticket = Some(Ticket::issue(creator, session, 0));
     let invitation = Invitation { session, height: 0, block: session, seats, addresses: Vec::new(), ticket };
     let invitation_path = dir.join("invitation");
@@ -129,10 +121,11 @@ pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
     };
     let facts = Facts {
         peers: plan.peers,
-        tokens_per_step: u64::from(plan.preset.training.batch) * u64::from(plan.preset.model.context()),
-        parameters: plan.preset.model.parameters(),
+        tokens_per_step: u64::from(plan.source.preset.training.batch)
+            * u64::from(plan.source.preset.model.context()),
+        parameters: plan.source.preset.model.parameters(),
         stop_at: plan.stop_at,
-        rows: plan.preset.model.vocabulary().is_none(),
+        rows: plan.source.preset.model.vocabulary().is_none(),
         silos: plan.silos,
     };
     Ok(Stage {
@@ -141,29 +134,6 @@ pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
         invitation_path,
         facts,
     })
-}
-
-fn manifest_of(plan: &Plan, terms: &SessionConfig, creator: &Signer) -> Result<NewSession, CommandError> {
-    let seed = config::random_seed()?;
-    let Some(schema) = plan.schema.clone() else {
-        return Ok(match plan.silos {
-            true => config::create_with_data(
-                terms,
-                Data::Private { max_tokens_per_slot: MOST_TOKENS },
-                seed,
-                creator,
-            )?,
-            false => config::create(terms, creator)?,
-        });
-    };
-    let rows = match plan.silos {
-        true => Rows::Houses(Houses { weight: Weight::Equal, start_with: 1 }),
-        false => {
-            let data = tables::open_as(&terms.data, &schema, &Reading::default(), seed, Repeats::Together)?;
-            table::shared(&terms.data, None, data.samples())?
-        }
-    };
-    Ok(table::create(terms, schema, rows, seed, creator)?)
 }
 
 fn arguments(plan: &Plan, dir: &Path, manifest: &Path, invitation: &Path, data: &[PathBuf]) -> Vec<OsString> {
@@ -178,13 +148,13 @@ fn arguments(plan: &Plan, dir: &Path, manifest: &Path, invitation: &Path, data: 
 
 /// The given files, or the built-in dataset for the model.
 fn data(plan: &Plan, dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
-    if !plan.data.is_empty() && plan.preset.model.is_of_texts() {
+    if !plan.data.is_empty() && plan.source.preset.model.is_of_texts() {
         return Ok(plain(&plan.data, &[], Reads::default(), dir).map_err(config::TermsError::from)?);
     }
     if !plan.data.is_empty() {
         return Ok(plan.data.clone());
     }
-    let example = Example::of(&shape_of(&plan.preset.model)).ok_or_else(|| {
+    let example = Example::of(&shape_of(&plan.source.preset.model)).ok_or_else(|| {
         CommandError::Usage(
             "there is no built-in dataset for this model; pass one with --data, or choose mlp:64-32-10, \
              cnn:8x1-8-10 or logistic:14"

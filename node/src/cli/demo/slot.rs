@@ -20,6 +20,7 @@ use super::totals::{Peer, Totals};
 use super::{Workspace, summary};
 use crate::blobs::bench::median;
 use crate::cli::commands::bench::BenchSlotArguments;
+use crate::creation::source::preset::FixedPreset;
 use crate::disk_use::DiskUse;
 use crate::engine::device::Device;
 use crate::error::CommandError;
@@ -106,11 +107,14 @@ fn plan(options: &BenchSlotArguments) -> Result<Plan, CommandError> {
     Ok(Plan {
         peers,
         silos: false,
-        preset: Preset { model: Model::Gpt(shape), method, training },
-        schema: None,
+        source: FixedPreset {
+            preset: Preset { model: Model::Gpt(shape), method, training },
+            schema: None,
+            deadline: DeadlineBounds { minimum: Span::seconds(1), maximum: Span::seconds(15) },
+        },
+        seed: None,
         stop_at,
         data: Vec::new(),
-        deadline: DeadlineBounds { minimum: Span::seconds(1), maximum: Span::seconds(15) },
         threads: 1,
         devices: vec![Device::Cpu],
         // Exclude checkpoints from the measurement.

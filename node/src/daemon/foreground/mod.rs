@@ -324,7 +324,7 @@ impl Foreground {
                     (*reason, *wait) = (limit.what.clone(), Some(limit));
                 }
             }
-            (Report::Evaluated { .. }, Some(hosted)) if !hosted.manifest.has_hashed_split() => {
+            (Report::Evaluated { .. }, Some(hosted)) if !hosted.manifest.features().validation => {
                 hosted.validation = Some(line.clone())
             }
             (Report::Validated { .. }, Some(hosted)) => hosted.validation = Some(line.clone()),

@@ -1,5 +1,4 @@
-//! The options shared by `new`, `join` and `run`: as parsed (`NetworkArguments`), as stored in a file
-//! (`Settings`) and resolved (`Config`).
+//! A node's settings: as stored in a file (`Settings`) and resolved (`Config`).
 //!
 //! The order of precedence is the command line, the session's stored options, `driftless set`, `DIR/config.toml`, and the
 //! default. The environment supplies only the location of the data folder.
@@ -12,10 +11,9 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
 use driftless_compute::GpuError;
 use driftless_protocol::agreed::manifest::text::explain;
-use driftless_protocol::basics::quantity::{field, size};
+use driftless_protocol::basics::quantity::field;
 use driftless_protocol::session::WRITES_PER_DAY;
 use libp2p::Multiaddr;
 use serde::{Deserialize, Serialize};
@@ -26,71 +24,9 @@ use crate::engine::device::{Compute, Device, Share};
 use crate::session::node::{Listen, NodeOptions, SessionOptions};
 
 pub use crate::engine::device::cores;
-pub(crate) use proxy::{ProxyArguments, ProxySetting, SettingsWithProxy};
+pub(crate) use proxy::{ProxySetting, SettingsWithProxy};
 
 const CONFIG_FILE: &str = "config.toml";
-
-/// Network and compute options of a node.
-#[derive(Debug, Clone, Default, Args)]
-pub struct NetworkArguments {
-    /// The address to listen on: a port, IP:PORT or a multiaddress. Data transfers of the first session use
-    /// the next UDP port, and further sessions use the ports after that [default: any port, on all
-    /// interfaces].
-    #[arg(long, value_name = "ADDRESS")]
-    pub listen: Vec<String>,
-    /// A public address at which other peers can reach this one: IP:PORT or a multiaddress.
-    #[arg(long, value_name = "ADDRESS")]
-    pub advertise: Vec<String>,
-    /// A bootstrap node: HOST:PORT or a multiaddress. If this peer is behind NAT, others reach it through the
-    /// bootstrap node.
-    #[arg(long, value_name = "ADDRESS")]
-    pub bootstrap: Vec<String>,
-    /// Do not ask a home router to forward this peer's ports (UPnP, PCP or NAT-PMP).
-    #[arg(long)]
-    pub no_upnp: bool,
-    /// Upload bandwidth limit per session, such as 5Mbit. Control messages, which are the only traffic of spsa
-    /// and fzoo, are never delayed, and count for up to half of it. If this or --down is below the session's minimum
-    /// (`slowest_link` in the manifest, 1Mbit by default), this peer follows without training.
-    #[arg(long, value_name = "RATE")]
-    pub up: Option<Rate>,
-    /// Download bandwidth limit per session, such as 20Mbit.
-    #[arg(long, value_name = "RATE")]
-    pub down: Option<Rate>,
-    /// The device to train on: auto, cpu, gpu, or gpu:NAME with a name or number from `driftless devices`
-    /// [default: auto].
-    #[arg(long, value_name = "DEVICE")]
-    pub device: Option<Device>,
-    /// Limit GPU utilization to this share, such as 50%, to keep the desktop responsive.
-    #[arg(long, value_name = "SHARE")]
-    pub gpu_share: Option<Share>,
-    /// Store activations in float16 on the GPU. This saves memory and memory bandwidth, and changes the loss
-    /// slightly.
-    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub gpu_f16: Option<bool>,
-    /// Number of CPU threads [default: all cores but one].
-    #[arg(long, value_parser = threads)]
-    pub threads: Option<usize>,
-    /// Keep every block and contribution on disk, so that the whole run can be verified from the start.
-    #[arg(long)]
-    pub keep_history: bool,
-    /// Offer to become a voter if elected. This peer should stay online and must be reachable, through a
-    /// public address or a forwarded port.
-    #[arg(long = "candidate", alias = "stand")]
-    pub stand: bool,
-    /// Limit on disk writes per day, such as 50GB. Snapshots and checkpoints become less frequent as needed,
-    /// and if that is not enough, the session goes offline until midnight [default: aim for 20GB, but stay online].
-    #[arg(long, value_name = "BYTES", value_parser = size)]
-    pub writes_per_day: Option<u64>,
-    /// Minimum duration of a step in microseconds, to simulate a slow machine.
-    #[arg(long, hide = true, default_value_t = 0)]
-    pub least_step: u64,
-    /// Refused, in favour of `driftless set`.
-    #[arg(long, hide = true, value_name = "BYTES")]
-    pub monthly: Option<String>,
-    /// Refused, in favour of `driftless set`.
-    #[arg(long, hide = true, value_name = "FROM-TO")]
-    pub hours: Option<String>,
-}
 
 /// Settings as stored in a file; unset ones are `None` or empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,27 +63,6 @@ pub struct Settings {
     pub contribute: Option<bool>,
     /// Whether to be a candidate for the committee.
     pub stand: Option<bool>,
-}
-
-impl From<&NetworkArguments> for Settings {
-    fn from(arguments: &NetworkArguments) -> Settings {
-        Settings {
-            listen: arguments.listen.clone(),
-            advertise: arguments.advertise.clone(),
-            bootstrap: arguments.bootstrap.clone(),
-            upnp: arguments.no_upnp.then_some(false),
-            up: arguments.up,
-            down: arguments.down,
-            device: arguments.device.clone(),
-            gpu_share: arguments.gpu_share,
-            gpu_f16: arguments.gpu_f16,
-            threads: arguments.threads,
-            keep_history: arguments.keep_history.then_some(true),
-            writes_per_day: arguments.writes_per_day,
-            contribute: None,
-            stand: arguments.stand.then_some(true),
-        }
-    }
 }
 
 impl Settings {
@@ -303,15 +218,6 @@ fn with_defaults(dir: PathBuf, settings: Settings) -> Result<Config, ConfigError
         bootstrap,
         upnp: settings.upnp.unwrap_or(true),
     })
-}
-
-/// The settings from the command line; fails for those that only `set` has.
-pub fn typed(arguments: &NetworkArguments) -> Result<Settings, ConfigError> {
-    match (&arguments.monthly, &arguments.hours) {
-        (Some(_), _) => Err(ConfigError::NotYet("--monthly")),
-        (_, Some(_)) => Err(ConfigError::NotYet("--hours")),
-        _ => Ok(arguments.into()),
-    }
 }
 
 /// Settings for a peer of `demo`: loopback only, on a port that `run` reuses.

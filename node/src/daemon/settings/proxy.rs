@@ -1,26 +1,15 @@
 //! The value of `--proxy`. It may contain a password, so it is written only to the session's private options file.
 
-use std::ffi::OsStr;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
 use clap::builder::TypedValueParser;
-use clap::error::ErrorKind;
 use serde::{Deserialize, Serialize};
 use toml::de::{DeTable, Deserializer};
 
 use super::{CONFIG_FILE, Config, ConfigError, Settings, read_toml, with_defaults};
 use crate::control::{InvalidProxy, Proxy};
 use crate::daemon::limits::Limits;
-
-#[derive(Debug, Args)]
-pub(crate) struct ProxyArguments {
-    /// Make all connections through a proxy: `http://[USER:PASSWORD@]HOST:PORT`, or the same with `socks5`.
-    /// The node then sends no UDP and accepts connections only if --listen is given. `none` overrides a stored proxy.
-    #[arg(long, value_name = "URL", value_parser = WithoutEcho)]
-    pub proxy: Option<ProxySetting>,
-}
 
 /// Everything that a settings file holds. [`Settings`] and [`Config`] are public, so their fields are fixed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -97,38 +86,12 @@ impl fmt::Debug for ProxySetting {
     }
 }
 
-/// Parses the argument. clap's own parsers repeat an invalid value in their error.
-#[derive(Clone)]
-struct WithoutEcho;
-
-impl TypedValueParser for WithoutEcho {
-    type Value = ProxySetting;
-
-    fn parse_ref(
-        &self,
-        _: &clap::Command,
-        _: Option<&clap::Arg>,
-        value: &OsStr,
-    ) -> Result<ProxySetting, clap::Error> {
-        let setting = ProxySetting::try_from(value.to_string_lossy().into_owned());
-        setting.map_err(|error| clap::Error::raw(ErrorKind::ValueValidation, format!("--proxy: {error}\n")))
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-
     use super::*;
 
-    #[derive(Debug, Parser)]
-    struct Command {
-        #[command(flatten)]
-        arguments: ProxyArguments,
-    }
-
-    fn typed(url: &str) -> Result<SettingsWithProxy, clap::Error> {
-        let proxy = Command::try_parse_from(["driftless", "--proxy", url])?.arguments.proxy;
+    fn typed(url: &str) -> Result<SettingsWithProxy, InvalidProxy> {
+        let proxy = Some(ProxySetting::try_from(url.to_owned())?);
         Ok(SettingsWithProxy { settings: Settings { threads: Some(3), ..Settings::default() }, proxy })
     }
 

@@ -1,7 +1,8 @@
 //! Tests of storing settings and of their precedence.
 
-use super::{NetworkArguments, Settings, resolve, typed};
+use super::{Settings, resolve};
 use crate::bandwidth::Rate;
+use crate::cli::settings::{NetworkArguments, typed};
 
 #[test]
 fn stored_settings_are_read_back_and_arguments_override_them() {

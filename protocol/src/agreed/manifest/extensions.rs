@@ -11,7 +11,8 @@ use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use super::{Manifest, Origin};
-use crate::basics::wire::extensions::{Extensible, Field};
+use crate::basics::identity::Hash;
+use crate::basics::wire::extensions::{Extensible, Field, Version};
 
 /// The settings that only sessions under rules 7 can have. The default of each means that the session does not use it.
 #[doc(hidden)]
@@ -19,6 +20,10 @@ use crate::basics::wire::extensions::{Extensible, Field};
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Extensions {
+    /// Gives sessions with the same seed, creator and settings different IDs.
+    pub nonce: Option<Hash>,
+    /// See [`Features::repeatable`](super::Features::repeatable).
+    pub repeatable: bool,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -27,16 +32,16 @@ pub struct Extensions {
 impl Extensible for Extensions {
     fn fields(&mut self) -> Vec<Field<'_>> {
         let Extensions {
+            nonce,
+            repeatable,
             #[cfg(test)]
             example,
         } = self;
         vec![
+            Field { name: "nonce", since: Version(0, 1, 0), value: nonce },
+            Field { name: "repeatable", since: Version(0, 1, 0), value: repeatable },
             #[cfg(test)]
-            Field {
-                name: "example",
-                since: crate::basics::wire::extensions::Version(0, 1, 0),
-                value: example,
-            },
+            Field { name: "example", since: Version(0, 1, 0), value: example },
         ]
     }
 }

@@ -35,6 +35,8 @@ pub struct Features {
     pub quantized_base: bool,
     /// The manifest and the control page each have a list of extensions.
     pub extensions: bool,
+    /// A lone contributor waits for each certificate before it trains on, so that its result does not depend on timing.
+    pub repeatable: bool,
 }
 
 impl Manifest {
@@ -61,6 +63,7 @@ impl Manifest {
             // The manifest has only the file's length, and every other format takes at least 16 bits per parameter.
             quantized_base: base.is_some_and(|(file, model)| file.length / 2 < model.family.parameters()),
             extensions: self.rules >= EXTENSIBLE_RULES,
+            repeatable: self.extensions().repeatable,
         }
     }
 }

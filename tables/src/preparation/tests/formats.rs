@@ -200,10 +200,13 @@ fn empty_answers_are_counted() {
 fn documents_get_bos_and_eos_and_stay_plain_text_if_that_changes_nothing() {
     let model = Model::chatml();
     let paths = [model.write("a.txt", "Text")];
-    let needs_tokens =
-        |reads, rules| Dataset::new(&paths, &[], reads).unwrap().under(rules).needs_tokens().unwrap();
-    assert!(needs_tokens(model.reads(), 6) && !needs_tokens(model.reads(), 5));
-    assert!(!needs_tokens(Reads { companions: None, ..model.reads() }, 6));
+    let needs_tokens = |reads, token_datasets| {
+        let mut features = driftless_protocol::agreed::manifest::Features::default();
+        features.token_datasets = token_datasets;
+        Dataset::new(&paths, &[], reads).unwrap().under(features).needs_tokens().unwrap()
+    };
+    assert!(needs_tokens(model.reads(), true) && !needs_tokens(model.reads(), false));
+    assert!(!needs_tokens(Reads { companions: None, ..model.reads() }, true));
 
     let mut tokenizer: serde_json::Value =
         serde_json::from_slice(&std::fs::read(&model.tokenizer).unwrap()).unwrap();

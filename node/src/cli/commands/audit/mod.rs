@@ -13,10 +13,9 @@ use driftless_protocol::agreed::manifest::Schema;
 use serde_json::json;
 
 use super::StateArgument;
-use crate::cli::files;
 use crate::creation::tables;
-use crate::daemon::saved;
-use crate::error::CommandError;
+use crate::error::{CommandError, no_privacy};
+use crate::files;
 use crate::offline;
 use crate::privacy::Ledger;
 use crate::store::Folder;
@@ -63,7 +62,7 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
     let charter = charter_of(&folder)?;
     let data = folder.path().parent().and_then(Path::parent).unwrap_or(dir);
     let key = Folder::open(data)?.identity_or_new()?.key();
-    let ledger = Ledger::open(&folder).map_err(saved::no_privacy)?;
+    let ledger = Ledger::open(&folder).map_err(no_privacy)?;
     let record = Record::read(&folder, &charter, key, ledger.as_ref())?;
     let is_creator = folder.manifest()?.founder() == key;
     let schema = charter.manifest.data.schema().filter(|_| is_creator);

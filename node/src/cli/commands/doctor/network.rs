@@ -9,8 +9,8 @@ use rand::TryRng;
 use rand::rngs::SysRng;
 
 use super::{Finding, Verdict};
-use crate::cli::commands::run::{kept_addresses, kept_proxy};
 use crate::control::{Control, ControlConfig, ControlEvent, Proxy, ip_of, is_relayed};
+use crate::daemon::resume::{saved_addresses, saved_proxy};
 use crate::daemon::saved;
 use crate::daemon::settings::{Settings, SettingsWithProxy};
 use crate::error::CommandError;
@@ -25,9 +25,9 @@ pub(super) async fn check(
 ) -> Result<[(&'static str, Finding); 4], CommandError> {
     let sessions = folder.sessions()?;
     let settings =
-        Settings { bootstrap: typed.to_vec(), ..Settings::default() }.or(kept_addresses(&sessions));
+        Settings { bootstrap: typed.to_vec(), ..Settings::default() }.or(saved_addresses(&sessions));
     let (config, proxy) =
-        SettingsWithProxy { settings, proxy: kept_proxy(&sessions)? }.resolve(folder.path().to_owned())?;
+        SettingsWithProxy { settings, proxy: saved_proxy(&sessions)? }.resolve(folder.path().to_owned())?;
     let mut targets = config.bootstrap.concat();
     if targets.is_empty() {
         let addresses =

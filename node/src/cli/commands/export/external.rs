@@ -5,16 +5,16 @@ use safetensors::Dtype;
 use safetensors::tensor::TensorView;
 use serde_json::json;
 
-use super::ExportArguments;
-use crate::cli::files;
+use super::Options;
 use crate::engine::tensor_table::TensorTable;
 use crate::error::CommandError;
+use crate::files;
 use crate::offline::Offline;
 use crate::terminal::output::Output;
 
 const WEIGHTS: &str = "model.safetensors";
 
-pub(super) fn run(offline: &Offline, options: &ExportArguments, output: Output) -> Result<(), CommandError> {
+pub(super) fn run(offline: &Offline, options: &Options, output: Output) -> Result<(), CommandError> {
     if options.dtype.is_some() || options.adapters.is_some() {
         return Err(CommandError::Usage(
             "--dtype and --adapters apply only to built-in language models".into(),

@@ -14,20 +14,23 @@ use serde_json::json;
 
 use super::StateArgument;
 use super::eval::{load, or_best};
-use crate::cli::files;
 use crate::engine::{map_base, shape_of, trained_shape_of};
 use crate::error::CommandError;
+use crate::files;
 use crate::inference::generation::TextSettings;
 use crate::inference::no_text;
 use crate::terminal::output::Output;
 
+#[doc(hidden)]
+pub use crate::cli::released::ExportArguments;
+
 /// Export a session's latest model: a language model as a Hugging Face folder, a tabular model as ONNX and
 /// safetensors, and the model of a training script as safetensors.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(
     after_help = "Examples:\n  driftless export --out gpt-tiny\n  driftless export ward --out ward-model"
 )]
-pub struct ExportArguments {
+pub(crate) struct Options {
     /// The session to read.
     #[command(flatten)]
     pub state: StateArgument,
@@ -41,6 +44,9 @@ pub struct ExportArguments {
     /// [default: merge the adapters into the model].
     #[arg(long, value_name = "MODEL")]
     pub adapters: Option<String>,
+    /// Use the certified state with the lowest validation loss instead of the latest (tables only).
+    #[arg(long)]
+    pub best: bool,
 }
 
 /// The data type of exported weights.
@@ -53,14 +59,9 @@ pub enum NumberType {
 }
 
 /// Writes the folder.
-pub(crate) fn run(
-    options: &ExportArguments,
-    best: bool,
-    dir: &Path,
-    output: Output,
-) -> Result<(), CommandError> {
+pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     check_empty(&options.out)?;
-    let offline = or_best(load(dir, options.state.session.as_deref(), output)?, best, output)?;
+    let offline = or_best(load(dir, options.state.session.as_deref(), output)?, options.best, output)?;
     if offline.charter.manifest.model.is_external() {
         return external::run(&offline, options, output);
     }

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use crate::cli::files;
 use crate::error::CommandError;
+use crate::files;
 use crate::offline::Offline;
 
 /// The file name under which model hubs show the card.

@@ -9,12 +9,12 @@ use serde_json::json;
 
 use super::model_card::{self, CARD};
 use crate::cli::commands::eval::{held_out, predictor};
-use crate::cli::files;
 use crate::creation::tables;
 use crate::engine::data::data_in;
 use crate::engine::quality::Quality;
 use crate::engine::shape_of;
 use crate::error::CommandError;
+use crate::files;
 use crate::offline::Offline;
 use crate::privacy::Ledger;
 use crate::terminal::output::Output;
@@ -99,7 +99,7 @@ fn card(offline: &Offline, quality: Option<&Quality>) -> String {
     }
     let [class, probabilities, value] = ["class", "probabilities", "value"]
         .map(|name| schema.map_or(name.into(), |schema| output_name(schema, name)));
-    let percentages = if manifest.has_hashed_split() { " 25% is 0.25." } else { "" };
+    let percentages = if manifest.features().normalized_cells { " 25% is 0.25." } else { "" };
     text.push_str(&format!(
         "\n## Use\n\n`model.onnx` has one input per input column, of shape (rows, 1). Numbers and dates (days \
          since 1970) are float32, with NaN for a missing value.{percentages} Categories are strings, and empty if missing. The \

@@ -1,13 +1,12 @@
 //! `driftless plan`: estimates the cost of a session for each method and role, without running it.
 
-mod creating;
 mod shown;
 
-use clap::Args;
+use clap::{Arg, Args};
+use driftless_compute::huggingface::Quantization;
 use driftless_presets::sizing::{self, Open};
-use driftless_protocol::agreed::committee::{Committee, MAX_SEATS};
-use driftless_protocol::agreed::manifest::{Data, Manifest};
-use driftless_protocol::basics::identity::PeerKey;
+use driftless_protocol::agreed::committee::MAX_SEATS;
+use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::quantity;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
@@ -19,35 +18,40 @@ use driftless_protocol::planner::{
 use driftless_protocol::session::WRITES_PER_DAY;
 use serde_json::json;
 
-use super::pretrained::FineTuning;
 use crate::bandwidth::Rate;
-use crate::cli::hub::Files;
-use crate::cli::invocation::ExtraOptions;
-use crate::cli::size;
+use crate::cli::flags::{PretrainedFlags, base_bits};
 use crate::creation::config::Overrides;
+use crate::creation::expected::{LATENCY, PEERS};
+use crate::creation::fine_tuning::FineTuning;
+use crate::creation::hub::Files;
+use crate::creation::request::{Request, for_estimates};
+use crate::creation::source::Source;
+use crate::creation::source::model::Untrained;
 use crate::creation::tuning;
 use crate::daemon::settings::threads;
 use crate::error::CommandError;
 use crate::privacy::Terms;
 use crate::terminal::output::Output;
-pub(crate) use creating::check;
+use driftless_protocol::basics::quantity::size;
 use shown::{object, text};
 
-/// Default latency between peers, in milliseconds.
-pub(in crate::cli) const LATENCY: u64 = 25;
+#[doc(hidden)]
+pub use crate::cli::released::PlanArguments;
 
-const NONE_FITS: &str = "No similar configuration fits";
+pub(super) const NONE_FITS: &str = "No similar configuration fits";
 
 /// Estimate the traffic, time, memory and disk space of a session, for each method and role.
 ///
 /// The estimate uses only the given options and the config.json of --from; nothing is trained. One of the methods that fit is
 /// recommended, and for the others the reason is given. The exit code is 1 if no method fits.
-#[derive(Debug, Clone, Args)]
-#[command(after_help = "Examples:\n  driftless plan --model gpt:small --peers 8 --up 20Mbit --down 100Mbit \
-                        --steps-per-second 4\n  driftless plan --model gpt:gpt2 --peers 32 --tokens 10G \
-                        --method muloco --method sparse-loco --memory 16GB --json\n  \
-                        driftless plan --from ./SmolLM2-135M --lora --memory 8GB\n  driftless plan invitation.txt")]
-pub struct PlanArguments {
+#[derive(Debug, Clone, Default, Args)]
+#[command(
+    after_help = "Examples:\n  driftless plan --model gpt:small --peers 8 --up 20Mbit --steps-per-second 4\n  \
+                        driftless plan --model gpt:gpt2 --peers 32 --tokens 10G --method muloco\n  \
+                        driftless plan --from ./SmolLM2-135M --lora --memory 8GB\n  driftless plan invitation.txt"
+)]
+#[command(mut_args = without_invitation)]
+pub(crate) struct Options {
     /// The model to train: gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m or llama:360m.
     #[arg(long, default_value = "gpt:tiny")]
     pub model: String,
@@ -55,7 +59,7 @@ pub struct PlanArguments {
     #[arg(long, value_name = "METHOD")]
     pub method: Vec<MethodName>,
     /// Number of training peers.
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=4096))]
+    #[arg(long, default_value_t = PEERS, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub peers: u32,
     /// Number of training peers that also vote [default: all, at most 16].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=16))]
@@ -76,7 +80,7 @@ pub struct PlanArguments {
     #[arg(long, value_name = "RATE")]
     pub voter_down: Option<Rate>,
     /// One-way latency between peers, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 25, value_parser = latency)]
+    #[arg(long, value_name = "MS", default_value_t = LATENCY, value_parser = latency)]
     pub latency: u64,
     /// Training steps per second of one peer when it is not waiting: the tokens per second from `bench`,
     /// divided by batch size times sequence length.
@@ -104,16 +108,23 @@ pub struct PlanArguments {
     /// `new` and `join`).
     #[arg(long, value_name = "MULTIPLIER")]
     pub dp: Option<f64>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct InvitationArgument {
+    #[command(flatten)]
+    pub pretrained: PretrainedFlags,
+    /// Quantize the frozen model of --lora to 8 bits or to 4 bits (NF4, as in QLoRA). All peers then need less memory, disk
+    /// space and download time, and the model loses some accuracy [default: the model's own precision].
+    #[arg(long, value_name = "BITS", requires = "lora", conflicts_with = "model",
+        value_parser = base_bits())]
+    pub base_bits: Option<Quantization>,
     /// Instead, ask this invitation's peers what their session would cost this machine, without joining it.
-    #[arg(conflicts_with_all = ["PlanArguments", "from"])]
     pub invitation: Option<String>,
 }
 
-fn latency(text: &str) -> Result<u64, String> {
+/// The flags describe a session, as an invitation does.
+fn without_invitation(flag: Arg) -> Arg {
+    if flag.is_positional() { flag } else { flag.conflicts_with("invitation") }
+}
+
+pub(in crate::cli) fn latency(text: &str) -> Result<u64, String> {
     let millis = quantity::span_in(Span::millis(1), text)?.0 / 1000;
     if millis <= 10_000 {
         Ok(millis)
@@ -128,6 +139,20 @@ pub(super) fn steps_per_second(text: &str) -> Result<f64, String> {
     steps.ok_or_else(|| "the steps per second must be between 0.000001 and 1000000".into())
 }
 
+impl Options {
+    /// The session to estimate. Of a model on the Hub, this downloads only the configuration.
+    async fn request(&self, output: Output) -> Result<Request, CommandError> {
+        let source = match self.pretrained.model(self.base_bits) {
+            Some(model) => Source::Pretrained(model.fetch(Files::Settings, output).await?),
+            None => Source::Untrained(Untrained::named(&self.model, Default::default())?),
+        };
+        let (period, batch, members) = (self.period, self.batch, Some(self.peers));
+        let overrides =
+            Overrides { period, batch, budget_tokens: self.tokens, members, ..Overrides::default() };
+        Ok(Request { overrides, ..Request::new("plan", source) })
+    }
+}
+
 /// The estimate for one method.
 struct Planned {
     name: MethodName,
@@ -138,16 +163,14 @@ struct Planned {
 }
 
 /// Estimates the requested methods and recommends one.
-pub(crate) async fn run(
-    options: &PlanArguments,
-    extra: &ExtraOptions,
-    output: Output,
-) -> Result<(), CommandError> {
-    let pretrained = extra.pretrained.resolve(Files::Settings, extra.base_bits, output).await?;
-    let tuned = pretrained.map(|(_, tuned)| tuned);
-    let model =
-        extra.pretrained.from.as_ref().map_or(options.model.clone(), |from| from.display().to_string());
-    let options = &PlanArguments { model, ..options.clone() };
+pub(crate) async fn run(options: &Options, output: Output) -> Result<(), CommandError> {
+    let request = &options.request(output).await?;
+    let tuned = if let Source::Pretrained(model) = &request.source { Some(model.tuning()?) } else { None };
+    let model = options
+        .pretrained
+        .model(None)
+        .map_or(options.model.clone(), |model| model.folder.display().to_string());
+    let options = &Options { model, ..options.clone() };
     let names: Vec<MethodName> = match &options.method[..] {
         [] if tuned.is_some() => vec![tuning::METHOD],
         [] => MethodName::general().collect(),
@@ -155,7 +178,7 @@ pub(crate) async fn run(
     };
     let (mut manifests, mut impossible) = (Vec::new(), Vec::new());
     for name in names {
-        match manifest(options, tuned, name) {
+        match manifest(options, request, tuned, name) {
             Ok(manifest) => manifests.push((name, manifest)),
             Err(error) => impossible.push((name, error)),
         }
@@ -195,7 +218,7 @@ pub(crate) async fn run(
         print_privacy(noise, output)?;
     }
     if options.method.is_empty() && tuned.is_none() {
-        print_default(options, &around, limits, output);
+        print_default(options, request, &around, limits, output);
     }
     // Zeroth-order methods need the least memory, but cannot pretrain a model in any useful time.
     let is_suitable = |name: MethodName| !name.is_fine_tuning() || !options.method.is_empty();
@@ -214,7 +237,7 @@ pub(crate) async fn run(
             let Planned { name, manifest: first, misfits, .. } = &planned[0];
             let near = match tuned {
                 Some(tuned) => {
-                    tuned.nearest(|near| fits(manifest(options, Some(near), *name), &around, limits))
+                    tuned.nearest(|near| fits(manifest(options, request, Some(near), *name), &around, limits))
                 }
                 None => nearest(first, Some(*name), &around, limits)
                     .map_or(NONE_FITS.into(), |near| sentence(&near.to_string())),
@@ -238,10 +261,17 @@ fn sized(
 }
 
 /// Prints what `new` chooses for these peers and links, unless that exceeds their memory or disk.
-fn print_default(options: &PlanArguments, around: &Circumstances, limits: Limits, output: Output) {
-    let Some(model) = Model::named(&options.model).ok().filter(Model::is_of_texts) else { return };
+fn print_default(
+    options: &Options,
+    request: &Request,
+    around: &Circumstances,
+    limits: Limits,
+    output: Output,
+) {
+    let Source::Untrained(Untrained { preset, .. }) = &request.source else { return };
+    let Some(model) = Some(preset.model).filter(Model::is_of_texts) else { return };
     let open = Open { method: true, period: options.period.is_none(), aggregation: true };
-    let draft = |name| manifest(options, None, name).ok();
+    let draft = |name| manifest(options, request, None, name).ok();
     let Some((name, manifest)) = sized(MethodName::best_for(&model), open, around, draft) else { return };
     let plan = plan(&manifest, around);
     let is_of_limits = |misfit: &Misfit| matches!(misfit, Misfit::Memory { .. } | Misfit::Disk { .. });
@@ -271,7 +301,7 @@ fn print_privacy(noise: f64, output: Output) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn fits(draft: Result<Manifest, CommandError>, around: &Circumstances, limits: Limits) -> bool {
+pub(super) fn fits(draft: Result<Manifest, CommandError>, around: &Circumstances, limits: Limits) -> bool {
     draft.is_ok_and(|manifest| misfits(&manifest, around, limits, &plan(&manifest, around)).is_empty())
 }
 
@@ -281,38 +311,28 @@ fn sentence(text: &str) -> String {
 }
 
 fn manifest(
-    options: &PlanArguments,
+    options: &Options,
+    request: &Request,
     tuned: Option<FineTuning>,
     name: MethodName,
 ) -> Result<Manifest, CommandError> {
     let wrong = |error: &dyn std::fmt::Display| CommandError::Usage(error.to_string());
-    let overrides = Overrides {
-        method: Some(name),
-        period: options.period,
-        batch: options.batch,
-        budget_tokens: options.tokens,
-        members: Some(options.peers),
-        ..Overrides::default()
-    };
-    // The creator and the dataset do not affect the estimate.
-    let committee = Committee::Elected { founder: PeerKey::default() };
-    let data = Data::Private { max_tokens_per_slot: 1 << 40 };
-    let manifest = match tuned {
-        Some(tuned) => tuned.draft(overrides)?,
-        None => overrides
-            .apply(Manifest::preset(&options.model).map_err(|error| wrong(&error))?)?
-            .manifest(committee, data),
+    let overrides = Overrides { method: Some(name), ..request.overrides };
+    let manifest = match (tuned, &request.source) {
+        (Some(tuned), _) => tuned.draft(overrides)?,
+        (None, Source::Untrained(model)) => for_estimates(overrides.apply(model.preset.clone())?),
+        _ => return Err(wrong(&"only a model can be planned")),
     };
     let lines = [Some(options.up), Some(options.down), options.voter_up, options.voter_down];
     let slowest = lines.into_iter().flatten().filter_map(Rate::limit).min();
     // The session need not admit slower links than these.
     let slowest_link = slowest.unwrap_or(manifest.slowest_link);
-    let manifest = Manifest { name: "plan".into(), slowest_link, ..manifest };
+    let manifest = Manifest { name: request.name.clone(), slowest_link, ..manifest };
     manifest.check().map_err(|error| wrong(&error))?;
     Ok(manifest)
 }
 
-fn circumstances(options: &PlanArguments, tokens: u64) -> Result<Circumstances, CommandError> {
+fn circumstances(options: &Options, tokens: u64) -> Result<Circumstances, CommandError> {
     let steps = options.steps_per_second;
     if !(1e-6..=1e6).contains(&steps) {
         return Err(CommandError::Usage("--steps-per-second must be between 0.000001 and 1000000".into()));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use driftless_protocol::planner::{Circumstances, Peers, Role, measured_loss};
 use serde_json::{Value, json};
 
-use super::{PlanArguments, Planned};
+use super::{Options, Planned};
 use crate::terminal::output::{bytes, duration};
 
 /// The roles that at least one peer has.
@@ -55,7 +55,7 @@ pub(super) fn object(planned: &Planned, around: &Circumstances) -> Value {
     })
 }
 
-pub(super) fn text(options: &PlanArguments, planned: &[Planned], around: &Circumstances) -> String {
+pub(super) fn text(options: &Options, planned: &[Planned], around: &Circumstances) -> String {
     let Peers { contributors, voters, followers } = around.peers;
     let training = &planned[0].manifest.training;
     let followers = if followers > 0 { format!(", {followers} more follow") } else { String::new() };

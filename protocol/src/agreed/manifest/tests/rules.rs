@@ -9,7 +9,7 @@ fn newest() -> Manifest {
 
 fn extended() -> Manifest {
     let mut manifest = newest();
-    manifest.set_extensions(Extensions { example: Some(0.9) });
+    manifest.set_extensions(Extensions { example: Some(0.9), ..Extensions::default() });
     manifest
 }
 

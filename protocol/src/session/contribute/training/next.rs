@@ -144,7 +144,9 @@ impl Training {
             return if open { u64::MAX } else { self.step };
         }
         let method = &self.charter.manifest.method;
-        let slack = u64::from(method.tau()) + u64::from(method.overrun_steps());
+        // Steps that are taken while a certificate is late depend on timing.
+        let waits = self.charter.features.repeatable && self.contributors == 1;
+        let slack = if waits { 0 } else { u64::from(method.tau()) + u64::from(method.overrun_steps()) };
         let in_flight = self.streams.iter().flat_map(|stream| &stream.in_flight);
         in_flight.map(|flight| flight.at + slack).min().unwrap_or(u64::MAX)
     }

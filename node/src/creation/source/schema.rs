@@ -1,45 +1,34 @@
 //! The schema of a new session: read from `--schema`, or inferred from the creator's table.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use clap::Args;
 use driftless_protocol::agreed::manifest::text::explain;
 use driftless_protocol::agreed::manifest::{Gaps, Kind, Manifest, Schema};
-use driftless_tables::{Choices, LeftOut, Reading, Scaling, Wishes, column_values, describe_as};
+use driftless_tables::{
+    Choices, Described, LeftOut, Reading, Scaling, SchemaOptions, column_values, describe_as,
+};
 
-use super::NewArguments;
-use crate::cli::files;
-use crate::creation::table;
-use crate::creation::tables::{MOMENTS, Wanted};
-use crate::error::CommandError;
+use crate::creation::tables::{self, MOMENTS, Wanted};
+use crate::error::{CommandError, no_privacy};
+use crate::files;
 use crate::privacy::{Budget, statistics};
 use crate::terminal::output::Output;
 
-#[derive(Debug, Clone, Default, PartialEq, Args)]
-#[command(next_help_heading = "Tables")]
-pub(crate) struct ColumnFlags {
-    /// Columns to leave out.
-    #[arg(long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
-    pub ignore: Vec<String>,
-    /// Columns that hold categories or codes, even if they look like numbers or identifiers.
-    #[arg(long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
-    pub categorical: Vec<String>,
-    /// Columns that hold measurements, even if they look like identifiers or codes.
-    #[arg(long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
-    pub numeric: Vec<String>,
-    /// The column that names each row's subject, such as a patient. All rows of a subject are used either for training or
-    /// for validation. Its values stay on this machine.
-    #[arg(long, value_name = "NAME", conflicts_with = "schema")]
-    pub group: Option<String>,
-    /// Learn to tell this class of the label from all others.
-    #[arg(long, value_name = "CLASS", conflicts_with_all = ["schema", "classes"])]
-    pub one_vs_rest: Option<String>,
-    /// The sheet to read from each workbook [default: the first visible one that holds a table].
-    #[arg(long, value_name = "NAME")]
+/// How a table's columns are read.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct TableOptions {
+    /// A file with the schema. Without one, the schema is inferred with the help of the other fields.
+    pub schema: Option<PathBuf>,
+    pub label: Option<String>,
+    /// Classes that occur only at other sites.
+    pub classes: Vec<String>,
+    pub missing: Option<Gaps>,
+    pub balance: bool,
+    pub choices: Choices,
     pub sheet: Option<String>,
 }
 
-impl ColumnFlags {
+impl TableOptions {
     pub(super) fn reading(&self) -> Reading {
         Reading { sheet: self.sheet.clone(), ..Reading::default() }
     }
@@ -47,51 +36,41 @@ impl ColumnFlags {
 
 /// Returns the schema, and prints it if it was inferred. With a `budget`, its statistics get noise, and their cost is noted there.
 pub(super) fn schema(
-    options: &NewArguments,
-    flags: &ColumnFlags,
+    data: &[PathBuf],
+    table: &TableOptions,
     wanted: &Wanted,
     private: bool,
     budget: Option<&mut Budget>,
     output: Output,
 ) -> Result<Schema, CommandError> {
-    let table = &options.table;
     if let Some(path) = &table.schema {
         let schema = read(path)?;
         return Ok(Schema {
-            gaps: table.gaps.map_or(schema.gaps, Gaps::from),
+            gaps: table.missing.unwrap_or(schema.gaps),
             balanced: schema.balanced || table.balance,
             ..schema
         });
     }
-    let wishes = Wishes {
+    let options = SchemaOptions {
         label: table.label.clone(),
         classes: table.classes.clone(),
-        gaps: table.gaps.map(Gaps::from).unwrap_or_default(),
+        gaps: table.missing.unwrap_or_default(),
         outputs: wanted.outputs(),
         scaling: wanted.scaling(),
         balanced: table.balance,
     };
-    let ColumnFlags { ignore, categorical, numeric, group, one_vs_rest, .. } = flags.clone();
-    let choices = Choices {
-        ignored: ignore,
-        categorical,
-        numeric,
-        group,
-        one_vs_rest,
-        private,
-        fills_question_marks: table.gaps.is_none(),
-    };
-    let (mut described, mut advice) = describe_as(&options.data, &wishes, &choices, &flags.reading())?;
+    let choices = Choices { private, fills_question_marks: table.missing.is_none(), ..table.choices.clone() };
+    let (mut described, mut advice) = describe_as(data, &options, &choices, &table.reading())?;
     let mut names = MOMENTS;
     if let Some(budget) = budget.filter(|_| private) {
         names = ["centre", "scale"];
-        budget.terms.check().map_err(crate::daemon::saved::no_privacy)?;
-        let values = column_values(&options.data, &described.schema, &flags.reading())?;
+        budget.terms.check().map_err(no_privacy)?;
+        let values = column_values(data, &described.schema, &table.reading())?;
         let records = values.last().map_or(0, Vec::len);
         let noised = statistics::add_noise(&mut described.schema, &values, records, budget.terms)
             .map_err(CommandError::Failed)?;
-        if wishes.scaling != Scaling::Standard {
-            leave_uncentred(&mut described.schema, wishes.scaling);
+        if options.scaling != Scaling::Standard {
+            leave_uncentred(&mut described.schema, options.scaling);
         }
         budget.schema_cost = noised.cost;
         let reason = "none of its values is frequent enough to be listed within the privacy budget; --schema can list them";
@@ -111,8 +90,15 @@ pub(super) fn schema(
         "{} rows. The following goes into the session's manifest, which every peer that joins receives:",
         described.rows
     ));
-    table::lines(&described, names).iter().chain(&advice).for_each(|line| output.note(line));
+    lines(&described, names).iter().chain(&advice).for_each(|line| output.note(line));
     Ok(described.schema)
+}
+
+/// An inferred schema as text, with the columns that it leaves out. `statistics` names a column's centre and scale.
+pub(crate) fn lines(described: &Described, statistics: [&str; 2]) -> Vec<String> {
+    let left_out =
+        described.left_out.iter().map(|out| format!("ignoring column {}: {}", out.name, out.reason));
+    tables::lines_with(&described.schema, statistics).into_iter().chain(left_out).collect()
 }
 
 /// For the models that expect zeros to stay zero.

@@ -1,6 +1,5 @@
 //! The peers that the creator of a session expects, and the settings that the planner chooses for them.
 
-use clap::Args;
 use driftless_presets::sizing::{self, Open, Sizing};
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{Data, Manifest, Preset};
@@ -9,12 +8,16 @@ use driftless_protocol::method::MethodName;
 use driftless_protocol::planner::{ByRole, Circumstances, Line, Peers, Role, plan};
 use driftless_protocol::session::WRITES_PER_DAY;
 
-use super::NewArguments;
+use super::request::Request;
+use super::source::Source;
 use crate::bandwidth::Rate;
-use crate::cli::commands::plan::{LATENCY, steps_per_second};
 use crate::creation::config::MOST_TOKENS;
 use crate::terminal::output::Output;
 
+/// The number of training peers if none is given.
+pub(crate) const PEERS: u32 = 4;
+/// The latency between peers if none is given, in milliseconds.
+pub(crate) const LATENCY: u64 = 25;
 /// A home link, in bytes per second up and down: 20 and 100 Mbit/s.
 const HOME: [u64; 2] = [2_500_000, 12_500_000];
 /// Without --steps-per-second, a peer is taken to compute this many operations per second, like a good GPU, ...
@@ -24,37 +27,29 @@ const MOST_STEPS: f64 = 10.0;
 /// Below this share of counted compute, `new` warns.
 const LOW_SHARE: f64 = 0.7;
 
-#[derive(Debug, Clone, Default, Args)]
-pub(crate) struct Expected {
-    /// The expected upload bandwidth of each peer [default: 20Mbit].
-    #[arg(long, value_name = "RATE", conflicts_with = "manifest")]
-    peer_up: Option<Rate>,
-    /// The expected download bandwidth of each peer [default: 100Mbit].
-    #[arg(long, value_name = "RATE", conflicts_with = "manifest")]
-    peer_down: Option<Rate>,
-    /// The expected upload bandwidth of each voter [default: the value of --peer-up].
-    #[arg(long, value_name = "RATE", conflicts_with = "manifest")]
-    voter_up: Option<Rate>,
-    /// The expected download bandwidth of each voter [default: the value of --peer-down].
-    #[arg(long, value_name = "RATE", conflicts_with = "manifest")]
-    voter_down: Option<Rate>,
-    /// The expected training steps per second of each peer, which `bench` measures [default: those of a GPU with 25
-    /// TFLOP/s, at most 10].
-    #[arg(long, value_name = "STEPS", value_parser = steps_per_second, conflicts_with = "manifest")]
-    steps_per_second: Option<f64>,
-    /// Whether the command line has --peers.
-    #[arg(skip)]
-    pub has_peers: bool,
+/// What the creator has said about its peers.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(crate) struct ExpectedPeers {
+    pub count: Option<u32>,
+    pub peer_up: Option<Rate>,
+    pub peer_down: Option<Rate>,
+    pub voter_up: Option<Rate>,
+    pub voter_down: Option<Rate>,
+    pub steps_per_second: Option<f64>,
 }
 
-impl Expected {
-    /// Whether the creator has said anything about its peers. If not, the presets apply as they are.
-    fn is_given(&self) -> bool {
-        let links = [self.peer_up, self.peer_down, self.voter_up, self.voter_down];
-        self.has_peers || self.steps_per_second.is_some() || links.iter().any(Option::is_some)
+impl ExpectedPeers {
+    /// The number of training peers.
+    pub(crate) fn count(&self) -> u32 {
+        self.count.unwrap_or(PEERS)
     }
 
-    fn circumstances(&self, manifest: &Manifest, contributors: u32) -> Circumstances {
+    /// Whether the creator has said anything. If not, the presets apply as they are.
+    fn is_given(&self) -> bool {
+        *self != ExpectedPeers::default()
+    }
+
+    fn circumstances(&self, manifest: &Manifest) -> Circumstances {
         let [up, down] = HOME.map(Rate::bytes_per_second);
         let peer = Line { up: self.peer_up.unwrap_or(up), down: self.peer_down.unwrap_or(down) };
         let voter = Line { up: self.voter_up.unwrap_or(peer.up), down: self.voter_down.unwrap_or(peer.down) };
@@ -64,7 +59,7 @@ impl Expected {
             manifest.model.language().map_or(manifest.model.parameters(), |model| model.family.parameters());
         let usual_speed = (FLOPS / (6.0 * parameters as f64 * tokens)).min(MOST_STEPS);
         Circumstances {
-            peers: peers(&manifest.committee, contributors),
+            peers: peers(&manifest.committee, self.count()),
             lines: ByRole::new(|role| if role == Role::Voter { voter } else { peer }),
             latency: Span::millis(LATENCY),
             steps_per_second: self.steps_per_second.unwrap_or(usual_speed),
@@ -77,38 +72,41 @@ impl Expected {
     /// Chooses the settings that the options leave open. `preset` gives the hyperparameters of a method.
     pub(super) fn choose(
         &self,
-        options: &NewArguments,
+        request: &Request,
         default: MethodName,
         committee: &Committee,
         preset: impl Fn(MethodName) -> Option<Preset>,
     ) -> Option<Sizing> {
+        let given = &request.overrides;
         let draft = |name| {
             // The dataset does not affect the choice.
             let manifest =
                 preset(name)?.manifest(committee.clone(), Data::Private { max_tokens_per_slot: MOST_TOKENS });
             Some(Manifest {
-                name: options.name.clone(),
-                combine: options.combine.unwrap_or_default(),
+                name: request.name.clone(),
+                combine: given.combine.unwrap_or_default(),
                 ..manifest
             })
         };
         let usual = draft(default).filter(|usual| self.is_given() && usual.model.is_of_texts())?;
         // Fine-tuning and the federated methods have periods of their own, and noise rules out error feedback.
-        let is_free = options.from.is_none() && !options.table.private && options.privacy.terms().is_none();
+        let is_free = matches!(request.source, Source::Untrained(_))
+            && !request.sites.are_private
+            && request.privacy.is_none();
         let open = Open {
-            method: is_free && options.method.is_none() && options.codec.is_none(),
-            period: is_free && options.period.is_none(),
-            aggregation: options.combine.is_none(),
+            method: is_free && given.method.is_none() && given.codec.is_none(),
+            period: is_free && given.period.is_none(),
+            aggregation: given.combine.is_none(),
         };
-        sizing::choose(default, open, &self.circumstances(&usual, options.peers), draft)
+        sizing::choose(default, open, &self.circumstances(&usual), draft)
     }
 
     /// Says what share of the expected peers' compute will be counted, and warns if it is low.
-    pub(super) fn report(&self, manifest: &Manifest, contributors: u32, output: Output) {
+    pub(crate) fn report(&self, manifest: &Manifest, output: Output) {
         if !self.is_given() || manifest.method.fedcompass().is_some() {
             return;
         }
-        let around = self.circumstances(manifest, contributors);
+        let (around, contributors) = (self.circumstances(manifest), self.count());
         let (plan, Line { up, down }) = (plan(manifest, &around), around.lines.contributor);
         let share = plan.counted_share(&around.peers);
         output.note(&format!(
@@ -132,7 +130,7 @@ impl Expected {
 }
 
 /// The peers of a session with this committee once it has grown.
-pub(in crate::cli::commands) fn peers(committee: &Committee, contributors: u32) -> Peers {
+pub(crate) fn peers(committee: &Committee, contributors: u32) -> Peers {
     let voters = match committee {
         Committee::Elected { .. } => Peers::all_voting(contributors).voters,
         Committee::Named { keys, .. } => (keys.len() as u32).min(contributors),

@@ -3,7 +3,8 @@
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{Held, Manifest};
 
-use super::NewArguments;
+use super::request::Request;
+use super::source::Source;
 use crate::creation::config::TermsError;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
@@ -12,7 +13,7 @@ use crate::terminal::output::Output;
 const NAMED: usize = 4;
 
 /// Refuses a manifest that shares the data in spite of `--private`, and tells the user who gets what.
-pub(super) fn check(options: &NewArguments, manifest: &Manifest, output: Output) -> Result<(), CommandError> {
+pub(crate) fn check(request: &Request, manifest: &Manifest, output: Output) -> Result<(), CommandError> {
     let is_closed = Charter::new(manifest.clone()).map_err(TermsError::from)?.is_closed();
     if manifest.model.is_external() {
         output.note("note: every invited peer receives the model's parameters. The dataset is not sent");
@@ -32,18 +33,18 @@ pub(super) fn check(options: &NewArguments, manifest: &Manifest, output: Output)
     let mut names: Vec<String> = files.iter().take(NAMED).map(|file| file.name.clone()).collect();
     names.extend((files.len() > NAMED).then(|| format!("{} more files", files.len() - NAMED)));
     let names = names.join(" and ");
-    if options.table.private {
-        let remedy = match (&options.manifest, &options.from) {
-            (Some(file), _) => format!(
+    if request.sites.are_private {
+        let remedy = match &request.source {
+            Source::Manifest(file) => format!(
                 "Remove the `data` section from {}, or print the manifest again with --private",
-                file.display()
+                file.path.display()
             ),
-            (None, Some(_)) => {
+            Source::Parent(_) => {
                 "A session continued with --from keeps its shared dataset. To train on private data, \
                                 export its model and pass that folder to --from"
                     .into()
             }
-            (None, None) => "Leave --private out to share the data".into(),
+            _ => "Leave --private out to share the data".into(),
         };
         return Err(CommandError::Usage(format!(
             "--private was given, but this session's manifest shares {names} with every peer that joins. {remedy}"
@@ -53,7 +54,7 @@ pub(super) fn check(options: &NewArguments, manifest: &Manifest, output: Output)
     output.note(&format!(
         "note: {who} receives a copy of {names}; use --private to keep the data on this machine"
     ));
-    if options.privacy.terms().is_some() {
+    if request.privacy.is_some() {
         output.note(
             "warning: --privacy-budget adds noise to updates only, and does not protect data that is shared",
         );

@@ -6,25 +6,26 @@ use driftless_protocol::planner::{
     ByRole, Circumstances, Limits, Line, Nearest, Plan, Role, misfits, nearest, plan,
 };
 
-use super::{LATENCY, NONE_FITS, fits};
-use crate::cli::commands::new::{NewArguments, expected, founding};
-use crate::cli::commands::pretrained::FineTuning;
-use crate::cli::invocation::ExtraOptions;
+use crate::cli::commands::plan::{NONE_FITS, fits};
 use crate::creation::config::Overrides;
+use crate::creation::expected::{self, LATENCY};
+use crate::creation::fine_tuning::FineTuning;
+use crate::creation::request::Request;
+use crate::creation::source::Source;
 use crate::daemon::settings::Config;
 use crate::engine::{shape_of, total_memory};
 use crate::error::CommandError;
 use crate::terminal::output::{Output, bytes};
 
 /// Prints a one-line cost estimate for a new session, and fails if it does not fit unless `--force` is given.
-pub(crate) fn check(
+pub(super) fn check(
     manifest: &Manifest,
-    options: &NewArguments,
-    extra: &ExtraOptions,
+    request: &Request,
+    force: bool,
     config: &Config,
     output: Output,
 ) -> Result<(), CommandError> {
-    let contributors = options.peers;
+    let contributors = request.peers.count();
     let own = Line { up: config.caps.up, down: config.caps.down };
     let around = Circumstances {
         peers: expected::peers(&manifest.committee, contributors),
@@ -46,19 +47,18 @@ pub(crate) fn check(
         return Ok(());
     }
     let reasons = misfits.join("; ");
-    if options.force {
+    if force {
         output.note(&format!("warning: by the estimate, this session does not fit: {reasons}"));
         return Ok(());
     }
-    let method = options.manifest.is_none().then(|| founding::method(options, &manifest.model));
+    let method = (!matches!(request.source, Source::Manifest(_))).then(|| request.method(&manifest.model));
     let near = match nearest(manifest, method, &around, limits) {
         Some(Nearest::Contributors(count)) => format!("With --peers {count} it fits"),
         Some(near) => near.to_string(),
-        None => match shape_of(&manifest.model).language().filter(|_| options.from.is_some()) {
-            Some(shape) if manifest.origin.parent().is_none() => {
-                let draft =
-                    |near: FineTuning| near.draft(Overrides { method, ..founding::overrides(options) });
-                FineTuning { shape, quantization: extra.base_bits }
+        None => match (shape_of(&manifest.model).language(), &request.source) {
+            (Some(shape), Source::Pretrained(model)) => {
+                let draft = |near: FineTuning| near.draft(Overrides { method, ..request.overrides });
+                FineTuning { shape, quantization: model.quantization }
                     .nearest(|near| fits(draft(near), &around, limits))
             }
             _ => NONE_FITS.into(),

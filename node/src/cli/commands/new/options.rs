@@ -1,0 +1,271 @@
+//! The flags of `driftless new`. Those without a heading are the everyday ones, which `-h` shows.
+
+use std::path::PathBuf;
+
+use clap::{Arg, Args, ValueEnum};
+use driftless_compute::huggingface::Quantization;
+use driftless_protocol::basics::quantity;
+use driftless_protocol::method::codec::Codec;
+use driftless_protocol::method::{Combine, MethodName};
+
+use crate::bandwidth::Rate;
+use crate::cli::commands::plan::steps_per_second;
+use crate::cli::flags::{ColumnFlag, GapsName, NodeFlags, PrivacyFlags, base_bits};
+
+/// Create a session, print its invitation and start training.
+#[derive(Debug, Clone, Default, Args)]
+#[command(
+    after_help = "Example: driftless new plays --data plays.txt",
+    after_long_help = "Examples:\n  driftless new plays --model gpt:tiny --data plays.txt\n  \
+                       driftless new home --data a.txt --listen 4001 --advertise 203.0.113.7:4001\n  \
+                       driftless new plays-2 --from plays",
+    mut_args = only_in_long_help
+)]
+pub(crate) struct Options {
+    /// The session's name.
+    pub name: String,
+    /// The training dataset: text, conversations or tables.
+    ///
+    /// For language models: text, conversations or prompts with completions, as plain text, JSON,
+    /// Parquet, Arrow, CSV or TSV, or a folder of these; `driftless preview` shows how they are read. For other
+    /// models: tables (CSV, Excel, Parquet, LIBSVM, IDX).
+    #[arg(long, num_args = 1.., value_name = "FILE")]
+    pub data: Vec<PathBuf>,
+    /// The model, such as gpt:tiny, llama:135m or mlp.
+    ///
+    /// Language models: gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m or llama:360m. Tabular models: linear, mlp,
+    /// or mlp:16 (hidden units); or with all layer sizes, such as mlp:64-32-10, cnn:8x1-8-10 or logistic:14 [default: gpt:tiny
+    /// for text, mlp for tables, or the model of --from. A small private table gets linear unless mlp is clearly better on
+    /// it, and so does --privacy-unit record].
+    #[arg(long)]
+    pub model: Option<String>,
+    /// Fine-tune a pretrained model, or continue a session.
+    ///
+    /// Give a Hugging Face folder or OWNER/NAME on
+    /// the Hub (GPT-2, Llama, Mistral, Phi-3, Qwen2, Qwen3 or SmolLM3), the path that `import` printed, or a
+    /// session's name, id prefix or folder.
+    ///
+    /// A session is verified first, and the new one starts from its latest certified state. It inherits the
+    /// model, method and dataset, and the hyperparameters unless you override them. Parameters and outer
+    /// momentum are copied bit for bit, and the position in the dataset, the token count and the learning
+    /// rate schedule continue. The new manifest records its parent. Members and voters are not inherited and
+    /// must join again. --stop-at and --tokens count from the start of the parent session.
+    #[arg(long, value_name = "SOURCE")]
+    pub from: Option<PathBuf>,
+    /// Fine-tune with LoRA [default rank: 16].
+    ///
+    /// This freezes the model of --from and trains adapters, which needs far less memory and bandwidth.
+    #[arg(long, value_name = "RANK", requires = "from", num_args = 0..=1, default_missing_value = "16",
+        value_parser = clap::value_parser!(u16).range(1..=1024))]
+    pub lora: Option<u16>,
+    /// Stop after this many epochs.
+    ///
+    /// The learning rate schedule is fitted to them [default: 3 when fine-tuning on conversations or completions; otherwise
+    /// no end, and when fine-tuning, the schedule lasts 1 epoch].
+    #[arg(long, value_name = "N", conflicts_with_all = ["tokens", "stop_at"], value_parser = clap::value_parser!(u32).range(1..))]
+    pub epochs: Option<u32>,
+    /// Let any peer join without an invitation.
+    #[arg(long)]
+    pub open: bool,
+    /// The distributed training method. Low-communication methods: tern-loco, tern-loco-thin,
+    /// streaming-diloco, sparse-loco, muloco, co2 or ef21. Zeroth-order methods, which send one byte per
+    /// sample and suit small models and fine-tuning: spsa or fzoo. Federated methods, which need --private:
+    /// fedavg, or fedcompass with this peer as the coordinator [default: tern-loco; muloco for tables, for
+    /// models of 50 million parameters or more, and with --private, --codec, --aggregation or
+    /// --privacy-budget; streaming-diloco for fine-tuning; the parent's method when --from names a session].
+    #[arg(help_heading = "Training", long, value_name = "METHOD")]
+    pub method: Option<MethodName>,
+    /// Local steps between two synchronizations of a model fragment (H in DiLoCo). With ef21, the number of
+    /// batches per gradient; with fedcompass, the maximum number of local steps assigned to a site.
+    #[arg(help_heading = "Training", long, value_name = "H")]
+    pub period: Option<u32>,
+    /// Compression of the exchanged updates. f32 is uncompressed; e3m0, stat2 and int2 to int8 are quantized
+    /// (not with ef21). tern-loco, sparse-loco and ef21 also accept codecs that rely on error feedback, such
+    /// as ternary-336, sign, top-64/4096-stat2 and rand-1/64.
+    #[arg(help_heading = "Training", long, value_name = "CODEC")]
+    pub codec: Option<Codec>,
+    /// How the updates of a slot are aggregated: mean, encoded-mean or encoded-mean-CODEC (the voters compress the
+    /// mean, and the other peers download only that), radial-directional, median, or trimmed-mean-0.1 (drops
+    /// 10% at each end). The last two are Byzantine-robust and need named voters. fedavg and fedcompass also
+    /// accept FedHyper's adaptive learning rates: fedhyper-g, -sl, -cl or -g-cl.
+    #[arg(help_heading = "Training", long = "aggregation", alias = "combine", value_name = "RULE")]
+    pub combine: Option<Combine>,
+    /// Whether a slot waits for all selected peers (uniform), or closes soon after half of them have
+    /// contributed and counts the stragglers later (decoupled) [default: uniform, or the setting of the
+    /// session given with --from].
+    #[arg(help_heading = "Training", long, value_enum)]
+    pub pacing: Option<PacingName>,
+    /// The length of the learning rate schedule, in tokens.
+    #[arg(help_heading = "Training", long, value_parser = quantity::count)]
+    pub tokens: Option<u64>,
+    /// Stop once this many tokens have been counted [default: no end; training on a table stops when its validation loss no
+    /// longer improves].
+    #[arg(help_heading = "Training", long, value_parser = quantity::count)]
+    pub stop_at: Option<u64>,
+    /// The peak learning rate of AdamW. With tern-loco and muloco it applies to embeddings, gains and biases;
+    /// Muon's learning rate is set in the manifest, except in fine-tuning, where this value is used for both.
+    /// With spsa and fzoo, the learning rate of their steps.
+    #[arg(help_heading = "Training", long)]
+    pub learning_rate: Option<f32>,
+    /// Batch size per peer.
+    #[arg(help_heading = "Training", long)]
+    pub batch: Option<u32>,
+    /// The step size of ef21 [default: for logistic regression, derived from the smoothness constant of the
+    /// data].
+    #[arg(help_heading = "Training", long)]
+    pub gamma: Option<f32>,
+    /// The coefficient of the FedProx proximal term, which pulls each site's local steps towards the global
+    /// model (fedavg and fedcompass only).
+    #[arg(help_heading = "Training", long, value_name = "MU")]
+    pub proximal: Option<f32>,
+    /// Fixes the initial weights, the sample order and the split into training and validation data [default: random]. With
+    /// several peers the result still depends on when their updates arrive.
+    #[arg(help_heading = "Training", long, value_name = "N")]
+    pub seed: Option<u64>,
+    /// Sequence length for fine-tuning the model of --from. Shorter sequences need less memory [default: the
+    /// model's context length, at most 2048, or the value given to `import`; less if all conversations are shorter].
+    #[arg(help_heading = "Fine-tuning", long, value_name = "TOKENS", requires = "from")]
+    pub context: Option<usize>,
+    /// Quantize the frozen model of --lora to 8 bits or to 4 bits (NF4, as in QLoRA). All peers then need less memory, disk
+    /// space and download time, and the model loses some accuracy [default: the model's own precision].
+    #[arg(help_heading = "Fine-tuning", long, value_name = "BITS", requires = "lora",
+        value_parser = base_bits())]
+    pub base_bits: Option<Quantization>,
+    /// A Hugging Face tokenizer.json [default: byte-level tokens].
+    #[arg(help_heading = "Text datasets", long, value_name = "FILE")]
+    pub tokenizer: Option<PathBuf>,
+    #[command(flatten)]
+    pub columns: ColumnFlag,
+    #[command(flatten)]
+    pub table: TableFlags,
+    /// Use secure aggregation: updates are masked so that only the sum of each round is revealed. A round has
+    /// 3 to 10 sites. Implies --method fedavg.
+    #[arg(help_heading = "Sites", long, requires = "private", conflicts_with_all = ["codec"])]
+    pub secure_aggregation: bool,
+    #[command(flatten)]
+    pub privacy: PrivacyFlags,
+    /// The expected number of training peers. It is used to check that this machine and the slowest allowed link are
+    /// sufficient. For a language model, giving it or the expected links also lets the planner choose the method, period
+    /// and aggregation that you leave open [default: 4].
+    #[arg(help_heading = "Expected peers", long, value_parser = clap::value_parser!(u32).range(1..=4096))]
+    pub peers: Option<u32>,
+    /// The expected upload bandwidth of each peer [default: 20Mbit].
+    #[arg(help_heading = "Expected peers", long, value_name = "RATE")]
+    pub peer_up: Option<Rate>,
+    /// The expected download bandwidth of each peer [default: 100Mbit].
+    #[arg(help_heading = "Expected peers", long, value_name = "RATE")]
+    pub peer_down: Option<Rate>,
+    /// The expected upload bandwidth of each voter [default: the value of --peer-up].
+    #[arg(help_heading = "Expected peers", long, value_name = "RATE")]
+    pub voter_up: Option<Rate>,
+    /// The expected download bandwidth of each voter [default: the value of --peer-down].
+    #[arg(help_heading = "Expected peers", long, value_name = "RATE")]
+    pub voter_down: Option<Rate>,
+    /// The expected training steps per second of each peer, which `bench` measures [default: those of a GPU with 25
+    /// TFLOP/s, at most 10].
+    #[arg(help_heading = "Expected peers", long, value_name = "STEPS", value_parser = steps_per_second)]
+    pub steps_per_second: Option<f64>,
+    /// Which peers vote on blocks: elected (this peer at first, then 4 to 16 contributors that run with
+    /// --candidate), sole-voter (always this peer alone), or named:KEY,KEY,... [default: elected].
+    #[arg(help_heading = "Manifest", long)]
+    pub committee: Option<String>,
+    /// The protocol version, from 4 to 7. Peers of earlier releases can join only a session with a version that they
+    /// know [default: 7].
+    #[arg(help_heading = "Manifest", long, value_name = "N")]
+    pub rules: Option<u32>,
+    /// Read the whole configuration except the name from a TOML file, in the format of --print-manifest. The
+    /// fields rules, seed, data, committee and admission are optional.
+    #[arg(help_heading = "Manifest", long, value_name = "FILE")]
+    pub manifest: Option<PathBuf>,
+    /// Print the manifest as TOML and exit.
+    #[arg(help_heading = "Manifest", long)]
+    pub print_manifest: bool,
+    /// Create the session even if it exceeds the estimated memory or bandwidth, or its outer optimizer may
+    /// diverge.
+    #[arg(help_heading = "Manifest", long)]
+    pub force: bool,
+    #[command(flatten)]
+    pub network: NodeFlags,
+    /// Create a session for a model that a script trains, from a safetensors file with its initial parameters.
+    /// `driftless.create` in Python passes this. One sample counts as one token.
+    #[arg(help_heading = "Training scripts", long, value_name = "FILE", requires_all = ["dataset_size", "batch"])]
+    pub tensors: Option<PathBuf>,
+    /// The number of samples in the script's dataset.
+    #[arg(help_heading = "Training scripts", long, value_name = "N", requires = "tensors", value_parser = clap::value_parser!(u64).range(1..))]
+    pub dataset_size: Option<u64>,
+    /// The number of ranks that this peer's script may run with [default: 1].
+    #[arg(help_heading = "Training scripts", long, value_name = "RANKS", requires = "tensors", value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub group_size: Option<u16>,
+    /// The outer learning rate of streaming-diloco and fedavg.
+    #[arg(help_heading = "Training scripts", long, value_name = "ETA", requires = "tensors")]
+    pub outer_learning_rate: Option<f32>,
+    /// The outer Nesterov momentum of streaming-diloco and fedavg.
+    #[arg(help_heading = "Training scripts", long, value_name = "MU", requires = "tensors")]
+    pub outer_momentum: Option<f32>,
+}
+
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct TableFlags {
+    /// Keep the data here; each site brings its own.
+    ///
+    /// This creates a federated session.
+    #[arg(long)]
+    pub private: bool,
+    /// The column to predict [default: a column called label, target, class, y, diagnosis or outcome,
+    /// otherwise the last one if it holds classes].
+    #[arg(help_heading = "Tables", long, value_name = "NAME")]
+    pub label: Option<String>,
+    /// Additional classes that occur at other sites but not in this table.
+    #[arg(help_heading = "Tables", long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
+    pub classes: Vec<String>,
+    /// A TOML file that describes the columns, in the format that --print-manifest shows under
+    /// data.table.schema [default: inferred from the data].
+    #[arg(help_heading = "Tables", long, value_name = "FILE", conflicts_with = "label")]
+    pub schema: Option<PathBuf>,
+    /// What to do with rows that have missing values [default: refuse; fill if the table marks them with ?].
+    #[arg(help_heading = "Tables", long = "missing", alias = "gaps", value_enum, value_name = "ACTION")]
+    pub gaps: Option<GapsName>,
+    /// Oversample rare classes, up to twenty times, so that all classes count equally.
+    #[arg(help_heading = "Tables", long)]
+    pub balance: bool,
+    /// Columns to leave out.
+    #[arg(help_heading = "Tables", long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
+    pub ignore: Vec<String>,
+    /// Columns that hold categories or codes, even if they look like numbers or identifiers.
+    #[arg(help_heading = "Tables", long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
+    pub categorical: Vec<String>,
+    /// Columns that hold measurements, even if they look like identifiers or codes.
+    #[arg(help_heading = "Tables", long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
+    pub numeric: Vec<String>,
+    /// The column that names each row's subject, such as a patient. All rows of a subject are used either for training or
+    /// for validation. Its values stay on this machine.
+    #[arg(help_heading = "Tables", long, value_name = "NAME", conflicts_with = "schema")]
+    pub group: Option<String>,
+    /// Learn to tell this class of the label from all others.
+    #[arg(help_heading = "Tables", long, value_name = "CLASS", conflicts_with_all = ["schema", "classes"])]
+    pub one_vs_rest: Option<String>,
+    /// The sheet to read from each workbook [default: the first visible one that holds a table].
+    #[arg(help_heading = "Tables", long, value_name = "NAME")]
+    pub sheet: Option<String>,
+    /// Weight all sites equally instead of by their number of rows.
+    #[arg(help_heading = "Sites", long = "equal-weights", alias = "equal", requires = "private")]
+    pub equal: bool,
+    /// Start training only when this many sites have joined. This needs --private or --tensors [default: 2 for a table
+    /// without an end, and with a privacy budget; otherwise 1].
+    #[arg(help_heading = "Sites", long = "min-sites", alias = "start-with", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub start_with: Option<u16>,
+}
+
+/// Whether a slot waits for stragglers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum PacingName {
+    /// All peers take the same number of steps, and each slot waits for all of them.
+    Uniform,
+    /// Slots close without waiting for stragglers.
+    Decoupled,
+}
+
+fn only_in_long_help(flag: Arg) -> Arg {
+    let is_special = flag.get_help_heading().is_some();
+    flag.hide_short_help(is_special)
+}

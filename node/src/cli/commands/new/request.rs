@@ -1,0 +1,295 @@
+//! Resolves the flags of `new` into a [`Request`], and refuses each flag that its source cannot use.
+
+use std::path::Path;
+
+use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::manifest::Pacing;
+use driftless_protocol::method::MethodName;
+use driftless_protocol::method::codec::Codec;
+use driftless_protocol::model::Model;
+use driftless_tables::Choices;
+
+use super::{Options, PacingName, TableFlags};
+use crate::creation::config::{Overrides, TermsError};
+use crate::creation::expected::ExpectedPeers;
+use crate::creation::request::{Request, Sites, Voters};
+use crate::creation::source::manifest_file::ManifestFile;
+use crate::creation::source::model::Untrained;
+use crate::creation::source::parent::{self, Parent};
+use crate::creation::source::pretrained::Pretrained;
+use crate::creation::source::schema::TableOptions;
+use crate::creation::source::script::Script;
+use crate::creation::source::table::TableModel;
+use crate::creation::source::texts::TextOptions;
+use crate::creation::source::{Scope, Source};
+use crate::creation::tables::{self, Wanted};
+use crate::error::CommandError;
+
+impl Options {
+    /// The session that these flags ask for. `dir` is the data folder, in which `--from` may name a session.
+    pub(super) fn request(&self, dir: &Path) -> Result<Request, CommandError> {
+        self.request_from(self.source(dir)?)
+    }
+
+    /// The same for a table that is too wide for a schema. A model with all its sizes reads it without one.
+    pub(super) fn request_without_schema(&self, model: &str) -> Result<Request, CommandError> {
+        self.request_from(Source::Untrained(Untrained::named(model, self.text())?))
+    }
+
+    fn request_from(&self, source: Source) -> Result<Request, CommandError> {
+        let Options {
+            peer_up,
+            peer_down,
+            voter_up,
+            voter_down,
+            steps_per_second,
+            period,
+            learning_rate,
+            batch,
+            gamma,
+            proximal,
+            combine,
+            ..
+        } = *self;
+        let peers =
+            ExpectedPeers { count: self.peers, peer_up, peer_down, voter_up, voter_down, steps_per_second };
+        let (method, codec) = self.method_and_codec()?;
+        let (budget_tokens, members) = (self.tokens.or(self.stop_at), Some(peers.count()));
+        let request = Request {
+            name: self.name.clone(),
+            source,
+            data: driftless_compute::with_labels(&self.data),
+            seed: self.seed,
+            rules: self.rules,
+            voters: self.committee.as_deref().map(voters).transpose()?.unwrap_or_default(),
+            is_open: self.open,
+            sites: Sites {
+                are_private: self.table.private,
+                have_equal_weights: self.table.equal,
+                minimum: self.table.start_with,
+            },
+            overrides: Overrides {
+                method,
+                period,
+                codec,
+                strict: false,
+                learning_rate,
+                batch,
+                budget_tokens,
+                gamma,
+                members,
+                proximal,
+                combine,
+            },
+            pacing: self.pacing.map(|name| match name {
+                PacingName::Uniform => Pacing::Uniform,
+                PacingName::Decoupled => Pacing::DECOUPLED,
+            }),
+            stop_at: self.stop_at,
+            epochs: self.epochs,
+            privacy: self.privacy.budget(),
+            peers,
+        };
+        for (flag, _, scope) in self.scopes().into_iter().filter(|(_, is_given, _)| *is_given) {
+            scope
+                .check(&request)
+                .map_err(|reason| CommandError::Usage(format!("{flag} cannot be used here: {reason}")))?;
+        }
+        match method.filter(|method| method.is_for_silos() && !self.table.private) {
+            None => Ok(request),
+            Some(method) => Err(CommandError::Usage(format!(
+                "--method {method} is for federated sessions, in which each site has its own data; add --private"
+            ))),
+        }
+    }
+
+    /// Each flag that only some sessions can use, whether it was given, and which sessions those are. The pattern names every
+    /// field, so that a new flag does not compile until it is either listed or declared to apply everywhere.
+    #[rustfmt::skip]
+    fn scopes(&self) -> Vec<(&'static str, bool, Scope)> {
+        let Options {
+            name: _, manifest: _, print_manifest: _, force: _, peers: _, privacy: _, network: _,
+            data, model, from, lora, epochs, open, method, period, codec, combine, pacing, tokens, stop_at, learning_rate,
+            batch, gamma, proximal, seed, context, base_bits, tokenizer, columns, secure_aggregation, peer_up, peer_down,
+            voter_up, voter_down, steps_per_second, committee, rules, tensors, dataset_size, group_size,
+            outer_learning_rate, outer_momentum,
+            table: TableFlags {
+                private: _,
+                label, classes, schema, gaps, balance, ignore, categorical, numeric, group, one_vs_rest, sheet, equal,
+                start_with,
+            },
+        } = self;
+        vec![
+            ("--tensors", tensors.is_some(), Scope::Script),
+            ("--from", from.is_some(), Scope::BuiltInModel),
+            ("--model", model.is_some(), Scope::NamedModel),
+            ("--data", !data.is_empty(), Scope::Dataset),
+            ("--lora", lora.is_some(), Scope::Pretrained),
+            ("--context", context.is_some(), Scope::Pretrained),
+            ("--base-bits", base_bits.is_some(), Scope::Pretrained),
+            ("--tokenizer", tokenizer.is_some(), Scope::Tokenizer),
+            ("--column", !columns.names.is_empty(), Scope::TextColumns),
+            ("--epochs", epochs.is_some(), Scope::Epochs),
+            ("--seed", seed.is_some(), Scope::Seed),
+            ("--rules", rules.is_some(), Scope::Rules),
+            ("--secure-aggregation", *secure_aggregation, Scope::SecureAggregation),
+            ("--method", method.is_some(), Scope::Method),
+            ("--period", period.is_some(), Scope::Settings),
+            ("--codec", codec.is_some(), Scope::Settings),
+            ("--aggregation", combine.is_some(), Scope::Settings),
+            ("--pacing", pacing.is_some(), Scope::Settings),
+            ("--tokens", tokens.is_some(), Scope::Settings),
+            ("--stop-at", stop_at.is_some(), Scope::Settings),
+            ("--learning-rate", learning_rate.is_some(), Scope::Settings),
+            ("--batch", batch.is_some(), Scope::Settings),
+            ("--gamma", gamma.is_some(), Scope::Settings),
+            ("--proximal", proximal.is_some(), Scope::Settings),
+            ("--committee", committee.is_some(), Scope::Settings),
+            ("--open", *open, Scope::Settings),
+            ("--peer-up", peer_up.is_some(), Scope::Planner),
+            ("--peer-down", peer_down.is_some(), Scope::Planner),
+            ("--voter-up", voter_up.is_some(), Scope::Planner),
+            ("--voter-down", voter_down.is_some(), Scope::Planner),
+            ("--steps-per-second", steps_per_second.is_some(), Scope::Planner),
+            ("--label", label.is_some(), Scope::Schema),
+            ("--classes", !classes.is_empty(), Scope::Schema),
+            ("--schema", schema.is_some(), Scope::Schema),
+            ("--missing", gaps.is_some(), Scope::Schema),
+            ("--balance", *balance, Scope::Schema),
+            ("--ignore", !ignore.is_empty(), Scope::Schema),
+            ("--categorical", !categorical.is_empty(), Scope::Schema),
+            ("--numeric", !numeric.is_empty(), Scope::Schema),
+            ("--group", group.is_some(), Scope::Schema),
+            ("--one-vs-rest", one_vs_rest.is_some(), Scope::Schema),
+            ("--sheet", sheet.is_some(), Scope::Workbook),
+            ("--equal-weights", *equal, Scope::Sites),
+            ("--min-sites", start_with.is_some(), Scope::Sites),
+            ("--dataset-size", dataset_size.is_some(), Scope::Script),
+            ("--group-size", group_size.is_some(), Scope::Script),
+            ("--outer-learning-rate", outer_learning_rate.is_some(), Scope::Script),
+            ("--outer-momentum", outer_momentum.is_some(), Scope::Script),
+        ]
+    }
+
+    fn source(&self, dir: &Path) -> Result<Source, CommandError> {
+        let (model, text) = (self.model.as_deref(), self.text());
+        if let Some(path) = &self.manifest {
+            return Ok(Source::Manifest(ManifestFile::read(path, text.tokenizer, self.table.options())?));
+        }
+        if let Some(tensors) = self.tensors.clone() {
+            let Options { outer_learning_rate, outer_momentum, .. } = *self;
+            let (samples, group_size) = (self.dataset_size.unwrap_or(1), self.group_size.unwrap_or(1));
+            return Ok(Source::Script(Script {
+                tensors,
+                samples,
+                group_size,
+                outer_learning_rate,
+                outer_momentum,
+            }));
+        }
+        if let Some(from) = self.from.clone() {
+            let Some(folder) = parent::find(&from, dir)? else {
+                let Options { context, lora, base_bits: quantization, .. } = *self;
+                return Ok(Source::Pretrained(Pretrained {
+                    folder: from,
+                    context,
+                    lora,
+                    quantization,
+                    text,
+                }));
+            };
+            let manifest = Box::new(folder.manifest()?.manifest().clone());
+            let model = model.map(Model::named).transpose().map_err(TermsError::from)?;
+            return Ok(Source::Parent(Parent { folder, manifest, model, text }));
+        }
+        if text.columns.is_empty()
+            && tables::are_described(&driftless_compute::with_labels(&self.data), model)
+        {
+            let wanted = Wanted::named(model.unwrap_or("mlp")).transpose().map_err(TermsError::from)?;
+            let (wanted, options) = (wanted.unwrap_or(Wanted::Linear), self.table.options());
+            return Ok(Source::Table(TableModel { wanted, is_default: model.is_none(), options }));
+        }
+        Ok(Source::Untrained(Untrained::named(model.unwrap_or(Model::NAMES[0]), text)?))
+    }
+
+    fn text(&self) -> TextOptions {
+        TextOptions { tokenizer: self.tokenizer.clone(), columns: self.columns.names.clone() }
+    }
+
+    /// `--secure-aggregation` implies both.
+    fn method_and_codec(&self) -> Result<(Option<MethodName>, Option<Codec>), CommandError> {
+        match self.method {
+            _ if !self.secure_aggregation => Ok((self.method, self.codec)),
+            None | Some(MethodName::FedAvg) => Ok((Some(MethodName::FedAvg), Some(Codec::Masked))),
+            Some(method) => Err(CommandError::Usage(format!(
+                "--secure-aggregation requires --method fedavg; {method} would reveal individual updates"
+            ))),
+        }
+    }
+}
+
+impl TableFlags {
+    fn options(&self) -> TableOptions {
+        let TableFlags {
+            label,
+            classes,
+            schema,
+            gaps,
+            balance,
+            ignore,
+            categorical,
+            numeric,
+            group,
+            one_vs_rest,
+            sheet,
+            ..
+        } = self.clone();
+        let choices =
+            Choices { ignored: ignore, categorical, numeric, group, one_vs_rest, ..Choices::default() };
+        TableOptions { schema, label, classes, missing: gaps.map(Into::into), balance, choices, sheet }
+    }
+}
+
+/// Parses `sole-voter` (or its alias `steward`), `named:KEY,...` or `elected`.
+fn voters(text: &str) -> Result<Voters, CommandError> {
+    let key = |text: &str| {
+        PeerKey::from_hex(text.trim()).ok_or_else(|| {
+            CommandError::Usage(format!(
+                "--committee: {text:?} is not a key; expected the 64 hex digits that `driftless identity` prints"
+            ))
+        })
+    };
+    match text.split_once(':') {
+        None if matches!(text, "sole-voter" | "steward") => Ok(Voters::Sole),
+        None if text == "elected" => Ok(Voters::Elected),
+        Some(("named", list)) => {
+            let mut keys = list.split(',').map(key).collect::<Result<Vec<_>, _>>()?;
+            keys.sort_unstable();
+            keys.dedup();
+            Ok(Voters::Named(keys))
+        }
+        _ => Err(CommandError::Usage(format!(
+            "--committee must be elected, sole-voter or named:KEY,KEY,..., not {text:?}"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn committees_are_parsed_or_rejected_with_a_message() {
+        for name in ["sole-voter", "steward"] {
+            assert_eq!(voters(name).unwrap(), Voters::Sole);
+        }
+        assert_eq!(voters("elected").unwrap(), Voters::Elected);
+        let mut keys =
+            [1, 2].map(|seed| driftless_protocol::basics::identity::Signer::from_seed([seed; 32]).key());
+        keys.sort_unstable();
+        let [low, high] = keys;
+        assert_eq!(voters(&format!("named:{high},{low},{high}")).unwrap(), Voters::Named(keys.into()));
+        assert!(voters("named:abc").unwrap_err().to_string().contains("64 hex digits"));
+        assert!(voters("chaos").is_err());
+    }
+}

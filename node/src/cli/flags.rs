@@ -1,0 +1,284 @@
+//! The flags that several commands share. These structs have no doc comment, because clap would make it the description of
+//! their commands.
+
+use std::ffi::OsStr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::error::ErrorKind;
+use clap::{Args, ValueEnum};
+use driftless_compute::huggingface::Quantization;
+use driftless_protocol::agreed::manifest::Gaps;
+use driftless_protocol::basics::quantity::size;
+
+use crate::bandwidth::Rate;
+use crate::creation::source::pretrained::Pretrained;
+use crate::creation::source::texts::TextOptions;
+use crate::daemon::settings::{ConfigError, ProxySetting, Settings, SettingsWithProxy, threads};
+use crate::engine::device::{Device, Share};
+use crate::engine::table::TableSettings;
+use crate::engine::thread::slow_down;
+use crate::privacy::{Budget, Terms, Unit};
+
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct NodeFlags {
+    /// The address to listen on: a port, IP:PORT or a multiaddress. Data transfers of the first session use
+    /// the next UDP port, and further sessions use the ports after that [default: any port, on all
+    /// interfaces].
+    #[arg(help_heading = "Network", long, value_name = "ADDRESS")]
+    pub listen: Vec<String>,
+    /// A public address at which other peers can reach this one: IP:PORT or a multiaddress.
+    #[arg(help_heading = "Network", long, value_name = "ADDRESS")]
+    pub advertise: Vec<String>,
+    /// A bootstrap node: HOST:PORT or a multiaddress. If this peer is behind NAT, others reach it through the
+    /// bootstrap node.
+    #[arg(help_heading = "Network", long, value_name = "ADDRESS")]
+    pub bootstrap: Vec<String>,
+    /// Do not ask a home router to forward this peer's ports (UPnP, PCP or NAT-PMP).
+    #[arg(help_heading = "Network", long)]
+    pub no_upnp: bool,
+    /// Make all connections through a proxy: `http://[USER:PASSWORD@]HOST:PORT`, or the same with `socks5`.
+    /// The node then sends no UDP and accepts connections only if --listen is given. `none` overrides a stored proxy.
+    #[arg(help_heading = "Network", long, value_name = "URL", value_parser = WithoutEcho)]
+    pub proxy: Option<ProxySetting>,
+    /// Upload bandwidth limit per session, such as 5Mbit. Control messages, which are the only traffic of spsa
+    /// and fzoo, are never delayed, and count for up to half of it. If this or --down is below the session's minimum
+    /// (`slowest_link` in the manifest, 1Mbit by default), this peer follows without training.
+    #[arg(help_heading = "Network", long, value_name = "RATE")]
+    pub up: Option<Rate>,
+    /// Download bandwidth limit per session, such as 20Mbit.
+    #[arg(help_heading = "Network", long, value_name = "RATE")]
+    pub down: Option<Rate>,
+    /// Offer to become a voter if elected. This peer should stay online and must be reachable, through a
+    /// public address or a forwarded port.
+    #[arg(help_heading = "Network", long = "candidate", alias = "stand")]
+    pub stand: bool,
+    /// The device to train on: auto, cpu, gpu, or gpu:NAME with a name or number from `driftless devices`
+    /// [default: auto].
+    #[arg(help_heading = "Compute and storage", long, value_name = "DEVICE")]
+    pub device: Option<Device>,
+    /// Limit GPU utilization to this share, such as 50%, to keep the desktop responsive.
+    #[arg(help_heading = "Compute and storage", long, value_name = "SHARE")]
+    pub gpu_share: Option<Share>,
+    /// Store activations in float16 on the GPU. This saves memory and memory bandwidth, and changes the loss
+    /// slightly.
+    #[arg(help_heading = "Compute and storage", long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub gpu_f16: Option<bool>,
+    /// Number of CPU threads [default: all cores but one].
+    #[arg(help_heading = "Compute and storage", long, value_parser = threads)]
+    pub threads: Option<usize>,
+    /// Keep every block and contribution on disk, so that the whole run can be verified from the start.
+    #[arg(help_heading = "Compute and storage", long)]
+    pub keep_history: bool,
+    /// Limit on disk writes per day, such as 50GB. Snapshots and checkpoints become less frequent as needed,
+    /// and if that is not enough, the session goes offline until midnight [default: aim for 20GB, but stay online].
+    #[arg(help_heading = "Compute and storage", long, value_name = "BYTES", value_parser = size)]
+    pub writes_per_day: Option<u64>,
+    /// Minimum duration of a step in microseconds, to simulate a slow machine.
+    #[arg(long, hide = true, default_value_t = 0)]
+    pub least_step: u64,
+    /// Refused, in favour of `driftless set`.
+    #[arg(long, hide = true, value_name = "BYTES")]
+    pub monthly: Option<String>,
+    /// Refused, in favour of `driftless set`.
+    #[arg(long, hide = true, value_name = "FROM-TO")]
+    pub hours: Option<String>,
+}
+
+impl NodeFlags {
+    /// The settings of the node that this command starts. Fails for those that only `set` has.
+    pub(super) fn settings(&self) -> Result<SettingsWithProxy, ConfigError> {
+        match (&self.monthly, &self.hours) {
+            (Some(_), _) => Err(ConfigError::NotYet("--monthly")),
+            (_, Some(_)) => Err(ConfigError::NotYet("--hours")),
+            _ => Ok(self.unchecked()),
+        }
+    }
+
+    pub(super) fn unchecked(&self) -> SettingsWithProxy {
+        let settings = Settings {
+            listen: self.listen.clone(),
+            advertise: self.advertise.clone(),
+            bootstrap: self.bootstrap.clone(),
+            upnp: self.no_upnp.then_some(false),
+            up: self.up,
+            down: self.down,
+            device: self.device.clone(),
+            gpu_share: self.gpu_share,
+            gpu_f16: self.gpu_f16,
+            threads: self.threads,
+            keep_history: self.keep_history.then_some(true),
+            writes_per_day: self.writes_per_day,
+            contribute: None,
+            stand: self.stand.then_some(true),
+        };
+        SettingsWithProxy { settings, proxy: self.proxy.clone() }
+    }
+
+    /// Applies `--least-step` to this process.
+    pub(super) fn slow_down(&self) {
+        slow_down(Duration::from_micros(self.least_step));
+    }
+}
+
+/// Parses `--proxy`, whose value may contain a password. clap's own parsers repeat an invalid value in their error.
+#[derive(Clone)]
+struct WithoutEcho;
+
+impl TypedValueParser for WithoutEcho {
+    type Value = ProxySetting;
+
+    fn parse_ref(
+        &self,
+        _: &clap::Command,
+        _: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<ProxySetting, clap::Error> {
+        let setting = ProxySetting::try_from(value.to_string_lossy().into_owned());
+        setting.map_err(|error| clap::Error::raw(ErrorKind::ValueValidation, format!("--proxy: {error}\n")))
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct PrivacyFlags {
+    /// Enable differential privacy with this total budget (epsilon, at delta 1e-5). This site stops contributing
+    /// before the budget is exceeded. For a table, add --privacy-unit record.
+    #[arg(help_heading = "Differential privacy", long, value_name = "EPSILON")]
+    pub privacy_budget: Option<f64>,
+    /// Noise multiplier: the standard deviation of the noise divided by the clipping norm. More noise allows
+    /// more updates within the budget, or with --privacy-unit record larger batches.
+    #[arg(
+        help_heading = "Differential privacy",
+        long,
+        value_name = "MULTIPLIER",
+        requires = "privacy_budget",
+        default_value_t = 4.0
+    )]
+    pub privacy_noise: f64,
+    /// L2 clipping norm of each update, or with --privacy-unit record of each record's gradient.
+    #[arg(
+        help_heading = "Differential privacy",
+        long,
+        value_name = "NORM",
+        requires = "privacy_budget",
+        default_value_t = 1.0
+    )]
+    pub privacy_clip: f64,
+    /// What the privacy budget protects.
+    #[arg(
+        help_heading = "Differential privacy",
+        long,
+        value_enum,
+        value_name = "UNIT",
+        requires = "privacy_budget",
+        default_value_t
+    )]
+    pub privacy_unit: Unit,
+}
+
+impl PrivacyFlags {
+    /// The privacy budget, if differential privacy is enabled.
+    pub(super) fn budget(&self) -> Option<Budget> {
+        let PrivacyFlags { privacy_noise: noise, privacy_clip: clip, privacy_unit, .. } = *self;
+        self.privacy_budget
+            .map(|budget| Budget::new(Terms { noise, clip, budget, delta: 1e-5 }, privacy_unit))
+    }
+}
+
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct TableFileFlags {
+    /// The sheet to read from each workbook [default: the first visible one that holds a table].
+    #[arg(help_heading = "Tables", long, value_name = "NAME")]
+    sheet: Option<String>,
+    /// What to do with rows of these files that have missing values [default: the session's setting].
+    #[arg(help_heading = "Tables", long = "missing", alias = "gaps", value_enum, value_name = "ACTION")]
+    missing: Option<GapsName>,
+}
+
+impl TableFileFlags {
+    pub(super) fn settings(&self) -> TableSettings {
+        TableSettings { sheet: self.sheet.clone(), missing: self.missing.map(Into::into) }
+    }
+}
+
+/// What to do with rows that have missing values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum GapsName {
+    /// Fail, and report the line number.
+    Refuse,
+    /// Impute: a missing number becomes the column's mean, and a missing category matches none of the known
+    /// ones.
+    Fill,
+    /// Drop the row.
+    Drop,
+}
+
+impl From<GapsName> for Gaps {
+    fn from(name: GapsName) -> Gaps {
+        match name {
+            GapsName::Refuse => Gaps::Refused,
+            GapsName::Fill => Gaps::Filled,
+            GapsName::Drop => Gaps::Dropped,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct ColumnFlag {
+    /// The column of --data that holds the texts or the messages of a language model, or two columns that hold a
+    /// question and its answer [default: detected from the columns' names].
+    #[arg(
+        help_heading = "Text datasets",
+        id = "column",
+        long,
+        value_name = "NAME[,NAME]",
+        value_delimiter = ',',
+        requires = "data"
+    )]
+    pub names: Vec<String>,
+}
+
+/// Parses `--base-bits`.
+pub(super) fn base_bits() -> impl TypedValueParser<Value = Quantization> {
+    PossibleValuesParser::new(["8", "4"])
+        .map(|bits| if bits == "8" { Quantization::Int8 } else { Quantization::Nf4 })
+}
+
+// The flags of `plan` and `bench` that `new` has too. Each names its conflict with --model, because clap waives a
+// requirement for an argument that conflicts with one that was given.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct PretrainedFlags {
+    /// Fine-tune a pretrained model instead: a Hugging Face folder, or OWNER/NAME on the Hub.
+    #[arg(long, value_name = "DIR", conflicts_with = "model")]
+    from: Option<PathBuf>,
+    /// Sequence length for the model of --from [default: the model's context length, at most 2048].
+    #[arg(long, value_name = "TOKENS", requires = "from", conflicts_with = "model")]
+    context: Option<usize>,
+    /// Freeze the model of --from and train LoRA adapters of this rank [default rank: 16].
+    #[arg(long, value_name = "RANK", requires = "from", conflicts_with = "model", num_args = 0..=1,
+        default_missing_value = "16", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    lora: Option<u16>,
+}
+
+impl PretrainedFlags {
+    /// The model of `--from`, if that was given.
+    pub(super) fn model(&self, quantization: Option<Quantization>) -> Option<Pretrained> {
+        let PretrainedFlags { from, context, lora } = self.clone();
+        Some(Pretrained { folder: from?, context, lora, quantization, text: TextOptions::default() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use crate::cli::tree::CommandLine;
+
+    #[test]
+    fn an_invalid_proxy_is_not_repeated_in_the_error() {
+        let line = ["driftless", "run", "--proxy", "ftp://ann:secret@proxy"];
+        let error = CommandLine::try_parse_from(line).unwrap_err().to_string();
+        assert!(error.contains("scheme") && !error.contains("secret"), "{error}");
+    }
+}

@@ -1,0 +1,190 @@
+//! The command tree: every subcommand with its options, and the function that runs it.
+
+use std::path::PathBuf;
+
+use clap::{Parser, Subcommand};
+
+use super::commands::StateArgument;
+use super::commands::audit::AuditArguments;
+use super::commands::bench::ServeBlobsArguments;
+use super::commands::chat::ChatArguments;
+use super::commands::doctor::DoctorArguments;
+use super::commands::guests::RevokeArguments;
+use super::commands::history::HistoryArguments;
+use super::commands::identity::IdentityArguments;
+use super::commands::import::ImportArguments;
+use super::commands::manuals::{CompletionsArguments, ManArguments};
+use super::commands::peer::PeerArguments;
+use super::commands::preview::PreviewArguments;
+use super::commands::remove::RemoveArguments;
+use super::commands::service::ServiceArguments;
+use super::commands::sessions::{EndArguments, ResetArguments, ResumeArguments, SessionArgument, about};
+use super::commands::set::SetArguments;
+use super::commands::verify::VerifyArguments;
+use super::commands::{
+    audit, bench, chat, dashboard, devices, doctor, eval, export, guests, history, identity, import,
+    invitations, join, list, manuals, members, new, peer, plan, predict, preview, remove, run, sample,
+    service, sessions, set, stop, verify,
+};
+use super::{demo, overview};
+use crate::daemon::local_socket::Verb;
+use crate::daemon::settings;
+use crate::error::CommandError;
+use crate::terminal::output::Output;
+
+/// Driftless trains one model across many machines over ordinary internet links.
+///
+/// Peers train locally on a CPU or GPU and periodically exchange compressed updates, as in DiLoCo. After each
+/// certified block, all peers hold the same parameters, bit for bit.
+#[derive(Debug, Parser)]
+#[command(name = "driftless", version, arg_required_else_help = true, subcommand_required = true)]
+#[command(max_term_width = 80, help_template = overview::template(), after_help = "Example: driftless demo")]
+pub(super) struct CommandLine {
+    /// The data folder.
+    ///
+    /// It holds this peer's key and sessions [default: the platform's data directory, such as ~/.local/share/driftless;
+    /// for demo, a temporary folder].
+    #[arg(long, global = true, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+    /// Write one JSON object per line.
+    ///
+    /// These go to standard output, and everything else to standard error.
+    #[arg(long, global = true)]
+    pub json: bool,
+    /// Print every block, and log more detail.
+    ///
+    /// The log goes to standard error. Repeat the flag for debug and trace logs.
+    #[arg(short, long, global = true, action = clap::ArgAction::Count)]
+    pub verbose: u8,
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+// A subcommand's help is on its options, unless it shares those with another.
+#[derive(Debug, Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has one")]
+pub(super) enum Command {
+    Demo(demo::Options),
+    New(Box<new::Options>),
+    Join(join::Options),
+    Run(run::Options),
+    /// Resume all sessions as `run` does, and stay online after they are complete.
+    ///
+    /// Members that were offline at the end of a session can then fetch the final model with `driftless run`.
+    #[command(after_help = "Example: driftless serve")]
+    Serve(run::Options),
+    /// Stop running sessions, as Ctrl-C does, and wait until they have ended. `driftless run` resumes them.
+    #[command(after_help = "Example: driftless stop")]
+    Stop(SessionArgument),
+    /// List the sessions in the data folder.
+    #[command(after_help = "Example: driftless list")]
+    List,
+    Remove(RemoveArguments),
+    Set(Box<SetArguments>),
+    /// Print the address of the running node's dashboard, which only this machine can open.
+    ///
+    /// The address contains a secret token, and stays the same after a restart. The node also serves Prometheus metrics there.
+    #[command(after_help = "Example: driftless dashboard")]
+    Dashboard,
+    Service(ServiceArguments),
+    Doctor(DoctorArguments),
+    /// Show the status of the running sessions.
+    #[command(after_help = "Example: driftless status --json")]
+    Status(SessionArgument),
+    /// Pause training. The peer keeps following the session and voting, and frees its engine's memory after five minutes.
+    #[command(after_help = "Example: driftless pause")]
+    Pause(sessions::PauseOptions),
+    Resume(ResumeArguments),
+    /// Finish the current slot, then leave the session.
+    #[command(after_help = "Example: driftless finish 1f3a")]
+    Finish(EndArguments),
+    /// Leave the session immediately. Its folder is kept.
+    #[command(after_help = "Example: driftless leave 1f3a")]
+    Leave(EndArguments),
+    Reset(ResetArguments),
+    Verify(VerifyArguments),
+    History(HistoryArguments),
+    Members(members::Options),
+    Audit(AuditArguments),
+    Invite(guests::InviteOptions),
+    Revoke(RevokeArguments),
+    /// List the invitations of this peer that can still be used. `driftless revoke ID` revokes one.
+    #[command(after_help = "Example: driftless invitations ward")]
+    Invitations(StateArgument),
+    Eval(eval::Options),
+    Predict(predict::Options),
+    Sample(sample::Options),
+    Chat(ChatArguments),
+    Export(export::Options),
+    Import(ImportArguments),
+    Preview(PreviewArguments),
+    Plan(plan::Options),
+    Bench(bench::Options),
+    /// List the GPUs that can be selected with `--device gpu:NAME`.
+    #[command(after_help = "Example: driftless devices --json")]
+    Devices,
+    Identity(IdentityArguments),
+    Completions(CompletionsArguments),
+    Man(ManArguments),
+    /// A peer of `demo`.
+    #[command(name = "__peer", hide = true)]
+    Peer(PeerArguments),
+    /// The serving process of `bench blobs`.
+    #[command(name = "__serve-blobs", hide = true)]
+    ServeBlobs(ServeBlobsArguments),
+}
+
+/// Runs the subcommand.
+pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), CommandError> {
+    let dir = || settings::data_folder(line.dir.as_deref());
+    match &line.command {
+        Command::Demo(options) => demo::train(options, line.dir.as_deref(), line.verbose, output).await,
+        Command::New(options) => new::run(options, dir()?, output).await,
+        Command::Join(options) => join::run(options, dir()?, output).await,
+        Command::Run(options) => run::run(options, false, dir()?, output).await,
+        Command::Serve(options) => run::run(options, true, dir()?, output).await,
+        Command::Stop(which) => stop::run(&dir()?, which, output).await,
+        Command::Remove(options) => remove::run(options, &dir()?, output).await,
+        Command::Set(options) => set::run(options, &dir()?, output).await,
+        Command::Dashboard => dashboard::run(&dir()?, output).await,
+        Command::Service(options) => service::run(options, &dir()?, output).await,
+        Command::Doctor(options) => doctor::run(options, &dir()?, output).await,
+        Command::List => list::run(&dir()?, output),
+        Command::Status(which) => sessions::status(&dir()?, which, output).await,
+        Command::Reset(options) => sessions::reset(&dir()?, options, output).await,
+        Command::Pause(sessions::PauseOptions { which, offline }) => {
+            sessions::send_request(&dir()?, about(Verb::Pause, which).going_offline(*offline), output).await
+        }
+        Command::Resume(options) => {
+            let verb = if options.vote { Verb::Vote } else { Verb::Resume };
+            sessions::send_request(&dir()?, about(verb, &options.which), output).await
+        }
+        Command::Finish(end) => sessions::end(&dir()?, Verb::Finish, end, output).await,
+        Command::Leave(end) => sessions::leave(&dir()?, end, output).await,
+        Command::Invite(options) => guests::invite(&dir()?, options, output).await,
+        Command::Revoke(options) => guests::revoke(&dir()?, options, output).await,
+        Command::Invitations(which) => invitations::run(which, &dir()?, output),
+        Command::Verify(options) => verify::run(options, &dir()?, output),
+        Command::History(options) => history::run(options, &dir()?, output),
+        Command::Members(options) => members::run(options, &dir()?, output),
+        Command::Audit(options) => audit::run(options, &dir()?, output),
+        Command::Eval(options) => eval::run(options, &dir()?, output),
+        Command::Predict(options) => predict::run(options, &dir()?, output),
+        Command::Sample(options) => sample::run(options, &dir()?, output),
+        Command::Chat(options) => chat::run(options, &dir()?, output),
+        Command::Export(options) => export::run(options, &dir()?, output),
+        Command::Import(options) => import::run(options, &dir()?, output).await,
+        Command::Preview(options) => preview::run(options, output).await,
+        Command::Plan(options) => match &options.invitation {
+            Some(invitation) => join::preview(invitation, dir()?, output).await,
+            None => plan::run(options, output).await,
+        },
+        Command::Bench(options) => bench::run(options, output).await,
+        Command::Devices => devices::run(output),
+        Command::Identity(options) => identity::run(options, &dir()?, output),
+        Command::Completions(options) => manuals::completions(options, output),
+        Command::Man(options) => manuals::man(options, output),
+        Command::Peer(options) => peer::run(options, dir()?, output).await,
+        Command::ServeBlobs(options) => bench::serve(options).await,
+    }
+}

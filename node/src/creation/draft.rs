@@ -1,0 +1,66 @@
+//! A new session's manifest before its rules are final, and with them its genesis digest and its signature.
+
+use driftless_compute::sequences::is_token_file;
+use driftless_compute::shards::is_index;
+use driftless_presets::TermsError;
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::manifest::{Manifest, Origin, STRICT_RULES, SignedManifest};
+use driftless_protocol::agreed::state::State;
+use driftless_protocol::basics::identity::Signer;
+
+use super::config::NewSession;
+use super::listing::list_file;
+use crate::engine::parameters;
+use crate::session::node::SessionFiles;
+
+/// A manifest that names its files. Its model, method and origin are final, and its other settings may still change.
+pub(super) struct Draft {
+    pub manifest: Manifest,
+    files: SessionFiles,
+    /// A state with the initial parameters, unless they follow from the seed.
+    imported: Option<State>,
+}
+
+impl Draft {
+    /// Records the files and the `imported` parameters in the manifest, and raises its rules as far as they need.
+    pub(super) fn new(
+        mut manifest: Manifest,
+        imported: Option<&[f32]>,
+        mut files: SessionFiles,
+    ) -> Result<Draft, TermsError> {
+        if files.data.iter().any(|path| is_token_file(path) || is_index(path)) {
+            manifest.rules = manifest.rules.max(STRICT_RULES);
+        }
+        let state_of = |parameters| -> Result<State, TermsError> {
+            let charter = Charter::new(manifest.clone())?;
+            Ok(charter.genesis_with(parameters::to_fragments(&charter, parameters)?))
+        };
+        let imported = imported.map(state_of).transpose()?;
+        if let Some(state) = &imported {
+            let arrays = state.arrays.first().into_iter().flatten();
+            files.pages = arrays.flat_map(|array| array.pages().to_vec()).collect();
+            manifest.set_origin(Origin::Imported(files.pages.iter().map(|page| page.hash()).collect()));
+        }
+        let companions = files.companions.as_deref().map(list_file).transpose()?;
+        let base = files.base.as_deref().map(list_file).transpose()?;
+        manifest.origin = manifest.origin.with_files(companions, base);
+        manifest.rules = manifest.rules.max(manifest.needed_rules());
+        Ok(Draft { manifest, files, imported })
+    }
+
+    /// Moves the session to the requested rules, or else to the newest.
+    pub(super) fn with_rules(self, requested: Option<u32>) -> Result<Draft, TermsError> {
+        Ok(Draft { manifest: self.manifest.with_rules(requested)?, ..self })
+    }
+
+    /// Fills in the genesis digest and signs the manifest.
+    pub(super) fn sign(self, creator: &Signer) -> Result<NewSession, TermsError> {
+        let charter = Charter::new(self.manifest.clone())?;
+        let state = match self.imported {
+            Some(state) => State { control: charter.genesis_control().into(), ..state },
+            None => charter.genesis_state(),
+        };
+        let manifest = SignedManifest::seal(Manifest { genesis: state.digest(), ..self.manifest }, creator)?;
+        Ok(NewSession { manifest, files: self.files })
+    }
+}

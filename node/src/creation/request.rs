@@ -1,0 +1,194 @@
+//! What the creator of a session asks for. `new`, `demo` and `plan` each resolve their flags into one [`Request`].
+
+use std::path::{Path, PathBuf};
+
+use driftless_presets::defaults::{MOST_TOKENS, deadline_for, method_for};
+use driftless_protocol::agreed::committee::{Committee, QuorumRule};
+use driftless_protocol::agreed::manifest::{
+    Admission, Data, DeadlineBounds, Houses, Manifest, ManifestError, Pacing, Preset, Weight,
+};
+use driftless_protocol::basics::identity::Signer;
+use driftless_protocol::method::{Method, MethodName};
+use driftless_protocol::model::Model;
+use driftless_protocol::{Hash, PeerKey};
+
+use super::config::{NewSession, Overrides, SessionConfig, TermsError, random_seed};
+use super::expected::ExpectedPeers;
+use super::source::{Source, model};
+use crate::error::CommandError;
+use crate::privacy::Budget;
+use crate::terminal::output::Output;
+
+/// A site's weight is capped at this multiple of the creator's row count.
+const MOST_TIMES: u64 = 10;
+
+/// A session as its creator asks for it. What only some sources can use is part of the [`Source`].
+pub(crate) struct Request {
+    pub name: String,
+    pub source: Source,
+    /// The dataset's files.
+    pub data: Vec<PathBuf>,
+    /// Fixes the initial weights, the sample order and the split.
+    pub seed: Option<u64>,
+    /// The version of the rules, unless it is the newest.
+    pub rules: Option<u32>,
+    pub voters: Voters,
+    /// Whether peers may join without an invitation.
+    pub is_open: bool,
+    pub sites: Sites,
+    /// The hyperparameters that were given. Its `budget_tokens` is the given length of the schedule, or else `stop_at`.
+    pub overrides: Overrides,
+    pub pacing: Option<Pacing>,
+    pub stop_at: Option<u64>,
+    pub epochs: Option<u32>,
+    /// The creator's own privacy budget.
+    pub privacy: Option<Budget>,
+    pub peers: ExpectedPeers,
+}
+
+/// Which peers vote.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) enum Voters {
+    #[default]
+    Elected,
+    /// The creator alone.
+    Sole,
+    /// These keys, in ascending order.
+    Named(Vec<PeerKey>),
+}
+
+/// How sites take part.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Sites {
+    /// Whether each keeps its own dataset.
+    pub are_private: bool,
+    pub have_equal_weights: bool,
+    /// How many must join before training starts.
+    pub minimum: Option<u16>,
+}
+
+/// The peer that creates a session.
+#[derive(Clone, Copy)]
+pub(crate) struct Creator<'a> {
+    pub signer: &'a Signer,
+    /// The folder for converted files.
+    pub scratch: &'a Path,
+    pub output: Output,
+    /// Whether the session will run. If not, its manifest is only printed, and need not fit this machine.
+    pub will_run: bool,
+}
+
+impl Request {
+    /// A request with every other choice left to its default.
+    pub(crate) fn new(name: &str, source: Source) -> Request {
+        Request {
+            name: name.into(),
+            source,
+            data: Vec::new(),
+            seed: None,
+            rules: None,
+            voters: Voters::default(),
+            is_open: false,
+            sites: Sites::default(),
+            overrides: Overrides::default(),
+            pacing: None,
+            stop_at: None,
+            epochs: None,
+            privacy: None,
+            peers: ExpectedPeers::default(),
+        }
+    }
+
+    /// Builds and signs the manifest. Also returns the privacy budget, which is charged for a table's statistics.
+    pub(crate) fn create(&self, creator: Creator<'_>) -> Result<(NewSession, Option<Budget>), CommandError> {
+        let (seed, mut budget) = (self.manifest_seed()?, self.privacy);
+        let mut draft = match &self.source {
+            Source::Parent(parent) => return Ok((parent.create(self, creator)?, budget)),
+            Source::Manifest(file) => file.draft(self, seed, &mut budget, creator)?,
+            Source::Untrained(untrained) => model::untrained(untrained, self, seed, creator)?,
+            Source::Pretrained(pretrained) => model::pretrained(pretrained, self, seed, creator)?,
+            Source::Table(table) => table.draft(self, seed, &mut budget, creator)?,
+            Source::Script(script) => script.draft(self, seed, creator)?,
+            Source::Preset(preset) => preset.draft(self, seed, creator)?,
+        };
+        if !matches!(self.source, Source::Manifest(_)) {
+            draft = draft.with_rules(self.rules)?;
+        }
+        if self.seed.is_some() && draft.manifest.features().extensions {
+            let mut extensions = draft.manifest.extensions();
+            extensions.repeatable = true;
+            // A repeated command would otherwise give the same ID, and members would mistake it for the earlier session.
+            extensions.nonce = creator.will_run.then(random_seed).transpose()?.map(Hash);
+            draft.manifest.set_extensions(extensions);
+        }
+        Ok((draft.sign(creator.signer)?, budget))
+    }
+
+    fn manifest_seed(&self) -> Result<[u8; 32], TermsError> {
+        self.seed.map_or_else(random_seed, |seed| {
+            Ok(blake3::derive_key("driftless session seed", &seed.to_le_bytes()))
+        })
+    }
+
+    /// The method that was given, or the default for this model and the other choices.
+    pub(crate) fn method(&self, model: &Model) -> MethodName {
+        let is_pretrained = matches!(self.source, Source::Pretrained(_) | Source::Parent(_));
+        method_for(model, &self.overrides, is_pretrained, self.sites.are_private || self.privacy.is_some())
+    }
+
+    /// The configuration that applies to every kind of session.
+    pub(super) fn config(&self, preset: Preset, creator: PeerKey) -> Result<SessionConfig, CommandError> {
+        let committee = match (&preset.method, &self.voters) {
+            // An election is only the default, and FedCompass needs a sole voter as its coordinator.
+            (Method::FedCompass(_), Voters::Elected) => Voters::Sole.committee(creator)?,
+            (_, voters) => voters.committee(creator)?,
+        };
+        Ok(SessionConfig {
+            name: self.name.clone(),
+            preset,
+            data: self.data.clone(),
+            tokenizer: None,
+            parameters: None,
+            committee,
+            admission: self.admission(creator),
+            combine: self.overrides.combine.unwrap_or_default(),
+            stop_at: self.stop_at,
+            deadline: deadline_for(self.overrides.method, DeadlineBounds::default()),
+            pacing: self.pacing.unwrap_or(Pacing::Uniform),
+        })
+    }
+
+    /// Admission by the creator's invitations, unless the session is open.
+    pub(super) fn admission(&self, creator: PeerKey) -> Admission {
+        if self.is_open { Admission::Open } else { Admission::Invitation { issuer: creator } }
+    }
+
+    /// The site weighting and start condition, for a creator with this many rows.
+    pub(super) fn site_settings(&self, rows: u64) -> Houses {
+        let at_most = u32::try_from(rows.saturating_mul(MOST_TIMES)).unwrap_or(u32::MAX);
+        let weight = if self.sites.have_equal_weights { Weight::Equal } else { Weight::Rows { at_most } };
+        // A site with a privacy budget sends nothing while it is alone.
+        let fewest = if self.privacy.is_some() { 2 } else { 1 };
+        Houses { weight, start_with: self.sites.minimum.unwrap_or(fewest) }
+    }
+}
+
+/// A manifest for estimates, which depend on neither the creator nor the dataset.
+pub(crate) fn for_estimates(preset: Preset) -> Manifest {
+    preset.manifest(
+        Committee::Elected { founder: PeerKey::default() },
+        Data::Private { max_tokens_per_slot: MOST_TOKENS },
+    )
+}
+
+impl Voters {
+    pub(super) fn committee(&self, creator: PeerKey) -> Result<Committee, TermsError> {
+        let committee = match self {
+            Voters::Elected => Committee::Elected { founder: creator },
+            Voters::Sole => Committee::Steward { key: creator },
+            Voters::Named(keys) => Committee::Named { keys: keys.clone(), quorum: QuorumRule::TwoThirds },
+        };
+        committee.check().map_err(ManifestError::from)?;
+        Ok(committee)
+    }
+}

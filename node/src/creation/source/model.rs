@@ -1,0 +1,174 @@
+//! A session of a language model, pretrained or not, or of a tabular model that is given with all its sizes.
+
+use std::path::PathBuf;
+
+use driftless_protocol::agreed::manifest::{Data, Held, Manifest, Preset};
+use driftless_protocol::method::Method;
+use driftless_tables::preparation::{Prepared, load_tokenizer, sharding};
+
+use super::pretrained::{Pretrained, Weights};
+use super::texts::{self, TextOptions};
+use crate::creation::config::{self, Overrides, SessionConfig, TermsError};
+use crate::creation::draft::Draft;
+use crate::creation::request::{Creator, Request};
+use crate::creation::{step_size, tuning};
+use crate::error::CommandError;
+use crate::session::node::SessionFiles;
+use crate::terminal::output::Output;
+
+/// A model that is trained from scratch.
+pub(crate) struct Untrained {
+    pub preset: Preset,
+    pub text: TextOptions,
+}
+
+impl Untrained {
+    /// The model with a name such as `gpt:tiny` or `mlp:64-32-10`.
+    pub(crate) fn named(name: &str, text: TextOptions) -> Result<Untrained, TermsError> {
+        Ok(Untrained { preset: Manifest::preset(name)?, text })
+    }
+}
+
+/// A model with its default hyperparameters, and what it brings along.
+struct Start<'a> {
+    preset: Preset,
+    columns: &'a [String],
+    tokenizer: Option<PathBuf>,
+    parameters: Option<Vec<f32>>,
+    files: SessionFiles,
+    /// The dataset of a pretrained model, which is prepared first because the context length depends on it.
+    prepared: Option<Prepared>,
+}
+
+pub(in crate::creation) fn untrained(
+    model: &Untrained,
+    request: &Request,
+    seed: [u8; 32],
+    creator: Creator<'_>,
+) -> Result<Draft, CommandError> {
+    let start = Start {
+        preset: model.preset.clone(),
+        columns: &model.text.columns,
+        tokenizer: model.text.tokenizer.clone(),
+        parameters: None,
+        files: SessionFiles::default(),
+        prepared: None,
+    };
+    draft(start, request, seed, creator)
+}
+
+pub(in crate::creation) fn pretrained(
+    model: &Pretrained,
+    request: &Request,
+    seed: [u8; 32],
+    creator: Creator<'_>,
+) -> Result<Draft, CommandError> {
+    let mut weights = model.load(request, creator)?;
+    let prepared = texts::for_model(&mut weights, model, request, creator.scratch)?;
+    let preset = weights.preset(prepared.summary.has_conversations(), creator.output)?;
+    let Weights { tokenizer, parameters, files, .. } = weights;
+    let start = Start {
+        preset,
+        columns: &model.text.columns,
+        tokenizer,
+        parameters,
+        files,
+        prepared: Some(prepared),
+    };
+    draft(start, request, seed, creator)
+}
+
+fn draft(
+    start: Start<'_>,
+    request: &Request,
+    seed: [u8; 32],
+    creator: Creator<'_>,
+) -> Result<Draft, CommandError> {
+    let Start { preset, columns, tokenizer, parameters, files, prepared } = start;
+    let (is_tuned, output) = (prepared.is_some(), creator.output);
+    let has_prompts = prepared.as_ref().is_some_and(|prepared| prepared.summary.has_prompts());
+    let with = |method, period| {
+        let requested = Overrides { method: Some(method), period, ..request.overrides };
+        if is_tuned { tuning::apply(requested, preset.clone()) } else { requested.apply(preset.clone()) }
+    };
+    let (default, period) = (request.method(&preset.model), request.overrides.period);
+    let voters = request.voters.committee(creator.signer.key())?;
+    let sizing = request.peers.choose(request, default, &voters, |method| with(method, period).ok());
+    let mut preset = match sizing {
+        Some(sizing) => with(sizing.method, Some(sizing.period))?,
+        None => with(default, period)?,
+    };
+    if let (None, Method::Ef21(_)) = (request.overrides.gamma, &preset.method)
+        && let Some(gamma) = step_size::of_data(&preset, &request.data).map_err(TermsError::from)?
+    {
+        preset = with_step_size(preset, gamma, output)?;
+    }
+    let mut config = SessionConfig { tokenizer, parameters, ..request.config(preset, creator.signer.key())? };
+    if config.preset.model.is_of_texts() {
+        config.data = texts::files(prepared, &config, columns, creator)?;
+        if !request.sites.are_private && sharding::is_large(&config.data) {
+            config.data = vec![texts::shards(&config, files.companions.is_some(), creator)?];
+        }
+    }
+    let (data, tokens) = list(&config, files.companions.is_some(), request, seed, output)?;
+    let is_open_ended = request.overrides.budget_tokens.is_none();
+    let epochs = request.epochs.or((has_prompts && is_open_ended).then_some(tuning::INSTRUCTION_EPOCHS));
+    if let Some(passes) = epochs.or((is_tuned && is_open_ended).then_some(tuning::EPOCHS)) {
+        plan_epochs(&mut config, tokens, passes, epochs.is_some(), output);
+    }
+    if is_tuned && period.is_none() {
+        let tokens = config.preset.training.budget_tokens;
+        tuning::set_period(&mut config, tokens, request.peers.count());
+    }
+    let mut draft = config.draft(data, files, seed)?;
+    if let Some(mut sizing) = sizing {
+        // Fine-tuning has shortened the period by now.
+        sizing.period = draft.manifest.method.period();
+        draft.manifest = sizing.apply(draft.manifest);
+    }
+    Ok(draft)
+}
+
+/// Gives EF21 the step size that was derived from the data.
+pub(super) fn with_step_size(preset: Preset, gamma: f32, output: Output) -> Result<Preset, TermsError> {
+    output.note(&format!(
+        "note: EF21 uses step size gamma = {gamma:e}, derived from the smoothness constant of the data"
+    ));
+    Overrides { gamma: Some(gamma), ..Overrides::default() }.apply(preset)
+}
+
+/// The manifest's data section, and the tokens of one epoch. This validates the dataset, even if it is private.
+fn list(
+    config: &SessionConfig,
+    is_pretrained: bool,
+    request: &Request,
+    seed: [u8; 32],
+    output: Output,
+) -> Result<(Data, u64), CommandError> {
+    let read = |path| load_tokenizer(path, is_pretrained, move |text| output.note(text));
+    let tokenizer = config.tokenizer.as_deref().map(read).transpose().map_err(TermsError::from)?;
+    let listed = config::list_data_as(&config.data, tokenizer.as_ref(), &config.preset.model, seed);
+    let data = listed.map_err(|error| texts::with_given_name(error, &config.data, &request.data))?;
+    let own = match data.held() {
+        Held::ByAll { samples_per_epoch, .. } => samples_per_epoch * u64::from(config.preset.model.context()),
+        Held::ByEach { .. } => 0,
+    };
+    Ok(match request.sites.are_private {
+        // The sizes of other sites' datasets are unknown, so assume that they match this one.
+        true => (
+            Data::Private { max_tokens_per_slot: config::MOST_TOKENS },
+            own * u64::from(request.peers.count()),
+        ),
+        false => (data, own),
+    })
+}
+
+/// Makes the learning rate schedule last for `epochs` of `tokens` each, and the session too if it `ends` with it.
+fn plan_epochs(config: &mut SessionConfig, tokens: u64, epochs: u32, ends: bool, output: Output) {
+    let all = tokens.saturating_mul(epochs.into());
+    config.preset.training.budget_tokens = all;
+    config.stop_at = ends.then_some(all);
+    let what = if ends { "the session ends" } else { "the learning rate reaches its minimum" };
+    let passes = if epochs == 1 { "1 epoch".into() } else { format!("{epochs} epochs") };
+    output.note(&format!("note: {what} after {all} tokens ({passes})"));
+}

@@ -1,0 +1,103 @@
+//! A session that continues from another session's latest state.
+
+use std::path::Path;
+
+use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::model::Model;
+use driftless_tables::preparation;
+
+use super::texts::TextOptions;
+use crate::creation::config::NewSession;
+use crate::creation::request::{Creator, Request};
+use crate::creation::{hub, successor};
+use crate::error::CommandError;
+use crate::offline;
+use crate::store::SessionFolder;
+use crate::terminal::output::Output;
+use crate::terminal::verification::with_progress;
+
+/// The session to continue, and what the creator says about it.
+pub(crate) struct Parent {
+    pub folder: SessionFolder,
+    pub manifest: Box<Manifest>,
+    /// The model, if one was given; it must be the parent's.
+    pub model: Option<Model>,
+    pub text: TextOptions,
+}
+
+/// The session that the value of `--from` names in the data folder `dir`. `None` means that it names a pretrained model.
+pub(crate) fn find(from: &Path, dir: &Path) -> Result<Option<SessionFolder>, CommandError> {
+    let is_gguf = from.is_file() && from.extension() == Some("gguf".as_ref());
+    let is_model =
+        is_gguf || (from.is_dir() && !from.join("chain").is_dir() && !from.join("sessions").is_dir());
+    let Some(text) = from.to_str().filter(|_| !is_model) else { return Ok(None) };
+    match offline::find(dir, Some(text)) {
+        Err(_) if hub::model_name(from).is_some() => Ok(None),
+        Err(error) if !from.exists() => {
+            Err(CommandError::Failed(format!("--from {text:?}: there is no such folder, and {error}")))
+        }
+        Ok(parent) if parent.manifest().is_ok_and(|signed| signed.manifest().model.is_external()) => {
+            Err(CommandError::Failed(format!(
+                "--from {text:?}: a script trains this session's model. To continue, load the output of `driftless \
+                 export` into the model and call `driftless.create` again"
+            )))
+        }
+        found => Ok(Some(found?)),
+    }
+}
+
+impl Parent {
+    /// Verifies the parent's folder and creates a session from its state.
+    pub(in crate::creation) fn create(
+        &self,
+        request: &Request,
+        creator: Creator<'_>,
+    ) -> Result<NewSession, CommandError> {
+        let (Creator { signer, scratch, output, .. }, mut data) = (creator, request.data.clone());
+        if self.manifest.model.is_of_texts() {
+            // The files get the form in which the parent stores its own.
+            let (files, notes) = preparation::for_session(
+                &self.manifest,
+                &self.folder.blobs(),
+                &data,
+                &self.text.columns,
+                scratch,
+            )?;
+            notes.iter().for_each(|line| output.note(line));
+            data = files;
+        }
+        let options = successor::SuccessionOptions {
+            name: request.name.clone(),
+            model: self.model,
+            data,
+            tokenizer: self.text.tokenizer.clone(),
+            overrides: request.overrides,
+            committee: request.voters.committee(signer.key())?,
+            admission: request.admission(signer.key()),
+            combine: request.overrides.combine,
+            pacing: request.pacing,
+            stop_at: request.stop_at,
+        };
+        let parent = with_progress(output, |on_progress| successor::read_parent(&self.folder, on_progress))?;
+        if parent.missing > 0 {
+            output.note(&format!(
+                "note: the last {} blocks are ignored because their contributions are not stored in the folder",
+                parent.missing
+            ));
+        }
+        let created = successor::create_under(&parent, &options, request.rules, signer)?;
+        warn_of_budget(created.manifest.manifest(), output);
+        Ok(created)
+    }
+}
+
+/// Warns if the learning rate schedule has already ended.
+fn warn_of_budget(manifest: &Manifest, output: Output) {
+    let (counted, budget) = (manifest.origin.progress().tokens, manifest.training.budget_tokens);
+    if counted >= budget {
+        output.note(&format!(
+            "note: {counted} tokens have been trained on and the learning rate schedule ends at {budget}, \
+             so the learning rate stays at its minimum. Use --tokens to extend the schedule"
+        ));
+    }
+}

@@ -1,0 +1,219 @@
+//! Resumes the sessions of a data folder with their stored options.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::control::{ControlError, Proxy};
+use crate::daemon::foreground::Foreground;
+use crate::daemon::host::OtherNode;
+use crate::daemon::saved;
+use crate::daemon::settings::{Config, ProxySetting, Settings, SettingsWithProxy};
+use crate::engine::table::TableReader;
+use crate::error::CommandError;
+use crate::offline;
+use crate::privacy::Ledger;
+use crate::session::node::NodeError;
+use crate::store::{Folder, SessionFolder};
+use crate::terminal::output::Output;
+use crate::terminal::report::{Line, Report};
+use crate::terminal::signals::Signals;
+
+/// Interval between attempts to bind the listen address.
+const LOOK_AGAIN: Duration = Duration::from_secs(2);
+
+/// What [`run`] runs, and how. Start from the default.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// Settings that override those stored in the data folder.
+    pub settings: Settings,
+    /// The name or ID prefix of the only session to run. If a node is running in the folder already, it takes that over.
+    pub session: Option<String>,
+    /// Whether to keep running without a session, so that `driftless join` and `driftless new` can hand theirs over.
+    pub wait: bool,
+    /// Whether complete sessions stay online.
+    pub keep_serving: bool,
+    /// Whether to print JSON events instead of text.
+    pub json: bool,
+    pub(crate) proxy: Option<ProxySetting>,
+    pub(crate) folder_moved: bool,
+}
+
+/// Runs the sessions of the data folder `dir` until they end, or until `stop` resolves or the process is interrupted.
+///
+/// Call it once per process: it handles signals and prints to standard output, and stopping cancels all training.
+pub async fn run(dir: PathBuf, options: Options, stop: impl Future<Output = ()>) -> Result<(), CommandError> {
+    let (output, typed) =
+        (Output::new(options.json), SettingsWithProxy { settings: options.settings, proxy: options.proxy });
+    let folder = if options.wait { Folder::create(dir)? } else { Folder::open(dir)? };
+    let mut sessions = match &options.session {
+        Some(name) => vec![offline::pick(&folder, Some(name))?],
+        None => folder.sessions()?,
+    };
+    sessions.retain(|session| !saved::has_left(session));
+    if sessions.is_empty() && !options.wait {
+        return Err(CommandError::Failed(format!(
+            "there is no session to resume in {}; create one with `driftless new` or join one with \
+             `driftless join`",
+            folder.path().display()
+        )));
+    }
+    let proxy = if typed.proxy.is_some() { None } else { saved_proxy(&sessions)? };
+    let addresses = typed.clone().or(SettingsWithProxy { settings: saved_addresses(&sessions), proxy });
+    let (config, proxy) = addresses.resolve(folder.path().to_owned())?;
+    if let ([session], Some(_), false) =
+        (sessions.as_slice(), &options.session, options.keep_serving || options.folder_moved)
+        && let Some(node) = OtherNode::find(folder.path()).await.filter(|node| !node.has(session))
+    {
+        node.check(&typed.settings, proxy.is_some(), output)?;
+        return node.open(session, &typed.settings, false, output).await;
+    }
+    let mut foreground = start(&config, proxy, output).await?;
+    foreground.waits = options.wait;
+    foreground.say_started();
+    if options.keep_serving {
+        foreground.node().keep_serving();
+        output.note("complete sessions stay online until this process is stopped");
+    }
+    if options.folder_moved {
+        // A ledger that cannot be read is reported when its session is opened.
+        let mut ledgers = sessions.iter().filter_map(|session| Ledger::open(session).ok().flatten());
+        ledgers.try_for_each(|mut ledger| ledger.confirm_moved())?;
+    }
+    let mut opened = 0;
+    let mut failed = None;
+    for session in sessions {
+        table_notes(&session).iter().flatten().for_each(|line| output.note(line));
+        // One damaged session does not keep the others from running.
+        match open(&mut foreground, &session, &typed).await {
+            Ok(()) => opened += 1,
+            Err(error) => {
+                let text = error.to_string();
+                let prefix = session.prefix().map(str::to_owned);
+                foreground.say(Line { session: prefix, ..Line::new(Report::Error { text }) });
+                failed = failed.or(Some(error));
+            }
+        }
+    }
+    match (opened, failed) {
+        // A service manager would start it again after `driftless stop`.
+        _ if options.wait => foreground.run(stop).await.or(Ok(())),
+        (0, Some(error)) => Err(error),
+        (_, failed) => {
+            foreground.run(stop).await?;
+            failed.map_or(Ok(()), Err)
+        }
+    }
+}
+
+/// Starts the node once the machine has its listen address. After a boot, the network may come up late.
+async fn start(config: &Config, proxy: Option<Proxy>, output: Output) -> Result<Foreground, CommandError> {
+    let mut signals = Signals::new()?;
+    let mut reported = false;
+    loop {
+        let address = match Foreground::start(config, proxy.clone(), output).await {
+            Err(CommandError::Node(NodeError::Control(ControlError::Listen { address, source })))
+                if source.kind() == ErrorKind::AddrNotAvailable =>
+            {
+                address
+            }
+            started => return started,
+        };
+        if !std::mem::replace(&mut reported, true) {
+            output.note(&format!(
+                "waiting until this machine has the address of {address}; if its address has changed, stop \
+                 and pass the new one with --listen"
+            ));
+        }
+        tokio::select! {
+            () = tokio::time::sleep(LOOK_AGAIN) => {}
+            () = signals.next() => return Err(CommandError::Failed("stopped".into())),
+        }
+    }
+}
+
+/// What there is to say about a site's own table, which may have changed. Errors are reported when the session is opened.
+fn table_notes(session: &SessionFolder) -> Option<Vec<String>> {
+    let reader = TableReader::of(session.manifest().ok()?.manifest(), session).ok()??;
+    Some(reader.check(&session.private_data().ok()?).ok()?.1)
+}
+
+async fn open(
+    foreground: &mut Foreground,
+    session: &SessionFolder,
+    typed: &SettingsWithProxy,
+) -> Result<(), CommandError> {
+    let id = foreground.add(session, typed.clone(), false)?;
+    foreground.resume(id).await
+}
+
+/// The proxy that any of the sessions stores. It applies to all, since they share the node's connections.
+pub(crate) fn saved_proxy(sessions: &[SessionFolder]) -> Result<Option<ProxySetting>, CommandError> {
+    let mut proxies: Vec<_> =
+        sessions.iter().filter_map(|session| saved::settings(session).ok()?.proxy).collect();
+    proxies.dedup();
+    if proxies.len() > 1 {
+        let text = "the sessions of this folder store different proxies; choose one for all with --proxy";
+        return Err(CommandError::Usage(text.into()));
+    }
+    Ok(proxies.pop())
+}
+
+/// Merges the sessions' stored addresses, since one node listens for all of them.
+pub(crate) fn saved_addresses(sessions: &[SessionFolder]) -> Settings {
+    let mut all = Settings::default();
+    // Damaged settings are reported when the session is opened.
+    for stored in sessions.iter().filter_map(|session| Some(saved::settings(session).ok()?.settings)) {
+        // If one session disables UPnP, it is disabled for all.
+        all.upnp = all.upnp.filter(|asks| !asks).or(stored.upnp).or(all.upnp);
+        let lists = [
+            (&mut all.listen, stored.listen),
+            (&mut all.advertise, stored.advertise),
+            (&mut all.bootstrap, stored.bootstrap),
+        ];
+        for (list, more) in lists {
+            more.into_iter().for_each(|text| {
+                if !list.contains(&text) {
+                    list.push(text);
+                }
+            });
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_proxy_applies_to_all_sessions_and_two_are_refused() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let sessions = dirs.each_ref().map(|dir| SessionFolder::at(dir.path()));
+        let store = |session: &SessionFolder, url: &str| {
+            let proxy = Some(ProxySetting::try_from(url.to_owned()).unwrap());
+            saved::keep(
+                session,
+                &SettingsWithProxy { settings: Settings::default(), proxy: proxy.clone() },
+                None,
+            )
+            .unwrap();
+            proxy
+        };
+        let stored = store(&sessions[1], "http://first:3128");
+        assert_eq!(saved_proxy(&sessions).unwrap(), stored);
+        store(&sessions[0], "http://second:3128");
+        assert!(saved_proxy(&sessions).unwrap_err().to_string().contains("--proxy"));
+    }
+
+    #[test]
+    fn the_router_is_left_alone_after_a_restart_too() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let sessions = dirs.each_ref().map(|dir| SessionFolder::at(dir.path()));
+        assert_eq!(saved_addresses(&sessions).upnp, None);
+        let settings = Settings { upnp: Some(false), ..Settings::default() };
+        saved::keep(&sessions[0], &SettingsWithProxy { settings, proxy: None }, None).unwrap();
+        assert_eq!(saved_addresses(&sessions).upnp, Some(false));
+    }
+}

@@ -1,0 +1,319 @@
+//! Every flag of `new` is honoured or refused, whatever the session starts from. `--seed` and `--rules` do what they say.
+
+use std::path::Path;
+use std::process::Command;
+
+use clap::CommandFactory;
+use driftless::cli::Invocation;
+use driftless_compute::TINY_SHAKESPEARE;
+use driftless_tests::peers::program::{Outcome, path};
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::adapters::write_model;
+
+const NODE: &str = "--no-upnp --listen 127.0.0.1:0 --device cpu --threads 1";
+const TEXT: &str = "--model gpt:1-1-8-8 --data a.txt";
+const TABLE: &str = "--model mlp:4 --data a.csv --missing fill";
+
+/// A folder with inputs for every source, in which commands run.
+struct Inputs(TempDir);
+
+impl Inputs {
+    fn new() -> Inputs {
+        let inputs = Inputs(tempfile::tempdir().unwrap());
+        inputs.write("a.txt", &TINY_SHAKESPEARE[..6000]);
+        inputs.write("b.txt", &TINY_SHAKESPEARE[6000..12_000]);
+        let row = |at: usize| {
+            let (site, outcome) = (["x", "z"][at % 2], ["well", "ill", "gone"][at % 7 % 3]);
+            format!("{}.5,{},{},{site},{},{outcome}\n", at * 37 % 101, at % 5, 1000 + at, at / 2)
+        };
+        for (name, rows) in [("a.csv", 0..120), ("b.csv", 50..200)] {
+            inputs.write(
+                name,
+                format!("dose,stage,id,site,family,outcome\n{}", rows.map(row).collect::<String>()),
+            );
+        }
+        inputs
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        std::fs::write(self.0.path().join(name), content).unwrap();
+    }
+
+    fn run(&self, dir: &str, line: &str) -> Outcome {
+        Outcome::of(
+            Command::new(path())
+                .current_dir(self.0.path())
+                .args(["--dir", dir])
+                .args(line.split_whitespace()),
+        )
+    }
+
+    fn print(&self, flags: &str) -> Outcome {
+        self.run("D", &format!("new x --print-manifest {flags}"))
+    }
+
+    /// Writes a printed manifest without these fields and tables.
+    fn save_manifest(&self, name: &str, flags: &str, without: &[&str]) {
+        let mut manifest: toml::Table = self.print(flags).done().parse().unwrap();
+        manifest.retain(|key, _| !without.contains(&key));
+        self.write(name, manifest.to_string());
+    }
+
+    /// The flags of every kind of source, and of its private form where that is built differently.
+    fn sources(&self) -> Vec<String> {
+        let model = self.0.path().join("model");
+        std::fs::create_dir(&model).unwrap();
+        write_model(&model);
+        let tokenizer = std::fs::read_to_string(model.join("tokenizer.json")).unwrap();
+        self.write("other.json", tokenizer.replace("\"w7\"", "\"the\""));
+        let header = json!({ "w": { "dtype": "F32", "shape": [64], "data_offsets": [0, 256] } }).to_string();
+        self.write(
+            "w.safetensors",
+            [&(header.len() as u64).to_le_bytes(), header.as_bytes(), &[0; 256]].concat(),
+        );
+        let schema = self.print(&format!("{TABLE} --ignore dose")).done().parse::<toml::Table>().unwrap();
+        self.write("schema.toml", toml::to_string(&schema["data"]["table"]["schema"]).unwrap());
+        self.save_manifest("whole.toml", TEXT, &[]);
+        self.save_manifest("text.toml", TEXT, &["rules", "seed", "data"]);
+        self.save_manifest("table.toml", TABLE, &["rules", "seed", "data"]);
+        self.save_manifest("sites.toml", &format!("{TABLE} --private"), &[]);
+        for (name, flags) in [("texts", TEXT), ("sites", &format!("{TABLE} --private"))] {
+            self.run("D", &format!("new {name} {flags} --period 2 --stop-at 200 {NODE}")).done();
+        }
+        let script = "--tensors w.safetensors --dataset-size 100000 --batch 4";
+        [
+            TEXT,
+            &format!("{TEXT} --private"),
+            TABLE,
+            &format!("{TABLE} --private"),
+            "--from model --data a.txt",
+            "--from texts --stop-at 90000",
+            "--from sites --stop-at 90000 --private",
+            script,
+            &format!("{script} --private"),
+            "--manifest whole.toml --data a.txt",
+            "--manifest text.toml --data a.txt",
+            "--manifest table.toml --data a.csv",
+            "--manifest sites.toml --data a.csv --private",
+        ]
+        .map(String::from)
+        .into()
+    }
+}
+
+/// A value for each flag that differs from its default. Some follow other flags that they need, after a `|`.
+const SAMPLES: &[&str] = &[
+    "--data b.txt",
+    "--model linear",
+    "--from model",
+    "--lora 2",
+    "--epochs 7",
+    "--open",
+    "--method co2",
+    "--period 17",
+    "--codec int5",
+    "--aggregation radial-directional",
+    "--pacing decoupled",
+    "--tokens 77777",
+    "--stop-at 88888",
+    "--learning-rate 0.0123",
+    "--batch 3",
+    "--method ef21 | --gamma 0.125",
+    "--method fedavg | --proximal 0.125",
+    "--seed 2",
+    "--context 16",
+    "--lora | --base-bits 8",
+    "--tokenizer other.json",
+    "--column nothing",
+    "--private",
+    "--label site",
+    "--classes other",
+    "--schema schema.toml",
+    "--missing drop",
+    "--balance",
+    "--ignore dose",
+    "--categorical stage",
+    "--numeric id",
+    "--group family",
+    "--one-vs-rest ill",
+    "--sheet other",
+    "--equal-weights",
+    "--min-sites 5",
+    "--secure-aggregation",
+    "--peers 9",
+    "--peer-up 3Mbit",
+    "--peer-down 3Mbit",
+    "--voter-up 3Mbit",
+    "--voter-down 3Mbit",
+    "--steps-per-second 3",
+    "--committee sole-voter",
+    "--rules 6",
+    "--manifest whole.toml",
+    "--dataset-size 100000 --batch 4 | --tensors w.safetensors",
+    "--dataset-size 77",
+    "--group-size 2",
+    "--outer-learning-rate 0.5",
+    "--outer-momentum 0.25",
+];
+
+/// These set up the node or the command, and no source sees them.
+fn is_about_the_node(flag: &clap::Arg) -> bool {
+    let heading = flag.get_help_heading().unwrap_or_default();
+    ["Network", "Compute and storage", "Differential privacy"].contains(&heading)
+        || flag.is_hide_set()
+        || ["name", "print_manifest", "force"].contains(&flag.get_id().as_str())
+}
+
+/// A sample's other flags, its own flag, and that with its value.
+fn parts(sample: &str) -> (&str, &str, &str) {
+    let (needed, own) = sample.split_once(" | ").unwrap_or(("", sample));
+    (needed, own.split(' ').next().unwrap(), own)
+}
+
+#[test]
+fn every_flag_has_a_sample() {
+    let program = Invocation::command();
+    for flag in
+        program.find_subcommand("new").unwrap().get_arguments().filter(|flag| !is_about_the_node(flag))
+    {
+        let name = format!("--{}", flag.get_long().unwrap());
+        assert!(SAMPLES.iter().any(|sample| parts(sample).1 == name), "add {name} to the samples");
+    }
+}
+
+/// The manifest and the notes, without the lines that are random in a successor session.
+fn stable(outcome: &Outcome) -> Vec<&str> {
+    let is_random = |line: &&str| line.starts_with("nonce") || line.starts_with("genesis");
+    outcome.stdout.lines().chain(outcome.stderr.lines()).filter(|line| !is_random(line)).collect()
+}
+
+#[test]
+fn every_flag_is_honoured_or_refused_with_every_source() {
+    let (inputs, mut ignored, mut honoured) = (Inputs::new(), Vec::new(), Vec::new());
+    for mut source in inputs.sources() {
+        if inputs.print(&format!("{source} --seed 1")).code == Some(0) {
+            source += " --seed 1";
+        }
+        let usual = inputs.print(&source);
+        assert_eq!(usual.code, Some(0), "{source}: {usual:?}");
+        assert_eq!(stable(&usual), stable(&inputs.print(&source)), "{source} is not repeatable");
+        for (needed, flag, own) in SAMPLES.iter().map(|sample| parts(sample)) {
+            if source.contains(own) {
+                continue;
+            }
+            // The flag replaces the source's own value for it.
+            let mut words: Vec<&str> = source.split(' ').collect();
+            if let Some(at) = words.iter().position(|word| *word == flag) {
+                words.drain(at..at + 2);
+            }
+            let with_needed = (!needed.is_empty()).then(|| inputs.print(&format!("{source} {needed}")));
+            let (before, after) = (
+                with_needed.as_ref().unwrap_or(&usual),
+                inputs.print(&format!("{} {needed} {own}", words.join(" "))),
+            );
+            assert!(!after.stderr.contains("panicked"), "{source} {own}: {after:?}");
+            match after.code {
+                // A private dataset is not part of the manifest.
+                Some(0)
+                    if stable(before) == stable(&after)
+                        && !(flag == "--data" && source.contains("--private")) =>
+                {
+                    ignored.push(format!("{own} with {source}"));
+                }
+                Some(0) => honoured.push(flag),
+                code => assert!(
+                    matches!(code, Some(1 | 2)) && after.stdout.is_empty(),
+                    "{source} {own}: {after:?}"
+                ),
+            }
+        }
+    }
+    assert!(ignored.is_empty(), "ignored:\n{}", ignored.join("\n"));
+    // These samples choose another source, or name something that the files lack.
+    let always_refused = ["--column", "--sheet", "--tensors", "--manifest", "--from"];
+    for (_, flag, _) in SAMPLES.iter().map(|sample| parts(sample)) {
+        assert!(honoured.contains(&flag) || always_refused.contains(&flag), "no source honours {flag}");
+    }
+}
+
+#[test]
+fn a_refusal_names_the_flag() {
+    let inputs = Inputs::new();
+    inputs.save_manifest("whole.toml", TEXT, &[]);
+    for (source, flag) in [
+        ("--data a.csv", "--tokenizer missing.json"),
+        (TEXT, "--label outcome"),
+        (TABLE, "--min-sites 3"),
+        ("--manifest whole.toml --data a.txt", "--seed 1"),
+        ("--manifest whole.toml --data a.txt", "--balance"),
+        ("--manifest whole.toml --data a.txt", "--committee elected"),
+    ] {
+        let expected = format!("{} cannot be used here", parts(flag).1);
+        inputs.print(&format!("{source} {flag}")).refused(2, &[&expected]);
+    }
+}
+
+#[test]
+fn a_lone_peer_ends_with_the_same_parameters_from_the_same_seed() {
+    let inputs = Inputs::new();
+    for (kind, flags) in [
+        ("text", "--model gpt:2-2-16-16 --data a.txt --period 4 --stop-at 30000"),
+        ("table", &format!("{TABLE} --period 4 --stop-at 9000")),
+    ] {
+        // The second run is slowed down, so that its certificates arrive at other steps.
+        let [first, second, other] = [(1, 0), (1, 3000), (2, 0)].map(|(seed, micros)| {
+            let dir = format!("{kind}-{seed}-{micros}");
+            inputs.run(&dir, &format!("new x {flags} --seed {seed} --least-step {micros} {NODE}")).done();
+            inputs.run(&dir, &format!("export --out {dir}-model")).done();
+            std::fs::read(inputs.0.path().join(dir + "-model").join("model.safetensors")).unwrap()
+        });
+        assert!(first == second && first != other, "{kind}");
+    }
+}
+
+#[test]
+fn a_repeated_seed_gives_another_session() {
+    let inputs = Inputs::new();
+    let ids = [(); 2].map(|()| {
+        inputs.run("D", &format!("new x {TEXT} --seed 1 --period 2 --stop-at 1 {NODE}")).done();
+        let session = inputs.0.path().join("D/sessions").read_dir().unwrap().next().unwrap().unwrap();
+        std::fs::remove_dir_all(session.path()).unwrap();
+        session.file_name()
+    });
+    assert_ne!(ids[0], ids[1]);
+}
+
+#[test]
+fn sessions_take_the_newest_rules_unless_older_ones_are_asked_for() {
+    let inputs = Inputs::new();
+    let rules = |flags: &str| {
+        inputs.print(flags).done().parse::<toml::Table>().unwrap()["rules"].as_integer().unwrap()
+    };
+    assert_eq!([rules(TEXT), rules(TABLE), rules(&format!("{TABLE} --rules 6"))], [7, 7, 6]);
+    assert_eq!(rules(&format!("{TEXT} --method muloco --rules 4")), 4);
+    inputs.print(&format!("{TABLE} --rules 5")).refused(2, &["6 or higher"]);
+    inputs.print(&format!("{TEXT} --rules 8")).refused(2, &["4 to 7"]);
+    inputs.save_manifest("old.toml", &format!("{TEXT} --rules 5"), &[]);
+    inputs.save_manifest("any.toml", TEXT, &["rules"]);
+    assert_eq!(
+        [rules("--manifest old.toml --data a.txt"), rules("--manifest any.toml --data a.txt")],
+        [5, 7]
+    );
+}
+
+#[test]
+fn a_folder_under_rules_6_is_verified_and_continued() {
+    let (inputs, old) = (Inputs::new(), Path::new(env!("CARGO_MANIFEST_DIR")).join("data/rules-6-table"));
+    assert!(
+        Command::new("cp").arg("-r").args([&old, &inputs.0.path().join("old")]).status().unwrap().success()
+    );
+    inputs.run("D", "verify old --replay").done();
+    // As the release that created it printed them.
+    let evaluated = inputs.run("D", "eval old --json").object();
+    assert_eq!(evaluated["digest"], "83f28350574740e1f9ca450a4a50827975489c381ff7ff18b28ad64800ebb4f7");
+    assert!((evaluated["loss"].as_f64().unwrap() - 0.655_321_52).abs() < 1e-6, "{evaluated}");
+    inputs.run("D", &format!("new next --from old --stop-at 4000 {NODE}")).done();
+    assert!(inputs.run("D", "eval next --json").object()["loss"].as_f64().unwrap() < 0.655_321_52);
+}
