@@ -103,7 +103,7 @@ impl ExpectedPeers {
 
     /// Says what share of the expected peers' compute will be counted, and warns if it is low.
     pub(crate) fn report(&self, manifest: &Manifest, output: Output) {
-        if !self.is_given() || manifest.method.fedcompass().is_some() {
+        if !self.is_given() || manifest.method.is_asynchronous() {
             return;
         }
         let (around, contributors) = (self.circumstances(manifest), self.count());

@@ -8,7 +8,7 @@ use driftless_protocol::agreed::manifest::{
     Admission, Data, DeadlineBounds, Houses, Manifest, ManifestError, Pacing, Preset, Weight,
 };
 use driftless_protocol::basics::identity::Signer;
-use driftless_protocol::method::{Method, MethodName};
+use driftless_protocol::method::MethodName;
 use driftless_protocol::model::Model;
 use driftless_protocol::{Hash, PeerKey};
 
@@ -138,10 +138,10 @@ impl Request {
 
     /// The configuration that applies to every kind of session.
     pub(super) fn config(&self, preset: Preset, creator: PeerKey) -> Result<SessionConfig, CommandError> {
-        let committee = match (&preset.method, &self.voters) {
-            // An election is only the default, and FedCompass needs a sole voter as its coordinator.
-            (Method::FedCompass(_), Voters::Elected) => Voters::Sole.committee(creator)?,
-            (_, voters) => voters.committee(creator)?,
+        let committee = match &self.voters {
+            // An election is only the default, and a coordinator must be the sole voter.
+            Voters::Elected if preset.method.is_asynchronous() => Voters::Sole.committee(creator)?,
+            voters => voters.committee(creator)?,
         };
         Ok(SessionConfig {
             name: self.name.clone(),

@@ -154,7 +154,7 @@ fn details(rows: &[Row<'_>]) -> Option<String> {
 pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let folder = offline::find(dir, options.state.session.as_deref())?;
     let Offline { charter, state, folder, .. } = Offline::load(folder)?;
-    let federated = charter.manifest.method.fedcompass().is_some();
+    let federated = charter.manifest.method.is_asynchronous();
     let silos = if federated { silos::silos(&folder, &charter)? } else { Default::default() };
     let credit = verify::credit(&folder, &charter)?;
     let none = Total::default();

@@ -283,18 +283,13 @@ pub(crate) fn plan(options: &Options, output: Output) -> Result<Plan, CommandErr
 /// Makes the session end after exactly `slots`. Tokens are counted with the first fragment, so the last slot
 /// must belong to it.
 fn fit_fragments(method: &mut Method, slots: u64, output: Output) {
-    let fragments = match method {
-        Method::StreamingDiLoCo(method) => &mut method.fragments,
-        Method::TernLoCo(method) => &mut method.fragments,
-        _ => return,
-    };
-    let fitting = (slots - 1).next_multiple_of((*fragments).into()) + 1;
-    if fitting != slots {
+    let fragments = method.fragments();
+    let fitting = (slots - 1).next_multiple_of(fragments.into()) + 1;
+    if fitting != slots && method.set_fragments(1) {
         output.note(&format!(
             "note: to stop after exactly {slots} slots, the model is exchanged in one piece; use --slots \
              {fitting} to keep its {fragments} fragments"
         ));
-        *fragments = 1;
     }
 }
 

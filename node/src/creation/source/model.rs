@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use driftless_protocol::agreed::manifest::{Data, Held, Manifest, Preset};
-use driftless_protocol::method::Method;
 use driftless_tables::preparation::{Prepared, load_tokenizer, sharding};
 
 use super::pretrained::{Pretrained, Weights};
@@ -98,7 +97,8 @@ fn draft(
         Some(sizing) => with(sizing.method, Some(sizing.period))?,
         None => with(default, period)?,
     };
-    if let (None, Method::Ef21(_)) = (request.overrides.gamma, &preset.method)
+    if request.overrides.gamma.is_none()
+        && preset.method.sends_gradients()
         && let Some(gamma) = step_size::of_data(&preset, &request.data).map_err(TermsError::from)?
     {
         preset = with_step_size(preset, gamma, output)?;

@@ -93,7 +93,7 @@ impl Scope {
             }
             Scope::Planner => {
                 let is_asynchronous = match source {
-                    Parent(parent) => parent.manifest.method.fedcompass().is_some(),
+                    Parent(parent) => parent.manifest.method.is_asynchronous(),
                     _ => request.overrides.method == Some(MethodName::FedCompass),
                 };
                 (has_flags && !is_asynchronous, "without --manifest and fedcompass")

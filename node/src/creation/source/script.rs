@@ -69,10 +69,10 @@ impl Script {
     }
 
     fn set_outer_step(&self, method: &mut Method, name: MethodName) -> Result<(), CommandError> {
-        match (method, self.outer_learning_rate, self.outer_momentum) {
+        match (method.nesterov_mut(), self.outer_learning_rate, self.outer_momentum) {
             (_, None, None) => {}
-            (Method::StreamingDiLoCo(method), eta, mu) => {
-                (method.eta, method.mu) = (eta.unwrap_or(method.eta), mu.unwrap_or(method.mu));
+            (Some((eta, mu)), rate, momentum) => {
+                (*eta, *mu) = (rate.unwrap_or(*eta), momentum.unwrap_or(*mu))
             }
             _ => {
                 return Err(CommandError::Usage(format!(

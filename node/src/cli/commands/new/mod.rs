@@ -153,7 +153,7 @@ async fn start(
     warn_of_voters(manifest, output);
     let is_fine_tuning = matches!(request.source, Source::Pretrained(_) | Source::Parent(_))
         && manifest.model.is_of_texts()
-        && manifest.method.one_byte().is_none();
+        && !manifest.method.is_lockstep();
     foreground.forecast(Forecast::new(manifest, request.peers.count(), is_fine_tuning));
     foreground.run(std::future::pending()).await
 }
