@@ -153,6 +153,11 @@ def python_examples() -> Failures:
     yield from run("pytest -m long", folder=ROOT)
 
 
+def api_documents() -> Failures:
+    os.environ["RUSTDOCFLAGS"] = "-D warnings"
+    yield from run("cargo doc --workspace --no-deps", folder=ROOT)
+
+
 def dashboard() -> Failures:
     folder = ROOT / "tests/browser"
     subprocess.run(["npm", "install", "--no-package-lock"], cwd=folder, check=True)
@@ -180,6 +185,7 @@ PARTS = {
     "limits": Part("a member's bandwidth, CPU and disk", lambda: run("driftless-measure limits"), "root ip"),
     "python": Part("the slower Python examples", python_examples),
     "dashboard": Part("the dashboard in a browser", dashboard, "npm node chromium promtool"),
+    "rustdoc": Part("the API documentation has no warning", api_documents),
     "planner": Part("planned bytes per token, and memory of an 8B model", planner),
     "fine-tuning": Part("memory to fine-tune distilgpt2, which it downloads", fine_tuning),
     "hospitals": Part("accuracy on the heart disease data", hospitals, HEART_DISEASE),
