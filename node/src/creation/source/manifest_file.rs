@@ -6,9 +6,7 @@ use std::path::{Path, PathBuf};
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::text::explain;
-use driftless_protocol::agreed::manifest::{
-    Data, DataFile, EXTENSIBLE_RULES, Manifest, ManifestError, Origin,
-};
+use driftless_protocol::agreed::manifest::{Data, DataFile, EXTENSIBLE_RULES, Manifest, ManifestError};
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::model::Model;
 use driftless_tables::TableError;
@@ -123,9 +121,7 @@ impl ManifestFile {
             manifest.rules = manifest.rules.max(config::rules_for(&manifest));
         }
         check_data(&manifest, &data, tokenizer)?;
-        let mut plain = manifest.clone();
-        plain.set_extensions(Default::default());
-        if plain.origin != Origin::Seed {
+        if !manifest.origin.is_seed() {
             return Err(wrong(
                 &self.path,
                 "a manifest file cannot start from an imported model or another session; use `new --from`",
