@@ -24,6 +24,9 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     compare(arguments).map(drop)
 }
 
+/// An accuracy below this is that of a run that diverged. Chance is 0.1.
+const DIVERGED: f64 = 0.2;
+
 pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     let choice = &arguments.choice;
     let rows = cells::rows(&ROWS, |row| row.name, &choice.rows)?;
@@ -38,7 +41,9 @@ pub(super) fn compare(arguments: &Arguments) -> Result<Bounds, CommandError> {
     let mut bounds = Bounds::default();
     for ((row, (rate, expected)), found) in accuracies {
         let mean = cells::mean(found.iter().copied());
-        let holds = holds(expected, mean);
+        // A run diverges or it does not, so where the reference is at chance, most seeds must be there too.
+        let agreeing = found.iter().filter(|accuracy| holds(expected, **accuracy)).count();
+        let holds = if expected < DIVERGED { 2 * agreeing > found.len() } else { holds(expected, mean) };
         bounds
             .require(holds, format_args!("{} at {rate}: accuracy {mean:.3}, expected {expected}", row.name));
         if choice.json {
