@@ -1,7 +1,6 @@
 //! How a pretrained model is fine-tuned, as far as its configuration tells. `new`, `plan` and `bench` use this before any
 //! weight is read.
 
-use clap::builder::TypedValueParser;
 use driftless_compute::huggingface::{self, Quantization};
 use driftless_compute::{Adapters, LanguageShape, Shape};
 use driftless_protocol::agreed::manifest::{DataFile, Manifest};

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use clap::builder::TypedValueParser;
 use serde::{Deserialize, Serialize};
 use toml::de::{DeTable, Deserializer};
 
