@@ -158,7 +158,8 @@ fn a_quantized_base_is_smaller_needs_new_rules_and_keeps_its_loss() {
         run([&new[..], &["--stop-at", "1", "--listen", "127.0.0.1:0"]].concat()).done();
         let loss =
             run(["eval", "--json", "--data", &data, "--dir", &dir]).object()["loss_before"].as_f64().unwrap();
-        (manifest.contains("rules = 6"), length, loss)
+        let older = run([&new[..], &["--print-manifest", "--rules=5"]].concat());
+        (older.code == Some(2) && older.stderr.contains("6 or higher"), length, loss)
     };
     let (_, whole, loss) = created("whole", &[]);
     // The blocks have 24,576 values in matrices, which take 4 bytes each before, and a scale for every 64 after.

@@ -8,7 +8,7 @@ fn new_chooses_for_the_expected_peers_and_says_what_is_counted() {
     let new = ["new", "plays", "--dir", text(folder.path()), "--data", text(&data), "--print-manifest"];
     let with = |more: &str| run(new.into_iter().chain(more.split_whitespace()));
 
-    let few = with("--peers 4").done();
+    let few = with("--peers 4 --rules 5").done();
     assert!(few.contains("combine = \"mean\"") && few.contains("rules = 5"), "{few}");
     let crowd = with("--peers 200");
     assert!(
@@ -16,7 +16,7 @@ fn new_chooses_for_the_expected_peers_and_says_what_is_counted() {
         "{crowd:?}"
     );
     let crowd = crowd.done();
-    for phrase in ["[combine.encoded-mean]", "rules = 6", "max_contributors = 200"] {
+    for phrase in ["[combine.encoded-mean]", "max_contributors = 200"] {
         assert!(crowd.contains(phrase), "{phrase}: {crowd}");
     }
     // What the creator has chosen stays.
@@ -25,7 +25,8 @@ fn new_chooses_for_the_expected_peers_and_says_what_is_counted() {
     let fixed = fixed.done();
     assert!(fixed.contains("period = 15") && fixed.contains("combine = \"mean\""), "{fixed}");
 
-    assert!(with("--open").done().contains("rules = 6"));
+    with("--peers 200 --rules 5").refused(2, &["6 or higher with an encoded mean"]);
+    with("--open --rules 5").refused(2, &["6 or higher for an open session"]);
     with("--method ef21 --aggregation encoded-mean").refused(2, &["must be mean with ef21"]);
     with("--steps-per-second 0").refused(2, &["--steps-per-second"]);
 }

@@ -99,7 +99,7 @@ fn a_printed_manifest_with_shards_creates_its_session() {
     let (dir, file) = (folder.path().join("creator"), folder.path().join("manifest.toml"));
     let new = ["new", "large", "--data", text(&data), "--print-manifest", "--dir", text(&dir)];
     let printed = run(new.into_iter().chain(MODEL.split(' '))).done();
-    assert!(printed.contains("name = \"plays.shards\"") && printed.contains("rules = 6"), "{printed}");
+    assert!(printed.contains("name = \"plays.shards\""), "{printed}");
     fs::write(&file, printed).unwrap();
     start(&dir, &["new", "large", "--data", text(&data), "--manifest", text(&file)], "").event("trained");
 }

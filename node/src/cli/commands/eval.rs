@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use driftless_compute::{Batch, Corpus, Data, evaluate};
-use driftless_protocol::agreed::manifest::Origin;
 use driftless_protocol::agreed::state::State;
 use serde_json::json;
 
@@ -223,7 +222,7 @@ fn read_others(
         Ok::<f64, CommandError>(evaluate(&mut engine.into(), &data, options.windows)?.loss)
     };
     let loss = loss_of(&offline.state)?;
-    let is_pretrained = manifest.origin != Origin::Seed && manifest.origin.parent().is_none();
+    let is_pretrained = !manifest.origin.is_seed() && manifest.origin.parent().is_none();
     let before = (is_pretrained && height > 0).then(|| loss_of(&offline.beginning()?)).transpose()?;
     let unit = if manifest.tokenizer.is_some() { "token" } else { "byte" };
     let object = json!({
