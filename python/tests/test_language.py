@@ -75,9 +75,8 @@ def test_pytorch_takes_the_steps_of_the_built_in_engine(folders, pretrained, tex
 
     native, pytorch = (command(folder, "eval")[-1]["loss"] for folder in folders[:2])
     print(f"before {before:.4f}, built-in {native:.4f}, PyTorch {pytorch:.4f}")
-    # PyTorch's Muon works in bfloat16, and treats GPT-2's fused queries, keys and values as one matrix. The gap
-    # depends on the session's random seed, and has been up to 0.06 of a fall of 2.75.
-    assert native < before - 0.5 and pytorch == pytest.approx(native, abs=0.2 if "muon" in kind else 0.002)
+    # PyTorch's Muon works in bfloat16, and treats GPT-2's fused queries, keys and values as one matrix.
+    assert native < before - 0.5 and pytorch == pytest.approx(native, abs=0.05 if "muon" in kind else 0.002)
 
 
 def test_both_engines_train_one_model(folders, pretrained, text):

@@ -5,17 +5,19 @@ use driftless_tests::peers::program::{Running, folder_with_text, run, text};
 
 #[test]
 fn two_cpus_and_two_gpus_hold_the_same_bits_at_every_height() {
-    mixed("gpt:2-2-32-16", "--method streaming-diloco --period 5 --tokens 61440 --seed 1");
+    // The frequencies of the text's bytes give a loss of 3.279.
+    mixed("gpt:2-2-32-16", "--method streaming-diloco --period 5 --tokens 61440 --seed 1", 3.5);
 }
 
 /// With SPSA, GPUs generate the perturbations themselves.
 #[test]
 fn one_byte_per_sample_leads_cpus_and_gpus_to_the_same_bits() {
-    mixed("gpt:1-1-8-8", "--method spsa --period 8 --tokens 15360 --seed 1");
+    // Chance is 5.545, and knowing which 58 bytes occur gives 4.06.
+    mixed("gpt:1-1-8-8", "--method spsa --period 8 --tokens 15360 --seed 1", 4.7);
 }
 
 /// Runs a demo whose second and fourth peers train on a GPU.
-fn mixed(model: &str, session: &str) {
+fn mixed(model: &str, session: &str, most_loss: f64) {
     // Fill the driver's shader cache. Otherwise the CPU peers can finish while the others still compile.
     run(["bench", "--device", "gpu", "--model", model, "--seconds", "1"]).done();
     let (folder, data) = folder_with_text();
@@ -30,7 +32,7 @@ fn mixed(model: &str, session: &str) {
         let same = |other: &&&serde_json::Value| other["height"] == block["height"];
         assert!(blocks.iter().filter(same).all(|other| other["digest"] == block["digest"]), "{block}");
     }
-    assert!(summary["validation_loss"].as_f64().unwrap() < 256_f64.ln(), "no better than chance: {summary}");
+    assert!(summary["validation_loss"].as_f64().unwrap() < most_loss, "{summary}");
     // All four were counted.
     let peers = summary["peers"].as_array().unwrap();
     let speeds: Vec<f64> = peers.iter().map(|peer| peer["tokens_per_second"].as_f64().unwrap()).collect();

@@ -214,12 +214,10 @@ fn every_flag_is_honoured_or_refused_with_every_source() {
                 inputs.print(&format!("{} {needed} {own}", words.join(" "))),
             );
             assert!(!after.stderr.contains("panicked"), "{source} {own}: {after:?}");
+            // A site's own files, and the sheet that it reads of them, are not part of the manifest.
+            let is_local = ["--data", "--sheet"].contains(&flag) && source.contains("--private");
             match after.code {
-                // A private dataset is not part of the manifest.
-                Some(0)
-                    if stable(before) == stable(&after)
-                        && !(flag == "--data" && source.contains("--private")) =>
-                {
+                Some(0) if stable(before) == stable(&after) && !is_local => {
                     ignored.push(format!("{own} with {source}"));
                 }
                 Some(0) => honoured.push(flag),

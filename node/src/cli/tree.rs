@@ -32,6 +32,9 @@ use crate::daemon::settings;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 
+/// The place of the global flags in the help of a subcommand.
+const AFTER_OWN_FLAGS: usize = 900;
+
 /// Driftless trains one model across many machines over ordinary internet links.
 ///
 /// Peers train locally on a CPU or GPU and periodically exchange compressed updates, as in DiLoCo. After each
@@ -44,17 +47,17 @@ pub(super) struct CommandLine {
     ///
     /// It holds this peer's key and sessions [default: the platform's data directory, such as ~/.local/share/driftless;
     /// for demo, a temporary folder].
-    #[arg(long, global = true, value_name = "DIR")]
+    #[arg(long, global = true, display_order = AFTER_OWN_FLAGS, value_name = "DIR")]
     pub dir: Option<PathBuf>,
     /// Write one JSON object per line.
     ///
     /// These go to standard output, and everything else to standard error.
-    #[arg(long, global = true)]
+    #[arg(long, global = true, display_order = AFTER_OWN_FLAGS)]
     pub json: bool,
     /// Print every block, and log more detail.
     ///
     /// The log goes to standard error. Repeat the flag for debug and trace logs.
-    #[arg(short, long, global = true, action = clap::ArgAction::Count)]
+    #[arg(short, long, global = true, display_order = AFTER_OWN_FLAGS, action = clap::ArgAction::Count)]
     pub verbose: u8,
     #[command(subcommand)]
     pub command: Command,
