@@ -9,6 +9,11 @@ use super::load_tokenizer;
 use super::plain_text::{self, Reads};
 use super::{Dataset, Prepared, failed, sharding};
 
+/// The given files are not the dataset that the session shares.
+#[derive(Debug, thiserror::Error)]
+#[error("the files given with --data do not give the session's samples; omit --data to download them")]
+pub struct OtherSamples;
+
 /// Prepares this peer's own files for an existing session, whose tokenizer and settings are in `blobs`. Returns them
 /// with the notes for the user.
 pub fn for_session(
@@ -43,9 +48,7 @@ pub fn for_session(
         files = vec![sharding::write(&files, tokenizer.transpose()?.as_ref(), context, folder, note)?];
     }
     if !is_old && !listed.is_empty() && !files.iter().all(is_listed) {
-        return Err(failed(
-            "the files given with --data do not give the session's samples; omit --data to download them",
-        ));
+        return Err(failed(OtherSamples));
     }
     let mut notes = summary.notes(manifest.model.context() as usize)?;
     if is_old && dataset.needs_tokens()? {

@@ -21,7 +21,7 @@ use driftless_compute::sequences::{Encoder, Sample, Writer, is_token_file};
 use driftless_compute::{DataError, Tokenizer};
 use driftless_protocol::agreed::manifest::Features;
 
-pub use existing::for_session;
+pub use existing::{OtherSamples, for_session};
 use plain_text::{BETWEEN, NO_TEMPLATE};
 pub use plain_text::{Reads, plain};
 pub use summary::Summary;

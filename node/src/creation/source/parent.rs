@@ -2,13 +2,15 @@
 
 use std::path::Path;
 
+use driftless_compute::DataError;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::model::Model;
-use driftless_tables::preparation;
+use driftless_tables::preparation::{self, OtherSamples};
 
 use super::texts::TextOptions;
 use crate::creation::config::NewSession;
 use crate::creation::request::{Creator, Request};
+use crate::creation::successor::SuccessionError;
 use crate::creation::{hub, successor};
 use crate::error::CommandError;
 use crate::offline;
@@ -56,13 +58,18 @@ impl Parent {
         let (Creator { signer, scratch, output, .. }, mut data) = (creator, request.data.clone());
         if self.manifest.model.is_of_texts() {
             // The files get the form in which the parent stores its own.
-            let (files, notes) = preparation::for_session(
+            let (files, notes) = match preparation::for_session(
                 &self.manifest,
                 &self.folder.blobs(),
                 &data,
                 &self.text.columns,
                 scratch,
-            )?;
+            ) {
+                Err(DataError::Other(error)) if error.is::<OtherSamples>() => {
+                    return Err(SuccessionError::OtherData(self.manifest.id()).into());
+                }
+                prepared => prepared?,
+            };
             notes.iter().for_each(|line| output.note(line));
             data = files;
         }
