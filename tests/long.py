@@ -182,6 +182,7 @@ PARTS = {
     ),
     "crowd": Part("24 processes with an encoded mean", lambda: run("driftless-measure crowd"), "root ip tc"),
     "stalls": Part("a member that does not deliver", lambda: run("driftless-measure stalls"), "root ip tc nft"),
+    "links": Part("loss, delay, outages and a shared link", lambda: run("driftless-measure links"), "root ip nft"),
     "limits": Part("a member's bandwidth, CPU and disk", lambda: run("driftless-measure limits"), "root ip"),
     "python": Part("the slower Python examples", python_examples),
     "dashboard": Part("the dashboard in a browser", dashboard, "npm node chromium promtool"),

@@ -3,6 +3,7 @@
 //! `driftless new` and the simulator's scenarios both use this crate, so a name means the same session in both. It is
 //! internal to the programs: use its items through `driftless::founding`.
 
+pub mod crowd;
 pub mod defaults;
 mod error;
 pub mod external;

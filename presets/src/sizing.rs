@@ -17,7 +17,7 @@ const UTILIZATION: f64 = 0.95;
 /// The numbers of contributors per slot that are tried.
 const CONTRIBUTORS: [u16; 5] = [256, 192, 128, 96, 64];
 /// Beyond this many members, most peers are not connected to a contribution's author.
-const FULL_MESH: u32 = 64;
+pub(crate) const FULL_MESH: u32 = 64;
 
 /// Which settings the creator has left open.
 #[derive(Debug, Clone, Copy)]
@@ -45,6 +45,11 @@ pub struct Sizing {
 }
 
 impl Sizing {
+    /// Gives a manifest the deadline and the minimum bandwidth that its plan needs.
+    pub(crate) fn limits(manifest: Manifest, plan: &Plan, around: &Circumstances) -> Manifest {
+        sizing(MethodName::TernLoCo, &manifest, plan, around).apply(manifest)
+    }
+
     /// Gives a manifest of the chosen method the other settings.
     #[must_use]
     pub fn apply(&self, mut manifest: Manifest) -> Manifest {

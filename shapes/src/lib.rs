@@ -17,9 +17,12 @@
 //! ```
 
 mod language;
+mod training;
 
 use driftless_compute::{CnnShape, GptShape, LlamaShape, LogisticShape, MlpShape, Shape, TrainedShape};
 use driftless_protocol::model::{self, Model};
+
+pub use training::{LearningRates, adamw_of, optimizer_of};
 
 /// Converts a manifest's model to everything that an engine trains for it.
 #[must_use]

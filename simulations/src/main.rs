@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
-use driftless_sim::commands::table::{Options, Table};
+use driftless_sim::commands::table::{Options, Table, worth};
 use driftless_sim::commands::{self, CommandError};
 
 /// A deterministic simulator for Driftless: runs the real protocol on simulated networks and disks, in
@@ -93,8 +93,22 @@ enum Command {
         #[arg(long, global = true)]
         check: bool,
         #[command(subcommand)]
-        table: Table,
+        table: AnyTable,
     },
+}
+
+#[derive(Debug, Subcommand)]
+enum AnyTable {
+    /// How many machines a crowd is worth, with real training on home links
+    #[command(
+        after_help = "Example:\n  driftless-sim table worth --data gcide.txt --peers 4,16 --seeds 1\n\nThe worth is the \
+         time that one tuned machine needs to reach the crowd's final validation loss, divided by the crowd's time. The \
+         whole table takes about half an hour on one core. --check requires 3.2, 10 and 20 machines of 4, 16 and 64 \
+         peers, and an estimate within 25%."
+    )]
+    Worth(worth::Arguments),
+    #[command(flatten)]
+    Published(Table),
 }
 
 /// Parses the command line. Also returns `--tune` of `table methods`, for which the public [`Table`] has no field.
@@ -123,7 +137,10 @@ fn main() -> ExitCode {
         Command::Record(arguments) => commands::record::run(arguments),
         Command::Replay(arguments) => commands::replay::run(arguments),
         Command::ReplayFedcompass(arguments) => commands::replay_fedcompass::run(arguments),
-        Command::Table { check, table } => commands::table::run_with(table, Options { check: *check, tune }),
+        Command::Table { check, table: AnyTable::Worth(arguments) } => worth::run(arguments, *check),
+        Command::Table { check, table: AnyTable::Published(table) } => {
+            commands::table::run_with(table, Options { check: *check, tune })
+        }
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -148,6 +148,7 @@ const SAMPLES: &[&str] = &[
     "--voter-up 3Mbit",
     "--voter-down 3Mbit",
     "--steps-per-second 3",
+    "--tokens-per-second 3000",
     "--committee sole-voter",
     "--rules 6",
     "--manifest whole.toml",

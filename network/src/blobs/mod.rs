@@ -10,6 +10,7 @@
 //! | `tree` | the hash tree: encode, verify, prove |
 //! | `store`, `files`, `partial` | complete blobs; how their files are written and read; unfinished ones |
 //! | `socket`, `transport` | bytes counted and capped; QUIC and TLS settings |
+//! | `congestion` | how fast a connection sends |
 //! | `tunnels` | the same packets over a control connection, where UDP does not get through |
 //! | `peers`, `dial` | the connection cache; how a new connection is made |
 //! | `wire`, `transfer` | headers; slices between stream and disk |
@@ -22,6 +23,7 @@ mod accept;
 #[doc(hidden)]
 pub mod bench;
 mod claims;
+mod congestion;
 mod dial;
 mod downlink;
 mod fetch;

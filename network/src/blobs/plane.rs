@@ -352,6 +352,7 @@ impl Inner {
     /// Registers a connection and serves its peer's requests, whichever side dialed.
     pub(super) fn adopt(self: &Arc<Self>, peer: PeerKey, connection: Connection) {
         if self.peers.add(&peer, connection.clone()) {
+            connection.set_receive_window(transport::receive_window(self.caps, connection.rtt()));
             if is_tunnel(connection.remote_address()) {
                 tokio::spawn(end_with_tunnel(self.tunnels.clone(), connection.clone()));
             }

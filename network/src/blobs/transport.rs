@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driftless_protocol::PeerKey;
+use driftless_protocol::basics::rate::Rate;
 use libp2p_identity::{Keypair, PeerId, ed25519};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::rustls::pki_types::CertificateDer;
@@ -14,7 +15,7 @@ use quinn::{Connection, IdleTimeout, TransportConfig, VarInt};
 use rand::rngs::{StdRng, SysRng};
 use rand::{Rng, SeedableRng, TryRng};
 
-use super::tunnels::{self, DelayWindow};
+use super::{congestion, tunnels};
 use crate::bandwidth::Caps;
 
 /// The protocol and its version.
@@ -26,13 +27,15 @@ const IDLE: Duration = Duration::from_secs(10);
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
 /// Streams that a peer may have open at a time.
 pub(crate) const MAX_STREAMS: u32 = 16;
-/// Bytes that one stream, and one connection, may have in flight towards us.
-const STREAM_WINDOW: u32 = 4 << 20;
-const CONNECTION_WINDOW: u64 = 8 << 20;
+/// Bytes that one stream, and one connection, may have in flight towards us: 440 Mbit/s at a round trip of 300 ms.
+const RECEIVE_WINDOW: u32 = 16 << 20;
+/// A packet is lost if a later one is acknowledged and this many round trips have passed. Counting the packets that overtook
+/// it would mistake reordering for loss.
+const LOSS_DELAY: f32 = 1.25;
 /// Bytes of a connection identifier.
 const CONNECTION_ID: usize = 8;
 /// Bytes that we keep for retransmission per connection.
-pub(crate) const SEND_WINDOW: u64 = 8 << 20;
+pub(crate) const SEND_WINDOW: u64 = 16 << 20;
 
 /// The data plane's keys could not be turned into a TLS configuration.
 #[derive(Debug, thiserror::Error)]
@@ -57,12 +60,14 @@ fn peer_id(peer: &PeerKey) -> Result<PeerId, IdentityError> {
     Ok(libp2p_identity::PublicKey::from(public).to_peer_id())
 }
 
-/// The receive window of a connection: a quarter second of the download cap, so that what waits in
-/// the kernel for the bucket stays short; all of it when there is no cap.
-pub(crate) fn receive_window(caps: Caps) -> VarInt {
-    let bytes =
-        caps.down.limit().map_or(CONNECTION_WINDOW, |rate| (rate / 4).clamp(32 << 10, CONNECTION_WINDOW));
-    VarInt::from_u32(bytes as u32)
+/// The bytes that a capped connection needs in flight: a round trip, and a quarter second that may wait for the bucket.
+pub(crate) fn capped_window(cap: Rate, rtt: Duration) -> u64 {
+    cap.limit().map_or(u64::MAX, |rate| (rate as f64 * (rtt.as_secs_f64() + 0.25)) as u64)
+}
+
+/// The receive window of a connection with this round trip.
+pub(crate) fn receive_window(caps: Caps, rtt: Duration) -> VarInt {
+    VarInt::from_u32(capped_window(caps.down, rtt).clamp(32 << 10, RECEIVE_WINDOW.into()) as u32)
 }
 
 /// Limits and timers of one connection. Only the dialer sends keep-alives.
@@ -70,13 +75,13 @@ pub(crate) fn transport(caps: Caps, dialer: bool) -> Arc<TransportConfig> {
     Arc::new(over_udp(caps, dialer))
 }
 
-/// The same for a connection through a tunnel, which has a fixed packet size and loses nothing.
+/// The same for a connection through a tunnel, which has a fixed packet size.
 pub(crate) fn tunnelled(caps: Caps, dialer: bool) -> Arc<TransportConfig> {
     let mut config = over_udp(caps, dialer);
     config
         .initial_mtu(tunnels::PACKET)
         .mtu_discovery_config(None)
-        .congestion_controller_factory(Arc::new(DelayWindow::default()));
+        .congestion_controller_factory(Arc::new(congestion::Factory { is_tunnel: true }));
     Arc::new(config)
 }
 
@@ -85,12 +90,14 @@ fn over_udp(caps: Caps, dialer: bool) -> TransportConfig {
     config
         .max_concurrent_bidi_streams(VarInt::from_u32(MAX_STREAMS))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
-        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
-        .receive_window(receive_window(caps))
+        .stream_receive_window(VarInt::from_u32(RECEIVE_WINDOW))
+        .receive_window(receive_window(caps, Duration::ZERO))
+        .packet_threshold(u32::MAX)
+        .time_threshold(LOSS_DELAY)
         .send_window(SEND_WINDOW)
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE.as_millis() as u32))))
         .keep_alive_interval(dialer.then_some(KEEP_ALIVE))
-        .congestion_controller_factory(Arc::new(quinn::congestion::CubicConfig::default()));
+        .congestion_controller_factory(Arc::new(congestion::Factory { is_tunnel: false }));
     config
 }
 

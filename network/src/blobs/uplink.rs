@@ -14,7 +14,7 @@ use driftless_protocol::session::Priorities;
 use quinn::Connection;
 use tokio::sync::Notify;
 
-use super::transport::SEND_WINDOW;
+use super::transport::{SEND_WINDOW, capped_window};
 use crate::bandwidth::Caps;
 
 /// An upload that has sent no batch for this long blocks no other.
@@ -45,9 +45,8 @@ pub(crate) enum Kind {
 
 /// The uploads of a plane.
 pub(crate) struct Uplink {
-    /// The largest send buffer of a connection: a quarter second at the bandwidth limit. The limit drops
-    /// no packets, so the data in flight would otherwise grow without bound.
-    most: u64,
+    /// The limit drops no packets, so it also has to bound the data in flight.
+    caps: Caps,
     state: Mutex<State>,
     /// An upload progressed or ended, or the priorities changed.
     changed: Notify,
@@ -88,9 +87,7 @@ impl State {
 
 impl Uplink {
     pub(crate) fn new(caps: Caps) -> Uplink {
-        let limit = caps.up.limit();
-        let most = limit.map_or(SEND_WINDOW, |rate| (rate / 4).clamp(LEAST_WINDOW, SEND_WINDOW));
-        Uplink { most, state: Mutex::default(), changed: Notify::new() }
+        Uplink { caps, state: Mutex::default(), changed: Notify::new() }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -138,10 +135,16 @@ impl Upload {
             let Some(until) = waits else { break };
             let _ = tokio::time::timeout_at(until.into(), changed).await;
         }
-        let on_the_way = self.connection.stats().path.cwnd;
-        let most = self.uplink.most;
-        self.connection.set_send_window((2 * on_the_way).clamp(LEAST_WINDOW, most));
-        on_the_way.min(most / 2).clamp(*BATCH.start(), *BATCH.end()) as usize
+        let path = self.connection.stats().path;
+        let on_the_way = path.cwnd;
+        // All that follows a lost packet stays in the buffer until that has been repeated.
+        let round_trips = if 1000 * path.lost_packets > path.sent_packets { 4 } else { 2 };
+        let most = capped_window(self.uplink.caps.up, path.min_rtt * (round_trips - 1))
+            .clamp(LEAST_WINDOW, SEND_WINDOW);
+        self.connection.set_send_window((u64::from(round_trips) * on_the_way).clamp(LEAST_WINDOW, most));
+        on_the_way
+            .min(capped_window(self.uplink.caps.up, Duration::ZERO) / 2)
+            .clamp(*BATCH.start(), *BATCH.end()) as usize
     }
 
     /// A batch was handed over.

@@ -169,10 +169,9 @@ fn quic_config(keypair: &Keypair) -> quic::Config {
     // Control messages are small: searching for a larger packet size would cost more than it saves.
     let mut config = quic::Config::new(keypair).disable_path_mtu_discovery();
     config.max_concurrent_stream_limit = STREAMS_PER_CONNECTION as u32;
-    // libp2p gives its sockets no buffers of their own. With Linux's default (208 KiB) a larger window
-    // overflows them: 8 MiB took 1.7 s on loopback with this one and 7 s with 1 MiB.
-    config.max_stream_data = 128 << 10;
-    config.max_connection_data = 384 << 10;
+    // A tunnel is one stream, which this lets carry 110 Mbit/s at a round trip of 300 ms. The rest is for messages.
+    config.max_stream_data = 4 << 20;
+    config.max_connection_data = 5 << 20;
     // Slots close without a peer that is seen to be gone, so the sooner the better. A connection ends when
     // three packets in a row are lost.
     config.keep_alive_interval = Duration::from_secs(3);

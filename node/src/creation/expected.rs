@@ -1,5 +1,6 @@
 //! The peers that the creator of a session expects, and the settings that the planner chooses for them.
 
+use driftless_presets::crowd::{Choice, Crowd};
 use driftless_presets::sizing::{self, Open, Sizing};
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{Data, Manifest, Preset};
@@ -36,6 +37,7 @@ pub(crate) struct ExpectedPeers {
     pub voter_up: Option<Rate>,
     pub voter_down: Option<Rate>,
     pub steps_per_second: Option<f64>,
+    pub tokens_per_second: Option<f64>,
 }
 
 impl ExpectedPeers {
@@ -44,8 +46,8 @@ impl ExpectedPeers {
         self.count.unwrap_or(PEERS)
     }
 
-    /// Whether the creator has said anything. If not, the presets apply as they are.
-    fn is_given(&self) -> bool {
+    /// Whether the creator has said anything.
+    pub(super) fn is_given(&self) -> bool {
         *self != ExpectedPeers::default()
     }
 
@@ -62,10 +64,26 @@ impl ExpectedPeers {
             peers: peers(&manifest.committee, self.count()),
             lines: ByRole::new(|role| if role == Role::Voter { voter } else { peer }),
             latency: Span::millis(LATENCY),
-            steps_per_second: self.steps_per_second.unwrap_or(usual_speed),
+            steps_per_second: self
+                .steps_per_second
+                .or(self.tokens_per_second.map(|speed| speed / tokens))
+                .unwrap_or(usual_speed),
             threads: 1,
             tokens: manifest.training.budget_tokens,
             writes_per_day: WRITES_PER_DAY,
+        }
+    }
+
+    /// The search for the settings of a session that trains from scratch. A speed in steps fixes the batch size.
+    pub(super) fn crowd(&self, request: &Request, manifest: &Manifest) -> Crowd {
+        let given = &request.overrides;
+        Crowd {
+            around: self.circumstances(manifest),
+            counts_optimizer: true,
+            plan,
+            batch: given.batch.is_none() && self.steps_per_second.is_none(),
+            period: given.period.is_none(),
+            aggregation: given.combine.is_none(),
         }
     }
 
@@ -127,6 +145,25 @@ impl ExpectedPeers {
             ));
         }
     }
+}
+
+/// Says what a crowd will be worth, and how many peers its token budget can use.
+pub(crate) fn forecast(choice: &Choice, useful_peers: u32) -> String {
+    let Choice { manifest, around, worth, .. } = choice;
+    let basis = match worth.is_extrapolated {
+        true => "extrapolated from smaller models, at most 64 peers and at least 90 rounds",
+        false => "estimated from measurements of this size",
+    };
+    format!(
+        "{} peers reach a loss about {:.1} times as soon as one tuned machine ({basis}), in {:.0} rounds of {} steps with batch \
+         size {}. A budget of {} tokens can use about {useful_peers} peers",
+        around.peers.contributors,
+        worth.machines,
+        worth.rounds,
+        manifest.method.period(),
+        manifest.training.batch,
+        around.tokens,
+    )
 }
 
 /// The peers of a session with this committee once it has grown.

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use driftless_presets::crowd;
 use driftless_presets::defaults::{MOST_TOKENS, deadline_for, method_for};
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::manifest::{
@@ -132,8 +133,18 @@ impl Request {
 
     /// The method that was given, or the default for this model and the other choices.
     pub(crate) fn method(&self, model: &Model) -> MethodName {
+        if self.is_for_crowd() {
+            return MethodName::TernLoCo;
+        }
         let is_pretrained = matches!(self.source, Source::Pretrained(_) | Source::Parent(_));
         method_for(model, &self.overrides, is_pretrained, self.sites.are_private || self.privacy.is_some())
+    }
+
+    /// Whether the planner chooses the method's settings and the inner optimizer's together.
+    pub(crate) fn is_for_crowd(&self) -> bool {
+        let Source::Untrained(model) = &self.source else { return false };
+        let is_shared = !self.sites.are_private && self.privacy.is_none();
+        is_shared && crowd::suits(&model.preset.model, &self.overrides, self.rules)
     }
 
     /// The configuration that applies to every kind of session.

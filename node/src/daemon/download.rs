@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::bandwidth::Caps;
 use crate::daemon::foreground::Opening;
 use crate::error::CommandError;
-use crate::session::node::{JoinProgress, Node, NodeError, Reading};
+use crate::session::node::{JoinProgress, Node, NodeError, Reading, outage_note};
 use crate::terminal::output::bytes;
 
 /// What an invitation's peers say about their session.
@@ -86,12 +86,16 @@ pub(crate) async fn download(
             if updates.borrow().download.is_none() {
                 note(&format!("fetching {name}, {}", bytes(length)));
             }
-            updates.send_modify(|opening| opening.what = format!("fetching {name}"));
+            updates.send_modify(|opening| opening.fetching(name));
         }
         JoinProgress::Arrived { bytes, length } => {
             updates.send_modify(|opening| opening.arrived(bytes, length))
         }
     };
-    node.join_reading(invitation, data, reading, caps, &mut progress).await?;
+    let outage = |has_begun| {
+        note(outage_note(has_begun));
+        updates.send_modify(|opening| opening.is_cut_off = has_begun);
+    };
+    node.join_reading(invitation, data, reading, caps, &mut progress, &outage).await?;
     Ok(follows)
 }

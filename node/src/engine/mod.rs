@@ -23,13 +23,14 @@ use std::path::{Path, PathBuf};
 
 use driftless_compute::huggingface::{HuggingFaceError, MappedModel};
 use driftless_compute::{
-    AdamW, Data, DataError, EngineError, EngineOptions, GpuError, LanguageShape, Muon, Optimizer, Schedule,
-    Sgd, Shape, ShapeError, TrainError, Trainer,
+    Data, DataError, EngineError, EngineOptions, GpuError, LanguageShape, Optimizer, Shape, ShapeError,
+    TrainError, Trainer,
 };
 use driftless_protocol::agreed::charter::Charter;
-use driftless_protocol::agreed::manifest::{self, Held, Manifest};
+use driftless_protocol::agreed::manifest::{Held, Manifest};
 use driftless_protocol::planner;
 use driftless_protocol::session::contribute::worker::{EngineFailure, Samples};
+use driftless_shapes::{LearningRates, optimizer_of};
 
 use crate::store::{EngineFiles, StoreError};
 use device::Compute;
@@ -90,7 +91,7 @@ pub struct TrainerEngine {
     compute: Compute,
     /// The GPU was lost, and no step has succeeded since.
     gpu_lost: bool,
-    schedule: Schedule,
+    schedule: LearningRates,
     /// The next sample of private data, which has no leases.
     own: u64,
     /// Private data files that are read during training, with their lengths.
@@ -129,10 +130,6 @@ pub(crate) fn map_base(path: Option<&Path>, shape: &Shape) -> Result<Option<Mapp
     path.zip(whole).map(|(path, whole)| MappedModel::of_file(path, &whole.into())).transpose()
 }
 
-fn schedule_of(training: &manifest::Training) -> Schedule {
-    Schedule { peak: training.learning_rate, warm_up: training.warmup, floor: training.final_share }
-}
-
 impl TrainerEngine {
     /// An engine for a session's model and hyperparameters.
     pub fn new(charter: &Charter, data: Data, compute: &Compute) -> Result<TrainerEngine, EngineSetupError> {
@@ -152,19 +149,9 @@ impl TrainerEngine {
         {
             return Err(EngineSetupError::Samples { expected, found: data.samples() });
         }
-        let adamw = AdamW { weight_decay: training.weight_decay, clip: training.clip, ..AdamW::default() };
-        let optimizer = match training.optimizer {
-            // The session updates the parameters itself.
-            _ if charter.manifest.method.is_lockstep() => Optimizer::None,
-            // FedProx's term comes after the step.
-            manifest::Optimizer::AdamW | manifest::Optimizer::FedProx { .. } => Optimizer::AdamW(adamw),
-            manifest::Optimizer::Muon { learning_rate: peak } => {
-                Optimizer::Muon { muon: Muon::new(peak / training.learning_rate), adamw }
-            }
-            manifest::Optimizer::Sgd => {
-                Optimizer::Sgd(Sgd { weight_decay: training.weight_decay, clip: training.clip })
-            }
-        };
+        // With a one-byte method the session updates the parameters itself.
+        let is_lockstep = charter.manifest.method.is_lockstep();
+        let optimizer = if is_lockstep { Optimizer::None } else { optimizer_of(&charter.manifest) };
         let options = EngineOptions { threads: compute.threads, batch: training.batch as usize, optimizer };
         let trained = trained_shape_of(&charter.manifest.model);
         let mapped = map_base(base.as_deref(), trained.shape())?;
@@ -173,7 +160,7 @@ impl TrainerEngine {
             trainer: Trainer::new(engine, data)?,
             compute: compute.clone(),
             gpu_lost: false,
-            schedule: schedule_of(training),
+            schedule: LearningRates::of(&charter.manifest),
             own: 0,
             watched: Vec::new(),
             base,

@@ -1,7 +1,7 @@
 //! Measures table models on a site's validation rows, and trains the model of a site by itself for comparison.
 
 use driftless_compute::{
-    AdamW, Batch, CpuEngine, Data, EngineError, EngineOptions, Optimizer, Table, Trainer,
+    AdamW, Batch, CpuEngine, Data, EngineError, EngineOptions, Optimizer, Schedule, Table, Trainer,
 };
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
@@ -10,7 +10,7 @@ use driftless_protocol::model::Model;
 
 use super::predictor::Predictor;
 use super::quality::Quality;
-use super::{EngineSetupError, parameters, schedule_of, shape_of};
+use super::{EngineSetupError, parameters, shape_of};
 
 /// The batch size of inference.
 const ROWS: usize = 256;
@@ -94,10 +94,11 @@ pub(crate) fn train_alone(model: Model, schema: &Schema, table: Table) -> Result
     let options = EngineOptions { threads: 1, batch: batch as usize, optimizer: Optimizer::AdamW(adamw) };
     let mut trainer = Trainer::new(CpuEngine::new(shape_of(&model), options)?, Data::Rows(table))?;
     trainer.write(0..values.len(), &values);
+    let schedule =
+        Schedule { peak: training.learning_rate, warm_up: training.warmup, floor: training.final_share };
     let mut best = (f64::MAX, values.clone());
     for first in (0..VALIDATIONS).map(|part| part * steps) {
-        let rate =
-            |step: u64| schedule_of(&training).learning_rate(step as f64 / (VALIDATIONS * steps) as f64);
+        let rate = |step: u64| schedule.learning_rate(step as f64 / (VALIDATIONS * steps) as f64);
         let positions: Vec<u64> = (first * batch..(first + steps) * batch).collect();
         trainer.train(&positions, &(first..first + steps).map(rate).collect::<Vec<f32>>())?;
         trainer.read(0..values.len(), &mut values)?;

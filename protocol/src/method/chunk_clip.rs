@@ -32,14 +32,14 @@ impl Sizes {
     }
 }
 
-/// The weighted mean of contributions to a fragment of `values` values, each clipped to `factor` times the medians. An
-/// error comes with the index of the contribution at fault.
+/// The weighted mean of contributions to a fragment of `values` values, each clipped to `factor` times the medians, and
+/// the mean of their clipped norms. An error comes with the index of the contribution at fault.
 pub(crate) fn mean(
     codec: Codec,
     factor: f32,
     contributions: &[Contribution],
     values: usize,
-) -> Result<Vec<f32>, (usize, MethodError)> {
+) -> Result<(Vec<f32>, f32), (usize, MethodError)> {
     let mut nonzero = Vec::new();
     for (index, contribution) in contributions.iter().enumerate() {
         let sizes = Sizes::of(codec, &contribution.bytes, values).map_err(|error| (index, error))?;
@@ -48,7 +48,7 @@ pub(crate) fn mean(
     let mut mean = vec![0.0; values];
     let median_of =
         |size: &dyn Fn(&Sizes) -> f32| median(nonzero.iter().map(|(_, sizes)| size(sizes)).collect());
-    let Some(usual_norm) = median_of(&|sizes| sizes.norm) else { return Ok(mean) };
+    let Some(usual_norm) = median_of(&|sizes| sizes.norm) else { return Ok((mean, 0.0)) };
     let usual: Vec<f32> =
         (0..values.div_ceil(CHUNK)).flat_map(|chunk| median_of(&|sizes| sizes.largest[chunk])).collect();
     // With a sparse codec, most chunks may be empty in most contributions.
@@ -56,14 +56,16 @@ pub(crate) fn mean(
     let bounds: Vec<f32> = usual.iter().map(|size| factor * size.max(floor)).collect();
 
     let shares = shares(nonzero.iter().map(|(contribution, _)| contribution.tokens))?;
+    let mut length = 0.0;
     for ((contribution, sizes), share) in nonzero.iter().zip(shares) {
         let scale = (factor * usual_norm / sizes.norm).min(1.0);
+        length += share * scale * sizes.norm;
         codec.for_each_value(&contribution.bytes, values, |at, value| {
             let bound = bounds[at / CHUNK];
             mean[at] += share * (scale * value).clamp(-bound, bound);
         });
     }
-    Ok(mean)
+    Ok((mean, length))
 }
 
 #[cfg(test)]
@@ -78,6 +80,7 @@ mod tests {
         };
         mean(Codec::F32, 2.0, &updates.iter().map(contribution).collect::<Vec<_>>(), updates[0].len())
             .unwrap()
+            .0
     }
 
     /// The spike has twice the others' norm of 64, which a clip of the norm lets through.

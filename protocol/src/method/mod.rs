@@ -19,6 +19,7 @@ mod name;
 pub mod norm;
 mod numbers;
 pub mod one_byte;
+pub(crate) mod outer_gain;
 pub mod outer_optimizer;
 mod outer_step;
 pub mod payload;

@@ -171,7 +171,7 @@ pub enum ModelError {
     /// An unknown model name.
     #[error(
         "unknown model {0:?}: for text, use gpt:tiny, gpt:small, gpt:gpt2, llama:tiny, llama:135m, \
-         llama:360m or the byte-level gpt:LAYERS-HEADS-WIDTH-CONTEXT; for tables, use \
+         llama:360m or the byte-level gpt:LAYERS-HEADS-WIDTH-CONTEXT, also with llama; for tables, use \
          mlp:INPUTS-HIDDEN-CLASSES, linear:INPUTS-CLASSES (1 class for regression), \
          cnn:SIDExCHANNELS-FILTERS-CLASSES or logistic:INPUTS"
     )]

@@ -46,6 +46,18 @@ fn of_numbers(family: &str, numbers: &[&str]) -> Option<Model> {
             context: context.parse().ok()?,
             vocabulary: 256,
         })),
+        ("llama", [layers, heads, width, context]) => {
+            let (heads, width) = (heads.parse().ok()?, width.parse::<u32>().ok()?);
+            Some(Model::Llama(LlamaShape {
+                layers: layers.parse().ok()?,
+                heads,
+                kv_heads: heads,
+                width,
+                hidden: width.checked_mul(11)? / 4,
+                context: context.parse().ok()?,
+                ..LlamaShape::named("llama:tiny")?
+            }))
+        }
         ("linear", [inputs, outputs]) => {
             let (inputs, outputs) = (inputs.parse().ok()?, outputs.parse().ok()?);
             Some(Model::Dense(DenseShape { inputs, hidden: 0, layers: 0, outputs }))

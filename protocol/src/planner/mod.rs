@@ -12,6 +12,7 @@
 //! | `deliveries.rs` | blob transfers per slot |
 //! | `control.rs` | control messages per slot |
 //! | `pace.rs` | the duration of an exchange, and compute utilization |
+//! | `path.rs` | what packet loss costs |
 //! | `memory.rs`, `disk.rs` | memory and disk use |
 //! | `fit.rs` | exceeded limits, and the nearest configuration that fits |
 //! | `advice.rs` | the recommended method |
@@ -24,6 +25,7 @@ mod disk;
 mod fit;
 mod memory;
 mod pace;
+mod path;
 mod period;
 #[cfg(test)]
 mod tests;
@@ -35,6 +37,8 @@ pub use disk::{KEPT_CHAIN, LARGE_CHECKPOINT};
 pub use fit::{Limits, Misfit, Nearest, misfits, nearest};
 pub use memory::{CHECKPOINTS_IN_FILES, Memory, memory};
 pub use pace::{ON_A_LINE, Pace};
+#[doc(hidden)]
+pub use path::LossyPath;
 #[doc(hidden)]
 pub use period::ShortenedPeriod;
 
@@ -229,6 +233,16 @@ impl Plan {
 /// # Panics
 /// If there are no voters, or more than contributors.
 pub fn plan(manifest: &Manifest, around: &Circumstances) -> Plan {
+    plan_with(manifest, around, true)
+}
+
+/// Plans a session whose messages take no bandwidth, as in the simulator.
+#[doc(hidden)]
+pub fn plan_of_blobs(manifest: &Manifest, around: &Circumstances) -> Plan {
+    plan_with(manifest, around, false)
+}
+
+fn plan_with(manifest: &Manifest, around: &Circumstances, counts_messages: bool) -> Plan {
     let Peers { contributors, voters, .. } = around.peers;
     assert!((1..=contributors).contains(&voters), "there must be 1 to `contributors` voters");
     let steps = steps(manifest, around.steps_per_second);
@@ -246,10 +260,11 @@ pub fn plan(manifest: &Manifest, around: &Circumstances) -> Plan {
         _ => deliveries::deliveries(&around.peers, selected),
     };
     let messages = control::messages(manifest, &around.peers, selected);
-    let once =
-        pace::pace(manifest, around, steps, &blobs, &deliveries, &messages.bytes(&around.peers, false));
+    let bytes =
+        |again| if counts_messages { messages.bytes(&around.peers, again) } else { ByRole::default() };
+    let once = pace::pace(manifest, around, steps, &blobs, &deliveries, &bytes(false));
     let again = once.exchange > control::RESENT_AFTER;
-    let messages = messages.bytes(&around.peers, again);
+    let messages = bytes(again);
     let cycle = pace::cycle(around, &blobs, &deliveries, &messages).max(once.exchange);
     let steps =
         stretched(manifest, steps, once.exchange * around.steps_per_second, cycle * around.steps_per_second);

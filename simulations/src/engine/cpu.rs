@@ -4,13 +4,12 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use driftless_compute::{
-    AdamW, Batch, CpuEngine as ComputeEngine, Data, DataError, Engine as AnyEngine, EngineError,
-    EngineOptions, Example, Muon, Optimizer, Schedule, Sgd, Split, Table, TrainError, Trainer,
+    Batch, CpuEngine as ComputeEngine, Data, DataError, Engine as AnyEngine, EngineError, EngineOptions,
+    Example, Split, Table, TrainError, Trainer,
 };
 use driftless_protocol::agreed::charter::Charter;
-use driftless_protocol::agreed::manifest::{self, Training};
 use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Evaluation, Samples};
-use driftless_shapes::{shape_of, trained_shape_of};
+use driftless_shapes::{LearningRates, optimizer_of, shape_of, trained_shape_of};
 
 use super::task::{PeerTask, Weights};
 use crate::random::Random;
@@ -19,7 +18,7 @@ use crate::random::Random;
 #[derive(Debug)]
 pub struct CpuEngine {
     trainer: Trainer,
-    schedule: Schedule,
+    schedule: LearningRates,
     /// Samples taken of private data so far.
     own: u64,
     /// The peer's part of a split dataset.
@@ -106,23 +105,13 @@ impl CpuEngine {
         data: Result<Data, DataError>,
         threads: usize,
     ) -> Result<CpuEngine, EngineFailure> {
-        let Training { batch, optimizer, learning_rate, warmup, final_share, weight_decay, clip, .. } =
-            charter.manifest.training;
         let data = data.map_err(other)?;
-        let adamw = AdamW { weight_decay, clip, ..AdamW::default() };
-        let optimizer = match optimizer {
-            // FedProx's term comes after the step.
-            manifest::Optimizer::AdamW | manifest::Optimizer::FedProx { .. } => Optimizer::AdamW(adamw),
-            manifest::Optimizer::Muon { learning_rate: peak } => {
-                Optimizer::Muon { muon: Muon::new(peak / learning_rate), adamw }
-            }
-            manifest::Optimizer::Sgd => Optimizer::Sgd(Sgd { weight_decay, clip }),
-        };
+        let (batch, optimizer) = (charter.manifest.training.batch, optimizer_of(&charter.manifest));
         let options = EngineOptions { threads, batch: batch as usize, optimizer };
         let engine =
             ComputeEngine::new(trained_shape_of(&charter.manifest.model), options).map_err(failure)?;
         let trainer = Trainer::new(engine, data).map_err(other)?;
-        let schedule = Schedule { peak: learning_rate, warm_up: warmup, floor: final_share };
+        let schedule = LearningRates::of(&charter.manifest);
         Ok(CpuEngine { trainer, schedule, own: 0, shard: None, validation: None })
     }
 

@@ -1,5 +1,6 @@
 //! Builds a scenario's manifest: the presets of its model and method, its overrides, and then its `[session]` table.
 
+use driftless_presets::crowd::{self, Crowd, Worth};
 use driftless_presets::defaults::{MOST_TOKENS, clip_for, deadline_for, method_for, rules_for};
 use driftless_presets::presets::Overrides;
 use driftless_presets::sizing::{Open, Sizing};
@@ -8,11 +9,21 @@ use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{Data, DeadlineBounds, Manifest, Preset, text};
 use driftless_protocol::method::{Combine, MethodName};
 use driftless_protocol::model::Model;
+use driftless_protocol::planner::plan_of_blobs;
 
-use super::method::MethodChoice;
+use super::method::{MethodChoice, circumstances};
 use super::task::Loaded;
 use super::{Scenario, ScenarioError, wrong};
 use crate::setup::{Lie, Setup};
+
+/// What was chosen for a scenario.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Chosen {
+    /// The method's name, if it is chosen by name.
+    pub name: Option<MethodName>,
+    /// The planner's estimate, if it chose the settings for a crowd.
+    pub worth: Option<Worth>,
+}
 
 /// What the manifests of all methods have in common.
 struct Draft<'a> {
@@ -28,8 +39,8 @@ struct Draft<'a> {
 }
 
 impl Scenario {
-    /// Sets the manifest of a setup that has its peers and links, and returns the method's name if it has one.
-    pub(super) fn configure(&self, setup: &mut Setup) -> Result<Option<MethodName>, ScenarioError> {
+    /// Sets the manifest of a setup that has its peers and links.
+    pub(super) fn configure(&self, setup: &mut Setup) -> Result<Chosen, ScenarioError> {
         let owned = [
             ("committee", "the peers with role = \"voter\" form the committee"),
             ("stop_at", "use `tokens` to say when the session ends"),
@@ -48,15 +59,37 @@ impl Scenario {
             period: is_free && self.period.is_none(),
             aggregation: self.aggregation.is_none() && !self.session.contains_key("combine"),
         };
-        let chosen =
-            self.method_choice()?.map(|choice| choice.resolve(default, open, setup, nominal)).transpose()?;
-        let (name, sizing) = chosen.unzip();
-        setup.manifest = draft.manifest(name, sizing.flatten())?;
+        let timed = Setup { peers: self.with_step_times(setup, &draft.base), ..setup.clone() };
+        let is_crowd =
+            self.method_choice()? == Some(MethodChoice::Auto) && open.method && draft.suits_a_crowd()?;
+        let (name, sizing) = match self.method_choice()? {
+            _ if is_crowd => (Some(MethodName::TernLoCo), None),
+            choice => {
+                choice.map(|choice| choice.resolve(default, open, &timed, nominal)).transpose()?.unzip()
+            }
+        };
+        let crowd = is_crowd.then(|| self.crowd(timed, &draft.base, open));
+        let (manifest, worth) = draft.manifest_for(name, sizing.flatten(), crowd)?;
+        (setup.peers, setup.manifest) = (self.with_step_times(setup, &manifest), manifest);
         if let Some(task) = &task {
             task.list_pages(&mut setup.manifest)?;
             task.assign(&mut setup.peers, self.split, self.seed)?;
         }
-        Ok(name)
+        Ok(Chosen { name, worth })
+    }
+
+    /// The peers as the planner's search sees them. Their steps are timed for the `base` manifest.
+    fn crowd(&self, mut timed: Setup, base: &Manifest, open: Open) -> Crowd {
+        timed.manifest = base.clone();
+        self.fit_budget(&mut timed);
+        Crowd {
+            around: circumstances(&timed, timed.manifest.training.budget_tokens),
+            counts_optimizer: false,
+            plan: plan_of_blobs,
+            batch: self.batch.is_none() && self.timed_by_tokens().all(|by_tokens| by_tokens),
+            period: open.period,
+            aggregation: open.aggregation,
+        }
     }
 
     /// The method's name, which may also be written as `session.method`.
@@ -146,8 +179,27 @@ impl<'a> Draft<'a> {
         Overrides { gamma: step_size::of_rows(&preset, &task.data), ..Overrides::default() }.apply(preset)
     }
 
+    /// Whether the scenario's own settings allow those for a crowd, as the flags of `driftless new` would.
+    fn suits_a_crowd(&self) -> Result<bool, ScenarioError> {
+        let session = &self.scenario.session;
+        let rules =
+            session.get("rules").and_then(toml::Value::as_integer).and_then(|rules| rules.try_into().ok());
+        Ok(crowd::suits(&self.preset.model, &self.overrides(None)?, rules)
+            && !session.contains_key("combine"))
+    }
+
     /// The valid manifest for a method, or for the model's default method.
     fn manifest(&self, name: Option<MethodName>, sizing: Option<Sizing>) -> Result<Manifest, ScenarioError> {
+        self.manifest_for(name, sizing, None).map(|(manifest, _)| manifest)
+    }
+
+    /// The same with the settings for a crowd, and what that is worth.
+    fn manifest_for(
+        &self,
+        name: Option<MethodName>,
+        sizing: Option<Sizing>,
+        crowd: Option<Crowd>,
+    ) -> Result<(Manifest, Option<Worth>), ScenarioError> {
         if let Some(name) = name.filter(|name| name.is_for_silos() && !self.is_private()) {
             let reason = format!("{name} needs peers with their own data; add a `split`, such as \"iid\"");
             return Err(wrong("method", reason));
@@ -160,15 +212,20 @@ impl<'a> Draft<'a> {
             manifest.deadline = deadline_for(name, DeadlineBounds::default());
             (manifest.heartbeat, manifest.max_contributors) = (usual.heartbeat, usual.max_contributors);
         }
-        if let (Model::Gpt(stand_in), Some(_)) = (&mut manifest.model, &self.scenario.cost_model) {
-            stand_in.layers = stand_in.layers.max(preset.method.fragments());
-        }
         (manifest.method, manifest.training) = (preset.method, preset.training);
         // The budget is the scenario's, whatever the method's preset has.
         manifest.training.budget_tokens = self.base.training.budget_tokens;
         manifest.combine = requested.combine.unwrap_or(manifest.combine);
         if let Some(sizing) = sizing {
             manifest = sizing.apply(manifest);
+        }
+        let nominal = Manifest { model: self.preset.model, ..manifest.clone() };
+        let choice = crowd.map(|crowd| crowd.choose(&nominal));
+        if let Some(choice) = &choice {
+            manifest = Manifest { model: manifest.model, ..choice.manifest.clone() };
+        }
+        if let (Model::Gpt(stand_in), Some(_)) = (&mut manifest.model, &self.scenario.cost_model) {
+            stand_in.layers = stand_in.layers.max(manifest.method.fragments());
         }
         let mut manifest = self.with_session(&manifest, name)?;
         refuse_conflicts(&requested, &manifest)?;
@@ -179,15 +236,20 @@ impl<'a> Draft<'a> {
         }
         if name.is_some() && is_open("clip") {
             manifest.clip = clip_for(&manifest.committee, manifest.admission, &manifest.method);
+            if choice.is_some() && !self.has_liars && is_open("admission") && is_open("rules") {
+                // Under these rules an open session would be spot-checked, and simulated peers need no invitations.
+                manifest.clip = None;
+            }
         }
         if is_open("rules") {
             // Simulated peers need no invitations, but only liars make the session one of strangers.
             let trusted = Manifest { clip: manifest.clip.filter(|_| self.has_liars), ..manifest.clone() };
             manifest.rules =
                 if name.is_some() || self.has_liars { rules_for(&trusted) } else { manifest.needed_rules() };
+            manifest.rules = manifest.rules.max(manifest.needed_rules());
         }
         manifest.check().map_err(|error| wrong("session", error.to_string()))?;
-        Ok(manifest)
+        Ok((manifest, choice.map(|choice| choice.worth)))
     }
 
     /// The manifest with the fields of the `[session]` table.

@@ -74,7 +74,7 @@ impl MethodChoice {
 }
 
 /// The peers as the planner sees them: each role with its slowest link, and all at the median speed.
-fn circumstances(setup: &Setup, tokens: u64) -> Circumstances {
+pub(super) fn circumstances(setup: &Setup, tokens: u64) -> Circumstances {
     let role_of = |peer: &PeerSetup| match (peer.seat, peer.options.contribute) {
         _ if peer.options.stand == Some(true) && setup.elected => Role::Voter,
         (true, _) => Role::Voter,
@@ -104,4 +104,5 @@ fn circumstances(setup: &Setup, tokens: u64) -> Circumstances {
         tokens,
         writes_per_day: WRITES_PER_DAY,
     }
+    .with_loss(f64::from(setup.link.loss) / 1000.0)
 }

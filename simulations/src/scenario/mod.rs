@@ -140,7 +140,7 @@ struct NetworkForm {
     latency: Span,
     #[serde(with = "text::span", default)]
     jitter: Span,
-    /// Share of messages.
+    /// The share of messages that is lost. Transfers get the bandwidth that such a loss of packets leaves.
     #[serde(default)]
     loss: f64,
     /// Share of messages that arrive twice.

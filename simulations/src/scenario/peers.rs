@@ -30,8 +30,9 @@ pub(super) struct PeersForm {
     #[serde(default)]
     pub region: String,
     /// Virtual time of an inner step.
-    #[serde(with = "text::span")]
-    step: Span,
+    step: Option<Duration>,
+    /// Their speed in the place of `step`, whatever the batch size.
+    pub tokens_per_second: Option<f64>,
     /// Each is slower or faster by up to this share.
     #[serde(default)]
     spread: f64,
@@ -152,6 +153,8 @@ fn one_minute() -> Span {
     Span::seconds(60)
 }
 
+/// With `tokens-per-second`, a step has this many tokens until the batch size is known.
+pub(super) const NOMINAL_TOKENS: u64 = 4096;
 /// The lowest bandwidth, in bytes per second: one kilobit.
 pub(super) const SLOWEST_LINK: u64 = 125;
 /// Clocks of computers are better than this, in millionths.
@@ -184,7 +187,13 @@ impl PeersForm {
         if !FACTORS.contains(&self.slow_factor) {
             return Err(wrong(&field("slow-factor"), "must be 1 to 1000"));
         }
-        if self.step == Span::ZERO || self.step > Span::seconds(24 * 3600) {
+        let step = match (self.step, self.tokens_per_second) {
+            (Some(Duration(step)), None) => step,
+            (None, Some(speed @ 0.1..=1e8)) => Span((1e6 * NOMINAL_TOKENS as f64 / speed) as u64),
+            (None, Some(_)) => return Err(wrong(&field("tokens-per-second"), "must be 0.1 to 100000000")),
+            _ => return Err(wrong(&field("step"), "give either `step` or `tokens-per-second`")),
+        };
+        if step == Span::ZERO || step > Span::seconds(24 * 3600) {
             return Err(wrong(&field("step"), "must be above zero and at most a day"));
         }
         for (name, rate) in [("up", &self.up), ("down", &self.down)] {
@@ -203,7 +212,7 @@ impl PeersForm {
                 "a voter must be dialable, because voters have to reach each other",
             ));
         }
-        let spread = (self.step.0 as f64 * self.spread) as u64;
+        let spread = (step.0 as f64 * self.spread) as u64;
         let peer = |number: u64| PeerSetup {
             seat: self.role == Role::Voter,
             options: Options {
@@ -213,7 +222,7 @@ impl PeersForm {
                 ..Options::default()
             },
             start: moment(self.start + self.every.times(number)),
-            step: Span(self.step.0 - spread + random.below(2 * spread + 1)),
+            step: Span(step.0 - spread + random.below(2 * spread + 1)),
             jitter: (self.jitter * 1000.0).round() as u32,
             access: Access { up: self.up.limit(), down: self.down.limit() },
             reach: match self.reach {

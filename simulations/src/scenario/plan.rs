@@ -3,8 +3,9 @@
 use driftless_protocol::agreed::committee::QuorumRule;
 use driftless_protocol::basics::time::Time;
 use driftless_protocol::method::MethodName;
-use driftless_protocol::planner::ON_A_LINE;
+use driftless_protocol::planner::{LossyPath, ON_A_LINE};
 
+use super::manifest::Chosen;
 use super::{CommitteeForm, MAX_LIMIT, MAX_PEERS, QuorumForm, Scenario, ScenarioError, per_mille, wrong};
 use crate::engine::EngineKind;
 use crate::faults::Fault;
@@ -52,6 +53,10 @@ impl Scenario {
 
     /// The plan, and its method's name if the scenario chooses it by name.
     pub(crate) fn plan_with_method(&self) -> Result<(Plan, Option<MethodName>), ScenarioError> {
+        self.plan_with_choices().map(|(plan, chosen)| (plan, chosen.name))
+    }
+
+    pub(crate) fn plan_with_choices(&self) -> Result<(Plan, Chosen), ScenarioError> {
         let count = self.peers.iter().fold(0, |sum: usize, group| sum.saturating_add(group.count));
         if !(1..=MAX_PEERS).contains(&count) {
             return Err(wrong(
@@ -91,12 +96,11 @@ impl Scenario {
         self.links(&mut setup, &regions)?;
         // The choice of a method depends on the bandwidth at the start, which a trace may set.
         self.apply_traces(&mut setup)?;
-        let method = self.configure(&mut setup)?;
+        let chosen = self.configure(&mut setup)?;
         self.fit_budget(&mut setup);
         self.fit_deadline(&mut setup)?;
-        if self.network.overhead {
-            deduct_overhead(&mut setup);
-        }
+        let overhead = if self.network.overhead { ON_A_LINE } else { 1.0 };
+        divide_bandwidths(&mut setup, overhead / LossyPath { loss: self.network.loss }.carried());
         let mut wishes = Vec::new();
         let mut first = 0;
         for (index, group) in self.peers.iter().enumerate() {
@@ -112,7 +116,7 @@ impl Scenario {
             fault.happen(&mut random, &regions, &mut setup.faults, &mut wishes)?;
         }
         setup.faults.sort_by_key(|(at, _)| *at);
-        Ok((Plan { setup, wishes, regions }, method))
+        Ok((Plan { setup, wishes, regions }, chosen))
     }
 
     /// What trains.
@@ -167,14 +171,14 @@ impl Scenario {
 }
 
 /// Lowers all bandwidths to what the planner expects real links to carry.
-fn deduct_overhead(setup: &mut Setup) {
+fn divide_bandwidths(setup: &mut Setup, by: f64) {
     let later = setup.faults.iter_mut().filter_map(|(_, fault)| match fault {
         Fault::Bandwidth { access, .. } => Some(access),
         _ => None,
     });
     for access in setup.peers.iter_mut().map(|peer| &mut peer.access).chain(later) {
         for rate in [&mut access.up, &mut access.down].into_iter().flatten() {
-            *rate = (*rate as f64 / ON_A_LINE).ceil() as u64;
+            *rate = (*rate as f64 / by).ceil() as u64;
         }
     }
 }

@@ -1,8 +1,10 @@
 //! The times of a scenario: when it ends, when its model is validated, and how long a slot may take.
 
+use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::planner::ShortenedPeriod;
 
+use super::peers::NOMINAL_TOKENS;
 use super::{Duration, MAX_LIMIT, Scenario, ScenarioError, wrong};
 use crate::setup::{PeerSetup, Setup};
 
@@ -92,6 +94,23 @@ impl Scenario {
             )),
             _ => Ok(()),
         }
+    }
+
+    /// The peers whose speed is given in tokens per second.
+    pub(super) fn timed_by_tokens(&self) -> impl Iterator<Item = bool> {
+        self.peers
+            .iter()
+            .flat_map(|group| std::iter::repeat_n(group.tokens_per_second.is_some(), group.count))
+    }
+
+    /// The peers with the duration of their steps under this manifest.
+    pub(super) fn with_step_times(&self, setup: &Setup, manifest: &Manifest) -> Vec<PeerSetup> {
+        let tokens = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
+        let timed = |(peer, by_tokens): (&PeerSetup, bool)| {
+            let factor = if by_tokens { tokens / NOMINAL_TOKENS as f64 } else { 1.0 };
+            PeerSetup { step: Span((peer.step.0 as f64 * factor).ceil() as u64), ..peer.clone() }
+        };
+        setup.peers.iter().zip(self.timed_by_tokens()).map(timed).collect()
     }
 
     /// Without `tokens` the session has no end, and the learning-rate schedule spans what all peers could

@@ -31,7 +31,11 @@ pub struct Outcome {
 /// A description of the failure.
 pub fn one_engine(setup: &Setup, tokens: u64, progress: &Progress) -> Result<Outcome, String> {
     let charter = Charter::new(setup.sealed_manifest()).map_err(|error| error.to_string())?;
-    let own = setup.peers.iter().map(|peer| &peer.engine).find(|kind| matches!(kind, EngineKind::CpuOn(_)));
+    let own = setup
+        .peers
+        .iter()
+        .map(|peer| &peer.engine)
+        .find(|kind| matches!(kind, EngineKind::CpuOn(_) | EngineKind::CpuWith(_)));
     let engine =
         SimEngine::new(own.unwrap_or(&EngineKind::Cpu), &charter).map_err(|error| error.to_string())?;
     let mut worker = Worker::new(engine, &charter).map_err(|error| error.to_string())?;

@@ -32,7 +32,8 @@ pub struct Host {
 }
 
 impl Home {
-    pub(super) fn new(link: Link, ports: Ports) -> Result<Home, Failure> {
+    /// Makes the machine at the end of a link a router.
+    pub fn new(link: Link, ports: Ports) -> Result<Home, Failure> {
         let home = Home { link, hosts: Cell::new(1) };
         let router = &home.link.end;
         routes(router)?;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Namespace;
+use super::wire::Wire;
+use super::{Conditions, Namespace};
 use crate::peers::failure::Failure;
 
 /// The address families of a link.
@@ -53,13 +54,25 @@ pub struct Link {
     /// How often it got another address.
     moves: u8,
     families: Families,
+    wire: Option<Wire>,
 }
 
 impl Link {
-    pub(super) fn new(core: &Namespace, number: u8, families: Families) -> Result<Link, Failure> {
-        let link = Link { end: super::machine()?, core: core.clone(), number, moves: 0, families };
+    pub(super) fn new(
+        core: &Namespace,
+        number: u8,
+        families: Families,
+        conditions: Option<Conditions>,
+    ) -> Result<Link, Failure> {
+        let mut link =
+            Link { end: super::machine()?, core: core.clone(), number, moves: 0, families, wire: None };
         let (port, at) = (link.port(), link.end.path());
-        core.ip(&format!("link add {port} type veth peer name eth0 netns {at}"))?;
+        match conditions {
+            Some(conditions) => {
+                link.wire = Some(Wire::new([(&link.end, "eth0"), (core, &port)], conditions, number.into())?)
+            }
+            None => core.ip(&format!("link add {port} type veth peer name eth0 netns {at}"))?,
+        }
         link.end.ip("link set eth0 up")?;
         link.plug()?;
         link.number()?;
@@ -81,13 +94,18 @@ impl Link {
         (self.families != Families::V4).then(|| Ipv6Addr::new(0x2a00, self.number.into(), 0, 0, 0, 0, 0, 1))
     }
 
-    /// Pulls the cable.
+    /// Pulls the cable. On a link with conditions that happens beyond the machine's own cable, so it does not notice.
     pub fn pull(&self) -> Result<(), Failure> {
+        if let Some(wire) = &self.wire {
+            wire.set_cut(true);
+            return Ok(());
+        }
         self.core.ip(&format!("link set {} down", self.port()))
     }
 
     /// Puts it back.
     pub fn plug(&self) -> Result<(), Failure> {
+        self.wire.iter().for_each(|wire| wire.set_cut(false));
         let port = self.port();
         let up = format!(
             "link set {port} up

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `namespace` | a machine: one network namespace |
 //! | `link` | a machine's link, which can be limited, measured, disconnected and renumbered |
+//! | `wire` | a link's delay, loss and queue |
 //! | `home` | a NAT router and the hosts behind it |
 //! | `port_forwarding` | port forwarding on request (UPnP, PCP) |
 //! | `person` | a user who runs commands on a host |
@@ -19,6 +20,7 @@ mod person;
 mod port_forwarding;
 #[cfg(test)]
 mod tests;
+mod wire;
 
 use std::cell::Cell;
 use std::fs;
@@ -31,6 +33,7 @@ pub use link::{Direction, Families, Link, Traffic};
 pub use namespace::Namespace;
 pub use person::Person;
 pub use port_forwarding::Asked;
+pub use wire::Conditions;
 
 /// The core network between all links. It only routes, so broadcasts do not cross it.
 pub struct Internet {
@@ -63,7 +66,13 @@ impl Internet {
     /// A link with a public host at its end.
     pub fn link(&self, families: Families) -> Result<Link, Failure> {
         self.links.set(self.links.get() + 1);
-        Link::new(&self.core, self.links.get(), families)
+        Link::new(&self.core, self.links.get(), families, None)
+    }
+
+    /// The same with IPv4 only, and with these conditions.
+    pub fn wire(&self, conditions: Conditions) -> Result<Link, Failure> {
+        self.links.set(self.links.get() + 1);
+        Link::new(&self.core, self.links.get(), Families::V4, Some(conditions))
     }
 
     /// This many links with IPv4 only.

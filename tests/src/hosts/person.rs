@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use serde_json::json;
 use tempfile::TempDir;
 
 use super::Namespace;
@@ -23,6 +24,16 @@ impl Person {
     /// Writes a file into the home folder.
     pub fn keeps(&self, name: &str, content: &str) {
         std::fs::write(self.home.path().join(name), content).unwrap();
+    }
+
+    /// Writes parameters for `new --tensors`, which fill this many different pages of 1 MiB.
+    pub fn keeps_model(&self, name: &str, pages: usize) {
+        let bytes = pages << 20;
+        let tensor = json!({"dtype": "F32", "shape": [bytes / 4096, 1024], "data_offsets": [0, bytes]});
+        let header = json!({"__metadata__": {"frozen": "{}"}, "weight": tensor}).to_string();
+        let mut file = [&(header.len() as u64).to_le_bytes(), header.as_bytes()].concat();
+        (0..pages).for_each(|page| file.extend((page as f32).to_le_bytes().repeat(1 << 18)));
+        std::fs::write(self.home.path().join(name), file).unwrap();
     }
 
     /// The user's data folder.

@@ -9,6 +9,7 @@ mod bytes;
 mod cluster;
 mod crowd;
 mod limits;
+mod links;
 mod machines;
 mod pooled;
 mod random;
@@ -29,6 +30,7 @@ enum Measurement {
     Torture(torture::Arguments),
     Stalls(stalls::Arguments),
     Limits(limits::Arguments),
+    Links(links::Arguments),
     Crowd(crowd::Arguments),
     Throttled(throttled::Arguments),
     Machines(machines::Arguments),
@@ -43,6 +45,7 @@ fn main() -> ExitCode {
         Measurement::Torture(arguments) => Ok(torture::run(arguments)),
         Measurement::Stalls(arguments) => stalls::run(arguments),
         Measurement::Limits(arguments) => limits::run(arguments),
+        Measurement::Links(arguments) => links::run(arguments),
         Measurement::Crowd(arguments) => crowd::run(arguments),
         Measurement::Throttled(arguments) => throttled::run(arguments),
         Measurement::Machines(arguments) => machines::run(arguments),

@@ -5,7 +5,6 @@
 //! the IPv4 dummy address of RFC 7600, with the tunnel's number as the port.
 
 mod socket;
-mod window;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,7 +19,6 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::socket::Paths;
-pub(crate) use self::window::DelayWindow;
 use crate::control::tunnel::{Switchboard, Tunnel};
 
 const DUMMY: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 0, 8));
@@ -28,7 +26,7 @@ const DUMMY: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 0, 8));
 pub(crate) const NEW_TUNNEL: SocketAddr = SocketAddr::new(DUMMY, 0);
 /// The largest packet in a tunnel, in bytes.
 pub(crate) const PACKET: u16 = 1452;
-/// Packets that wait to be written to one tunnel: more than the largest congestion window holds. Further ones are dropped.
+/// Packets that wait to be written to one tunnel: a quarter second at 100 Mbit/s. Further ones are dropped.
 const OUTGOING: usize = 2048;
 /// Packets of all tunnels that wait for the endpoint. When it is full, the tunnels are not read.
 const ARRIVED: usize = 256;

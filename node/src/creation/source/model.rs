@@ -9,6 +9,7 @@ use super::pretrained::{Pretrained, Weights};
 use super::texts::{self, TextOptions};
 use crate::creation::config::{self, Overrides, SessionConfig, TermsError};
 use crate::creation::draft::Draft;
+use crate::creation::expected::forecast;
 use crate::creation::request::{Creator, Request};
 use crate::creation::{step_size, tuning};
 use crate::error::CommandError;
@@ -92,7 +93,8 @@ fn draft(
     };
     let (default, period) = (request.method(&preset.model), request.overrides.period);
     let voters = request.voters.committee(creator.signer.key())?;
-    let sizing = request.peers.choose(request, default, &voters, |method| with(method, period).ok());
+    let sizing = || request.peers.choose(request, default, &voters, |method| with(method, period).ok());
+    let sizing = if request.is_for_crowd() { None } else { sizing() };
     let mut preset = match sizing {
         Some(sizing) => with(sizing.method, Some(sizing.period))?,
         None => with(default, period)?,
@@ -125,6 +127,14 @@ fn draft(
         // Fine-tuning has shortened the period by now.
         sizing.period = draft.manifest.method.period();
         draft.manifest = sizing.apply(draft.manifest);
+    }
+    if request.is_for_crowd() {
+        let crowd = request.peers.crowd(request, &draft.manifest);
+        let choice = crowd.choose(&draft.manifest);
+        if request.peers.is_given() {
+            output.note(&format!("plan: {}", forecast(&choice, crowd.useful_peers(&draft.manifest))));
+        }
+        draft.manifest = choice.manifest;
     }
     Ok(draft)
 }

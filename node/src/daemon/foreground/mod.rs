@@ -73,6 +73,9 @@ enum News {
 /// A node with its sessions and its terminal output.
 pub(crate) struct Foreground {
     node: Node,
+    began: Instant,
+    /// What the next session's times count from, if its download has printed events.
+    download_began: Option<Instant>,
     config: Config,
     proxy: Option<Proxy>,
     /// While the node's sockets are closed: when that happened, or when opening them last failed.
@@ -157,6 +160,8 @@ impl Foreground {
         let ((server, requests), (news, inbox)) = (Server::start(&folder)?, mpsc::channel(LINES));
         let foreground = Foreground {
             node,
+            began: Instant::now(),
+            download_began: None,
             config: config.clone(),
             proxy,
             offline_since: None,

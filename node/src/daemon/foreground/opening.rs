@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use super::Foreground;
 use crate::error::CommandError;
+use crate::session::node::outage_note;
 use crate::terminal::output::{Progress, bytes, duration};
 use crate::terminal::report::{Line, Report, short};
 
@@ -20,8 +21,12 @@ pub(crate) struct Opening {
     pub name: String,
     /// The current activity.
     pub what: String,
+    /// The file that is being fetched.
+    file: String,
     /// The download, if there is one.
     pub download: Option<Download>,
+    /// Whether the download waits for a connection.
+    pub is_cut_off: bool,
 }
 
 /// The progress of a download.
@@ -57,7 +62,18 @@ impl Download {
 impl Opening {
     /// A starting session with its name and current activity.
     pub fn new(session: Hash, name: &str, what: &str) -> Opening {
-        Opening { session, name: name.into(), what: what.into(), download: None }
+        Opening {
+            session,
+            name: name.into(),
+            what: what.into(),
+            file: String::new(),
+            download: None,
+            is_cut_off: false,
+        }
+    }
+
+    pub(crate) fn fetching(&mut self, file: String) {
+        (self.what, self.file) = (format!("fetching {file}"), file);
     }
 
     /// Updates the download progress.
@@ -86,6 +102,9 @@ impl Opening {
     }
 
     fn state(&self) -> String {
+        if self.is_cut_off {
+            return outage_note(true).into();
+        }
         let Some(download) = self.download else { return self.what.clone() };
         let left = download.left().map_or(String::new(), |left| format!(", {} left", duration(left)));
         format!("{}: {}{left}", self.what, download.text())
@@ -145,18 +164,30 @@ impl Foreground {
     }
 
     /// Shows the download progress.
-    fn show(&self, opening: &Opening, progress: &mut Option<Progress>) {
+    fn show(&mut self, opening: &Opening, progress: &mut Option<Progress>) {
+        if opening.is_cut_off {
+            return self.print_download(opening, Report::Warning { text: opening.state() });
+        }
         let Some(download) = opening.download else { return };
         let Download { arrived, length, .. } = download;
         let bar = progress.get_or_insert_with(|| Progress::new(self.output, Some(length)));
         bar.set(arrived, Some(length), format!("{}: {}", opening.what, download.text()));
         let report = Report::Fetching {
-            name: opening.what.clone(),
+            name: opening.file.clone(),
             bytes: arrived,
             length,
             bytes_per_second: download.rate(),
             seconds_left: download.left().map(|left| left.as_secs()),
         };
-        self.output.object(&Line { session: Some(short(opening.session)), ..Line::new(report) });
+        self.print_download(opening, report);
+    }
+
+    /// Prints an event of a download. The times of its session's events go on from there.
+    fn print_download(&mut self, opening: &Opening, report: Report) {
+        let began = *self.download_began.get_or_insert(self.began);
+        let (at, traffic) = (began.elapsed().as_micros() as f64 / 1e6, self.node.traffic());
+        let (session, bytes_sent, bytes_received) =
+            (Some(short(opening.session)), traffic.sent, traffic.received);
+        self.output.object(&Line { session, at, bytes_sent, bytes_received, ..Line::new(report) });
     }
 }

@@ -65,6 +65,7 @@ impl Foreground {
     ) -> Result<(Hash, &mut Hosted), CommandError> {
         let manifest = folder.manifest()?;
         let mut hosted = Hosted::new(manifest.manifest().clone(), options, folder.pause());
+        hosted.began = self.download_began.take();
         hosted.waits = super::shown::Waits::new(std::mem::take(&mut self.follows));
         Ok((manifest.id(), self.sessions.entry(manifest.id()).insert_entry(hosted).into_mut()))
     }

@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use driftless_compute::{AdamW, Muon, huggingface};
+use driftless_compute::{Muon, huggingface};
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::manifest::{Held, Manifest, Optimizer};
 use driftless_protocol::model::Model;
+use driftless_shapes::adamw_of;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -100,7 +101,7 @@ fn language(manifest: &Manifest, blob: impl Fn(&Hash) -> PathBuf) -> Result<Valu
     let lora = adapters.map(|(adapters, base)| {
         json!({ "rank": adapters.rank, "alpha": adapters.alpha, "base": absolute(&blob(&base.root)), "tokens": tokens })
     });
-    let (training, adamw) = (&manifest.training, AdamW::default());
+    let (training, adamw) = (&manifest.training, adamw_of(manifest));
     let muon = match training.optimizer {
         Optimizer::Muon { learning_rate } => Some(Muon::new(learning_rate / training.learning_rate)),
         _ => None,

@@ -4,14 +4,14 @@ use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
-use driftless_compute::{Corpus, Schedule, shuffled_index};
+use driftless_compute::{Corpus, shuffled_index};
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::session::contribute::worker::{Engine, EngineFailure, Evaluation, Samples};
+use driftless_shapes::LearningRates;
 use serde_json::{Value, json};
 
 use super::description::shared_length;
 use super::port::{Script, ScriptPort};
-use crate::engine::schedule_of;
 
 /// What a script gets for each sample.
 pub(crate) enum Batches {
@@ -26,7 +26,7 @@ pub(crate) struct ScriptEngine {
     port: Arc<ScriptPort>,
     tensors: Vec<(String, usize, usize)>,
     batches: Batches,
-    schedule: Schedule,
+    schedule: LearningRates,
     seed: [u8; 32],
     /// The length of the shared dataset.
     shared: Option<u64>,
@@ -50,7 +50,7 @@ impl ScriptEngine {
             end += length;
             (tensor.name, end - length, length)
         });
-        let (schedule, seed) = (schedule_of(&manifest.training), manifest.seed);
+        let (schedule, seed) = (LearningRates::of(manifest), manifest.seed);
         ScriptEngine {
             port,
             tensors: tensors.collect(),

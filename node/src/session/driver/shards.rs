@@ -19,7 +19,9 @@ use crate::blobs::{BlobStore, DataPlane, Source, StoreError};
 pub(crate) const SHARD_CACHE: u64 = 64 << 20;
 /// The shards' worth of leased samples that are fetched in advance.
 const AHEAD: u64 = 8;
-const AT_ONCE: usize = 4;
+/// The downloads at a time, and how many of them may be for shards that only other peers need.
+const AT_ONCE: usize = 12;
+const SPARE_AT_ONCE: usize = 8;
 /// The random peers that are asked for a shard before those that have delivered one, which spares those.
 const OTHERS: usize = 2;
 const HOLDERS: usize = 64;
@@ -103,8 +105,7 @@ impl Shards {
 
     /// The shard to load next.
     fn next_wanted(&self) -> Option<usize> {
-        // One at a time of those that only others need, so that contributions keep most of the bandwidth.
-        let spare = self.missing.first().filter(|_| self.busy.is_empty());
+        let spare = self.missing.iter().take_while(|_| self.busy.len() < SPARE_AT_ONCE);
         let mut wanted = self.wanted.iter().filter(|number| !self.ready.contains(number)).chain(spare);
         wanted.find(|number| !self.busy.contains(number)).copied().filter(|_| self.busy.len() < AT_ONCE)
     }

@@ -40,6 +40,7 @@ use crate::control::{Control, ControlConfig, Limits, Proxy};
 use crate::store::thread::StoreThread;
 use crate::store::{Folder, FolderLock};
 use discovery::data_ports::DataPorts;
+pub(crate) use discovery::met::read as known_members;
 use discovery::peer_exchange::PeerExchange;
 use discovery::sockets::Sockets;
 use discovery::{forwarding, met};
@@ -60,7 +61,7 @@ pub(crate) use folder::{OWN_TEXTS, create_folder, keep_private_list};
 pub use folder::{SessionFiles, SessionFiles as FoundingFiles, genesis_state};
 pub use handle::{SessionControl, SessionHandle};
 pub use joining::JoinProgress;
-pub(crate) use joining::Reading;
+pub(crate) use joining::{Reading, outage_note};
 pub use prepared::SessionOptions;
 pub(crate) use traffic::Traffic;
 

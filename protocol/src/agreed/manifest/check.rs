@@ -108,6 +108,7 @@ impl Manifest {
         let factor = self.clip.map_or(1.0, |clip| clip.factor);
         need(within(0.01, 1000.0, factor), "clip.factor", factor, "0.01 to 1000")?;
         self.check_combine()?;
+        self.check_extensions()?;
         let link = (1..=1 << 40).contains(&self.slowest_link);
         need(link, "slowest_link", self.slowest_link, "1 to 2^40 bytes per second")
     }

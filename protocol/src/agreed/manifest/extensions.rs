@@ -10,9 +10,11 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use super::{Manifest, Origin};
+use super::check::need;
+use super::{Manifest, ManifestError, Origin};
 use crate::basics::identity::Hash;
 use crate::basics::wire::extensions::{Extensible, Field, Version};
+use crate::method::Combine;
 
 /// The settings that only sessions under rules 7 can have. The default of each means that the session does not use it.
 #[doc(hidden)]
@@ -24,6 +26,12 @@ pub struct Extensions {
     pub nonce: Option<Hash>,
     /// See [`Features::repeatable`](super::Features::repeatable).
     pub repeatable: bool,
+    /// See [`Features::outer_gain`](super::Features::outer_gain).
+    pub outer_gain: bool,
+    /// The learning rate stays at its peak, and falls linearly over this last share of the schedule, instead of following a cosine.
+    pub cooldown: Option<f32>,
+    /// The decay of AdamW's first moment, if it is not 0.9.
+    pub beta1: Option<f32>,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -34,12 +42,18 @@ impl Extensible for Extensions {
         let Extensions {
             nonce,
             repeatable,
+            outer_gain,
+            cooldown,
+            beta1,
             #[cfg(test)]
             example,
         } = self;
         vec![
             Field { name: "nonce", since: Version(0, 1, 0), value: nonce },
             Field { name: "repeatable", since: Version(0, 1, 0), value: repeatable },
+            Field { name: "outer_gain", since: Version(0, 2, 0), value: outer_gain },
+            Field { name: "cooldown", since: Version(0, 2, 0), value: cooldown },
+            Field { name: "beta1", since: Version(0, 2, 0), value: beta1 },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]
@@ -96,6 +110,22 @@ impl Manifest {
         } else {
             Extensions::default()
         }
+    }
+
+    pub(super) fn check_extensions(&self) -> Result<(), ManifestError> {
+        let Extensions { outer_gain, cooldown, beta1, .. } = self.extensions();
+        let (cooldown, beta1) = (cooldown.unwrap_or(1.0), beta1.unwrap_or(0.0));
+        need((0.001..=1.0).contains(&cooldown), "extensions.cooldown", cooldown, "0.001 to 1")?;
+        need((0.0..=0.999).contains(&beta1), "extensions.beta1", beta1, "0 to 0.999")?;
+        let is_mean = matches!(self.combine, Combine::Mean | Combine::EncodedMean(_));
+        let allowed =
+            "omitted, unless the voters take the mean or the encoded mean of updates that they can read";
+        need(
+            !outer_gain || is_mean && self.method.averaged_codec().is_some(),
+            "extensions.outer_gain",
+            "set",
+            allowed,
+        )
     }
 
     /// Replaces the extensions. Any but the defaults need rules 7.

@@ -37,6 +37,8 @@ pub struct Features {
     pub extensions: bool,
     /// A lone contributor waits for each certificate before it trains on, so that its result does not depend on timing.
     pub repeatable: bool,
+    /// The outer step is longer the less a slot's updates agree, and so grows with their number.
+    pub outer_gain: bool,
 }
 
 impl Manifest {
@@ -64,6 +66,7 @@ impl Manifest {
             quantized_base: base.is_some_and(|(file, model)| file.length / 2 < model.family.parameters()),
             extensions: self.rules >= EXTENSIBLE_RULES,
             repeatable: self.extensions().repeatable,
+            outer_gain: self.extensions().outer_gain,
         }
     }
 }

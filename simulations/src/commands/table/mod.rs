@@ -15,6 +15,8 @@ pub mod one_byte;
 mod results;
 pub mod traffic;
 pub mod utilization;
+#[doc(hidden)]
+pub mod worth;
 
 use super::CommandError;
 

@@ -94,6 +94,17 @@ pub(super) fn batches_of_steps(setup: &mut Setup) {
     }
 }
 
+/// TernLoCo's outer step may grow with the number of updates.
+pub(super) fn outer_gain(setup: &mut Setup) {
+    let manifest = &mut setup.manifest;
+    let is_mean = matches!(manifest.combine, Combine::Mean | Combine::EncodedMean(_));
+    let mut extensions = manifest.extensions();
+    extensions.outer_gain = is_mean
+        && manifest.method.kept_in_theta().is_some()
+        && Random::new(setup.seed, "outer gain").chance(500);
+    manifest.set_extensions(extensions);
+}
+
 /// Voters may encode the mean. Such a session gets more peers without a seat, for its swarm.
 pub(super) fn encoded_mean(setup: &mut Setup) {
     let mut random = Random::new(setup.seed, "encoded mean");

@@ -57,6 +57,7 @@ impl Draw {
         let mut draw = Draw::with_oldest_rules(seed);
         if Random::new(seed, "rules").chance(500) {
             draw.setup.manifest.rules = EXTENSIBLE_RULES;
+            methods::outer_gain(&mut draw.setup);
         }
         draw
     }

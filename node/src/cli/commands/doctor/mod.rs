@@ -1,6 +1,7 @@
 //! `driftless doctor`: checks this machine and its network, and says how to fix what is wrong.
 
 mod network;
+mod path;
 
 use std::io::Write;
 use std::path::Path;
@@ -20,9 +21,9 @@ use crate::terminal::output::{Output, bytes};
 /// Less free disk space than this gets a warning.
 const LITTLE_DISK: u64 = 2_000_000_000;
 
-/// Check the GPU, the disk, the clock, the ports, UDP and NAT. The exit code is 1 if a check fails.
+/// Check the GPU, the disk, the clock, the ports, UDP, NAT, and the delay and loss to other peers. The exit code is 1 if a check fails.
 ///
-/// The network checks contact only your bootstrap nodes, or else the peers in your sessions' invitations.
+/// The network checks contact only your bootstrap nodes and your sessions' peers.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless doctor\n  driftless doctor --bootstrap boot.example.org")]
 pub struct DoctorArguments {

@@ -14,15 +14,17 @@ use crate::daemon::resume::{saved_addresses, saved_proxy};
 use crate::daemon::saved;
 use crate::daemon::settings::{Settings, SettingsWithProxy};
 use crate::error::CommandError;
-use crate::session::node::{Listen, NodeError, Reach};
+use crate::session::node::{Listen, NodeError, Reach, known_members};
 use crate::store::Folder;
 
 const ANSWER: Duration = Duration::from_secs(6);
+/// The most addresses that are tried for a measurement of delay and loss.
+const ADDRESSES: usize = 32;
 
 pub(super) async fn check(
     folder: &Folder,
     typed: &[String],
-) -> Result<[(&'static str, Finding); 4], CommandError> {
+) -> Result<[(&'static str, Finding); 5], CommandError> {
     let sessions = folder.sessions()?;
     let settings =
         Settings { bootstrap: typed.to_vec(), ..Settings::default() }.or(saved_addresses(&sessions));
@@ -65,12 +67,29 @@ pub(super) async fn check(
         }
     };
     let nat = by_udp.or(by_tcp).map_or_else(untested, |observed| nat(&observed));
+    let members = sessions.iter().flat_map(|session| known_members(session).into_values().flatten());
+    let invitations =
+        sessions.iter().filter_map(saved::invitation).flat_map(|invitation| invitation.addresses);
+    let peers: Vec<Multiaddr> = members.chain(invitations.filter_map(|text| text.parse().ok())).collect();
+    let measured = if typed.is_empty() && !peers.is_empty() { &peers } else { &udp };
+    let measured = measured.iter().filter(|_| proxy.is_none()).filter_map(quic_address).take(ADDRESSES);
+    let unmeasured =
+        || (Verdict::Unknown, "no peer answers over UDP, so delay and loss are not measured".to_owned());
+    let path = super::path::check(measured.collect()).await.unwrap_or_else(unmeasured);
     Ok([
         ("ports", ports(folder, &config.node.listen)?),
         ("tcp", tcp_finding),
         ("udp", udp_finding),
         ("nat", nat),
+        ("path", path),
     ])
+}
+
+/// Where a peer itself listens for QUIC.
+fn quic_address(address: &Multiaddr) -> Option<SocketAddr> {
+    let port =
+        address.iter().find_map(|part| if let Protocol::Udp(port) = part { Some(port) } else { None })?;
+    Some(SocketAddr::new(ip_of(address).filter(|_| !is_relayed(address))?, port))
 }
 
 /// This machine's address as the first of these peers that answers sees it.

@@ -9,7 +9,7 @@ use driftless_protocol::method::codec::Codec;
 use driftless_protocol::method::{Combine, MethodName};
 
 use crate::bandwidth::Rate;
-use crate::cli::commands::plan::steps_per_second;
+use crate::cli::commands::plan::{steps_per_second, tokens_per_second};
 use crate::cli::flags::{ColumnFlag, GapsName, NodeFlags, PrivacyFlags, base_bits};
 
 /// Create a session, print its invitation and start training.
@@ -165,6 +165,10 @@ pub(crate) struct Options {
     /// TFLOP/s, at most 10].
     #[arg(help_heading = "Expected peers", long, value_name = "STEPS", value_parser = steps_per_second)]
     pub steps_per_second: Option<f64>,
+    /// The same speed in tokens per second. The batch size is then chosen for it too.
+    #[arg(help_heading = "Expected peers", long, value_name = "TOKENS", value_parser = tokens_per_second,
+        conflicts_with = "steps_per_second")]
+    pub tokens_per_second: Option<f64>,
     /// Which peers vote on blocks: elected (this peer at first, then 4 to 16 contributors that run with
     /// --candidate), sole-voter (always this peer alone), or named:KEY,KEY,... [default: elected].
     #[arg(help_heading = "Manifest", long)]

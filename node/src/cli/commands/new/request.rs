@@ -43,6 +43,7 @@ impl Options {
             voter_up,
             voter_down,
             steps_per_second,
+            tokens_per_second,
             period,
             learning_rate,
             batch,
@@ -51,8 +52,15 @@ impl Options {
             combine,
             ..
         } = *self;
-        let peers =
-            ExpectedPeers { count: self.peers, peer_up, peer_down, voter_up, voter_down, steps_per_second };
+        let peers = ExpectedPeers {
+            count: self.peers,
+            peer_up,
+            peer_down,
+            voter_up,
+            voter_down,
+            steps_per_second,
+            tokens_per_second,
+        };
         let (method, codec) = self.method_and_codec()?;
         let (budget_tokens, members) = (self.tokens.or(self.stop_at), Some(peers.count()));
         let request = Request {
@@ -111,8 +119,8 @@ impl Options {
             name: _, manifest: _, print_manifest: _, force: _, peers: _, privacy: _, network: _,
             data, model, from, lora, epochs, open, method, period, codec, combine, pacing, tokens, stop_at, learning_rate,
             batch, gamma, proximal, seed, context, base_bits, tokenizer, columns, secure_aggregation, peer_up, peer_down,
-            voter_up, voter_down, steps_per_second, committee, rules, tensors, dataset_size, group_size,
-            outer_learning_rate, outer_momentum,
+            voter_up, voter_down, steps_per_second, tokens_per_second, committee, rules, tensors, dataset_size,
+            group_size, outer_learning_rate, outer_momentum,
             table: TableFlags {
                 private: _,
                 label, classes, schema, gaps, balance, ignore, categorical, numeric, group, one_vs_rest, sheet, equal,
@@ -151,6 +159,7 @@ impl Options {
             ("--voter-up", voter_up.is_some(), Scope::Planner),
             ("--voter-down", voter_down.is_some(), Scope::Planner),
             ("--steps-per-second", steps_per_second.is_some(), Scope::Planner),
+            ("--tokens-per-second", tokens_per_second.is_some(), Scope::Planner),
             ("--label", label.is_some(), Scope::Schema),
             ("--classes", !classes.is_empty(), Scope::Schema),
             ("--schema", schema.is_some(), Scope::Schema),

@@ -4,13 +4,13 @@ mod shown;
 
 use clap::{Arg, Args};
 use driftless_compute::huggingface::Quantization;
+use driftless_presets::crowd::{Choice, Crowd};
 use driftless_presets::sizing::{self, Open};
 use driftless_protocol::agreed::committee::MAX_SEATS;
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::quantity;
 use driftless_protocol::basics::time::Span;
 use driftless_protocol::method::MethodName;
-use driftless_protocol::model::Model;
 use driftless_protocol::planner::{
     Advice, ByRole, Circumstances, Limits, Line, Misfit, Peers, Plan, Role, ShortenedPeriod, misfits,
     nearest, plan, recommend,
@@ -21,7 +21,7 @@ use serde_json::json;
 use crate::bandwidth::Rate;
 use crate::cli::flags::{PretrainedFlags, base_bits};
 use crate::creation::config::Overrides;
-use crate::creation::expected::{LATENCY, PEERS};
+use crate::creation::expected::{LATENCY, PEERS, forecast};
 use crate::creation::fine_tuning::FineTuning;
 use crate::creation::hub::Files;
 use crate::creation::request::{Request, for_estimates};
@@ -82,10 +82,16 @@ pub(crate) struct Options {
     /// One-way latency between peers, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = LATENCY, value_parser = latency)]
     pub latency: u64,
+    /// The share of the packets that is lost between two peers, such as 0.5%. `driftless doctor` measures it [default: 0%].
+    #[arg(long, value_name = "PERCENT", value_parser = loss)]
+    pub loss: Option<f64>,
     /// Training steps per second of one peer when it is not waiting: the tokens per second from `bench`,
     /// divided by batch size times sequence length.
     #[arg(long, value_name = "STEPS", default_value_t = 1.0)]
     pub steps_per_second: f64,
+    /// The same speed in tokens per second. The batch size is then chosen for it too.
+    #[arg(long, value_name = "TOKENS", conflicts_with = "steps_per_second", value_parser = tokens_per_second)]
+    pub tokens_per_second: Option<f64>,
     /// Total number of training tokens, such as 10G [default: the model's].
     #[arg(long, value_parser = quantity::budget)]
     pub tokens: Option<u64>,
@@ -133,10 +139,25 @@ pub(in crate::cli) fn latency(text: &str) -> Result<u64, String> {
     }
 }
 
+/// Parses a percentage into a share. The sign is required, since 0.5 could mean either.
+fn loss(text: &str) -> Result<f64, String> {
+    let percent = text.trim().strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok());
+    let percent = percent.filter(|percent| (0.0..=50.0).contains(percent));
+    percent
+        .map(|percent| percent / 100.0)
+        .ok_or_else(|| "the loss must be from 0% to 50%, such as 0.5%".into())
+}
+
 /// Parses a training speed.
 pub(super) fn steps_per_second(text: &str) -> Result<f64, String> {
     let steps = text.parse().ok().filter(|steps| (1e-6..=1e6).contains(steps));
     steps.ok_or_else(|| "the steps per second must be between 0.000001 and 1000000".into())
+}
+
+/// Parses a speed in tokens.
+pub(super) fn tokens_per_second(text: &str) -> Result<f64, String> {
+    let tokens = text.parse().ok().filter(|tokens| (0.1..=1e9).contains(tokens));
+    tokens.ok_or_else(|| "the tokens per second must be between 0.1 and 1000000000".into())
 }
 
 impl Options {
@@ -186,7 +207,12 @@ pub(crate) async fn run(options: &Options, output: Output) -> Result<(), Command
     if manifests.is_empty() {
         return Err(impossible.remove(0).1);
     }
-    let around = circumstances(options, manifests[0].1.training.budget_tokens)?;
+    let Manifest { training, model, .. } = &manifests[0].1;
+    let tokens_per_step = f64::from(training.batch) * f64::from(model.context());
+    let steps_per_second =
+        options.tokens_per_second.map_or(options.steps_per_second, |speed| speed / tokens_per_step);
+    let options = &Options { steps_per_second, ..options.clone() };
+    let around = circumstances(options, training.budget_tokens)?;
     let limits = Limits { memory: options.memory, disk: options.disk };
     let planned: Vec<Planned> = manifests
         .into_iter()
@@ -268,23 +294,32 @@ fn print_default(
     limits: Limits,
     output: Output,
 ) {
-    let Source::Untrained(Untrained { preset, .. }) = &request.source else { return };
-    let Some(model) = Some(preset.model).filter(Model::is_of_texts) else { return };
-    let open = Open { method: true, period: options.period.is_none(), aggregation: true };
-    let draft = |name| manifest(options, request, None, name).ok();
-    let Some((name, manifest)) = sized(MethodName::best_for(&model), open, around, draft) else { return };
-    let plan = plan(&manifest, around);
+    let given =
+        manifest(options, request, None, MethodName::TernLoCo).ok().filter(|_| request.is_for_crowd());
+    let Some(given) = given else { return };
+    let (batch, period) =
+        (options.batch.is_none() && options.tokens_per_second.is_some(), options.period.is_none());
+    let crowd = Crowd { around: *around, counts_optimizer: true, plan, batch, period, aggregation: true };
+    let choice = crowd.choose(&given);
+    let Choice { manifest, around, plan, worth } = &choice;
     let is_of_limits = |misfit: &Misfit| matches!(misfit, Misfit::Memory { .. } | Misfit::Disk { .. });
-    if misfits(&manifest, around, limits, &plan).iter().any(is_of_limits) {
+    if misfits(manifest, around, limits, plan).iter().any(is_of_limits) {
         return;
     }
+    let (share, useful_peers) = (plan.counted_share(&around.peers), crowd.useful_peers(&given));
     output.text(&format!(
-        "For these peers and links, `driftless new` chooses {name} with period {} and aggregation {}, which counts {:.0}% of \
-         their compute.",
-        manifest.method.period(),
+        "For these peers and links, `driftless new` chooses tern-loco with codec {} and aggregation {}, which counts {:.0}% of \
+         their compute. {}.",
+        manifest.method.encoding(),
         manifest.combine,
-        100.0 * plan.counted_share(&around.peers)
+        100.0 * share,
+        forecast(&choice, useful_peers),
     ));
+    output.object(&json!({
+        "event": "default", "batch": manifest.training.batch, "period": manifest.method.period(),
+        "codec": manifest.method.encoding(), "aggregation": manifest.combine.to_string(), "counted_share": share,
+        "rounds": worth.rounds, "worth": worth.machines, "extrapolated": worth.is_extrapolated, "useful_peers": useful_peers,
+    }));
 }
 
 /// Prints epsilon after 10, 100 and 1000 updates with this noise multiplier.
@@ -323,8 +358,9 @@ fn manifest(
         (None, Source::Untrained(model)) => for_estimates(overrides.apply(model.preset.clone())?),
         _ => return Err(wrong(&"only a model can be planned")),
     };
-    let lines = [Some(options.up), Some(options.down), options.voter_up, options.voter_down];
-    let slowest = lines.into_iter().flatten().filter_map(Rate::limit).min();
+    let ByRole { contributor, voter, .. } = circumstances(options, 0)?.lines;
+    let slowest =
+        [contributor.up, contributor.down, voter.up, voter.down].into_iter().filter_map(Rate::limit).min();
     // The session need not admit slower links than these.
     let slowest_link = slowest.unwrap_or(manifest.slowest_link);
     let manifest = Manifest { name: request.name.clone(), slowest_link, ..manifest };
@@ -355,5 +391,6 @@ fn circumstances(options: &Options, tokens: u64) -> Result<Circumstances, Comman
         threads: options.threads as u32,
         tokens: options.tokens.unwrap_or(tokens),
         writes_per_day: WRITES_PER_DAY,
-    })
+    }
+    .with_loss(options.loss.unwrap_or(0.0)))
 }

@@ -65,10 +65,11 @@ pub(super) fn text(options: &Options, planned: &[Planned], around: &Circumstance
             options.model, planned[0].plan.parameters, around.tokens
         ),
         format!(
-            "{} up, {} down, {} ms latency; {} steps per second, batches of {} x {} tokens",
+            "{} up, {} down, {} ms latency{}; {} steps per second, batches of {} x {} tokens",
             options.up,
             options.down,
             options.latency,
+            options.loss.map_or(String::new(), |loss| format!(", {:.1}% loss", 100.0 * loss)),
             options.steps_per_second,
             training.batch,
             planned[0].manifest.model.context()

@@ -1,16 +1,20 @@
 //! Downloads a session's dataset, tokenizer and initial parameters.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::invitation::Invitation;
 use driftless_protocol::agreed::limits;
 use driftless_protocol::agreed::manifest::DataFile;
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
-use tokio::time::{Instant, Interval};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::JoinProgress;
 use crate::bandwidth::Caps;
@@ -28,23 +32,100 @@ const SOURCES: usize = 8;
 const SHARED_FROM: u64 = 16 << 20;
 /// ... and waits this long for them at most.
 const MEETING: Duration = Duration::from_secs(2);
+/// Files or pages that are fetched at a time: as many as a peer serves to one address before it has joined.
+const AT_ONCE: usize = limits::SERVED_DOWNLOADS / 8;
+/// A download fails after this many attempts in a row that bring nothing although the session's peers answer.
+const FRUITLESS: u32 = 2;
+/// The least time between two attempts.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Where a joiner gets a session's files, and whom it tells.
+pub(super) struct Download<'a> {
+    pub invitation: &'a Invitation,
+    /// The peer that sent the manifest.
+    pub peer: PeerKey,
+    pub caps: Caps,
+    pub progress: &'a mut (dyn FnMut(JoinProgress) + Send),
+    pub outage: &'a (dyn Fn(bool) + Sync),
+}
+
+/// The files of a download, and how far it has come.
+struct Files {
+    all: Vec<DataFile>,
+    /// Those that are not complete, by index.
+    missing: BTreeSet<usize>,
+    /// The most bytes that were reported.
+    arrived: u64,
+    /// The last name that was reported. All pages of a model have the same.
+    name: Option<String>,
+}
+
+impl Files {
+    fn report(&mut self, plane: &DataPlane, progress: &mut dyn FnMut(JoinProgress)) {
+        let missing = || self.missing.iter().map(|index| &self.all[*index]);
+        let length = self.all.iter().map(|file| file.length).sum();
+        let begun: u64 = missing().take(2 * AT_ONCE).filter_map(|file| plane.arrived(&file.root)).sum();
+        self.arrived = self.arrived.max(length - missing().map(|file| file.length).sum::<u64>() + begun);
+        self.announce(progress);
+        progress(JoinProgress::Arrived { bytes: self.arrived, length });
+    }
+
+    /// Reports the name of the first missing file, once.
+    fn announce(&mut self, progress: &mut dyn FnMut(JoinProgress)) {
+        let Some(DataFile { name, .. }) = self.missing.first().map(|index| &self.all[*index]) else { return };
+        if self.name.replace(name.clone()).as_ref() != Some(name) {
+            let length = self.all.iter().filter(|other| other.name == *name).map(|file| file.length).sum();
+            progress(JoinProgress::Fetching { name: name.clone(), length });
+        }
+    }
+
+    /// Fetches the missing files, until one of them fails. Returns its index with the error.
+    async fn fetch(
+        &mut self,
+        plane: &DataPlane,
+        mut sources: Vec<Source>,
+        progress: &mut (dyn FnMut(JoinProgress) + Send),
+    ) -> Result<(), (usize, FetchError)> {
+        let mut tick = tokio::time::interval_at(Instant::now() + REPORT_EVERY, REPORT_EVERY);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut waiting, mut running) = (self.missing.clone(), FuturesUnordered::new());
+        loop {
+            self.announce(progress);
+            while running.len() < AT_ONCE
+                && let Some(index) = waiting.pop_first()
+            {
+                let DataFile { root, length, .. } = self.all[index];
+                let fetching = plane.fetch(root, length, sources.clone());
+                running.push(async move { (index, fetching.await) });
+                // A model is many small pages, and each comes from one source.
+                sources.rotate_left(1);
+            }
+            tokio::select! {
+                fetched = running.next() => match fetched {
+                    Some((index, Ok(_))) => drop(self.missing.remove(&index)),
+                    Some((index, Err(error))) => return Err((index, error)),
+                    None => return Ok(()),
+                },
+                _ = tick.tick() => self.report(plane, progress),
+            }
+        }
+    }
+}
 
 impl Node {
     /// Files by their roots from the session's peers, or from the user's own copies.
     pub(super) async fn fetch_files(
         &self,
         charter: &Charter,
-        peer: PeerKey,
+        download: Download<'_>,
         data: Vec<PathBuf>,
-        caps: Caps,
-        progress: &mut (dyn FnMut(JoinProgress) + Send),
     ) -> Result<SessionFiles, NodeError> {
         let texts = if data.is_empty() { charter.texts() } else { &[] };
         let wanted: Vec<DataFile> = texts.iter().cloned().chain(charter.beginnings()).collect();
         let folder = self.inner.folder.session(charter.session);
         let store = Arc::new(BlobStore::open(folder.blobs())?);
         if !wanted.is_empty() {
-            self.fetch_blobs(charter.session, peer, store.clone(), caps, wanted, progress).await?;
+            self.fetch_blobs(download, store.clone(), wanted).await?;
         }
         let fetched = texts.iter().map(|file| store.path(&file.root));
         let data = fetched.chain(data).collect();
@@ -54,13 +135,12 @@ impl Node {
 
     async fn fetch_blobs(
         &self,
-        session: Hash,
-        peer: PeerKey,
+        download: Download<'_>,
         store: Arc<BlobStore>,
-        caps: Caps,
         wanted: Vec<DataFile>,
-        progress: &mut (dyn FnMut(JoinProgress) + Send),
     ) -> Result<(), NodeError> {
+        let Download { invitation, mut peer, caps, progress, outage } = download;
+        let session = invitation.session;
         // A peer behind NAT may have to open the connection itself.
         let connected = self.inner.router.connected();
         let welcome = move |peer| match connected.borrow().contains_key(&peer) {
@@ -72,40 +152,59 @@ impl Node {
         let (plane, _events) = DataPlane::start(socket, self.inner.seed, store, caps, hooks)?;
         self.inner.lasting.meter.count_data(None, &plane);
         plane.tunnel_through(&self.inner.control, Some(session));
-        let own = self.data_addresses(&plane)();
-        let all = wanted.iter().map(|file| file.length).sum();
-        if all > SHARED_FROM {
+        if wanted.iter().map(|file| file.length).sum::<u64>() > SHARED_FROM {
             let _ = tokio::time::timeout(MEETING, self.meet_more_sources(session, peer)).await;
         }
-        let mut sources = self.sources(session, peer, &own).await?;
-        let mut before = 0;
-        let mut last = None;
-        let mut tick = tokio::time::interval_at(Instant::now() + REPORT_EVERY, REPORT_EVERY);
-        for DataFile { name, root, length } in &wanted {
-            if last.replace(name) != Some(name) {
-                let of_name = wanted.iter().filter(|other| other.name == *name);
-                let length = of_name.map(|file| file.length).sum();
-                progress(JoinProgress::Fetching { name: name.clone(), length });
+        let mut files = Files { missing: (0..wanted.len()).collect(), all: wanted, arrived: 0, name: None };
+        let mut fruitless = 0;
+        loop {
+            let (before, next_attempt) = ((files.arrived, files.missing.len()), Instant::now() + PAUSE);
+            let failure = match self.sources(session, peer, &self.data_addresses(&plane)()).await {
+                Ok(sources) => match files.fetch(&plane, sources, progress).await {
+                    Ok(()) => break,
+                    Err((index, error @ FetchError::NoSource { .. })) => {
+                        not_fetched(&files.all[index].name, &error)
+                    }
+                    Err((index, error)) => return Err(not_fetched(&files.all[index].name, &error)),
+                },
+                Err(error) => error,
+            };
+            let has_waited;
+            (peer, has_waited) = self.await_peers(invitation, outage).await?;
+            let has_advanced = before != (files.arrived, files.missing.len());
+            fruitless = if has_waited || has_advanced { 0 } else { fruitless + 1 };
+            if fruitless == FRUITLESS {
+                return Err(failure);
             }
-            let mut report =
-                |arrived| progress(JoinProgress::Arrived { bytes: before + arrived, length: all });
-            loop {
-                let fetching = plane.fetch(*root, *length, sources.clone());
-                let fetched = with_progress(fetching, &mut tick, || report(plane.arrived(root).unwrap_or(0)));
-                let Err(error) = fetched.await else { break };
-                // More peers may have connected in the meantime.
-                let now = self.sources(session, peer, &own).await?;
-                if now.len() <= sources.len() {
-                    return Err(not_fetched(name, &error));
-                }
-                sources = now;
-            }
-            before += length;
-            // A model is many small pages, and each comes from one source.
-            sources.rotate_left(1);
+            tokio::time::sleep_until(next_attempt).await;
         }
         plane.close().await;
         Ok(())
+    }
+
+    /// Dials the invitation's peers for as long as it takes. Returns one that has the session, and whether there was an outage.
+    async fn await_peers(
+        &self,
+        invitation: &Invitation,
+        outage: &(dyn Fn(bool) + Sync),
+    ) -> Result<(PeerKey, bool), NodeError> {
+        let answer = async {
+            loop {
+                match self.fetch_manifest(invitation).await {
+                    Err(NodeError::Unreachable(_)) => {}
+                    answer => return answer.map(|(_, peer)| peer),
+                }
+            }
+        };
+        tokio::pin!(answer);
+        let was_connected = !self.connected().is_empty();
+        if was_connected && let Ok(peer) = tokio::time::timeout(super::ASK_AGAIN, &mut answer).await {
+            return Ok((peer?, false));
+        }
+        outage(true);
+        let peer = answer.await?;
+        outage(false);
+        Ok((peer, true))
     }
 
     /// Connects to some of the peers that `first` introduces. It lists the voters first, and they are taken last.
@@ -168,21 +267,6 @@ where
         }
     }
     Err(RequestError::ConnectionClosed)
-}
-
-/// Awaits a future, reporting progress at every tick.
-async fn with_progress<T>(
-    doing: impl Future<Output = T>,
-    tick: &mut Interval,
-    mut report: impl FnMut(),
-) -> T {
-    tokio::pin!(doing);
-    loop {
-        tokio::select! {
-            done = &mut doing => return done,
-            _ = tick.tick() => report(),
-        }
-    }
 }
 
 fn not_fetched(name: &str, error: &FetchError) -> NodeError {

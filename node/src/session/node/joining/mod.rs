@@ -19,6 +19,7 @@ use driftless_protocol::{Hash, PeerKey};
 use libp2p::Multiaddr;
 use tokio::time::Instant;
 
+use self::files::Download;
 use super::folder::{self, OWN_TEXTS};
 use super::{Node, NodeError};
 use crate::bandwidth::Caps;
@@ -96,6 +97,14 @@ pub enum JoinProgress {
     },
 }
 
+/// What to tell the user when an outage has begun, or ended.
+pub(crate) fn outage_note(has_begun: bool) -> &'static str {
+    match has_begun {
+        true => "waiting for a connection to the session's peers; the download will continue by itself",
+        false => "connected again; the download continues",
+    }
+}
+
 /// A site with fewer rows than this gets a note.
 const FEW_ROWS: usize = 30;
 
@@ -119,9 +128,11 @@ impl Node {
         progress: &mut (dyn FnMut(JoinProgress) + Send),
     ) -> Result<Hash, NodeError> {
         let reading = Reading { columns: &[], note: &|line| tracing::info!("{line}") };
-        self.join_reading(invitation, data, reading, caps, progress).await
+        let outage = |has_begun| tracing::info!("{}", outage_note(has_begun));
+        self.join_reading(invitation, data, reading, caps, progress, &outage).await
     }
 
+    /// `outage` is told when the download begins to wait for a connection, and when it has one again.
     pub(crate) async fn join_reading(
         &self,
         invitation: &Invitation,
@@ -129,6 +140,7 @@ impl Node {
         reading: Reading<'_>,
         caps: Caps,
         progress: &mut (dyn FnMut(JoinProgress) + Send),
+        outage: &(dyn Fn(bool) + Sync),
     ) -> Result<Hash, NodeError> {
         let session = invitation.session;
         if self.inner.folder.session(session).exists() {
@@ -161,7 +173,8 @@ impl Node {
             progress(JoinProgress::OnlyFollows { what, remedy });
         }
         let are_own = !data.is_empty();
-        let fetched = self.fetch_files(&charter, peer, data, caps, progress).await;
+        let fetched =
+            self.fetch_files(&charter, Download { invitation, peer, caps, progress, outage }, data).await;
         let mut files = fetched.inspect_err(|_| self.discard_if_full(session))?;
         if are_own {
             files.data = self.own_texts(&charter.manifest, files.data, reading).await?;

@@ -6,7 +6,7 @@ use crate::agreed::plan::Aggregation;
 use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::mutant::Mutant;
 use crate::method::codec::Codec;
-use crate::method::{Contribution, EncodedMean, MethodError, aggregate, chunk_clip};
+use crate::method::{Aggregate, Contribution, EncodedMean, MethodError, aggregate, chunk_clip, outer_gain};
 
 impl CandidateJob {
     /// Makes the job apply the block's result, if it has one, instead of reading its contributions.
@@ -65,16 +65,21 @@ impl CandidateJob {
         let (method, rules) = (&manifest.method, manifest.aggregation(codec));
         let (chunks, encoding) =
             (manifest.clip.filter(|_| self.charter.features.chunk_clipping), manifest.combine.encoding());
-        if contributions.is_empty() || chunks.is_none() && encoding.is_none() {
+        let has_gain = self.charter.features.outer_gain;
+        if contributions.is_empty() || chunks.is_none() && encoding.is_none() && !has_gain {
             return method.outer_step(arrays, contributions, rules).map(|()| Vec::new());
         }
-        let mean = match chunks {
+        let (mut mean, length) = match chunks {
             Some(clip) => chunk_clip::mean(codec, clip.factor, contributions, values)?,
             None => {
                 let mut mean = vec![0.0; values];
-                aggregate::aggregate(rules, contributions, &mut mean).map(|_| mean)?
+                let Aggregate { norms, weights } = aggregate::aggregate(rules, contributions, &mut mean)?;
+                (mean, norms.iter().zip(weights).fold(0.0, |sum, (norm, weight)| sum + weight * norm))
             }
         };
+        if has_gain {
+            outer_gain::lengthen(&mut mean, length);
+        }
         let Some(encoding) = encoding else {
             method.step(arrays, Some(&mean));
             return Ok(Vec::new());

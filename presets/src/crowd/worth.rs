@@ -1,0 +1,56 @@
+//! Estimates what a crowd is worth: the time that one tuned machine needs for the crowd's final loss, over the crowd's time.
+//!
+//! The crowd needs more tokens than that machine for the same loss. The excess falls with the number of rounds, and grows with
+//! the number of peers, the delay of an exchange and the codec's error. The constants are fitted to `driftless-sim table worth`.
+
+use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::planner::{Circumstances, Plan};
+
+/// Training in this many steps takes twice the tokens of training in very many.
+const CRITICAL_STEPS: f64 = 100.0;
+/// In more steps than this, a batch is too noisy for Muon's momentum.
+const MOST_STEPS: f64 = 30_000.0;
+/// The largest model, the most peers and the fewest rounds with which the estimate has been compared.
+const MEASURED: (u64, u32, f64) = (300_000, 64, 90.0);
+
+/// What a session is estimated to achieve.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Worth {
+    /// The number of machines that it is worth.
+    pub machines: f64,
+    /// The outer steps of the whole model.
+    pub rounds: f64,
+    /// Whether the model is larger, the peers are more or the rounds are fewer than in any measurement.
+    pub is_extrapolated: bool,
+}
+
+/// The time of a run in this many `steps` of `batch` tokens, relative to the time of its tokens in an ideal one.
+fn inner_cost(steps: f64, batch: f64, overhead: f64) -> f64 {
+    (1.0 + CRITICAL_STEPS / steps + steps / MOST_STEPS) * (1.0 + overhead / batch)
+}
+
+impl Worth {
+    /// The estimate for a manifest of [`choose`](super::choose). A step takes as long as `overhead` further tokens would.
+    pub(super) fn of(manifest: &Manifest, around: &Circumstances, plan: &Plan, overhead: f64) -> Worth {
+        let (tokens, peers) = (around.tokens as f64, f64::from(plan.drawn));
+        let batch = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
+        let rounds = plan.slots / plan.blobs.len() as f64;
+        let bits = 8.0 * plan.blobs.iter().sum::<u64>() as f64 / plan.parameters as f64;
+        let delay = (plan.pace.exchange / plan.pace.period).min(1.0);
+        let result_bits =
+            manifest.combine.encoding().map_or(32.0, |result| result.codec.encoded_len(4096) as f64 / 512.0);
+        let codecs = bits.min(1.5).powf(-1.0 / 3.0) * (1.0 + 0.15 / (result_bits * result_bits));
+        let excess = 90.0 * (1.0 - 1.0 / peers).powi(3) * codecs * (1.0 + 0.85 * delay) / rounds.powf(0.8)
+            * f64::from(plan.steps).powf(0.1);
+
+        let alone = (0..40).map(|doublings| f64::from(manifest.model.context()) * 2_f64.powi(doublings));
+        let alone =
+            alone.map(|batch| inner_cost(tokens / batch, batch, overhead)).fold(f64::INFINITY, f64::min);
+        let cost = inner_cost(tokens / (peers * batch), batch, overhead) + excess * (1.0 + overhead / batch);
+        Worth {
+            machines: peers * plan.pace.utilization * alone / cost,
+            rounds,
+            is_extrapolated: plan.parameters > MEASURED.0 || plan.drawn > MEASURED.1 || rounds < MEASURED.2,
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! A manifest's inner optimizer and learning rate schedule, as an engine takes them.
+
+use driftless_compute::{AdamW, Muon, Optimizer, Schedule, Sgd};
+use driftless_protocol::agreed::manifest::{self, Manifest, Training};
+
+/// The inner optimizer of a method that takes optimizer steps.
+#[doc(hidden)]
+#[must_use]
+pub fn optimizer_of(manifest: &Manifest) -> Optimizer {
+    let Training { optimizer, learning_rate, weight_decay, clip, .. } = manifest.training;
+    match optimizer {
+        // FedProx's term comes after the step.
+        manifest::Optimizer::AdamW | manifest::Optimizer::FedProx { .. } => {
+            Optimizer::AdamW(adamw_of(manifest))
+        }
+        manifest::Optimizer::Muon { learning_rate: peak } => {
+            Optimizer::Muon { muon: Muon::new(peak / learning_rate), adamw: adamw_of(manifest) }
+        }
+        manifest::Optimizer::Sgd => Optimizer::Sgd(Sgd { weight_decay, clip }),
+    }
+}
+
+/// AdamW's hyperparameters.
+#[doc(hidden)]
+#[must_use]
+pub fn adamw_of(manifest: &Manifest) -> AdamW {
+    let (Training { weight_decay, clip, .. }, usual) = (&manifest.training, AdamW::default());
+    let beta1 = manifest.extensions().beta1.unwrap_or(usual.beta1);
+    AdamW { weight_decay: *weight_decay, clip: *clip, beta1, ..usual }
+}
+
+/// The learning rate over a session's token budget.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct LearningRates {
+    cosine: Schedule,
+    cooldown: Option<f32>,
+}
+
+impl LearningRates {
+    /// Those of a session.
+    #[must_use]
+    pub fn of(manifest: &Manifest) -> LearningRates {
+        let Training { learning_rate, warmup, final_share, .. } = manifest.training;
+        let cosine = Schedule { peak: learning_rate, warm_up: warmup, floor: final_share };
+        LearningRates { cosine, cooldown: manifest.extensions().cooldown }
+    }
+
+    /// The learning rate at this share of the budget.
+    #[must_use]
+    pub fn learning_rate(&self, progress: f64) -> f32 {
+        let Schedule { peak, warm_up, floor } = self.cosine;
+        match self.cooldown {
+            Some(cooldown) if progress >= f64::from(warm_up) => {
+                let left = (1.0 - progress as f32) / (cooldown * (1.0 - warm_up)).max(f32::MIN_POSITIVE);
+                peak * (floor + (1.0 - floor) * left.clamp(0.0, 1.0))
+            }
+            _ => self.cosine.learning_rate(progress),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn with_a_cooldown_the_rate_stays_at_its_peak_and_then_falls_in_a_line() {
+        let cosine = Schedule { peak: 2.0, warm_up: 0.5, floor: 0.25 };
+        let rates = LearningRates { cosine, cooldown: Some(0.5) };
+        let found = [0.25, 0.5, 0.75, 0.875, 1.0, 3.0].map(|progress| rates.learning_rate(progress));
+        assert_eq!(found, [1.0, 2.0, 2.0, 1.25, 0.5, 0.5]);
+    }
+}

@@ -1,0 +1,121 @@
+//! `driftless-sim table worth`: how many machines a crowd is worth.
+//!
+//! That is the time that one tuned machine needs to reach the crowd's final validation loss, divided by the crowd's time.
+
+mod figure;
+mod single;
+mod task;
+
+use std::path::{Path, PathBuf};
+
+use driftless_output::{Inputs, OutputFile};
+use serde_json::json;
+
+use super::bounds::Bounds;
+use super::cells::{Choice, each, mean, run_all};
+use crate::commands::CommandError;
+use crate::table::Progress;
+use single::Curve;
+use task::{Crowd, Task};
+
+/// The machines that so many peers must be worth.
+const GOALS: [(usize, f64); 3] = [(4, 3.2), (16, 10.0), (64, 20.0)];
+/// How far the planner's estimate may be from a measurement.
+const ESTIMATE: f64 = 0.25;
+
+/// The options of `table worth`.
+#[derive(Debug, clap::Args)]
+#[non_exhaustive]
+pub struct Arguments {
+    /// A text with at least 24 bytes for each of the model's parameters, so that nothing is seen twice
+    #[arg(long, value_name = "FILE")]
+    data: PathBuf,
+    /// The model, which trains on 20 tokens per parameter
+    #[arg(long, default_value = "gpt:2-3-48-32")]
+    model: String,
+    /// The sizes of the crowd; four of its peers vote
+    #[arg(long, value_delimiter = ',', default_value = "4,16,64", value_parser = clap::value_parser!(u16).range(4..=256))]
+    peers: Vec<u16>,
+    /// Random seeds; every crowd is run once with each
+    #[arg(long, value_delimiter = ',', default_value = "1,2,3")]
+    seeds: Vec<u64>,
+    /// Let speeds differ by a factor of four, every peer fail once in 50 rounds, and half of the peers join after a quarter of the time
+    #[arg(long)]
+    rough: bool,
+    /// Set a field of the crowd's scenario, such as period=50; may be repeated
+    #[arg(long, value_name = "FIELD=VALUE")]
+    set: Vec<String>,
+    /// With --check, require only this share of each goal
+    #[arg(long, value_name = "SHARE", default_value_t = 1.0)]
+    goal: f64,
+    /// Keep the single machine's runs in this file, and reuse those that it has
+    #[arg(long, value_name = "FILE")]
+    results: Option<PathBuf>,
+    /// Draw the worth against the number of peers into this SVG file
+    #[arg(long, value_name = "FILE")]
+    figure: Option<PathBuf>,
+    /// Number of runs in parallel
+    #[arg(long, default_value_t = 2)]
+    threads: usize,
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+fn failed(path: &Path, error: &dyn std::error::Error) -> CommandError {
+    CommandError::Failed(format!("{}: {error}", path.display()))
+}
+
+/// Measures the crowds and prints their worth. With `check`, a missed goal is an error.
+///
+/// # Errors
+/// The text is too short, a setting is invalid, or a run failed.
+pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
+    let Arguments { json, threads, seeds, .. } = arguments;
+    let choice = Choice { json: *json, seeds: seeds.clone(), rows: Vec::new(), threads: *threads };
+    let task = Task::new(&arguments.model, &arguments.data)?;
+    let inputs = Inputs::new([&arguments.data]).and(&arguments.results);
+    let output = |path| OutputFile::new(path, &inputs).map_err(|error| failed(path, &error));
+    let output = arguments.figure.as_deref().map(output).transpose()?;
+    let mut curve = Curve::new(&task, &choice, arguments.results.as_deref())?;
+    let progress = Progress::new(task.tokens * (arguments.peers.len() * seeds.len()) as u64);
+    let crowds = run_all(&arguments.peers, &choice, &progress, |peers, seed| {
+        let crowd = task.crowd(peers.into(), arguments.rough, &arguments.set, seed, &progress);
+        crowd.map_err(|error| format!("{peers} peers: {error}"))
+    })?;
+    let (mut bounds, mut points) = (Bounds::default(), Vec::new());
+    for (peers, runs) in crowds {
+        let of = |value: fn(&Crowd) -> f64| mean(runs.iter().map(value));
+        let (loss, losses) = (of(|run| run.loss), runs.iter().map(|run| run.loss).collect::<Vec<_>>());
+        let worth = curve.tokens_to(loss)? / of(|run| run.tokens_of_one);
+        let (Crowd { estimate, settings, .. }, present, rounds) =
+            (&runs[0], of(|run| run.present), of(|run| run.rounds));
+        match json {
+            true => println!(
+                "{}",
+                json!({"table": "worth", "peers": peers, "worth": worth, "present": present, "losses": losses,
+                    "rounds": rounds, "counted_share": of(|run| run.counted_share), "estimate": estimate, "settings": settings})
+            ),
+            false => println!(
+                "{peers} peers are worth {worth:.1} machines (estimate: {}): loss {}, {rounds:.0} rounds, {:.0}% of {present:.1} \
+                 machines counted; {settings}",
+                estimate.map_or("none".into(), |machines| format!("{machines:.1}")),
+                each(&losses),
+                100.0 * of(|run| run.counted_share),
+            ),
+        }
+        for (_, goal) in GOALS.iter().filter(|(size, _)| *size == usize::from(peers)) {
+            let goal = goal * arguments.goal * present / f64::from(peers);
+            bounds.require(worth >= goal, format_args!("{peers} peers are worth {worth:.1}, not {goal:.1}"));
+        }
+        if let Some(estimate) = estimate.filter(|_| !arguments.rough) {
+            bounds.near(&format!("the estimate for {peers} peers"), estimate, worth, ESTIMATE * worth);
+        }
+        points.push((f64::from(peers), worth));
+    }
+    if let Some((path, file)) = arguments.figure.as_deref().zip(output) {
+        let svg = figure::svg(&points).map_err(|error| failed(path, &*error))?;
+        file.write(svg.as_bytes()).map_err(|error| failed(path, &error))?;
+    }
+    if check { bounds.check() } else { Ok(()) }
+}

@@ -1,0 +1,184 @@
+//! The loss that one tuned machine reaches with a number of tokens.
+//!
+//! It is measured at the crowd's tokens, and at halves of them. Each point is a run of its own, whose schedule ends there. Its batch
+//! size, both learning rates and the cooldown are tuned by coordinate descent with the first seed.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use driftless_presets::crowd::set_training;
+use driftless_protocol::agreed::manifest::Optimizer;
+
+use super::super::cells::{Choice, mean, run_all};
+use super::super::results::{Results, Run};
+use super::task::Task;
+use crate::commands::CommandError;
+use crate::setup::Setup;
+use crate::table::{Progress, runs};
+
+/// The fewest tokens are the crowd's, halved this often.
+const HALVINGS: u32 = 8;
+/// The search starts from the batch size that gives about this many steps.
+const STEPS: f64 = 2000.0;
+/// The factor between two learning rates that are tried.
+const RATE_FACTOR: f32 = 1.6;
+
+/// Steps away from the formulas: of the batch size, Muon's learning rate, AdamW's, and the cooldown.
+type Offsets = [i32; 4];
+
+pub(super) struct Curve<'a> {
+    task: &'a Task,
+    choice: &'a Choice,
+    results: Option<Results>,
+    /// The mean loss over the seeds, by the number of halvings.
+    losses: BTreeMap<u32, f64>,
+    /// The best settings of the last point, from which the next search starts.
+    best: Offsets,
+}
+
+impl<'a> Curve<'a> {
+    pub(super) fn new(
+        task: &'a Task,
+        choice: &'a Choice,
+        results: Option<&Path>,
+    ) -> Result<Curve<'a>, CommandError> {
+        let open = |path| Results::open(path).map_err(|error| super::failed(path, &error));
+        Ok(Curve {
+            task,
+            choice,
+            results: results.map(open).transpose()?,
+            losses: BTreeMap::new(),
+            best: [0, 0, 0, 1],
+        })
+    }
+
+    /// The tokens that the machine needs for this loss. Beyond the crowd's own tokens it is not extrapolated.
+    pub(super) fn tokens_to(&mut self, loss: f64) -> Result<f64, CommandError> {
+        // The shortest runs cost least, so the searches begin there.
+        let mut halvings = 3;
+        while halvings < HALVINGS && self.loss(halvings)? < loss {
+            halvings += 1;
+        }
+        while halvings > 1 && self.loss(halvings - 1)? > loss {
+            halvings -= 1;
+        }
+        let points = [halvings + 1, halvings, halvings - 1];
+        let points = [self.point(points[0])?, self.point(points[1])?, self.point(points[2])?];
+        let halvings = through(points, loss.clamp(points[2].0, points[0].0));
+        Ok(self.task.tokens as f64 / halvings.exp2())
+    }
+
+    fn point(&mut self, halvings: u32) -> Result<(f64, f64), CommandError> {
+        Ok((self.loss(halvings)?, halvings.into()))
+    }
+
+    fn loss(&mut self, halvings: u32) -> Result<f64, CommandError> {
+        if let Some(loss) = self.losses.get(&halvings) {
+            return Ok(*loss);
+        }
+        let (tokens, first) = (self.task.tokens >> halvings, &self.choice.seeds[..1]);
+        let mut tried = BTreeMap::from([(self.best, self.measure(tokens, self.best, first)?)]);
+        for (dimension, step) in (0..4).flat_map(|dimension| [(dimension, -1), (dimension, 1)]) {
+            loop {
+                let mut next = self.best;
+                next[dimension] += step;
+                if tried.contains_key(&next) || !(0..=2).contains(&next[3]) {
+                    break;
+                }
+                tried.insert(next, self.measure(tokens, next, first)?);
+                if tried[&next] >= tried[&self.best] {
+                    break;
+                }
+                self.best = next;
+            }
+        }
+        let others = &self.choice.seeds[1..];
+        let rest = if others.is_empty() {
+            0.0
+        } else {
+            self.measure(tokens, self.best, others)? * others.len() as f64
+        };
+        let loss = (tried[&self.best] + rest) / self.choice.seeds.len() as f64;
+        eprintln!(
+            "one machine reaches {loss:.4} with {tokens} tokens, as the best of {} settings",
+            tried.len()
+        );
+        self.losses.insert(halvings, loss);
+        Ok(loss)
+    }
+
+    fn setup(
+        &self,
+        tokens: u64,
+        [batch, muon, adamw, cooldown]: Offsets,
+        seed: u64,
+    ) -> Result<Setup, String> {
+        let mut setup = self.task.alone(tokens, seed)?;
+        let manifest = &mut setup.manifest;
+        let samples = tokens as f64 / f64::from(manifest.model.context());
+        let batch = ((samples / STEPS).log2().round() + f64::from(batch)).exp2().max(1.0);
+        manifest.training.batch = batch as u32;
+        set_training(manifest, samples / batch);
+        manifest.training.learning_rate *= RATE_FACTOR.powi(adamw);
+        if let Optimizer::Muon { learning_rate } = &mut manifest.training.optimizer {
+            *learning_rate *= RATE_FACTOR.powi(muon);
+        }
+        let mut extensions = manifest.extensions();
+        // One machine has no delay, so it keeps AdamW's usual momentum.
+        (extensions.beta1, extensions.cooldown) = (None, Some([0.4, 0.7, 1.0][cooldown as usize]));
+        manifest.set_extensions(extensions);
+        Ok(setup)
+    }
+
+    /// The mean loss with these settings.
+    fn measure(&self, tokens: u64, offsets: Offsets, seeds: &[u64]) -> Result<f64, CommandError> {
+        let choice = Choice { seeds: seeds.to_vec(), rows: Vec::new(), ..*self.choice };
+        let progress = Progress::new(tokens * seeds.len() as u64);
+        let found = run_all(&[()], &choice, &progress, |(), seed| {
+            let setup = self.setup(tokens, offsets, seed)?;
+            let (manifest, model) = (&setup.manifest, format!("{:?}", setup.manifest.model));
+            // What a lone engine does not read must not invalidate its results.
+            let settings = (
+                &model,
+                &manifest.data,
+                &manifest.training,
+                manifest.extensions(),
+                manifest.init_scale,
+                seed,
+            );
+            let session = driftless_protocol::Hash::of(format!("{settings:?}").as_bytes());
+            if let Some(outcome) = self.results.as_ref().and_then(|results| results.find(session)) {
+                return Ok(outcome.loss);
+            }
+            let outcome = runs::one_engine(&setup, tokens, &progress)?;
+            let run = Run { row: format!("{offsets:?}"), model, seed, outcome, session };
+            self.results
+                .iter()
+                .try_for_each(|results| results.add(&run))
+                .map_err(|error| error.to_string())?;
+            Ok(outcome.loss)
+        })?;
+        Ok(mean(found[0].1.iter().copied()))
+    }
+}
+
+/// The value at `x` of the parabola through three points. A line through two would flatter the crowd, since the curve is convex.
+fn through(points: [(f64, f64); 3], x: f64) -> f64 {
+    let term = |(at, (own, y)): (usize, (f64, f64))| {
+        [1, 2]
+            .map(|next| points[(at + next) % 3].0)
+            .iter()
+            .fold(y, |term, other| term * (x - other) / (own - other))
+    };
+    points.into_iter().enumerate().map(term).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_parabola_is_found_from_three_of_its_points() {
+        assert!((through([(3.0, 9.0), (1.0, 1.0), (0.0, 0.0)], 2.0) - 4.0).abs() < 1e-12);
+    }
+}

@@ -1,0 +1,188 @@
+//! The model and the text, and the crowd that trains on them.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::path::Path;
+
+use driftless_protocol::basics::time::Time;
+use driftless_protocol::model::Model;
+use tempfile::NamedTempFile;
+
+use crate::commands::CommandError;
+use crate::random::Random;
+use crate::scenario::Scenario;
+use crate::setup::Setup;
+use crate::table::Progress;
+use crate::world::Validator;
+
+const TOKENS_PER_PARAMETER: u64 = 20;
+/// The bits up and down for each token that a peer trains: 20 and 100 Mbit/s at 4,096 tokens a second.
+const BITS_PER_TOKEN: [f64; 2] = [4_900.0, 24_400.0];
+/// A peer's tokens per second, per parameter. A round then takes tens of seconds, against which latency is as negligible as it
+/// is for a large model.
+const SPEED: f64 = 4e-5;
+/// The text is sampled in blocks of this many bytes.
+const BLOCK: u64 = 4096;
+const VOTERS: usize = 4;
+/// In a rough run, a peer fails once in this many rounds, and is back after two.
+const ROUNDS_TO_FAILURE: f64 = 50.0;
+
+pub(super) struct Task {
+    model: String,
+    /// The blocks of the text that are used, in random order, so that the validation set is like the rest.
+    text: NamedTempFile,
+    pub tokens: u64,
+    /// The tokens per second of one machine.
+    speed: f64,
+}
+
+/// The result of one run of a crowd.
+pub(super) struct Crowd {
+    pub loss: f64,
+    /// The tokens that one machine trains in the crowd's time.
+    pub tokens_of_one: f64,
+    /// The machines that were online, on average.
+    pub present: f64,
+    pub counted_share: f64,
+    pub rounds: f64,
+    pub estimate: Option<f64>,
+    pub settings: String,
+}
+
+impl Task {
+    pub(super) fn new(name: &str, data: &Path) -> Result<Task, CommandError> {
+        let model = Model::named(name).map_err(|error| CommandError::Usage(error.to_string()))?;
+        if model.vocabulary() != Some(256) {
+            return Err(CommandError::Usage(
+                "--model must be a language model of bytes, such as gpt:tiny".into(),
+            ));
+        }
+        let tokens = TOKENS_PER_PARAMETER * model.parameters();
+        // A tenth is held out, and a window has one byte more than it predicts.
+        let text = sample(data, tokens * 6 / 5).map_err(|error| super::failed(data, &error))?;
+        Ok(Task { model: name.into(), text, tokens, speed: SPEED * model.parameters() as f64 })
+    }
+
+    fn scenario(&self, tokens: u64, seed: u64, peers: &str, values: &[String]) -> Result<Scenario, String> {
+        let (model, data) = (&self.model, toml::Value::from(self.text.path().to_string_lossy().as_ref()));
+        let text = format!(
+            "name = 'worth'\nmodel = '{model}'\ndata = {data}\nmethod = 'auto'\ntokens = {tokens}\nseed = {seed}\n\
+             limit = '8760h'\n[network]\nlatency = '25ms'\n{peers}"
+        );
+        let set = |text: String, value: &String| {
+            let (field, value) = value.split_once('=').ok_or("--set takes FIELD=VALUE")?;
+            Scenario::vary(&text, field, value).map_err(|error| error.to_string())
+        };
+        Scenario::parse(&values.iter().try_fold(text, set)?).map_err(|error| error.to_string())
+    }
+
+    /// A group of peers with this multiple of the usual speed, and the links that go with the usual one.
+    fn group(&self, count: usize, role: &str, factor: f64, more: &str) -> String {
+        let ([up, down], speed) = (BITS_PER_TOKEN.map(|bits| bits * self.speed / 1e3), factor * self.speed);
+        format!(
+            "[[peers]]\ncount = {count}\nrole = '{role}'\ntokens-per-second = {speed:?}\nup = '{up:.3}kbit'\n\
+             down = '{down:.3}kbit'\nkeep-history = false\n{more}"
+        )
+    }
+
+    /// One machine that trains on this many tokens.
+    pub(super) fn alone(&self, tokens: u64, seed: u64) -> Result<Setup, String> {
+        let scenario = self.scenario(tokens, seed, &self.group(1, "voter", 1.0, ""), &[])?;
+        Ok(scenario.plan().map_err(|error| error.to_string())?.setup)
+    }
+
+    fn even(&self, peers: usize) -> String {
+        self.group(VOTERS, "voter", 1.0, "") + &self.group(peers - VOTERS, "contributor", 1.0, "")
+    }
+
+    /// Speeds from 0.4 to 1.6, failures, and a late half. `rounds` are those of an even crowd.
+    fn rough(&self, peers: usize, rounds: f64) -> String {
+        // The late half makes the run a seventh longer.
+        let seconds = self.tokens as f64 / self.speed / peers as f64 * 8.0 / 7.0;
+        let (late, round) = (peers / 2, seconds / rounds);
+        let failures =
+            format!("fails-every = '{:.0}s'\nrepair = '{:.0}s'\n", ROUNDS_TO_FAILURE * round, 2.0 * round);
+        let early = (peers - late).max(VOTERS);
+        let mut groups = String::new();
+        for (count, role, start) in [
+            (VOTERS, "voter", 0.0),
+            (early - VOTERS, "contributor", 0.0),
+            (peers - early, "contributor", 0.25),
+        ] {
+            let more = format!("{failures}start = '{:.0}s'\n", start * seconds);
+            groups +=
+                &(self.group(count / 2, role, 0.4, &more) + &self.group(count - count / 2, role, 1.6, &more));
+        }
+        groups
+    }
+
+    pub(super) fn crowd(
+        &self,
+        peers: usize,
+        is_rough: bool,
+        values: &[String],
+        seed: u64,
+        progress: &Progress,
+    ) -> Result<Crowd, String> {
+        let plan_of = |groups: String| {
+            self.scenario(self.tokens, seed, &groups, values)?
+                .plan_with_choices()
+                .map_err(|error| error.to_string())
+        };
+        let (mut plan, mut chosen) = plan_of(self.even(peers))?;
+        if is_rough {
+            (plan, chosen) = plan_of(self.rough(peers, chosen.worth.map_or(200.0, |worth| worth.rounds)))?;
+        }
+        let (mut world, mut booked) = (plan.world().map_err(|error| error.to_string())?, 0);
+        let ended = world.run_until(Time(8760 * 3_600_000_000), |world| {
+            let counted = world.certified().control.counted_tokens;
+            progress.add(counted - std::mem::replace(&mut booked, counted));
+            counted >= self.tokens
+        });
+        if !ended.map_err(|violation| violation.to_string())? {
+            return Err("the session did not finish".into());
+        }
+        let validation = Validator::new(None).validate(&world).map_err(|error| error.to_string())?;
+        let manifest = &world.charter().manifest;
+        let (method, batch) = (&manifest.method, manifest.training.batch);
+        let steps =
+            world.peers().iter().map(|peer| peer.setup.possible_steps(world.now().since(peer.setup.start)));
+        let possible = steps.sum::<f64>() * f64::from(batch) * f64::from(manifest.model.context());
+        let tokens_of_one = validation.seconds * self.speed;
+        Ok(Crowd {
+            loss: validation.loss.ok_or("training diverged")?,
+            tokens_of_one,
+            present: possible / tokens_of_one,
+            counted_share: booked as f64 / possible,
+            rounds: f64::from(world.certified().control.closed[0]),
+            estimate: chosen.worth.map(|worth| worth.machines),
+            settings: format!(
+                "batch {batch}, period {}, {} fragments, {}, {}",
+                method.period(),
+                method.fragments(),
+                method.encoding(),
+                manifest.combine
+            ),
+        })
+    }
+}
+
+/// Copies random blocks of a file, about this many bytes in all.
+fn sample(path: &Path, bytes: u64) -> io::Result<NamedTempFile> {
+    let mut file = File::open(path)?;
+    let (blocks, wanted) = (file.metadata()?.len() / BLOCK, bytes.div_ceil(BLOCK));
+    if blocks < wanted {
+        return Err(io::Error::other(format!(
+            "this model needs a text of at least {} bytes",
+            wanted * BLOCK
+        )));
+    }
+    let (mut sample, mut block) = (tempfile::Builder::new().suffix(".txt").tempfile()?, [0; BLOCK as usize]);
+    for place in Random::new(0, "blocks of the text").order(wanted as usize) {
+        file.seek(SeekFrom::Start(place as u64 * blocks / wanted * BLOCK))?;
+        file.read_exact(&mut block)?;
+        // A block may begin inside a character.
+        sample.write_all(String::from_utf8_lossy(&block).replace('\u{fffd}', " ").as_bytes())?;
+    }
+    Ok(sample)
+}
