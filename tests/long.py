@@ -1,8 +1,11 @@
 """Runs the checks that take too long for ./test, with a release build. Each part compares its results with bounds."""
 
 import argparse
+import gzip
+import itertools
 import json
 import os
+import random
 import shlex
 import shutil
 import subprocess
@@ -20,6 +23,7 @@ TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 RESULTS = TARGET / "long"
 PYTHON = TARGET / "python/bin"
 HEART_DISEASE = "DRIFTLESS_HEART_DISEASE"
+DICTIONARY = "/usr/share/dictd/gcide.dict.dz"
 
 # The expected values below are those of docs/benchmarks.md. A loss may exceed them by this many nats.
 LOSS_TOLERANCE = 0.03
@@ -80,6 +84,42 @@ def four_liars() -> Failures:
         events = map(json.loads, Path(f"sweep/{number:04}/events.jsonl").read_text().splitlines())
         bans = [event for event in events if event["peer"] == 0 and " was banned " in event.get("text", "")]
         yield from within(f"banned liars with {one['values']}", len(bans), 4, 4)
+
+
+def honest_members() -> Failures:
+    """The simulator itself fails a run in which an honest peer is banned."""
+    draw = random.Random(0)
+    # Heavy-tailed columns, and a class that has one row in fifty.
+    rows = ([draw.lognormvariate(0, 1.5) for _ in range(8)] for _ in range(1500))
+    lines = (f"{','.join(f'{value:.3f}' for value in row)},{int(row[0] > 22)}\n" for row in rows)
+    Path("skewed.csv").write_text("a,b,c,d,e,f,g,h,label\n" + "".join(lines))
+    Path("short.txt").write_bytes((ROOT / "compute/data/tinyshakespeare.txt").read_bytes()[:4000])
+    tasks = {
+        "digits": [],
+        "skewed": ["model=mlp:8-16-2", f"data={Path('skewed.csv').resolve()}"],
+        "gpt": ["model=gpt:1-1-16-8", "method=tern-loco", "batch=4", f"data={Path('short.txt').resolve()}"],
+    }
+    for (task, values), (voters, seeds) in itertools.product(tasks.items(), {1: 36, 4: 27, 16: 4}.items()):
+        varied = (*values, f"peers.0.count={voters}", f"seed={','.join(map(str, range(1, seeds + 1)))}")
+        counted: list[int] = []
+        for number, _ in enumerate(sweep("studies/honest-members.toml", *varied)):
+            events = map(json.loads, Path(f"sweep/{number:04}/events.jsonl").read_text().splitlines())
+            slots = [slot for event in events if event["peer"] == 0 for slot in event.get("closed", [])]
+            # The contributors join during the first slots.
+            counted.extend(slot["counted"] for slot in slots if slot["ordinal"] > 2)
+        shutil.rmtree("sweep")
+        left_out = 1 - sum(counted) / len(counted) / (voters + 3)
+        yield from within(f"{task}, {seeds} sessions with {voters} voters, share left out", left_out, 0, 0.01)
+
+
+def worth() -> Failures:
+    """The bounds are a tenth below the published figures, which miss the goals of `--check`."""
+    Path("text.txt").write_bytes(gzip.decompress(Path(DICTIONARY).read_bytes()))
+    published = {4: 3.1, 16: 9.2, 64: 12.2}
+    for one in results("driftless-sim table worth --data text.txt"):
+        peers, measured = one["peers"], one["worth"]
+        yield from within(f"worth of {peers} peers", measured, 0.9 * published[peers], peers)
+        yield from within("its estimate", one["estimate"], 0.75 * measured, 1.25 * measured)
 
 
 def billion(peers: int, least: float, *values: str) -> Failures:
@@ -192,6 +232,8 @@ PARTS = {
     "hospitals": Part("accuracy on the heart disease data", hospitals, HEART_DISEASE),
     "encoded-mean": Part("loss with the exact and the encoded mean", encoded_mean),
     "four-liars": Part("every liar is banned, and no honest peer", four_liars),
+    "honest-members": Part("201 sessions long after convergence, without a ban", honest_members),
+    "worth": Part("the machines that 4, 16 and 64 peers are worth", worth, DICTIONARY),
     "time-to-loss": Part("16 and 4 peers on capped links", time_to_loss),
     # The published shares are rounded, and vary by a point between seeds, and more with failures.
     "billion-8": Part("counted share of 8 peers", lambda: billion(8, 0.965)),
@@ -222,6 +264,7 @@ REMEDIES = {
     "node": "install Node.js 20 or later",
     "chromium": "for example: apt-get install chromium",
     "promtool": "for example: apt-get install prometheus",
+    DICTIONARY: "for example: apt-get install dict-gcide",
     HEART_DISEASE: "set this variable to a folder with processed.*.data from https://doi.org/10.24432/C52P4X",
 }
 
@@ -232,7 +275,7 @@ def is_met(need: str) -> bool:
         return subprocess.run("unshare --net true", shell=True, capture_output=True).returncode == 0
     if need == HEART_DISEASE:
         return need in os.environ and (ROOT / os.environ[need] / "processed.cleveland.data").is_file()
-    return shutil.which(need) is not None
+    return Path(need).is_file() if need == DICTIONARY else shutil.which(need) is not None
 
 
 def run_part(name: str) -> list[str]:

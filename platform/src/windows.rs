@@ -176,3 +176,25 @@ pub fn blocking_copy(_: &LocalStream) -> io::Result<BlockingStream> {
 pub fn has_hung_up(stream: &BlockingStream) -> bool {
     stream.peer_addr().is_err()
 }
+
+/// Keeps the machine from going to sleep when idle, until it is dropped. The user can still suspend it.
+#[derive(Debug)]
+pub struct Awake(#[expect(dead_code, reason = "dropping it ends the thread")] std::sync::mpsc::Sender<()>);
+
+impl Awake {
+    /// The request belongs to a thread, and ends with it.
+    pub fn keep() -> Awake {
+        /// `ES_CONTINUOUS` and `ES_SYSTEM_REQUIRED`.
+        const SYSTEM_REQUIRED: u32 = 0x8000_0001;
+        #[link(name = "kernel32")]
+        unsafe extern "system" {
+            safe fn SetThreadExecutionState(flags: u32) -> u32;
+        }
+        let (sender, dropped) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            SetThreadExecutionState(SYSTEM_REQUIRED);
+            dropped.recv()
+        });
+        Awake(sender)
+    }
+}

@@ -15,7 +15,7 @@ from driftless._group import Group
 from driftless._node import Node
 from driftless._opening import Opened
 from driftless._parameters import Parameters, read, write
-from driftless._warm_up import WarmUp
+from driftless._rates import RateScale
 
 
 class Member:
@@ -35,6 +35,7 @@ class Member:
         self.has_ended = self.is_complete = description is None
         self.has_begun = self.resumed = False
         self._fresh: Sequence[torch.optim.Optimizer] = ()
+        self._scales: list[RateScale] = []
         self._last_loss = 0.0
 
     def adopt(self, parameters: Parameters, optimizers: Sequence[torch.optim.Optimizer]) -> None:
@@ -76,10 +77,11 @@ class Member:
         return None
 
     def _accept(self, order: dict[str, Any]) -> dict[str, Any]:
-        if order["progress"][0] > 0 and not self.resumed:
-            for optimizer in self._fresh:
-                WarmUp(optimizer)
+        warms_up = order["progress"][0] > 0 and not self.resumed
+        self._scales += [RateScale(optimizer, warms_up) for optimizer in self._fresh]
         self._fresh = ()
+        for scale in self._scales:
+            scale.factor = order.get("rate_factor", 1.0)
         if "tokens" in order:
             order["tokens"] = self._payload(order["tokens"], torch.int32)
         if self.group.rank == 0:
@@ -120,6 +122,8 @@ class Member:
 
     def close(self, error: BaseException | None = None) -> None:
         """Ends the session on this peer. After a crash, a node that others depend on keeps running."""
+        for scale in self._scales:
+            scale.remove()
         # After an error, other ranks may not take part in collective operations.
         can_save = error is None or (not isinstance(error, Exception) and self.group.size == 1)
         try:

@@ -35,6 +35,7 @@ pub fn adamw_of(manifest: &Manifest) -> AdamW {
 pub struct LearningRates {
     cosine: Schedule,
     cooldown: Option<f32>,
+    factor: f32,
 }
 
 impl LearningRates {
@@ -43,20 +44,26 @@ impl LearningRates {
     pub fn of(manifest: &Manifest) -> LearningRates {
         let Training { learning_rate, warmup, final_share, .. } = manifest.training;
         let cosine = Schedule { peak: learning_rate, warm_up: warmup, floor: final_share };
-        LearningRates { cosine, cooldown: manifest.extensions().cooldown }
+        LearningRates { cosine, cooldown: manifest.extensions().cooldown, factor: 1.0 }
+    }
+
+    /// From now on, the rates are the manifest's times `factor`.
+    pub fn scale(&mut self, factor: f32) {
+        self.factor = factor;
     }
 
     /// The learning rate at this share of the budget.
     #[must_use]
     pub fn learning_rate(&self, progress: f64) -> f32 {
         let Schedule { peak, warm_up, floor } = self.cosine;
-        match self.cooldown {
+        let rate = match self.cooldown {
             Some(cooldown) if progress >= f64::from(warm_up) => {
                 let left = (1.0 - progress as f32) / (cooldown * (1.0 - warm_up)).max(f32::MIN_POSITIVE);
                 peak * (floor + (1.0 - floor) * left.clamp(0.0, 1.0))
             }
             _ => self.cosine.learning_rate(progress),
-        }
+        };
+        self.factor * rate
     }
 }
 
@@ -67,7 +74,7 @@ mod tests {
     #[test]
     fn with_a_cooldown_the_rate_stays_at_its_peak_and_then_falls_in_a_line() {
         let cosine = Schedule { peak: 2.0, warm_up: 0.5, floor: 0.25 };
-        let rates = LearningRates { cosine, cooldown: Some(0.5) };
+        let rates = LearningRates { cosine, cooldown: Some(0.5), factor: 1.0 };
         let found = [0.25, 0.5, 0.75, 0.875, 1.0, 3.0].map(|progress| rates.learning_rate(progress));
         assert_eq!(found, [1.0, 2.0, 2.0, 1.25, 0.5, 0.5]);
     }

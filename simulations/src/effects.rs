@@ -197,7 +197,7 @@ impl World {
     fn written(&mut self, peer: usize, record: &Record) -> Result<(), Violation> {
         let Peer { session: Some(session), setup, disk, .. } = &self.peers[peer] else { return Ok(()) };
         let control = &session.state().control;
-        let last = self.charter.manifest.stop_at.is_some_and(|stop_at| control.counted_tokens >= stop_at);
+        let last = self.charter.is_complete(control);
         let (write, bytes) = match record {
             Record::Snapshot(snapshot) if disk.blocks().contains_key(&snapshot.height()) => {
                 (Write::Snapshot, snapshot.pages().map(|page| page.bytes().len() as u64).sum())

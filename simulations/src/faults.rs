@@ -1,6 +1,8 @@
 //! Fault injection: the kinds of faults, their seeded schedules, and their effects.
 
+use driftless_protocol::agreed::block::Change;
 use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::session::event::Input;
 
 use crate::flows::Access;
 use crate::happening::Scheduled;
@@ -80,6 +82,9 @@ pub enum Fault {
     },
     /// Sets the number of incoming connections that a voter accepts, in place of the node's limit.
     ConnectionLimit(usize),
+    /// The session's owner asks for a change, if it is up.
+    #[doc(hidden)]
+    Change(Change),
 }
 
 impl Fault {
@@ -173,6 +178,10 @@ impl World {
             Fault::Loss(per_mille) => self.network.set_loss(per_mille),
             Fault::Bandwidth { peer, access } => self.set_bandwidth(peer, access),
             Fault::ConnectionLimit(limit) => self.topology.set_limit(limit),
+            Fault::Change(change) => {
+                let owner = self.charter.owner(&self.certified().control).and_then(|key| self.index(&key));
+                owner.into_iter().for_each(|owner| self.feed(self.now, owner, Input::Change(change)));
+            }
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ impl World {
     /// Checks an overdue height. If the voters could not have decided it, the wait starts again.
     pub(crate) fn look_at_progress(&mut self) -> Result<(), Violation> {
         let control = &self.certified().control;
-        let complete = self.charter.manifest.stop_at.is_some_and(|stop_at| control.counted_tokens >= stop_at);
+        let complete = self.charter.is_complete(control);
         let seats: Vec<PeerKey> = control.seats.clone();
         let there = seats.iter().filter(|key| control.seat_of(key).is_some());
         let able: Vec<usize> =

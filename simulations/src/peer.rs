@@ -251,13 +251,14 @@ impl Peer {
                 steps.fold(Span::ZERO, |sum, step| sum + step)
             }
             Work::Measure { .. } | Work::SpotCheck { .. } => random.around(step, self.setup.jitter),
-            Work::Evaluate { .. } => step.times(20),
+            Work::Evaluate { .. } | Work::Validate { .. } => step.times(20),
             Work::Save | Work::Restore(_) => Span::millis(5),
             Work::Encode { .. }
             | Work::Merge { .. }
             | Work::Rebase { .. }
             | Work::Begin { .. }
             | Work::Follow { .. }
+            | Work::ScaleRates(_)
             | Work::PutBack { .. }
             | Work::Reset { .. } => Span::millis(1),
         }

@@ -97,6 +97,22 @@ test("the keyboard pauses, sets limits and lets the model write", () =>
     await page.locator("output", { hasText: /^ROMEO:[^]{20}/ }).waitFor();
   }));
 
+test("the validation curve is drawn, and the page says that there is only one voter", () =>
+  withPage({}, async (page) => {
+    await page.getByText(/only voter/).waitFor();
+    await page.waitForFunction(() => {
+      const marker = [...document.querySelectorAll(".loss .u-series")].find((row) => /validation/.test(row.textContent));
+      const color = getComputedStyle(marker.querySelector(".u-marker")).borderColor.match(/\d+/g).map(Number);
+      const canvas = document.querySelector(".loss canvas");
+      const { data } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
+      const isOfCurve = (x) =>
+        Array.from({ length: canvas.height }, (_, y) => 4 * (y * canvas.width + x)).some(
+          (at) => data[at + 3] > 0 && color.every((part, index) => Math.abs(data[at + index] - part) < 4),
+        );
+      return Array.from({ length: canvas.width }, (_, x) => x).filter(isOfCurve).length > canvas.width / 4;
+    });
+  }));
+
 test("promtool accepts the metrics", async () => {
   const input = await (await fetch(addresses.metrics)).text();
   assert.match(input, /driftless_session_members\{.*\} 2/);

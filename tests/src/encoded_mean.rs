@@ -40,7 +40,7 @@ fn a_method_that_cannot_be_used_hides_no_other() {
     assert!(outcome.stderr.contains("ef21 cannot be used"), "{outcome:?}");
     let said = outcome.done();
     assert!(
-        said.contains("chooses tern-loco-thin") && said.contains("aggregation encoded-mean-stat2"),
+        said.contains("chooses tern-loco with") && said.contains("aggregation encoded-mean-ternary"),
         "{said}"
     );
 }

@@ -32,7 +32,7 @@
 //! | `restricted_networks` | sites with only TCP, a proxy or another IP version; a creator with Docker bridges |
 //! | `silos` | FedCompass: silos of any speed, a coordinator that is killed |
 //! | `two_machines` | an invitation lets another machine in, whatever is between them; who moved or was away comes back |
-//! | `volunteers` | consent, limits, several sessions, credit, the dashboard, the service and `doctor` |
+//! | `volunteers` | consent, limits, several sessions, credit, the dashboard, the service, `doctor`, and an organizer's changes |
 //! | `waiting` | whoever does not train is told why: a member's invitation, a slow line, a download |
 //! | `unread_output` | output that nobody reads stops neither the session nor SIGTERM |
 //! | `verify` | a run is checked from its folders; one wrong byte anywhere is found |

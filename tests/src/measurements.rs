@@ -56,6 +56,14 @@ fn seven_peers_with_an_encoded_mean_survive_a_killed_voter_and_replay() {
 }
 
 #[test]
+fn a_download_continues_after_an_outage() {
+    let Some(_) = Internet::permitted().filter(|_| std::fs::File::open("/dev/net/tun").is_ok()) else {
+        return;
+    };
+    assert!(launch("measure links outage").done().contains("it continued"));
+}
+
+#[test]
 fn the_earlier_programs_keep_their_flags_and_exit_codes() {
     for (words, code) in [
         ("bytes --peers 8 --program /nowhere", 1),

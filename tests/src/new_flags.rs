@@ -118,6 +118,7 @@ const SAMPLES: &[&str] = &[
     "--pacing decoupled",
     "--tokens 77777",
     "--stop-at 88888",
+    "--forever",
     "--learning-rate 0.0123",
     "--batch 3",
     "--method ef21 | --gamma 0.125",

@@ -15,11 +15,14 @@ use driftless_protocol::basics::quantity::size;
 use crate::bandwidth::Rate;
 use crate::creation::source::pretrained::Pretrained;
 use crate::creation::source::texts::TextOptions;
+use crate::daemon::saved;
 use crate::daemon::settings::{ConfigError, ProxySetting, Settings, SettingsWithProxy, threads};
 use crate::engine::device::{Device, Share};
 use crate::engine::table::TableSettings;
 use crate::engine::thread::slow_down;
+use crate::error::CommandError;
 use crate::privacy::{Budget, Terms, Unit};
+use crate::store::SessionFolder;
 
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct NodeFlags {
@@ -75,6 +78,9 @@ pub(crate) struct NodeFlags {
     /// and if that is not enough, the session goes offline until midnight [default: aim for 20GB, but stay online].
     #[arg(help_heading = "Compute and storage", long, value_name = "BYTES", value_parser = size)]
     pub writes_per_day: Option<u64>,
+    /// Write the losses and the speed into this folder, as event files for TensorBoard. The session remembers it.
+    #[arg(help_heading = "Compute and storage", long, value_name = "DIR")]
+    pub tensorboard: Option<PathBuf>,
     /// Minimum duration of a step in microseconds, to simulate a slow machine.
     #[arg(long, hide = true, default_value_t = 0)]
     pub least_step: u64,
@@ -114,6 +120,11 @@ impl NodeFlags {
             stand: self.stand.then_some(true),
         };
         SettingsWithProxy { settings, proxy: self.proxy.clone() }
+    }
+
+    /// Stores `--tensorboard` with a session.
+    pub(super) fn keep_tensorboard(&self, session: &SessionFolder) -> Result<(), CommandError> {
+        self.tensorboard.iter().try_for_each(|dir| saved::keep_tensorboard(session, dir))
     }
 
     /// Applies `--least-step` to this process.

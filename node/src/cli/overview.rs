@@ -36,6 +36,7 @@ const TASKS: &[(&str, &[(&str, &str)])] = &[
         "Manage sessions",
         &[
             ("list", "List the sessions in the data folder"),
+            ("change", "Change the end, learning rate or period for all members"),
             ("pause", "Pause training"),
             ("resume", "Resume training after a pause"),
             ("finish", "Finish the current slot, then leave"),

@@ -109,6 +109,8 @@ struct SessionTerms {
     /// Whether each site keeps its own data.
     private: bool,
     closed: bool,
+    /// The first key that may change the running session.
+    owner: Option<PeerKey>,
     committee: &'static str,
     /// The voters that the session began with.
     voters: Vec<PeerKey>,
@@ -129,6 +131,7 @@ impl SessionTerms {
             rules: manifest.rules,
             private: manifest.data.is_private(),
             closed: charter.is_closed(),
+            owner: charter.features.owner,
             committee: match manifest.committee {
                 Committee::Steward { .. } => "steward",
                 Committee::Named { .. } => "named",
@@ -146,7 +149,7 @@ impl SessionTerms {
     fn text(&self) -> String {
         let access = match self.closed {
             true => "closed: only members and invited peers see the model and the updates",
-            false => "open: any peer that can connect sees the model and the updates",
+            false => "public: any peer that can connect sees the model and the updates",
         };
         let voters = self.voters.iter().map(|key| key.short()).collect::<Vec<_>>().join(", ");
         let decided_by = match self.committee {
@@ -161,6 +164,14 @@ impl SessionTerms {
             ("decided by", decided_by),
         ];
         rows.push(("data", data.into()));
+        if self.owner.is_some() {
+            let period = if self.private { "lengthen the period" } else { "change the period" };
+            let what = format!(
+                "the creator can move the end, change the learning rate, {period}, pause, remove members, and hand these \
+                 rights on; your own limits and privacy settings always hold"
+            );
+            rows.push(("later changes", what));
+        }
         if self.private {
             rows.push(("secure aggregation", self.aggregation()));
             rows.push(("differential privacy", self.noise()));

@@ -22,7 +22,7 @@ use super::commands::sessions::{EndArguments, ResetArguments, ResumeArguments, S
 use super::commands::set::SetArguments;
 use super::commands::verify::VerifyArguments;
 use super::commands::{
-    audit, bench, chat, dashboard, devices, doctor, eval, export, guests, history, identity, import,
+    audit, bench, change, chat, dashboard, devices, doctor, eval, export, guests, history, identity, import,
     invitations, join, list, manuals, members, new, peer, plan, predict, preview, remove, run, sample,
     service, sessions, set, stop, verify,
 };
@@ -105,6 +105,7 @@ pub(super) enum Command {
     #[command(after_help = "Example: driftless leave 1f3a")]
     Leave(EndArguments),
     Reset(ResetArguments),
+    Change(change::Options),
     Verify(VerifyArguments),
     History(HistoryArguments),
     Members(members::Options),
@@ -155,6 +156,7 @@ pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), Co
         Command::List => list::run(&dir()?, output),
         Command::Status(which) => sessions::status(&dir()?, which, output).await,
         Command::Reset(options) => sessions::reset(&dir()?, options, output).await,
+        Command::Change(options) => change::run(options, &dir()?, output).await,
         Command::Pause(sessions::PauseOptions { which, offline }) => {
             sessions::send_request(&dir()?, about(Verb::Pause, which).going_offline(*offline), output).await
         }

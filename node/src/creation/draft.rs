@@ -16,6 +16,8 @@ use crate::session::node::SessionFiles;
 /// A manifest that names its files. Its model, method and origin are final, and its other settings may still change.
 pub(super) struct Draft {
     pub manifest: Manifest,
+    /// Whether its end is only the default, and was not asked for.
+    pub has_default_end: bool,
     files: SessionFiles,
     /// A state with the initial parameters, unless they follow from the seed.
     imported: Option<State>,
@@ -45,7 +47,7 @@ impl Draft {
         let base = files.base.as_deref().map(list_file).transpose()?;
         manifest.origin = manifest.origin.with_files(companions, base);
         manifest.rules = manifest.rules.max(manifest.needed_rules());
-        Ok(Draft { manifest, files, imported })
+        Ok(Draft { manifest, has_default_end: false, files, imported })
     }
 
     /// Moves the session to the requested rules, or else to the newest.

@@ -51,7 +51,7 @@ impl ExpectedPeers {
         *self != ExpectedPeers::default()
     }
 
-    fn circumstances(&self, manifest: &Manifest) -> Circumstances {
+    pub(crate) fn circumstances(&self, manifest: &Manifest) -> Circumstances {
         let [up, down] = HOME.map(Rate::bytes_per_second);
         let peer = Line { up: self.peer_up.unwrap_or(up), down: self.peer_down.unwrap_or(down) };
         let voter = Line { up: self.voter_up.unwrap_or(peer.up), down: self.voter_down.unwrap_or(peer.down) };
@@ -151,7 +151,7 @@ impl ExpectedPeers {
 pub(crate) fn forecast(choice: &Choice, useful_peers: u32) -> String {
     let Choice { manifest, around, worth, .. } = choice;
     let basis = match worth.is_extrapolated {
-        true => "extrapolated from smaller models, at most 64 peers and at least 90 rounds",
+        true => "extrapolated from smaller models, at most 64 peers and at least 150 rounds",
         false => "estimated from measurements of this size",
     };
     format!(

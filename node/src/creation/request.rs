@@ -6,7 +6,8 @@ use driftless_presets::crowd;
 use driftless_presets::defaults::{MOST_TOKENS, deadline_for, method_for};
 use driftless_protocol::agreed::committee::{Committee, QuorumRule};
 use driftless_protocol::agreed::manifest::{
-    Admission, Data, DeadlineBounds, Houses, Manifest, ManifestError, Pacing, Preset, Weight,
+    Admission, Data, DeadlineBounds, EXTENSIBLE_RULES, Houses, Manifest, ManifestError, Pacing, Preset,
+    Weight,
 };
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::MethodName;
@@ -42,9 +43,20 @@ pub(crate) struct Request {
     pub pacing: Option<Pacing>,
     pub stop_at: Option<u64>,
     pub epochs: Option<u32>,
+    /// Whether the session trains on after its schedule.
+    pub is_forever: bool,
     /// The creator's own privacy budget.
     pub privacy: Option<Budget>,
     pub peers: ExpectedPeers,
+}
+
+/// The outcome of a [`Request`].
+pub(crate) struct Created {
+    pub session: NewSession,
+    /// The privacy budget, which is charged for a table's statistics.
+    pub budget: Option<Budget>,
+    /// Whether the session's end is only the default. Its creator then stays online after it.
+    pub has_default_end: bool,
 }
 
 /// Which peers vote.
@@ -95,16 +107,17 @@ impl Request {
             pacing: None,
             stop_at: None,
             epochs: None,
+            is_forever: false,
             privacy: None,
             peers: ExpectedPeers::default(),
         }
     }
 
-    /// Builds and signs the manifest. Also returns the privacy budget, which is charged for a table's statistics.
-    pub(crate) fn create(&self, creator: Creator<'_>) -> Result<(NewSession, Option<Budget>), CommandError> {
+    /// Builds and signs the manifest.
+    pub(crate) fn create(&self, creator: Creator<'_>) -> Result<Created, CommandError> {
         let (seed, mut budget) = (self.manifest_seed()?, self.privacy);
         let mut draft = match &self.source {
-            Source::Parent(parent) => return Ok((parent.create(self, creator)?, budget)),
+            Source::Parent(parent) => return parent.create(self, creator),
             Source::Manifest(file) => file.draft(self, seed, &mut budget, creator)?,
             Source::Untrained(untrained) => model::untrained(untrained, self, seed, creator)?,
             Source::Pretrained(pretrained) => model::pretrained(pretrained, self, seed, creator)?,
@@ -115,14 +128,23 @@ impl Request {
         if !matches!(self.source, Source::Manifest(_)) {
             draft = draft.with_rules(self.rules)?;
         }
-        if self.seed.is_some() && draft.manifest.features().extensions {
+        if draft.manifest.features().extensions {
             let mut extensions = draft.manifest.extensions();
-            extensions.repeatable = true;
-            // A repeated command would otherwise give the same ID, and members would mistake it for the earlier session.
-            extensions.nonce = creator.will_run.then(random_seed).transpose()?.map(Hash);
+            extensions.owner = Some(creator.signer.key());
+            if self.seed.is_some() {
+                extensions.repeatable = true;
+                // A repeated command would otherwise give the same ID, and members would mistake it for the earlier session.
+                extensions.nonce = creator.will_run.then(random_seed).transpose()?.map(Hash);
+            }
             draft.manifest.set_extensions(extensions);
         }
-        Ok((draft.sign(creator.signer)?, budget))
+        Ok(Created { has_default_end: draft.has_default_end, session: draft.sign(creator.signer)?, budget })
+    }
+
+    /// Whether the session ends with its schedule, unless it has an end already. Older rules keep the default of their release.
+    pub(super) fn ends_by_default(&self) -> bool {
+        let is_open_ended = self.stop_at.is_none() && self.epochs.is_none() && !self.is_forever;
+        is_open_ended && self.rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
     }
 
     fn manifest_seed(&self) -> Result<[u8; 32], TermsError> {

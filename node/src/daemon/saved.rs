@@ -1,6 +1,6 @@
 //! Stores a session's options and invitation in its folder, so that `run` can resume it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use driftless_protocol::Hash;
 use driftless_protocol::agreed::invitation::Invitation;
@@ -9,6 +9,7 @@ use driftless_protocol::agreed::manifest::Manifest;
 use crate::daemon::settings::{ConfigError, SettingsWithProxy};
 use crate::error::CommandError;
 use crate::error::no_privacy;
+use crate::files;
 use crate::privacy::log::Logbook;
 use crate::privacy::{self, Budget, Unit};
 use crate::session::node::SessionOptions;
@@ -19,6 +20,8 @@ use crate::terminal::output::Output;
 const INVITATION: &str = "invitation";
 /// The options given when the session was created or joined.
 const OPTIONS: &str = "options.toml";
+/// The absolute path of the folder for TensorBoard.
+const TENSORBOARD: &str = "tensorboard";
 /// This peer left: `run` does not resume the session.
 const LEFT: &str = "left";
 
@@ -97,6 +100,20 @@ pub(crate) fn joined_before(
 /// The options given when the session was created or joined.
 pub(crate) fn settings(folder: &SessionFolder) -> Result<SettingsWithProxy, ConfigError> {
     SettingsWithProxy::read(&folder.path().join(OPTIONS))
+}
+
+/// Creates a folder for TensorBoard, and stores its path.
+pub(crate) fn keep_tensorboard(folder: &SessionFolder, dir: &Path) -> Result<(), CommandError> {
+    let path =
+        std::fs::create_dir_all(dir).and_then(|()| std::path::absolute(dir)).map_err(files::failed(dir))?;
+    let text = path
+        .to_str()
+        .ok_or_else(|| CommandError::Usage("the path of --tensorboard must be Unicode".into()))?;
+    Ok(folder.put(TENSORBOARD, text.as_bytes())?)
+}
+
+pub(crate) fn tensorboard(folder: &SessionFolder) -> Option<PathBuf> {
+    std::fs::read_to_string(folder.path().join(TENSORBOARD)).ok().map(PathBuf::from)
 }
 
 /// The invitation that a session was joined with.

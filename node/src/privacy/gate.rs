@@ -153,6 +153,10 @@ impl<E: Engine> Engine for Noised<E> {
         Ok(losses)
     }
 
+    fn scale_learning_rates(&mut self, factor: f32) -> Result<(), EngineFailure> {
+        self.engine.scale_learning_rates(factor)
+    }
+
     fn learning_rate(&self, progress: f32) -> Option<f32> {
         self.engine.learning_rate(progress)
     }

@@ -54,6 +54,7 @@ mod frame;
 pub mod held_out;
 mod journal;
 mod lock;
+mod online;
 mod pause;
 mod peek;
 pub(crate) mod plain;

@@ -8,4 +8,5 @@ pub mod report;
 #[allow(unreachable_pub)]
 pub(crate) mod signals;
 pub mod streams;
+pub(crate) mod tensorboard;
 pub(crate) mod verification;

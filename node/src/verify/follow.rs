@@ -47,6 +47,16 @@ pub fn follow(
     problems: &mut Vec<Problem>,
     visit: &mut dyn FnMut(&Followed),
 ) -> Result<(), OfflineError> {
+    follow_to_end(folder, charter, problems, visit).map(drop)
+}
+
+/// Like [`follow`]. Returns the last control page, if it is known.
+pub(super) fn follow_to_end(
+    folder: &SessionFolder,
+    charter: &Charter,
+    problems: &mut Vec<Problem>,
+    visit: &mut dyn FnMut(&Followed),
+) -> Result<Option<ControlPage>, OfflineError> {
     let snapshots = snapshot_heights(folder)?;
     let former: BTreeMap<_, _> = control_records(folder).unwrap_or_default().into_iter().collect();
     let control = Some(charter.genesis_control());
@@ -57,7 +67,7 @@ pub fn follow(
         Ok(reader) => reader,
         Err(error) => {
             list(problems, Problem::from_store(error, folder));
-            return Ok(());
+            return Ok(walk.control);
         }
     };
     let mut last = 0;
@@ -66,7 +76,7 @@ pub fn follow(
             Ok(read) => read,
             Err(error) => {
                 list(problems, Problem::from_store(error, folder));
-                return Ok(());
+                return Ok(walk.control);
             }
         };
         last = read.block.block.height;
@@ -98,7 +108,7 @@ pub fn follow(
         let reason = "the file that records how much of the chain must be present is missing";
         list(problems, Problem::at(&folder.db().join("acknowledged"), reason));
     }
-    Ok(())
+    Ok(walk.control)
 }
 
 impl Walk<'_> {

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use driftless_protocol::agreed::block::Height;
+use driftless_protocol::agreed::block::{Change, Height};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::{Hash, PeerKey};
 
@@ -168,15 +168,27 @@ pub fn verify(
     replay: bool,
     on_progress: &mut dyn FnMut(Step),
 ) -> Result<Verified, OfflineError> {
+    verify_with_changes(folder, replay, on_progress).map(|(verified, _)| verified)
+}
+
+/// The owner's changes, with the heights of their blocks.
+pub(crate) type Changes = Vec<(Height, Change)>;
+
+/// Like [`verify`]. The changes are those of the last verified state, so they include those of deleted blocks.
+pub(crate) fn verify_with_changes(
+    folder: &SessionFolder,
+    replay: bool,
+    on_progress: &mut dyn FnMut(Step),
+) -> Result<(Verified, Changes), OfflineError> {
     let charter = charter_of(folder)?;
     let mut tries = 0;
     loop {
         tries += 1;
         let before = snapshot_heights(folder)?;
-        let verified = verify_once(folder, &charter, replay, on_progress)?;
+        let (verified, changes) = verify_once(folder, &charter, replay, on_progress)?;
         // A running node replaced what was being read: begin again with what is there now.
         if verified.problems.is_empty() || tries >= TRIES || snapshot_heights(folder)? == before {
-            return Ok(verified);
+            return Ok((verified, changes));
         }
     }
 }
@@ -194,7 +206,7 @@ fn verify_once(
     charter: &Arc<Charter>,
     replay: bool,
     on_progress: &mut dyn FnMut(Step),
-) -> Result<Verified, OfflineError> {
+) -> Result<(Verified, Changes), OfflineError> {
     let mut verified = Verified {
         session: charter.session,
         name: charter.manifest.name.clone(),
@@ -203,7 +215,7 @@ fn verify_once(
         ..Verified::default()
     };
     let mut problems = Vec::new();
-    follow(folder, charter, &mut problems, &mut |followed| {
+    let last = follow::follow_to_end(folder, charter, &mut problems, &mut |followed| {
         let block = &followed.read.block.block;
         if verified.hashes.is_empty() {
             verified.first = block.height;
@@ -226,5 +238,5 @@ fn verify_once(
     if replay {
         replay::replay(folder, charter, &mut verified, on_progress)?;
     }
-    Ok(verified)
+    Ok((verified, last.map(|control| control.changes().to_vec()).unwrap_or_default()))
 }

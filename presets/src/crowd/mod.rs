@@ -18,7 +18,7 @@ use crate::sizing::{FULL_MESH, Sizing};
 
 /// The bytes per 4,096 values that are tried for updates, and for the voters' result.
 const UPDATES: [u16; 6] = [768, 520, 336, 200, 116, 64];
-const RESULTS: [u16; 2] = [768, 520];
+const RESULTS: [u16; 3] = [768, 520, 336];
 /// Twice the traffic must be worth this much more, and so must four times the blocks.
 const PRICE: f64 = 0.04;
 /// A period may stretch to four times its length while exchanges fall behind, as they do when more peers join than expected.
@@ -178,7 +178,9 @@ impl Crowd {
             .max(fewest_fragments)
             .min(layers.into())
             .min(period.max(1).into());
-        let (eta, gamma, beta) = (1.0, 0.7, 0.3);
+        // The more peers there are, the less of what one of them has not sent is worth keeping in its parameters.
+        let gamma = 2.0 / self.around.peers.contributors.max(4) as f32;
+        let (eta, beta) = (1.0, 1.0 - gamma);
         let method =
             TernLoCo { fragments: fragments as u16, period, eta, gamma, beta, codec, overrun: OVERRUN };
         manifest.method = Method::TernLoCo(method);

@@ -11,7 +11,7 @@ const CRITICAL_STEPS: f64 = 100.0;
 /// In more steps than this, a batch is too noisy for Muon's momentum.
 const MOST_STEPS: f64 = 30_000.0;
 /// The largest model, the most peers and the fewest rounds with which the estimate has been compared.
-const MEASURED: (u64, u32, f64) = (300_000, 64, 90.0);
+const MEASURED: (u64, u32, f64) = (100_000, 64, 150.0);
 
 /// What a session is estimated to achieve.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -39,8 +39,8 @@ impl Worth {
         let delay = (plan.pace.exchange / plan.pace.period).min(1.0);
         let result_bits =
             manifest.combine.encoding().map_or(32.0, |result| result.codec.encoded_len(4096) as f64 / 512.0);
-        let codecs = bits.min(1.5).powf(-1.0 / 3.0) * (1.0 + 0.15 / (result_bits * result_bits));
-        let excess = 90.0 * (1.0 - 1.0 / peers).powi(3) * codecs * (1.0 + 0.85 * delay) / rounds.powf(0.8)
+        let codecs = bits.min(1.5).powf(-0.5) * (1.0 + 0.15 / (result_bits * result_bits));
+        let excess = 115.0 * (1.0 - 1.0 / peers).powi(3) * codecs * (1.0 + 0.85 * delay) / rounds.powf(0.8)
             * f64::from(plan.steps).powf(0.1);
 
         let alone = (0..40).map(|doublings| f64::from(manifest.model.context()) * 2_f64.powi(doublings));

@@ -151,16 +151,16 @@ impl Charter {
     /// Lease sizes. A lease covers one slot more than may be in flight, so that a peer keeps training
     /// while those are decided.
     pub fn lease_rules(&self) -> LeaseRules {
+        self.leases_for(self.manifest.largest_steps())
+    }
+
+    /// The same for slots of this many steps.
+    pub(super) fn leases_for(&self, steps: u32) -> LeaseRules {
         let window = self.manifest.method.window();
-        let slot = self.manifest.largest_steps().saturating_mul(self.manifest.training.batch);
+        let slot = steps.saturating_mul(self.manifest.training.batch);
         let slots = if self.manifest.data.is_private() { 0 } else { self.manifest.method.leased_slots() };
         let target = slot.saturating_mul(slots);
         LeaseRules { target, max_lag: self.manifest.max_lag, window, batch: self.manifest.training.batch }
-    }
-
-    /// The most steps that one contribution may stand for.
-    pub(crate) fn largest_claim(&self) -> u64 {
-        (u64::from(self.manifest.max_lag) + 2) * u64::from(self.manifest.largest_steps())
     }
 
     /// Inner steps for a member's next slot: H, or its certified speed times the slot time.
@@ -180,9 +180,9 @@ impl Charter {
         self.awaited(control) == 0
     }
 
-    /// Whether the session has begun and has not converged.
+    /// Whether the session has begun, and has neither converged nor been paused.
     pub(crate) fn has_open_slots(&self, control: &ControlPage) -> bool {
-        self.has_begun(control) && !control.has_converged()
+        self.has_begun(control) && !control.has_converged() && !control.is_paused()
     }
 
     /// Whether tokens are counted per round, so that more sites do not end the session sooner.

@@ -19,5 +19,6 @@ pub mod limits;
 pub mod manifest;
 pub mod membership;
 mod plan;
+mod settings;
 pub mod state;
 pub mod transition;

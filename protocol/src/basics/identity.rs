@@ -161,6 +161,8 @@ pub enum Domain {
     DisplayName = 24,
     /// A member's declaration about its training.
     Declaration = 25,
+    /// The owner's change to a running session.
+    Change = 26,
 }
 
 /// Which session, and which generation of its committee, a statement belongs to.

@@ -4,9 +4,9 @@ use super::{ByRole, Circumstances, Line};
 use crate::basics::rate::Rate;
 use crate::basics::time::Span;
 
-/// The share of its clean rate that a transfer keeps, by the share of lost packets. From about 5% on, the congestion control
-/// takes the loss for congestion.
-const CARRIED: [(f64, f64); 5] = [(0.0, 1.0), (0.02, 0.97), (0.05, 0.6), (0.1, 0.3), (1.0, 0.0)];
+/// The share of its clean rate that a transfer keeps, by the share of lost packets. Above 6% the congestion control
+/// takes the loss for congestion. Nothing above 10% was measured.
+const CARRIED: [(f64, f64); 5] = [(0.0, 1.0), (0.05, 0.94), (0.1, 0.8), (0.2, 0.3), (1.0, 0.0)];
 /// The one-way trips of an exchange with several voters and other contributors (`pace.rs`).
 const TRIPS: f64 = 13.0;
 

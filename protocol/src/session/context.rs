@@ -152,7 +152,7 @@ impl Context {
 
     /// Whether the head is the session's last block.
     pub fn is_complete(&self) -> bool {
-        self.charter.manifest.stop_at.is_some_and(|stop_at| self.state.control.counted_tokens >= stop_at)
+        self.charter.is_complete(&self.state.control)
     }
 
     /// Whether a coordinator accepts updates asynchronously (FedCompass).

@@ -6,7 +6,7 @@ use super::machines::catch_up::AssembleJob;
 use super::machines::consensus::WalRecord;
 use super::machines::worker::{Work, WorkDone};
 use super::message::{Message, SnapshotOffer};
-use crate::agreed::block::{Announcement, CertifiedBlock, Height, Reset, Slot};
+use crate::agreed::block::{Announcement, CertifiedBlock, Change, Height, Reset, Slot};
 use crate::agreed::state::{Page, State};
 use crate::agreed::transition::{CandidateError, CandidateJob, Computed};
 use crate::basics::identity::{Hash, PeerKey, Signed};
@@ -61,8 +61,8 @@ pub enum Input {
     /// Like `Command::Reset`, with voters chosen by the user. This is needed if some voters are
     /// reachable but never vote.
     Reseat(Vec<PeerKey>),
-    /// Revokes a member, or an invitation by its ticket's key. Only a peer that may invite to a closed
-    /// session can do this.
+    /// Revokes a member, or an invitation by its ticket's key. Only the session's owner, or a peer that may invite to a
+    /// closed session, can do this.
     Revoke(PeerKey),
     /// Like `Candidate`, with the outcome of [`CandidateJob::compute`]. Voters of a session with an encoded mean or
     /// spot checks need it.
@@ -82,6 +82,9 @@ pub enum Input {
     },
     /// The trainer is gone, and with it the work that was not sent.
     TrainerDetached,
+    /// Changes the session. Only its owner can do this.
+    #[doc(hidden)]
+    Change(Change),
 }
 
 /// What the peer's user may ask for.
@@ -375,7 +378,7 @@ pub enum Event {
     Waiting(Waiting),
     /// Something is wrong that the session survives.
     Warning(String),
-    /// A table model's metrics on the validation rows of this many sites together. The driver reports it.
+    /// The metrics of a running session's model on the validation samples of this many sites together.
     #[doc(hidden)]
     Validated {
         /// The number of sites.
@@ -397,6 +400,14 @@ pub enum Event {
         height: Height,
         /// The height we know of.
         target: Height,
+    },
+    /// The owner has changed the session. A ban is reported as [`Event::Revoked`].
+    #[doc(hidden)]
+    Changed {
+        /// The height of the block that has the change.
+        height: Height,
+        /// The change.
+        change: Change,
     },
 }
 

@@ -17,7 +17,7 @@
 //! | [`collect`] | tracks open slots, fetches blobs, decides when to stop waiting | `Announce`, `RoundKey`, `Unmask`, `DropOut`, `Finding`, `BlobStored`, `BlobFailed` |
 //! | [`contribute`] | trains, encodes, pushes and announces | `WorkDone`, `Pushed`, `HeldOut` |
 //! | [`one_byte`] | sequences and follows batches of steps | `Samples`, `List` |
-//! | [`decide`] | proposes, checks and votes | `Propose`, `Vote`, `Candidate`, `Join`, `Leave`, `Stand`, `Declare`, `Presence`, `Revoke`, `Reset` |
+//! | [`decide`] | proposes, checks and votes | `Propose`, `Vote`, `Candidate`, `Join`, `Leave`, `Stand`, `Declare`, `Presence`, `Revoke`, `Change`, `Reset` |
 //! | [`follow`] | applies blocks, catches up, keeps snapshots | `Block`, `Blocks`, `Head`, `Snapshot`, `Assembled`, `Circle`, `Pieces` |
 //! | `participation` | joins, stands for election, leaves, ends | `Command` |
 //! | `restart` | replays the disk, finds out what the key signed, repairs the state | `Statements`, `GetStatements`, `StateDamaged`, `Reloaded` |
@@ -174,6 +174,12 @@ impl Session {
         self.contribute.metrics.share_metrics(&self.cx);
     }
 
+    /// Measures the validation loss regularly while the session runs. Call it before the first input.
+    #[doc(hidden)]
+    pub fn validate_regularly(&mut self) {
+        self.contribute.orders.validations.enable(&self.cx);
+    }
+
     /// Restricts among which members this peer releases updates. Call it before the first input.
     #[doc(hidden)]
     pub fn set_release_rule(&mut self, rule: ReleaseRule) {
@@ -227,6 +233,7 @@ impl Session {
             Input::Command(command) => self.command(now, command),
             Input::Reseat(seats) => self.reset_committee(now, Some(seats)),
             Input::Revoke(key) => self.decide.pending.revoke(&mut self.cx, key),
+            Input::Change(change) => self.decide.pending.changes.request(&mut self.cx, change),
         }
         if matters {
             self.make_progress(now);
@@ -355,6 +362,7 @@ impl Session {
             Message::Leave(leave) => decide.pending.leave_received(cx, leave),
             Message::Stand(statement) => decide.pending.stand_received(cx, statement),
             Message::Declare(statement) => decide.pending.declaration_received(cx, statement),
+            Message::Change(request) => decide.pending.changes.received(cx, request),
             Message::Presence(presence) => decide.elections.presence_received(cx, from, presence),
             Message::Reset(reset) => self.reset_received(now, from, reset),
             Message::Revoke(statement) => decide.pending.revocation_received(cx, statement),

@@ -4,9 +4,13 @@ use super::Session;
 use super::context::Absence;
 use super::event::Waiting;
 use crate::agreed::block::Height;
+use crate::agreed::transition::check_ticket;
 use crate::basics::identity::PeerKey;
-use crate::basics::time::Time;
+use crate::basics::time::{Span, Time};
 use crate::method::masking;
+
+/// Blocks can come through other members. After this long without one, voters that are not connected count as absent.
+const NO_BLOCKS: Span = Span::seconds(10);
 
 /// What keeps a peer from training.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +33,7 @@ pub enum Obstacle {
     },
     /// It is configured to only follow.
     Follows,
-    /// It can only follow: the session requires an invitation, and its invitation is for another key.
+    /// It can only follow: the session requires an invitation, and its invitation is revoked or for another key.
     Uninvited {
         /// The issuer of invitations.
         issuer: PeerKey,
@@ -70,8 +74,9 @@ impl Session {
         }
         // If no voter is connected, there is no need to wait for the silence timeout.
         let waits = matches!(self.contribute.waiting, Waiting::Certificate | Waiting::Turn);
+        let is_alone = self.cx.other_voters().is_empty() && now.since(self.cx.head_at) >= NO_BLOCKS;
         if waits
-            && self.cx.connected.is_empty()
+            && (self.cx.connected.is_empty() || is_alone)
             && let Some(absence) = self.cx.absence(now)
         {
             return Some(Obstacle::Voters(absence));
@@ -118,9 +123,13 @@ impl Session {
     }
 
     fn why_outside(&self) -> Obstacle {
-        match self.cx.charter.token_issuer() {
+        let (charter, control) = (&self.cx.charter, &self.cx.state.control);
+        let ticket = self.cx.options.ticket.as_ref();
+        let is_invited =
+            ticket.is_some_and(|ticket| check_ticket(control, &ticket.key(), self.cx.me).is_ok());
+        match charter.token_issuer().and(charter.administrator(control)) {
             _ if !self.cx.options.contribute => Obstacle::Follows,
-            Some(issuer) if self.cx.options.ticket.is_none() => Obstacle::Uninvited { issuer },
+            Some(issuer) if !is_invited => Obstacle::Uninvited { issuer },
             _ => Obstacle::Admission,
         }
     }

@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 
+use driftless_protocol::agreed::block::Change;
 use driftless_protocol::agreed::block::Height;
 use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::basics::identity::PeerKey;
@@ -92,12 +93,16 @@ impl Clock {
             && streams
                 .into_iter()
                 .all(|(before, after)| (*before..=before.saturating_add(1)).contains(after));
+        let bans = |page: &ControlPage| {
+            let lifted = page.changes().iter().filter(|(_, change)| matches!(change, Change::Unban(_)));
+            (page.convicted.len() + lifted.count()) as u64
+        };
         let pairs = [
             ("tokens", before.counted_tokens, after.counted_tokens),
             ("the generation", before.generation.into(), after.generation.into()),
             ("the last change of seats", before.seats_changed, after.seats_changed),
             ("leased samples", before.pool.next, after.pool.next),
-            ("convictions", before.convicted.len() as u64, after.convicted.len() as u64),
+            ("convictions", bans(before), bans(after)),
         ];
         if let Some((what, before, after)) = pairs.into_iter().find(|(_, before, after)| after < before) {
             return Err(format!("{what}: {before}, then {after}"));

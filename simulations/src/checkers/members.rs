@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use driftless_protocol::agreed::block::{Block, Closing, Evidence, Item, Join};
+use driftless_protocol::agreed::block::{Block, Change, Closing, Evidence, Item, Join};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::basics::identity::{Domain, Hash, PeerKey, Scope, Signed};
@@ -104,6 +104,7 @@ fn removes(item: &Item, scope: Scope, key: &PeerKey) -> bool {
     match item {
         Item::Leave(leave) => leave.by == *key && leave.holds(Domain::Leave, scope),
         Item::Convict(evidence) => accused(evidence) == *key,
+        Item::Change(request) => request.content.change == Change::Ban(*key),
         _ => false,
     }
 }

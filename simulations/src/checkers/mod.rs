@@ -30,7 +30,7 @@ mod stalls;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use driftless_protocol::agreed::block::{CertifiedBlock, Height};
+use driftless_protocol::agreed::block::{CertifiedBlock, Change, Height};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::{Domain, Hash, PeerKey, Scope};
@@ -176,7 +176,7 @@ impl Checkers {
             signed_once: SignedOnce::default(),
             quorum: Quorum::new(charter.session, rule),
             members: Members::new(&charter),
-            seats: Seats::new(charter.session, charter.manifest.committee.clone()),
+            seats: Seats::new(&charter),
             sitting: BTreeMap::from([(1, charter.founding_seats())]),
             influence: Influence::new(charter.clone()),
             clock: Clock::default(),
@@ -284,8 +284,11 @@ impl Checkers {
             self.influence.observe(step).map_err(|what| Promise::Influence.broken(what))?;
             Clock::block(&before, after).map_err(|what| Promise::Clock.broken(what))?;
         }
-        let convicted = &self.fold.state().control.convicted;
-        self.innocent.convicted(convicted).map_err(|what| Promise::Innocent.broken(what))
+        let is_revoked =
+            |key: &PeerKey| after.changes().iter().any(|(_, change)| *change == Change::Ban(*key));
+        let convicted: Vec<PeerKey> =
+            after.convicted.iter().copied().filter(|key| !is_revoked(key)).collect();
+        self.innocent.convicted(&convicted).map_err(|what| Promise::Innocent.broken(what))
     }
 
     /// A peer reached a new state.

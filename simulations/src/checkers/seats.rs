@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use driftless_protocol::agreed::block::{Block, Item};
+use driftless_protocol::agreed::block::{Block, Change, Item};
+use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::basics::identity::{Domain, Hash, PeerKey, Scope};
@@ -13,20 +14,24 @@ use super::members::accused;
 /// Counted slots of a candidate, and those of its last 64 in which it was counted.
 const EARNED: u32 = 64;
 const RECENT: u32 = 58;
+/// The same for a session with quick seats, while fewer than four voters are there.
+const QUICK: u32 = 2;
 
 /// The voters and their attendance.
 #[derive(Debug)]
 pub struct Seats {
     session: Hash,
     committee: Committee,
+    has_quick_seats: bool,
     /// By voter: the proposers of the latest consecutive blocks that did not hear from it.
     missed: BTreeMap<PeerKey, Vec<PeerKey>>,
 }
 
 impl Seats {
-    /// A session whose voters are chosen like this.
-    pub fn new(session: Hash, committee: Committee) -> Seats {
-        Seats { session, committee, missed: BTreeMap::new() }
+    /// A checker for a session with this charter.
+    pub fn new(charter: &Charter) -> Seats {
+        let (session, committee) = (charter.session, charter.manifest.committee.clone());
+        Seats { session, committee, has_quick_seats: charter.features.quick_seats, missed: BTreeMap::new() }
     }
 
     /// A block follows `before`; returns the seats after it.
@@ -58,7 +63,8 @@ impl Seats {
         let gone: Vec<&PeerKey> = before.seats.iter().filter(|key| !after.contains(key)).collect();
         let came: Vec<&PeerKey> = after.iter().filter(|key| !before.seats.contains(key)).collect();
         gone.iter().try_for_each(|key| self.may_go(before, block, key))?;
-        came.iter().try_for_each(|key| may_come(before, block, key))?;
+        let is_urgent = self.has_quick_seats && before.seats.len() - gone.len() < 4;
+        came.iter().try_for_each(|key| may_come(before, block, key, is_urgent))?;
         let grown = came.len().saturating_sub(gone.len());
         match (before.seats.len(), after.len()) {
             (_, 0) => Err("the committee is empty".into()),
@@ -101,7 +107,7 @@ impl Seats {
             Item::Convict(evidence) => accused(evidence) == *key,
             _ => false,
         });
-        if silent || left || convicted {
+        if silent || left || convicted || block.change() == Some(Change::Ban(*key)) {
             return Ok(());
         }
         Err(format!(
@@ -113,14 +119,14 @@ impl Seats {
     }
 }
 
-fn may_come(before: &ControlPage, block: &Block, key: &PeerKey) -> Result<(), String> {
+fn may_come(before: &ControlPage, block: &Block, key: &PeerKey, is_urgent: bool) -> Result<(), String> {
     let member =
         before.member(key).ok_or_else(|| format!("{} has a seat but is not a member", key.short()))?;
     // The block itself may count it once more and declare its candidacy.
     let says = |item: &Item| matches!(item, Item::Stand(word) if word.by == *key && word.content.stands);
     let stands = member.stands || block.items.iter().any(says);
     let recent = member.recent.count_ones();
-    let earned = member.counted + 1 >= EARNED && recent + 1 >= RECENT;
+    let earned = member.counted + 1 >= EARNED && recent + 1 >= RECENT || is_urgent && recent + 1 >= QUICK;
     if stands && earned && !before.convicted.contains(key) {
         return Ok(());
     }

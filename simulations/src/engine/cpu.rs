@@ -166,6 +166,11 @@ impl Engine for CpuEngine {
         Ok(report.losses)
     }
 
+    fn scale_learning_rates(&mut self, factor: f32) -> Result<(), EngineFailure> {
+        self.schedule.scale(factor);
+        Ok(())
+    }
+
     fn learning_rate(&self, progress: f32) -> Option<f32> {
         Some(self.schedule.learning_rate(f64::from(progress)))
     }

@@ -96,6 +96,14 @@ impl Engine for SimEngine {
         self.inner().train(samples, progress)
     }
 
+    fn scale_learning_rates(&mut self, factor: f32) -> Result<(), EngineFailure> {
+        match self {
+            SimEngine::Cpu(engine) => engine.scale_learning_rates(factor),
+            // These have no learning rate schedule.
+            SimEngine::StandIn(_) | SimEngine::Cost(_) => Ok(()),
+        }
+    }
+
     fn loss(&mut self, samples: &Samples) -> Result<f32, EngineFailure> {
         self.inner().loss(samples)
     }

@@ -32,6 +32,9 @@ fn object(event: &Event) -> Value {
         Event::Revoked { key, height } => {
             json!({"event": "revoked", "key": key.to_string(), "height": height})
         }
+        Event::Changed { height, change } => {
+            json!({"event": "changed", "height": height, "text": change.to_string()})
+        }
         Event::Trained { step, loss, speed } => {
             json!({"event": "trained", "step": step, "loss": loss, "speed": speed})
         }

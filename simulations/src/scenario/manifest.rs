@@ -220,7 +220,9 @@ impl<'a> Draft<'a> {
             manifest = sizing.apply(manifest);
         }
         let nominal = Manifest { model: self.preset.model, ..manifest.clone() };
-        let choice = crowd.map(|crowd| crowd.choose(&nominal));
+        // An empty batch or period is refused later.
+        let is_plannable = nominal.training.batch > 0 && nominal.method.period() > 0;
+        let choice = crowd.filter(|_| is_plannable).map(|crowd| crowd.choose(&nominal));
         if let Some(choice) = &choice {
             manifest = Manifest { model: manifest.model, ..choice.manifest.clone() };
         }

@@ -90,7 +90,8 @@ fn what_is_left_out_has_its_default_and_what_is_named_counts() {
     };
     assert_eq!((method.period, method.fragments), (8, 2));
     assert_eq!(peers.iter().map(|peer| peer.seat).collect::<Vec<_>>(), [true, true, true, false, false]);
-    assert_eq!((peers[4].start, peers[4].access.up), (Time(15_000_000), Some(250_000)));
+    // A loss of 1% takes 1.2% of the 250 kB/s.
+    assert_eq!((peers[4].start, peers[4].access.up), (Time(15_000_000), Some(247_000)));
     assert!(peers[3..].iter().all(|peer| (500_000..=1_500_000).contains(&peer.step.0)));
     assert_eq!((peers[2].reach, peers[3].reach), (Reach::Dialable, Reach::RelayOnly));
     assert_eq!(special.len(), 12);

@@ -79,6 +79,8 @@ fn subject(fault: &Fault) -> Option<usize> {
         | Fault::Slow { peer, .. }
         | Fault::Bandwidth { peer, .. }
         | Fault::Unreadable { peer } => Some(*peer),
-        Fault::Partition(_) | Fault::Heal | Fault::Loss(_) | Fault::ConnectionLimit(_) => None,
+        Fault::Partition(_) | Fault::Heal | Fault::Loss(_) | Fault::ConnectionLimit(_) | Fault::Change(_) => {
+            None
+        }
     }
 }

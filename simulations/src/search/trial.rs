@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
 
 use driftless_protocol::Hash;
+use driftless_protocol::agreed::block::Change;
 use driftless_protocol::basics::time::{Span, Time};
 use driftless_protocol::session::event::{Command, Ending};
 
@@ -99,7 +100,14 @@ fn live(draw: &Draw) -> Result<Hash, Finding> {
         let mut voters = voters(world).into_iter();
         voters.all(|voter| world.peers()[voter].ending().is_some()) && (!draw.everybody || world.is_over())
     };
-    world.run_until(END, over).map_err(violated)?;
+    let is_paused = |world: &World| world.certified().control.is_paused();
+    while world.run_until(END, |world| over(world) || is_paused(world)).map_err(violated)? && !over(&world) {
+        // An owner that restarts forgets what it has asked for, so its user asks again.
+        world.fault(Fault::Change(Change::Resume)).map_err(violated)?;
+        if world.now() >= END || world.run_until(world.now() + UNBAR_AFTER, over).map_err(violated)? {
+            break;
+        }
+    }
     // The voters must finish, and so must every peer that was up when the last block came. With message
     // loss, the last messages may be lost too.
     let last = world.decided().last().map_or(Time(0), |last| last.at);

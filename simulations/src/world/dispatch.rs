@@ -164,7 +164,7 @@ impl World {
             return Ok(());
         }
         self.tell(peer)?;
-        if let Input::Command(_) | Input::Reseat(_) | Input::Revoke(_) = &input {
+        if let Input::Command(_) | Input::Reseat(_) | Input::Revoke(_) | Input::Change(_) = &input {
             self.checkers.progress.disturbed(self.now);
         }
         if let Input::Command(command @ (Command::Pause | Command::Resume)) = &input {

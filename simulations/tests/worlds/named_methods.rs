@@ -106,14 +106,21 @@ fn auto_is_the_default_of_new_unless_that_does_not_fit() {
         let with = |method| manifest(text, &[values, &[("method", method)][..]].concat());
         assert_eq!(with(choice), with(name), "{values:?}");
     };
-    is(TINY, &[], "auto", "tern-loco");
+    let planned = manifest(TINY, &[("method", "auto")]);
+    assert!(matches!(planned.method.codec(), Some(Codec::Ternary(_))) && planned.features().outer_gain);
+    // Older rules have no such defaults, and choose among the presets.
+    let older = ("session.rules", "6");
+    is(TINY, &[older], "auto", "tern-loco");
     is(TINY, &[("split", "iid")], "auto", "muloco");
     is(TINY, &[("model", "mlp:64-8-10")], "auto", "muloco");
     let (larger, fast) =
         (("cost-model.parameters", "60_000_000"), [("peers.0.up", "1Gbit"), ("peers.1.up", "1Gbit")]);
-    is(BY_NAME, &[larger, fast[0], fast[1]], "auto", "muloco");
+    is(BY_NAME, &[older, larger, fast[0], fast[1]], "auto", "muloco");
     // On slow links, peers would spend most of their time waiting for its updates.
-    assert_eq!(manifest(BY_NAME, &[larger, ("method", "auto")]).method.encoding().to_string(), "ternary-116");
+    assert_eq!(
+        manifest(BY_NAME, &[older, larger, ("method", "auto")]).method.encoding().to_string(),
+        "ternary-116"
+    );
     // Eleven updates of 2 bits for a seventh of a billion parameters take an hour at 1 Mbit/s.
     let large = manifest(BY_NAME, &[("cost-model.parameters", "1_000_000_000"), ("method", "auto")]);
     assert_ne!(large.method.codec(), Some(Codec::Statistical));

@@ -37,9 +37,9 @@ fn run_for(world: &mut World, slots: u32, bans: usize) {
 
 /// The simulator's own checker fails if an honest peer is banned.
 #[test]
-fn liars_are_banned_within_twenty_slots_and_the_chain_says_why() {
+fn liars_are_banned_within_forty_slots_and_the_chain_says_why() {
     let mut world = session(6, 5, &["zeros", "noise", "flipped"]);
-    run_for(&mut world, 20, 3);
+    run_for(&mut world, 40, 3);
     let height = world.certified().control.height;
     assert!(until(&mut world, 3_600_000, |world| world.peers()[0].disk().blocks().contains_key(&height)));
     assert_eq!(
@@ -49,10 +49,35 @@ fn liars_are_banned_within_twenty_slots_and_the_chain_says_why() {
 }
 
 #[test]
-fn a_creator_bans_a_majority_of_zeros_long_before_it_could_earn_seats() {
+fn a_sole_voter_leaves_a_majority_of_zeros_out_before_it_could_earn_seats_and_bans_nobody() {
     let mut world = session(7, 1, &["zeros"; 3]);
-    run_for(&mut world, 40, 3);
-    assert_eq!(world.certified().control.convicted.len(), 3, "{}", report(&world));
+    run_for(&mut world, 60, 1);
+    let closed: Vec<_> = world.decided().iter().flat_map(|decided| &decided.closed).collect();
+    assert!(closed[closed.len() - 10..].iter().all(|(_, counted)| counted.len() == 1), "{closed:?}");
+    assert!(world.certified().control.convicted.is_empty());
+}
+
+/// Honest scores spread widely once a model fits its data.
+#[test]
+fn nobody_is_banned_and_hardly_anybody_left_out_long_after_convergence() {
+    for voters in [1, 4] {
+        let text = format!(
+            "name = 'fitted'\nmodel = 'mlp:64-32-10'\nmethod = 'muloco'\nduration = '20min'\nsession.rules = 6\n\
+             [[peers]]\ncount = {voters}\nrole = 'voter'\nstep = '100ms'\n\
+             [[peers]]\ncount = 3\nrole = 'contributor'\nstep = '100ms'\n"
+        );
+        let mut world = Scenario::parse(&text).unwrap().plan().unwrap().world().unwrap();
+        run_for(&mut world, 400, 1);
+        let counted: Vec<usize> = world
+            .decided()
+            .iter()
+            .flat_map(|decided| &decided.closed)
+            .skip(2)
+            .map(|(_, counted)| counted.len())
+            .collect();
+        let (all, possible) = (counted.iter().sum::<usize>(), counted.len() * (voters + 3));
+        assert!(100 * all >= 99 * possible, "{all} of {possible}");
+    }
 }
 
 #[test]

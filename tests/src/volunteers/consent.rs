@@ -16,7 +16,7 @@ fn a_session_is_shown_before_anything_is_stored_and_refused_if_it_does_not_fit()
     // The text has 40,000 bytes. A snapshot adds two arrays of float32.
     let snapshot = 8 * costs["parameters"].as_u64().unwrap();
     assert!([40_000, 40_000 + snapshot].contains(&costs["download"].as_u64().unwrap()), "{costs}");
-    assert!(costs["sent_per_day"].as_u64() > Some(0) && costs["seconds_left"].is_null(), "{costs}");
+    assert!(costs["sent_per_day"].as_u64() > Some(0) && costs["seconds_left"].as_u64() > Some(0), "{costs}");
     joiner.runs(&format!("plan {invitation} --peers 8")).refused(2, &["cannot be used with"]);
 
     for (flag, resource) in

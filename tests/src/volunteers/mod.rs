@@ -5,6 +5,7 @@ mod credit;
 mod dashboard;
 mod limits;
 mod operations;
+mod organizer;
 mod several_sessions;
 mod terminal;
 

@@ -57,14 +57,32 @@ fn the_doctor_finds_nat_blocked_udp_and_a_missing_peer() {
                 .unwrap()
                 .to_owned()
         };
-        (["clock", "ports", "tcp", "udp", "nat"].map(of).join(" "), outcome.code.unwrap())
+        (["clock", "ports", "tcp", "udp", "nat", "path"].map(of).join(" "), outcome.code.unwrap())
     };
-    assert_eq!(verdicts(&Person::at(&public.end)), ("ok ok ok ok ok".into(), 0));
-    assert_eq!(verdicts(&Person::at(&home.host().unwrap().inside)), ("ok ok ok ok warning".into(), 0));
+    assert_eq!(verdicts(&Person::at(&public.end)), ("ok ok ok ok ok ok".into(), 0));
+    assert_eq!(verdicts(&Person::at(&home.host().unwrap().inside)), ("ok ok ok ok warning ok".into(), 0));
     let rules =
         "table inet test {\nchain output { type filter hook output priority 0; meta l4proto udp drop; }\n}\n";
     public.end.run("nft", &["-f", "-"], rules).unwrap();
-    assert_eq!(verdicts(&Person::at(&public.end)), ("ok ok ok warning ok".into(), 0));
+    assert_eq!(verdicts(&Person::at(&public.end)), ("ok ok ok warning ok unknown".into(), 0));
     drop(bootstrap);
-    assert_eq!(verdicts(&Person::at(&public.end)), ("ok ok failed failed unknown".into(), 1));
+    assert_eq!(verdicts(&Person::at(&public.end)), ("ok ok failed failed unknown unknown".into(), 1));
+}
+
+#[test]
+fn the_doctor_measures_the_loss_to_a_peer() {
+    let Some(internet) = Internet::permitted() else { return };
+    let [server, public] = [(); 2].map(|()| internet.link(Families::V4).unwrap());
+    let host = Person::at(&server.end);
+    let _bootstrap = host.leads_others("--port 4001");
+    // Losing every fourth probe looks like a loss of 1 - sqrt(3/4) = 13.4% in each direction.
+    let chain =
+        "type filter hook input priority 0; udp dport 4001 @th,64,40 0xc00a0a0a0a numgen inc mod 4 0 drop;";
+    server
+        .end
+        .run("nft", &["-f", "-"], &format!("table inet test {{\nchain input {{ {chain} }}\n}}\n"))
+        .unwrap();
+    let said =
+        Person::at(&public.end).asks(&format!("doctor --bootstrap {}:4001", server.ipv4().unwrap())).done();
+    assert!(said.contains("13.4% loss") && said.contains("try a cable"), "{said}");
 }

@@ -1,5 +1,6 @@
 //! `driftless invite` and `driftless revoke`: granting and withdrawing access to a session.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -36,8 +37,7 @@ pub(crate) struct InviteOptions {
     #[command(flatten)]
     pub which: SessionArgument,
     /// Admit only this key, which `driftless identity` prints on the invited machine, so that a copy of the
-    /// invitation is useless to others. Like --once, --role and --until, this needs a closed session: one
-    /// with --private, a sole voter or named voters.
+    /// invitation is useless to others.
     #[arg(long = "for", value_name = "KEY", value_parser = key, conflicts_with = "once")]
     pub key: Option<PeerKey>,
     /// Admit only the first machine that uses the invitation.
@@ -70,7 +70,7 @@ pub enum RoleName {
     Invite,
 }
 
-/// Remove a member from a closed session, or revoke an invitation to it.
+/// Remove a member from a session, or revoke an invitation to it.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  driftless revoke 5b0e21aa ward\n  driftless revoke invitation.txt")]
 pub struct RevokeArguments {
@@ -193,18 +193,27 @@ fn report(object: &Map<String, Value>, is_key: bool, output: Output) {
     }
 }
 
-/// Resolves a full key, or a prefix that matches exactly one member or invitation.
-fn resolve(folder: &Folder, typed: &str, which: &SessionArgument) -> Result<PeerKey, CommandError> {
+/// Resolves a full key, or a prefix that matches exactly one member, banned key or invitation.
+pub(super) fn resolve(
+    folder: &Folder,
+    typed: &str,
+    which: &SessionArgument,
+) -> Result<PeerKey, CommandError> {
     if let Some(key) = PeerKey::from_hex(typed) {
         return Ok(key);
     }
     let session = offline::pick(folder, which.session.as_deref())?;
     let tickets = InvitationBook::read(&session)?.issued.into_iter().map(|issued| issued.ticket);
     let control = Offline::load(session)?.state.control;
-    let keys = control.members.iter().map(|member| member.key).chain(tickets);
-    let fits: Vec<PeerKey> =
+    let keys = control
+        .members
+        .iter()
+        .map(|member| member.key)
+        .chain(control.convicted.iter().copied())
+        .chain(tickets);
+    let fits: BTreeSet<PeerKey> =
         keys.filter(|key| typed.len() >= 4 && key.to_string().starts_with(typed)).collect();
-    match fits.as_slice() {
+    match Vec::from_iter(fits).as_slice() {
         [one] => Ok(*one),
         [] => Err(CommandError::Failed(format!(
             "no member's key and no invitation's id begins with {typed:.64}; `driftless members` and `driftless \

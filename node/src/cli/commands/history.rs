@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::Args;
 use driftless_protocol::PeerKey;
-use driftless_protocol::agreed::block::{Block, Counted, Evidence, Finding, Item, Merged, Payload};
+use driftless_protocol::agreed::block::{Block, Change, Counted, Evidence, Finding, Item, Merged, Payload};
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::membership::ControlPage;
 use driftless_protocol::agreed::transition::Part;
@@ -165,6 +165,7 @@ fn row_of(followed: &Followed, charter: &Charter) -> Row {
     });
     let revoked = by(|item| match item {
         Item::Convict(Evidence::Revoked(word)) => Some(word.content.key),
+        Item::Change(request) if let Change::Ban(key) = request.content.change => Some(key),
         _ => None,
     });
     let (convicted, removed) = departures(followed, &left, &revoked);

@@ -153,6 +153,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     host.download(&invitation, (&options.data, &options.columns.names), &typed, output).await?;
     options.keep_dataset.then(|| own.keep_all_shards()).transpose()?;
     saved::keep(&own, &typed, Some(&invitation.to_text()?))?;
+    options.network.keep_tensorboard(&own)?;
     saved::mark_left(host.folder(), invitation.session, false);
     match host {
         Host::Other(node) => node.open(&own, &Settings::default(), options.script, output).await,

@@ -2,6 +2,7 @@
 
 pub mod audit;
 pub mod bench;
+pub(crate) mod change;
 pub mod chat;
 pub(crate) mod dashboard;
 pub(crate) mod devices;

@@ -7,6 +7,8 @@ use clap::Args;
 use crate::cli::flags::NodeFlags;
 use crate::daemon;
 use crate::error::CommandError;
+use crate::offline;
+use crate::store::Folder;
 use crate::terminal::output::Output;
 
 #[doc(hidden)]
@@ -40,6 +42,12 @@ pub(crate) async fn run(
     let Options { network, session, folder_moved, wait } = options.clone();
     network.slow_down();
     let typed = network.settings()?;
+    if network.tensorboard.is_some() {
+        let folder = Folder::open(&dir)?;
+        let chosen = session.as_deref().map(|name| offline::pick(&folder, Some(name))).transpose()?;
+        let sessions = chosen.map_or_else(|| folder.sessions(), |session| Ok(vec![session]))?;
+        sessions.iter().try_for_each(|session| network.keep_tensorboard(session))?;
+    }
     let (settings, proxy, json) = (typed.settings, typed.proxy, output.is_json());
     let options = daemon::Options { settings, session, wait, keep_serving, json, proxy, folder_moved };
     daemon::run(dir, options, std::future::pending()).await

@@ -57,7 +57,8 @@ impl Service {
         };
         let line = command.iter().map(quoted).collect::<Vec<_>>().join(" ");
         let unit = format!(
-            "[Unit]\nDescription=Driftless node\n\n[Service]\nExecStart=:{line}\nRestart=on-failure\nRestartSec=30\n\n\
+            "[Unit]\nDescription=Driftless node\n\n[Service]\nExecStart=:{line}\nRestart=on-failure\nRestartSec=30\n\
+             CPUWeight=20\nIOWeight=20\nNice=10\n\n\
              [Install]\nWantedBy=default.target\n"
         );
         let systemctl = |action: &str| words(&format!("systemctl --user {action}"), &[]);
@@ -79,6 +80,7 @@ impl Service {
         let plist = format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<plist version=\"1.0\"><dict>\n<key>Label</key><string>driftless</string>\n\
              <key>ProgramArguments</key><array>{}</array>\n<key>RunAtLoad</key><true/>\n\
+             <key>Nice</key><integer>10</integer>\n<key>LowPriorityIO</key><true/>\n\
              <key>KeepAlive</key><dict><key>SuccessfulExit</key><false/></dict>\n</dict></plist>\n",
             command.iter().map(element).collect::<String>()
         );

@@ -201,8 +201,8 @@ pub(super) fn needed_by(folder: &Folder, session: &SessionFolder) -> Result<Opti
         ))
     };
     let offline = Offline::load(session.clone()).map_err(failed)?;
-    let (manifest, control) = (&offline.charter.manifest, &offline.state.control);
-    let over = manifest.stop_at.is_some_and(|stop_at| control.counted_tokens >= stop_at);
+    let control = &offline.state.control;
+    let over = offline.charter.is_complete(control);
     let seats = control.seats.len();
     let all_needed = offline.charter.quorum(seats) == seats;
     let needed = all_needed && control.seat_of(&key).is_some() && !over;
@@ -260,12 +260,15 @@ fn status_text(object: &Map<String, Value>) -> String {
         object.get("stop_at").and_then(Value::as_u64).map_or(String::new(), |goal| format!(" of {goal}"));
     // There is no loss before the first step that has a token to learn.
     let loss = if number("loss") > 0.0 { format!("loss {:.3}, ", number("loss")) } else { String::new() };
+    let left = object.get("seconds_left").and_then(Value::as_u64);
+    let left =
+        left.map(|seconds| format!(", {} left", duration(Duration::from_secs(seconds)))).unwrap_or_default();
     let digest = text("digest");
     let mut lines = vec![format!("{}  {}", text("name"), text("session"))];
     lines.extend(state_lines(object, role));
     lines.extend([
         format!("  height   {}, digest {}", text("height"), digest.get(..8).unwrap_or(&digest)),
-        format!("  tokens   {}{goal}", text("tokens")),
+        format!("  tokens   {}{goal}{left}", text("tokens")),
         format!("  my share {:.1}%, {} tokens", 100.0 * number("own_share"), number("own_tokens")),
         format!("  members  {}, {} connected", text("members"), text("connected")),
         format!(
@@ -276,7 +279,16 @@ fn status_text(object: &Map<String, Value>) -> String {
         ),
         format!("  traffic  {} sent, {} received", count("bytes_sent"), count("bytes_received")),
     ]);
-    for (field, label) in [("disk", "disk"), ("barred", "barred"), ("warning", "warning")] {
+    let validation = object.get("validation_loss").and_then(Value::as_f64);
+    lines.extend(validation.map(|loss| format!("  model    validation loss {loss:.3}")));
+    let labels = [
+        ("depends_on", "voters"),
+        ("disk", "disk"),
+        ("barred", "barred"),
+        ("warning", "warning"),
+        ("validation_warning", "warning"),
+    ];
+    for (field, label) in labels {
         if object.get(field).is_some_and(Value::is_string) {
             lines.push(format!("  {label:<8} {}", text(field)));
         }

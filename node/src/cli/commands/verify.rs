@@ -13,7 +13,7 @@ use crate::offline;
 use crate::store::{Folder, SessionFolder};
 use crate::terminal::output::{Output, bytes};
 use crate::terminal::verification::with_progress;
-use crate::verify::{FoundedOn, Verified, verify};
+use crate::verify::{FoundedOn, Verified, verify_with_changes};
 
 /// Verify a run from the files in its folder: every signature, hash link and digest.
 ///
@@ -93,7 +93,8 @@ fn peers_of(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
 }
 
 fn verify_one(folder: &SessionFolder, replay: bool, output: Output) -> Result<Verified, CommandError> {
-    let verified = with_progress(output, |on_progress| verify(folder, replay, on_progress))?;
+    let (verified, changes) =
+        with_progress(output, |on_progress| verify_with_changes(folder, replay, on_progress))?;
     for problem in &verified.problems {
         output.object(&json!({
             "event": "problem",
@@ -104,6 +105,11 @@ fn verify_one(folder: &SessionFolder, replay: bool, output: Output) -> Result<Ve
         }));
         output.text(&format!("PROBLEM {problem}"));
     }
+    let listed = changes.iter().map(|(height, change)| {
+        let mut object = json!(change);
+        object["height"] = (*height).into();
+        object
+    });
     let object = json!({
         "event": "verified",
         "dir": text(folder.path()),
@@ -124,8 +130,10 @@ fn verify_one(folder: &SessionFolder, replay: bool, output: Output) -> Result<Ve
         "replayed_from": verified.replayed_from,
         "contributions": verified.contributions,
         "problems": verified.problems.len(),
+        "changes": listed.collect::<Vec<_>>(),
     });
-    output.result(&object, || text_of(folder, &verified));
+    let changes = changes.iter().map(|(height, change)| format!("\n  after height {height}, {change}"));
+    output.result(&object, || text_of(folder, &verified) + &changes.collect::<String>());
     Ok(verified)
 }
 

@@ -14,7 +14,7 @@ use super::children::ChildSpec;
 use super::silos;
 use super::totals::Facts;
 use crate::creation::config::{self};
-use crate::creation::request::{Creator, Request, Sites, Voters};
+use crate::creation::request::{Created, Creator, Request, Sites, Voters};
 use crate::creation::source::Source;
 use crate::creation::source::preset::FixedPreset;
 use crate::engine::device::Device;
@@ -88,7 +88,7 @@ pub fn prepare(plan: &Plan, dir: &Path) -> Result<Stage, CommandError> {
         stop_at: Some(plan.stop_at),
         ..Request::new("demo", Source::Preset(plan.source.clone()))
     };
-    let (created, _) = request.create(Creator {
+    let Created { session: created, .. } = request.create(Creator {
         signer: creator,
         scratch: dir,
         output: Output::new(false),

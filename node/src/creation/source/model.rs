@@ -16,6 +16,9 @@ use crate::error::CommandError;
 use crate::session::node::SessionFiles;
 use crate::terminal::output::Output;
 
+/// A session without an end does most of its training after its schedule, at this share of the peak learning rate.
+const LASTING_RATE: f32 = 0.25;
+
 /// A model that is trained from scratch.
 pub(crate) struct Untrained {
     pub preset: Preset,
@@ -116,7 +119,11 @@ fn draft(
     let is_open_ended = request.overrides.budget_tokens.is_none();
     let epochs = request.epochs.or((has_prompts && is_open_ended).then_some(tuning::INSTRUCTION_EPOCHS));
     if let Some(passes) = epochs.or((is_tuned && is_open_ended).then_some(tuning::EPOCHS)) {
-        plan_epochs(&mut config, tokens, passes, epochs.is_some(), output);
+        plan_epochs(&mut config, tokens, passes, epochs.is_some() && !request.is_forever, output);
+    }
+    let has_default_end = config.stop_at.is_none() && request.ends_by_default();
+    if has_default_end {
+        config.stop_at = Some(config.preset.training.budget_tokens);
     }
     if is_tuned && period.is_none() {
         let tokens = config.preset.training.budget_tokens;
@@ -129,6 +136,7 @@ fn draft(
         draft.manifest = sizing.apply(draft.manifest);
     }
     if request.is_for_crowd() {
+        draft.manifest.check().map_err(TermsError::from)?;
         let crowd = request.peers.crowd(request, &draft.manifest);
         let choice = crowd.choose(&draft.manifest);
         if request.peers.is_given() {
@@ -136,6 +144,10 @@ fn draft(
         }
         draft.manifest = choice.manifest;
     }
+    if request.is_forever {
+        draft.manifest.training.final_share = draft.manifest.training.final_share.max(LASTING_RATE);
+    }
+    draft.has_default_end = has_default_end;
     Ok(draft)
 }
 

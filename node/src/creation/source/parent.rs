@@ -8,8 +8,7 @@ use driftless_protocol::model::Model;
 use driftless_tables::preparation::{self, OtherSamples};
 
 use super::texts::TextOptions;
-use crate::creation::config::NewSession;
-use crate::creation::request::{Creator, Request};
+use crate::creation::request::{Created, Creator, Request};
 use crate::creation::successor::SuccessionError;
 use crate::creation::{hub, successor};
 use crate::error::CommandError;
@@ -54,7 +53,7 @@ impl Parent {
         &self,
         request: &Request,
         creator: Creator<'_>,
-    ) -> Result<NewSession, CommandError> {
+    ) -> Result<Created, CommandError> {
         let (Creator { signer, scratch, output, .. }, mut data) = (creator, request.data.clone());
         if self.manifest.model.is_of_texts() {
             // The files get the form in which the parent stores its own.
@@ -73,7 +72,7 @@ impl Parent {
             notes.iter().for_each(|line| output.note(line));
             data = files;
         }
-        let options = successor::SuccessionOptions {
+        let mut options = successor::SuccessionOptions {
             name: request.name.clone(),
             model: self.model,
             data,
@@ -92,9 +91,17 @@ impl Parent {
                 parent.missing
             ));
         }
-        let created = successor::create_under(&parent, &options, request.rules, signer)?;
-        warn_of_budget(created.manifest.manifest(), output);
-        Ok(created)
+        let mut inherited = successor::as_changed(&parent)?;
+        // An end that nobody asked for follows the schedule.
+        let is_default = self.folder.stays_online() && parent.state.control.changed_end().is_none();
+        inherited.stop_at.take_if(|_| is_default || request.is_forever);
+        let schedule = request.overrides.budget_tokens.unwrap_or(inherited.training.budget_tokens);
+        let has_default_end =
+            is_default && request.ends_by_default() && schedule > parent.state.control.counted_tokens;
+        options.stop_at = options.stop_at.or(has_default_end.then_some(schedule));
+        let session = successor::create_under(&parent, &inherited, &options, request.rules, signer)?;
+        warn_of_budget(session.manifest.manifest(), output);
+        Ok(Created { session, budget: request.privacy, has_default_end })
     }
 }
 

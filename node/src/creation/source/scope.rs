@@ -22,6 +22,7 @@ pub(crate) enum Scope {
     Workbook,
     Sites,
     Epochs,
+    Forever,
     Method,
     SecureAggregation,
     Planner,
@@ -86,6 +87,10 @@ impl Scope {
             Scope::Epochs => (
                 is_new && (is_text || !matches!(source, Untrained(_))),
                 "to a new session on text or on a table with a schema (--stop-at sets the length of others)",
+            ),
+            Scope::Forever => (
+                matches!(source, Untrained(_) | Pretrained(_) | Parent(_)),
+                "to a built-in model without a table's schema, since others have no end by default",
             ),
             Scope::Method => (is_new, "to a new session without --manifest"),
             Scope::SecureAggregation => {

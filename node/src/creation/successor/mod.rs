@@ -10,16 +10,17 @@
 use std::path::PathBuf;
 
 use driftless_compute::shards::Index;
-use driftless_protocol::Hash;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
 use driftless_protocol::agreed::manifest::{
-    Admission, DataFile, Held, Manifest, ManifestError, Origin, Pacing, Parent, Preset, SignedManifest,
+    Admission, DataFile, Held, Manifest, ManifestError, Optimizer, Origin, Pacing, Parent, Preset,
+    SignedManifest,
 };
 use driftless_protocol::agreed::state::State;
 use driftless_protocol::basics::identity::Signer;
 use driftless_protocol::method::Combine;
 use driftless_protocol::model::Model;
+use driftless_protocol::{Hash, PeerKey};
 
 use crate::creation::config::{
     NewSession, Overrides, TermsError, clip_for, list_file, random_seed, refuse_open_median, rules_for,
@@ -150,18 +151,46 @@ pub fn create(
     options: &SuccessionOptions,
     creator: &Signer,
 ) -> Result<NewSession, SuccessionError> {
-    create_under(parent, options, None, creator)
+    create_under(parent, &as_changed(parent)?, options, None, creator)
 }
 
-/// [`create`] under the requested `rules`, or else under the newest that can read the parent's dataset.
+/// The parent's manifest with its owner's changes, and without an owner.
+pub(crate) fn as_changed(parent: &Offline) -> Result<Manifest, SuccessionError> {
+    let (charter, control) = (&parent.charter, &parent.state.control);
+    let mut manifest = Manifest { stop_at: charter.stop_at(control), ..charter.manifest.clone() };
+    if let Some(period) = control.changed_periods().next() {
+        let preset = Preset {
+            model: manifest.model,
+            method: manifest.method.clone(),
+            training: manifest.training.clone(),
+        };
+        manifest.method = Overrides { period: Some(period), ..Overrides::default() }.apply(preset)?.method;
+    }
+    let training = &mut manifest.training;
+    training.budget_tokens = control.changed_end().unwrap_or(training.budget_tokens);
+    training.learning_rate *= control.rate_factor();
+    if let Optimizer::Muon { learning_rate } = &mut training.optimizer {
+        *learning_rate *= control.rate_factor();
+    }
+    set_owner(&mut manifest, None);
+    Ok(manifest)
+}
+
+fn set_owner(manifest: &mut Manifest, owner: Option<PeerKey>) {
+    let mut extensions = manifest.extensions();
+    extensions.owner = owner;
+    manifest.set_extensions(extensions);
+}
+
+/// [`create`] with the `inherited` settings, under the requested `rules`, or else under the newest that can read the parent's dataset.
 pub(crate) fn create_under(
     parent: &Offline,
+    inherited: &Manifest,
     options: &SuccessionOptions,
     rules: Option<u32>,
     creator: &Signer,
 ) -> Result<NewSession, SuccessionError> {
     let session = parent.charter.session;
-    let inherited = &parent.charter.manifest;
     if options.model.is_some_and(|model| model != inherited.model) {
         return Err(SuccessionError::OtherModel(session));
     }
@@ -197,7 +226,12 @@ pub(crate) fn create_under(
     if inherited.data.schema().is_none() && !parent.charter.features.token_datasets {
         manifest.rules = rules_for(&manifest);
     }
-    let manifest = manifest.with_rules(rules)?;
+    let mut extensions = manifest.extensions();
+    extensions.outer_gain &= matches!(manifest.combine, Combine::Mean | Combine::EncodedMean(_));
+    manifest.set_extensions(extensions);
+    let mut manifest = manifest.with_rules(rules)?;
+    let owner = manifest.features().extensions.then(|| creator.key());
+    set_owner(&mut manifest, owner);
     let control = Charter::new(manifest.clone())?.genesis_control();
     let genesis = State { control: control.into(), ..parent.state.clone().without_estimates() }.digest();
     Ok(NewSession { manifest: SignedManifest::seal(Manifest { genesis, ..manifest }, creator)?, files })

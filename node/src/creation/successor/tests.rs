@@ -99,7 +99,9 @@ fn the_configuration_is_inherited_unless_overridden() {
     assert_eq!((manifest.model, &manifest.method), (before.model, &before.method));
     assert_eq!((&manifest.training, &manifest.data), (&before.training, &before.data));
     assert_eq!((manifest.seed, manifest.stop_at), (before.seed, None));
-    let older = create_under(&parent_of(&run).unwrap(), &options(), Some(6), &creator()).unwrap();
+    let parent = parent_of(&run).unwrap();
+    let older =
+        create_under(&parent, &as_changed(&parent).unwrap(), &options(), Some(6), &creator()).unwrap();
     assert_eq!((before.rules, manifest.rules, older.manifest.manifest().rules), (4, 7, 6));
     let overrides = Overrides { period: Some(3), budget_tokens: Some(1000), ..Overrides::default() };
     let stop_at = Some(1 << 20);

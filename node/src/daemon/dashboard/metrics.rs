@@ -18,7 +18,7 @@ const OF_THE_NODE: [Metric; 9] = [
     ("cpu_ratio", "/usage/cpu/used", "The share of all cores that the node uses."),
 ];
 
-const OF_A_SESSION: [Metric; 11] = [
+const OF_A_SESSION: [Metric; 12] = [
     ("session_height", "/height", "The height of the latest certified block."),
     ("session_tokens_total", "/tokens", "Tokens that the session has counted."),
     ("session_own_tokens_total", "/own_tokens", "Tokens that this peer has contributed."),
@@ -27,6 +27,7 @@ const OF_A_SESSION: [Metric; 11] = [
     ("session_paused", "/paused", "Whether the user has paused the session."),
     ("session_loss", "/loss", "The recent training loss in nats."),
     ("session_validation_loss", "/validation_loss", "The latest validation loss in nats."),
+    ("session_remaining_seconds", "/seconds_left", "The time until the session ends, at its recent pace."),
     ("session_tokens_per_second", "/tokens_per_second", "This peer's training speed."),
     ("session_waiting_seconds", "/wait/seconds", "How long this peer has not been training, if it is not."),
     (

@@ -132,6 +132,10 @@ impl Foreground {
                     Err(reason) => Err(reason),
                 }
             }
+            (Verb::Change, _) => match self.change(session, question.changes, question.yes) {
+                Ok(answer) => return drop(tokio::spawn(async move { request.answer(Ok(answer.await)) })),
+                Err(reason) => Err(reason),
+            },
             _ => self.command(session, &question).await,
         };
         request.answer(answer);

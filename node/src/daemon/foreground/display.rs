@@ -113,6 +113,9 @@ impl Hosted {
         let (tokens, tokens_per_second, validation_loss) =
             (status.status.tokens, status.tokens_per_second, self.validation_loss());
         self.history.offer(Sample { time, loss, validation_loss, tokens_per_second, tokens });
+        if let Some(file) = &mut self.tensorboard {
+            file.progress(tokens, loss, tokens_per_second, status.status.members);
+        }
         let is_explained = status.wait.is_some() || status.status.waiting == Waiting::No;
         is_explained.then(|| self.waits.news(status.wait.as_ref()))?
     }
@@ -137,8 +140,7 @@ impl Summary {
         let Some(status) = hosted.status() else {
             return Summary { name, state: hosted.state(), ..Summary::default() };
         };
-        let (core, stop_at, (own_tokens, share)) =
-            (&status.status, hosted.manifest.stop_at, hosted.share_of(own));
+        let (core, stop_at, (own_tokens, share)) = (&status.status, hosted.stop_at(), hosted.share_of(own));
         let goal = stop_at.map(|goal| format!(" of {}", count(goal))).unwrap_or_default();
         let left = hosted.time_left().map(|left| format!(", {} left", duration(left))).unwrap_or_default();
         let loss = status

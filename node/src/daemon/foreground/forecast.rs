@@ -1,23 +1,25 @@
-//! Predicts from the time of the first steps how long fine-tuning takes, and whether a period fits its deadline.
+//! Predicts from the time of the first steps how long a session takes, what a member uploads, and whether a period fits its deadline.
 
 use std::time::Duration;
 
 use driftless_protocol::agreed::manifest::Manifest;
 use driftless_protocol::basics::time::Span;
-use driftless_protocol::planner::ShortenedPeriod;
+use driftless_protocol::planner::{Role, ShortenedPeriod, plan};
 
+use crate::creation::expected::ExpectedPeers;
+use crate::terminal::output::bytes;
 use crate::text::duration;
 
 /// What can be said about a new session once its speed is known.
 #[derive(Debug)]
 pub(crate) struct Forecast {
     manifest: Manifest,
-    work: Option<Work>,
+    work: Work,
 }
 
 impl Forecast {
-    pub(crate) fn new(manifest: &Manifest, peers: u32, is_fine_tuning: bool) -> Forecast {
-        Forecast { manifest: manifest.clone(), work: is_fine_tuning.then(|| Work::new(manifest, peers)) }
+    pub(crate) fn new(manifest: &Manifest, peers: u32) -> Forecast {
+        Forecast { manifest: manifest.clone(), work: Work::new(manifest, peers) }
     }
 
     /// The notes for this measured speed.
@@ -29,7 +31,25 @@ impl Forecast {
                  session with a lower --period, or raise the deadline in a manifest file"
             )
         });
-        self.work.iter().map(move |work| work.text(steps_per_second)).chain(warning)
+        // The steps of sites do not add up, and those of a one-byte method wait for the network.
+        let is_predictable = !self.manifest.data.is_private() && !self.manifest.method.is_lockstep();
+        let forecast =
+            is_predictable.then(|| [self.work.text(steps_per_second), self.upload(steps_per_second)]);
+        forecast.into_iter().flatten().chain(warning)
+    }
+
+    fn upload(&self, steps_per_second: f64) -> String {
+        let (manifest, count) = (&self.manifest, Some(self.work.peers));
+        let expected =
+            ExpectedPeers { count, steps_per_second: Some(steps_per_second), ..ExpectedPeers::default() };
+        let around = expected.circumstances(manifest);
+        let plan = plan(manifest, &around);
+        let role =
+            if around.peers.contributors > around.peers.voters { Role::Contributor } else { Role::Voter };
+        let (sent, peers) = (plan.total(role).0, self.work.peers);
+        let (daily, all) = (bytes((sent / plan.pace.seconds * 86_400.0) as u64), bytes(sent as u64));
+        let in_all = if self.work.ends { format!(", and {all} until the end") } else { String::new() };
+        format!("note: with {peers} such peers, each uploads about {daily} a day{in_all}")
     }
 }
 

@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use driftless_protocol::agreed::manifest::Manifest;
-use driftless_protocol::planner;
 use driftless_protocol::session::event::{Command, Ending};
+use driftless_protocol::{PeerKey, planner};
 use tokio::sync::watch;
 
 use super::history::History;
 use super::shown::{Waits, state_label};
+use super::trend::Trend;
 use crate::bandwidth::Caps;
 use crate::daemon::limits::{Demand, Hold};
 use crate::daemon::local_socket::Request;
@@ -18,6 +19,7 @@ use crate::session::node::{SessionControl, SessionHandle, SessionOptions, Sessio
 use crate::session::wait::{Matter, Wait};
 use crate::store::Pause;
 use crate::terminal::report::{Line, ending_word, short};
+use crate::terminal::tensorboard::EventFile;
 
 /// After this long, a paused session is restarted without its engine.
 const LONG_PAUSE: Duration = Duration::from_secs(300);
@@ -50,8 +52,12 @@ pub(super) struct Hosted {
     pub began: Option<Instant>,
     pub waits: Waits,
     pub history: History,
-    /// The latest `evaluated` event.
+    /// The latest `evaluated` or `validated` event.
     pub validation: Option<Line>,
+    pub trend: Trend,
+    pub tensorboard: Option<EventFile>,
+    /// Whether it stays online after its end.
+    pub stays_online: bool,
 }
 
 pub(super) struct Running {
@@ -87,11 +93,36 @@ impl Hosted {
             waits: Waits::default(),
             history: History::default(),
             validation: None,
+            trend: Trend::default(),
+            tensorboard: None,
+            stays_online: false,
         }
     }
 
     pub(super) fn name(&self) -> &str {
         &self.manifest.name
+    }
+
+    /// The tokens at which it ends, after the owner's changes.
+    pub(super) fn stop_at(&self) -> Option<u64> {
+        let changed =
+            self.running.as_ref().and_then(|running| running.control.roster().head.as_ref()?.1.changed_end());
+        changed.or(self.manifest.stop_at)
+    }
+
+    pub(super) fn owner(&self) -> Option<PeerKey> {
+        let roster = self.running.as_ref()?.control.roster();
+        roster.head.as_ref().and_then(|(charter, control)| charter.owner(control))
+    }
+
+    /// Whether it trains, or waits no longer than it does in every round.
+    pub(super) fn is_training(&self) -> bool {
+        let is_brief =
+            |wait: Wait| matches!(wait.matter, Matter::Round | Matter::Draw | Matter::Lease | Matter::Behind);
+        let goes_on = |status: &SessionStatus| self.stop_at().is_none_or(|end| status.status.tokens < end);
+        self.is_live()
+            && self.hold.is_none()
+            && self.status().filter(goes_on).is_some_and(|status| status.wait.is_none_or(is_brief))
     }
 
     pub(super) fn is_live(&self) -> bool {
@@ -215,7 +246,7 @@ impl Hosted {
         match (self.status(), &self.outcome) {
             (Some(status), _) => match self.instead_of(status.wait.as_ref()).filter(|_| self.is_live()) {
                 Some(wait) => format!("waiting: {}", wait.what),
-                None => state_label(&status, self.manifest.stop_at),
+                None => state_label(&status, self.stop_at()),
             },
             (None, Some(outcome)) => outcome.as_ref().map_or("failed", |ending| ending_word(*ending)).into(),
             (None, None) if self.running.is_some() => "saving a checkpoint".into(),
@@ -229,7 +260,7 @@ impl Hosted {
     pub(super) fn needed_by(&self) -> Option<usize> {
         let core = self.status()?.status;
         let others = core.members.saturating_sub(usize::from(core.member));
-        let over = self.manifest.stop_at.is_some_and(|stop_at| core.tokens >= stop_at);
+        let over = self.stop_at().is_some_and(|stop_at| core.tokens >= stop_at);
         (core.all_needed && core.voter && others > 0 && !over).then_some(others)
     }
 }

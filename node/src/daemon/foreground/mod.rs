@@ -5,11 +5,12 @@
 //! | File | Job |
 //! |---|---|
 //! | `hosted`, `steering` | each session's state, and how pauses and limits change it |
-//! | `asked`, `revoking`, `handover` | requests from other commands |
-//! | `opening`, `display`, `shown`, `forecast` | the terminal |
+//! | `asked`, `changing`, `revoking`, `handover` | requests from other commands |
+//! | `opening`, `display`, `shown`, `forecast`, `trend` | the terminal |
 //! | `overview`, `history` | the status as JSON |
 
 mod asked;
+mod changing;
 mod display;
 mod forecast;
 mod handover;
@@ -20,11 +21,13 @@ mod overview;
 mod revoking;
 mod shown;
 mod steering;
+mod trend;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use driftless_platform::Awake;
 use driftless_protocol::Hash;
 use driftless_protocol::session::event::{Ending, Event};
 use serde_json::Value;
@@ -93,6 +96,8 @@ pub(crate) struct Foreground {
     limits: watch::Sender<Limits>,
     readings: watch::Receiver<Readings>,
     counted_traffic: u64,
+    /// Present while the machine is kept from sleeping.
+    awake: Option<Awake>,
     output: Output,
     progress: Progress,
     printed: Repeats,
@@ -175,6 +180,7 @@ impl Foreground {
             limits,
             readings,
             counted_traffic: 0,
+            awake: None,
             output,
             progress: Progress::hidden(),
             printed: Repeats::default(),
@@ -234,13 +240,9 @@ impl Foreground {
 
     /// Reports that a session is complete and runs only to serve its last blocks.
     fn say_if_complete(&self, status: &SessionStatus) {
-        let stop_at = self.sessions.get(&status.session).and_then(|hosted| hosted.manifest.stop_at);
+        let stop_at = self.sessions.get(&status.session).and_then(Hosted::stop_at);
         if stop_at.is_some_and(|stop_at| status.status.tokens >= stop_at) {
-            self.output.note(&format!(
-                "{} is complete at height {}; it stays online so that other peers can fetch the \
-                 last blocks",
-                status.name, status.status.height
-            ));
+            self.output.note(&stays_online(&status.name, status.status.height));
         }
     }
 
@@ -317,6 +319,7 @@ impl Foreground {
     }
 
     fn report(&mut self, session: Hash, mut line: Line, quiet: bool) {
+        let mut warning = None;
         match (&mut line.report, self.sessions.get_mut(&session)) {
             (Report::Trained { steps_per_second, .. }, _) => {
                 let forecast = self.forecast.take_if(|_| *steps_per_second > 0.0);
@@ -330,12 +333,21 @@ impl Foreground {
                 }
             }
             (Report::Evaluated { .. }, Some(hosted)) if !hosted.manifest.features().validation => {
-                hosted.validation = Some(line.clone())
+                hosted.validated(&line);
             }
-            (Report::Validated { .. }, Some(hosted)) => hosted.validation = Some(line.clone()),
+            (Report::Validated { .. }, Some(hosted)) => warning = hosted.validated(&line),
+            (Report::Block { last: true, height, .. }, Some(hosted)) if hosted.stays_online => {
+                self.output.note(&stays_online(hosted.name(), *height));
+            }
             _ => {}
         }
-        if quiet { self.output.object(&line) } else { self.say(line) }
+        let warning = warning.map(|text| Line { report: Report::Warning { text }, ..line.clone() });
+        if quiet {
+            self.output.object(&line)
+        } else {
+            self.say(line)
+        }
+        warning.into_iter().for_each(|line| self.say(line));
     }
 
     /// Reports that a session has ended for good.
@@ -388,6 +400,12 @@ impl Foreground {
             std::mem::take(&mut self.sessions).into_values().filter_map(|hosted| hosted.outcome?.err());
         self.failure.take().into_iter().chain(failed).next().map_or(Ok(()), Err)
     }
+}
+
+fn stays_online(name: &str, height: u64) -> String {
+    format!(
+        "{name} is complete at height {height}; it stays online so that other peers can fetch the last blocks"
+    )
 }
 
 /// Forwards a session's events and then its outcome. Their times go on from `earlier` seconds.

@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 
 use super::Foreground;
 use super::hosted::Hosted;
+use crate::session::wait::dependence;
 use crate::terminal::hints::with_dir;
-use crate::terminal::report::Report;
+use crate::terminal::report::{Line, Report};
 
 /// The overview lists this peer, and this many others with the most tokens.
 const LISTED_MEMBERS: usize = 50;
@@ -23,7 +24,7 @@ impl Hosted {
     }
 
     pub(super) fn time_left(&self) -> Option<Duration> {
-        self.history.time_left(self.manifest.stop_at?)
+        self.history.time_left(self.stop_at()?)
     }
 
     pub(super) fn validation_loss(&self) -> Option<f64> {
@@ -32,6 +33,17 @@ impl Hosted {
             Report::Validated { loss, .. } => Some(loss.into()),
             _ => None,
         }
+    }
+
+    /// Records an event with a validation loss. Returns a warning if the loss has begun to rise or to stall.
+    pub(super) fn validated(&mut self, line: &Line) -> Option<String> {
+        self.validation = Some(line.clone());
+        let (loss, tokens) = (self.validation_loss()?, self.status()?.status.tokens);
+        self.tensorboard.iter_mut().for_each(|file| file.validation(tokens, loss));
+        // The last evaluation has other samples, and a table without an end stops by itself.
+        let is_comparable =
+            matches!(line.report, Report::Validated { .. }) && !self.manifest.features().early_stopping;
+        is_comparable.then(|| self.trend.add(loss))?
     }
 
     /// Past and present members, those with the most tokens first.
@@ -64,7 +76,7 @@ impl Hosted {
         });
         let texts = status
             .into_iter()
-            .flat_map(|status| [status.disk, status.status.halted, status.warning])
+            .flat_map(|status| [status.disk, status.status.halted, status.warning, self.trend.warning()])
             .flatten();
         let failure =
             self.outcome.iter().filter_map(|outcome| outcome.as_ref().err()).map(ToString::to_string);
@@ -93,7 +105,7 @@ impl Foreground {
             "height": core.height,
             "digest": core.digest,
             "tokens": core.tokens,
-            "stop_at": hosted.manifest.stop_at,
+            "stop_at": hosted.stop_at(),
             "members": core.members,
             "member": core.member,
             "voter": core.voter,
@@ -107,6 +119,9 @@ impl Foreground {
             "bytes_received": status.bytes_received,
             "disk_use": status.disk_use,
             "warning": status.warning,
+            "validation_warning": hosted.trend.warning(),
+            "owner": hosted.owner(),
+            "depends_on": core.all_needed.then(|| dependence(&hosted.manifest, core.seats.len(), core.voter)),
             "barred": core.barred,
             "disk": status.disk,
             "ended": !hosted.is_live(),

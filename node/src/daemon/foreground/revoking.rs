@@ -6,6 +6,7 @@ use driftless_protocol::{Hash, PeerKey};
 use serde_json::{Value, json};
 
 use super::Foreground;
+use super::hosted::Hosted;
 use crate::daemon::local_socket::Verb;
 use crate::terminal::report::short;
 
@@ -22,7 +23,10 @@ impl Foreground {
     ) -> Result<impl Future<Output = Value> + Send + use<>, String> {
         let running = self.running(session)?;
         let (control, mut status) = (running.control.clone(), running.status.clone());
-        self.node.may_revoke(session, &status.borrow().clone()).map_err(|error| error.to_string())?;
+        // The owner of an open session has no invitations.
+        if self.sessions.get(&session).and_then(Hosted::owner) != Some(self.node.key()) {
+            self.node.may_revoke(session, &status.borrow().clone()).map_err(|error| error.to_string())?;
+        }
         if key == self.node.key() {
             return Err("you cannot revoke your own key; use `driftless leave` to leave the session".into());
         }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use driftless_platform::Awake;
 use driftless_protocol::Hash;
 use driftless_protocol::session::event::{Command, Ending};
 use tokio::sync::watch;
@@ -20,6 +21,7 @@ use crate::error::CommandError;
 use crate::session::node::{SessionOptions, SessionStatus};
 use crate::store::{self, SessionFolder};
 use crate::terminal::report::{Line, Report};
+use crate::terminal::tensorboard::EventFile;
 use crate::verify;
 
 /// The interval between two readings of the machine's state.
@@ -66,6 +68,9 @@ impl Foreground {
         let manifest = folder.manifest()?;
         let mut hosted = Hosted::new(manifest.manifest().clone(), options, folder.pause());
         hosted.began = self.download_began.take();
+        hosted.stays_online = folder.stays_online();
+        hosted.tensorboard =
+            saved::tensorboard(folder).map(|dir| EventFile::new(&dir, hosted.name(), self.node.key()));
         hosted.waits = super::shown::Waits::new(std::mem::take(&mut self.follows));
         Ok((manifest.id(), self.sessions.entry(manifest.id()).insert_entry(hosted).into_mut()))
     }
@@ -135,6 +140,10 @@ impl Foreground {
             self.guard.count_writes(hosted.demand(), written);
             hosted.set_hold(self.guard.hold(hosted.demand()));
             hosted.steer().await;
+        }
+        match self.guard.may_keep_awake() && self.sessions.values().any(Hosted::is_training) {
+            true => _ = self.awake.get_or_insert_with(Awake::keep),
+            false => self.awake = None,
         }
     }
 

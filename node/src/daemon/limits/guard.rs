@@ -113,6 +113,10 @@ impl Guard {
             .map(|share| share * cores() as f64)
     }
 
+    pub(crate) fn may_keep_awake(&self) -> bool {
+        self.limits.keep_awake != Some(false) && self.readings.is_on_battery != Some(true)
+    }
+
     /// The traffic that is left this month.
     pub(crate) fn traffic_left(&self) -> Option<u64> {
         bytes_of(&self.limits.monthly).map(|limit| limit.saturating_sub(self.usage.traffic()))

@@ -47,6 +47,9 @@ pub(crate) struct Limits {
     /// Pause training while other programs use more than half a CPU core, and for a minute afterwards.
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub only_when_idle: Option<bool>,
+    /// Keep the machine from going to sleep when idle, while it trains on mains power [default: true].
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    pub keep_awake: Option<bool>,
     /// The share of all CPU cores to use on average, such as 50%.
     #[arg(long, value_name = "SHARE")]
     pub cpu: Option<Share>,
@@ -118,6 +121,7 @@ impl Limits {
             hours: self.hours.or(other.hours),
             not_on_battery: self.not_on_battery.or(other.not_on_battery),
             only_when_idle: self.only_when_idle.or(other.only_when_idle),
+            keep_awake: self.keep_awake.or(other.keep_awake),
             cpu: self.cpu.or(other.cpu),
             memory: self.memory.or(other.memory),
             disk: self.disk.or(other.disk),

@@ -39,7 +39,8 @@ impl Sensors {
         self.disk.take_if(|(_, at, before)| at.elapsed() >= DISK_EVERY || *before != limit);
         let (disk, ..) = *self.disk.get_or_insert_with(|| (folder_size(&self.dir), Instant::now(), limit));
         // Some firmware is slow to report the battery.
-        let is_on_battery = limits.not_on_battery.filter(|asks| *asks).and_then(|_| machine::is_on_battery());
+        let is_asked = limits.not_on_battery == Some(true) || limits.keep_awake != Some(false);
+        let is_on_battery = is_asked.then(machine::is_on_battery).flatten();
         Readings { is_on_battery, load: self.load.measure(), disk }
     }
 }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use driftless_platform::{BlockingStream, connect_local};
 use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::block::Change;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -70,6 +71,8 @@ pub enum Verb {
     Fetch,
     /// Run a session of the data folder.
     Open,
+    /// Change a running session.
+    Change,
 }
 
 /// A request as it is serialized.
@@ -105,6 +108,9 @@ pub struct Question {
     pub(crate) limits: Option<Box<Limits>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) handover: Option<Box<Handover>>,
+    /// With `change`: the changes, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) changes: Vec<Change>,
 }
 
 /// What `inspect`, `fetch` and `open` need of the command that hands a session over.
@@ -134,6 +140,7 @@ impl Question {
             offline: false,
             limits: None,
             handover: None,
+            changes: Vec::new(),
         }
     }
 
@@ -169,6 +176,10 @@ impl Question {
 
     pub(crate) fn handing_over(self, handover: Handover) -> Question {
         Question { handover: Some(handover.into()), ..self }
+    }
+
+    pub(crate) fn changing(self, changes: Vec<Change>) -> Question {
+        Question { changes, ..self }
     }
 
     /// Sets the key to revoke.

@@ -27,6 +27,8 @@ pub(crate) struct ScriptEngine {
     tensors: Vec<(String, usize, usize)>,
     batches: Batches,
     schedule: LearningRates,
+    /// The factor on the learning rates of a script that has its own schedule.
+    rate_factor: f32,
     seed: [u8; 32],
     /// The length of the shared dataset.
     shared: Option<u64>,
@@ -56,6 +58,7 @@ impl ScriptEngine {
             tensors: tensors.collect(),
             batches,
             schedule,
+            rate_factor: 1.0,
             seed,
             shared: shared_length(manifest),
             own,
@@ -131,6 +134,7 @@ impl Engine for ScriptEngine {
                 let length = self.shared.or(script.ready.get().map(|ready| ready.rows)).unwrap_or(1);
                 let index = |position: &u64| shuffled_index(self.seed, length, *position);
                 command["indices"] = positions.iter().map(index).collect();
+                command["rate_factor"] = self.rate_factor.into();
                 command["upcoming"] = upcoming.iter().map(index).collect();
             }
             Batches::Tokens(corpus) => {
@@ -149,6 +153,12 @@ impl Engine for ScriptEngine {
             true => Ok(losses),
             false => Err(EngineFailure::NotFinite("the loss".into())),
         }
+    }
+
+    fn scale_learning_rates(&mut self, factor: f32) -> Result<(), EngineFailure> {
+        self.schedule.scale(factor);
+        self.rate_factor = factor;
+        Ok(())
     }
 
     fn learning_rate(&self, progress: f32) -> Option<f32> {

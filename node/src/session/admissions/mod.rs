@@ -1,4 +1,4 @@
-//! Who may enter a closed session: checks the invitations that peers present, and carries out revocations.
+//! Who may enter a session: checks the invitations that peers present to a closed one, and carries out revocations.
 //!
 //! The chain has the last word on both. This module adds what the chain does not know: followers, and revocations that no
 //! block has yet.
@@ -84,9 +84,9 @@ impl Admissions {
         Admissions { charter, me, folder, inner: Mutex::new(inner) }
     }
 
-    /// Whether this peer is the creator, or has presented an invitation that is still valid.
+    /// Whether this peer is the creator or owner, or has presented an invitation that is still valid.
     pub(crate) fn includes(&self, peer: &PeerKey) -> bool {
-        self.is_creator(peer) || self.lock().admitted.contains_key(peer)
+        self.is_administrator(peer) || self.lock().admitted.contains_key(peer)
     }
 
     /// The peers that have presented an invitation that is still valid.
@@ -176,12 +176,17 @@ impl Admissions {
         }
         check_revocation(&self.charter, &self.control(), self.me, key).map_err(RevokeError::Rules)?;
         InvitationBook::update(&self.folder, |book| {
-            if !(self.is_creator(&self.me) || is_own || book.has_issued(&key)) {
+            if !(self.is_administrator(&self.me) || is_own || book.has_issued(&key)) {
                 return Err(RevokeError::NotOwn);
             }
             book.revoked.insert(key);
             Ok(())
         })?
+    }
+
+    /// Stops submitting a revocation, so that its ban can be lifted.
+    pub(crate) fn forget_revocation(&self, key: PeerKey) -> Result<(), StoreError> {
+        InvitationBook::update(&self.folder, |book| book.revoked.remove(&key)).map(drop)
     }
 
     /// Whether a block has revoked this peer, or this ticket of ours.
@@ -199,7 +204,7 @@ impl Admissions {
     /// Whether `by` may revoke `key`, as far as this peer can tell. Under rules 5 a block may hold a delegate's revocation of any
     /// key that is not a member's, so voters decline to propose those that they know to be wrong.
     pub(crate) fn allows_revocation(&self, by: PeerKey, key: PeerKey) -> bool {
-        if self.is_creator(&by) {
+        if self.is_administrator(&by) {
             return true;
         }
         let is_ours = |book: InvitationBook| {
@@ -246,8 +251,8 @@ impl Admissions {
         }
     }
 
-    fn is_creator(&self, peer: &PeerKey) -> bool {
-        self.charter.token_issuer() == Some(*peer)
+    fn is_administrator(&self, peer: &PeerKey) -> bool {
+        self.charter.administrator(&self.control()) == Some(*peer)
     }
 
     fn book(&self) -> Option<InvitationBook> {

@@ -1,8 +1,12 @@
 //! Stores the members' totals and names, and exchanges them with the voters.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::block::{Change, Height};
+use driftless_protocol::agreed::charter::Charter;
+use driftless_protocol::agreed::control::Control;
 use driftless_protocol::basics::identity::Signed;
 use driftless_protocol::session::credit::{Credit, DisplayName};
 use driftless_protocol::session::message::Message;
@@ -22,6 +26,14 @@ pub(crate) struct Roster {
     pub members: Vec<PeerKey>,
     /// The peers of this session that this one is connected to.
     pub connected: Vec<PeerKey>,
+    /// The charter and the head's control page, once the driver runs.
+    pub head: Option<(Arc<Charter>, Control)>,
+}
+
+impl Roster {
+    pub(crate) fn changes(&self) -> &[(Height, Change)] {
+        self.head.as_ref().map_or(&[], |(_, control)| control.changes())
+    }
 }
 
 /// The state of the exchange.
@@ -135,6 +147,12 @@ impl Driver {
     pub(super) fn publish_roster(&mut self) {
         let members = self.session.state().control.members.iter().map(|member| member.key).collect();
         let connected = self.addresses.greeted();
-        self.parts.roster.send_replace(Roster { credit: self.session.credit().clone(), members, connected });
+        let head = Some((self.parts.charter.clone(), self.session.state().control.clone()));
+        self.parts.roster.send_replace(Roster {
+            credit: self.session.credit().clone(),
+            members,
+            connected,
+            head,
+        });
     }
 }

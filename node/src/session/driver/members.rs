@@ -24,7 +24,9 @@ pub(crate) struct Members {
     contributors: usize,
     /// Whether peers without a seat download results from each other.
     has_swarm: bool,
-    /// Only a closed session checks invitations; any other is open to every peer.
+    /// Only a closed session checks the invitations of all peers; any other is open to every peer.
+    is_closed: bool,
+    /// Present if the session has revocations.
     admissions: Option<Arc<Admissions>>,
     inner: Mutex<Inner>,
 }
@@ -67,6 +69,7 @@ impl Members {
             streams: charter.lengths.len(),
             contributors,
             has_swarm: charter.manifest.combine.encoding().is_some(),
+            is_closed: charter.is_closed(),
             admissions,
             inner: Mutex::new(inner),
         }
@@ -100,7 +103,7 @@ impl Members {
 
     /// Whether this peer may receive the session's messages and blobs.
     pub fn hears(&self, peer: &PeerKey) -> bool {
-        self.admissions.as_ref().is_none_or(|admissions| self.knows(peer) || admissions.includes(peer))
+        self.admissions().is_none_or(|admissions| self.knows(peer) || admissions.includes(peer))
     }
 
     /// Whether peers without a seat, followers included, download results from each other.
@@ -110,16 +113,17 @@ impl Members {
 
     /// Whether non-members are refused.
     pub fn is_closed(&self) -> bool {
-        self.admissions.is_some()
+        self.is_closed
     }
 
+    /// Who is admitted, if the session is closed.
     pub fn admissions(&self) -> Option<&Arc<Admissions>> {
-        self.admissions.as_ref()
+        self.admissions.as_ref().filter(|_| self.is_closed)
     }
 
     /// Checks a peer's invitation, and returns whether it is valid.
     pub fn invite(&self, peer: PeerKey, shown: &Admittance) -> bool {
-        self.admissions.as_ref().is_none_or(|admissions| admissions.admit(peer, shown))
+        self.admissions().is_none_or(|admissions| admissions.admit(peer, shown))
     }
 
     /// Whether this peer is a member or a voter.
@@ -194,6 +198,7 @@ mod tests {
         let selected = selected.iter().copied().collect();
         let inner = Inner { known: known(state), selected, ..Inner::default() };
         Members {
+            is_closed: false,
             admissions: None,
             has_swarm: false,
             lengths: [100, 40].into(),

@@ -69,6 +69,11 @@ impl Driver {
                 "`export`, `predict` and `eval` take the best state with --best. This peer stays online for sites that join \
                  later; `driftless resume` trains on, and `driftless stop` ends it",
             ),
+            Some(Hold::Paused) => (
+                Matter::Stopped,
+                "the session's owner has paused training for all members".into(),
+                "it resumes by itself when the owner runs `driftless change --resume`",
+            ),
             _ => return wait,
         };
         Wait { matter, what, mends_itself: true, advice: vec![advice.into()], ..wait }

@@ -234,7 +234,9 @@ impl Driver {
         }
         if let Event::Joined { .. } = event {
             self.exchange.hurry();
-            // A reader of this event may immediately request something that needs membership.
+        }
+        if matches!(event, Event::Joined { .. } | Event::Changed { .. } | Event::Revoked { .. }) {
+            // A reader of this event may immediately request something that depends on it.
             (self.reporter.last, self.reporter.stale) = (None, true);
             self.report_status();
         }

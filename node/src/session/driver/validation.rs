@@ -55,8 +55,7 @@ impl Driver {
         let interval = (manifest.training.budget_tokens / VALIDATIONS).clamp(1, LONGEST_INTERVAL);
         let tokens = control.counted_tokens;
         let before = validating.tokens.replace(tokens).unwrap_or(tokens);
-        let is_last =
-            tokens > before && (control.has_converged() || manifest.stop_at.is_some_and(|end| tokens >= end));
+        let is_last = tokens > before && (control.has_converged() || self.parts.charter.is_complete(control));
         let is_replayed = self.session.chain_end() > control.height;
         if (tokens / interval > before / interval || is_last) && !is_replayed {
             self.judge().await;
@@ -158,8 +157,11 @@ impl Driver {
         let is_best = validating
             .plateau
             .offer(&reports, newest.filter(|_| charter.manifest.data.is_private()).unwrap_or(0));
-        let has_decayed = control.scheduled_tokens() >= charter.manifest.training.budget_tokens;
-        let has_converged = charter.features.early_stopping && has_decayed && validating.plateau.is_reached();
+        let has_decayed = control.scheduled_tokens() >= charter.schedule_tokens(control);
+        let has_converged = charter.features.early_stopping
+            && control.changed_end().is_none()
+            && has_decayed
+            && validating.plateau.is_reached();
         validating.latest.retain(|site, _| *site == me || control.member(site).is_some());
         let pooled = Metrics::mean(reports.values())
             .map(|mean| Event::Validated { sites: reports.len(), metrics: mean.message() });

@@ -138,8 +138,8 @@ pub enum NodeError {
     },
     /// The session is not closed, so invitations cannot be restricted or revoked.
     #[error(
-        "invitations can be restricted or revoked only in a closed session (one created with --private, a \
-         sole voter or named voters)"
+        "invitations can be restricted or revoked only in a session that was created by Driftless 0.2 or later \
+         under rules 7, or that is closed (--private, a sole voter or named voters)"
     )]
     NotClosed,
     /// This peer may not invite or revoke.

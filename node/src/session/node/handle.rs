@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use driftless_protocol::agreed::block::{Change, Height};
 use driftless_protocol::session::event::{Command, Ending, Input};
 use driftless_protocol::{Hash, PeerKey};
 use tokio::sync::{mpsc, watch};
@@ -36,7 +37,7 @@ pub struct SessionControl {
 }
 
 impl SessionControl {
-    /// The admitted peers, if the session is closed.
+    /// The admitted peers, if the session has revocations.
     pub(crate) fn admissions(&self) -> Option<Arc<Admissions>> {
         self.admissions.clone()
     }
@@ -49,6 +50,18 @@ impl SessionControl {
     /// The members and their totals.
     pub(crate) fn roster(&self) -> watch::Ref<'_, Roster> {
         self.roster.borrow()
+    }
+
+    /// Asks for a change, which only the owner can do. Resolves to the height of the block that has it, or to `None` if the
+    /// session has ended.
+    pub(crate) async fn change(&self, change: Change) -> Option<Height> {
+        let mut roster = self.roster.clone();
+        let before = roster.borrow().changes().len();
+        self.commands.send(Input::Change(change)).await.ok()?;
+        let find =
+            |roster: &Roster| roster.changes().iter().skip(before).find(|(_, made)| *made == change).copied();
+        let roster = roster.wait_for(|roster| find(roster).is_some()).await.ok()?;
+        find(&roster).map(|(height, _)| height)
     }
 
     /// Sends a command to the session. Returns false if it has ended.

@@ -73,7 +73,7 @@ impl Node {
 
     /// Checks that this peer can restrict and revoke invitations to a session.
     pub fn may_revoke(&self, session: Hash, status: &SessionStatus) -> Result<(), NodeError> {
-        match (self.charter(session)?.is_closed(), status.status.invites) {
+        match (self.charter(session)?.features.revocations, status.status.invites) {
             (true, true) => Ok(()),
             (true, false) => Err(NodeError::NotInviting),
             (false, _) => Err(NodeError::NotClosed),

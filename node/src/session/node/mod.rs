@@ -249,12 +249,13 @@ impl Node {
         let mut session = make_session.make(&inner.signer, &options, rows.is_some());
         session.declare_rows(u32::try_from(rows.unwrap_or(0)).unwrap_or(u32::MAX));
         session.set_release_rule(site.release_rule());
+        session.validate_regularly();
         session.declare_noise(site.noise());
         if site.shares_metrics() {
             session.tell_others_of_held_out();
         }
         let reader = store.reader();
-        let admissions = charter.is_closed().then(|| {
+        let admissions = charter.features.revocations.then(|| {
             Arc::new(Admissions::new(
                 charter.clone(),
                 self.key(),

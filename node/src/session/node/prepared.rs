@@ -150,8 +150,10 @@ impl Prepared {
         let warms_up = charter.manifest.origin.parent().is_none();
         let begins = at_genesis && warms_up && charter.founding_seats().contains(&inner.signer.key());
         let needs_warm_up = !begins && recovered.checkpoint.is_none();
-        let (paused, keeps_serving) =
-            (folder.pause().is_some(), inner.lasting.keeps_serving.load(Ordering::Relaxed));
+        let (paused, keeps_serving) = (
+            folder.pause().is_some(),
+            inner.lasting.keeps_serving.load(Ordering::Relaxed) || folder.stays_online(),
+        );
         let open = |index| Shards::open(index, folder.keeps_all_shards(), manifest.founder());
         let shards = folder.shard_index(&charter)?.map(open).transpose()?;
         let seed = SessionSeed {

@@ -6,6 +6,8 @@ mod scene;
 use std::time::Duration;
 
 use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::committee::Committee;
+use driftless_protocol::agreed::manifest::Manifest;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use scene::LET_IN;
@@ -110,4 +112,26 @@ impl Wait {
         let advice = self.advice.iter().map(|line| format!("\n  - {line}"));
         std::iter::once(self.what.clone()).chain(advice).collect()
     }
+}
+
+/// Says that a session needs every one of its `voters`, and how to change that.
+pub(crate) fn dependence(manifest: &Manifest, voters: usize, is_voter: bool) -> String {
+    let who = match (voters, is_voter) {
+        (1, true) => "this peer is the only voter, so the session pauses whenever it is offline".into(),
+        (1, false) => {
+            "there is only one voter, so the session pauses whenever that machine is offline".into()
+        }
+        _ => format!(
+            "all {voters} voters are needed for a quorum, so the session pauses whenever one is offline"
+        ),
+    };
+    let Committee::Elected { .. } = manifest.committee else {
+        return format!("{who}. A session with four or more voters (--committee) can spare one");
+    };
+    let features = manifest.features();
+    let invited = if features.closed { "were invited with --role vote, " } else { "" };
+    let slots = if features.quick_seats { "a few" } else { "64" };
+    format!(
+        "{who}. That ends once three other members {invited}can be reached and have run with --candidate for {slots} rounds"
+    )
 }

@@ -7,6 +7,7 @@ mod text;
 
 pub(crate) use text::{noise_parts, noise_text};
 
+use driftless_protocol::agreed::block::Change;
 use driftless_protocol::session::event::{Ending, Event, Waiting};
 use driftless_protocol::{Hash, PeerKey};
 use serde::{Deserialize, Serialize};
@@ -108,6 +109,14 @@ pub enum Report {
         /// The height of the block that revoked it.
         height: u64,
     },
+    /// The session's owner has changed it.
+    Changed {
+        /// The height of the block that has the change.
+        height: u64,
+        /// The change.
+        #[serde(flatten)]
+        change: Change,
+    },
     /// Inner steps were done.
     Trained {
         /// Inner steps so far.
@@ -167,15 +176,15 @@ pub enum Report {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         accuracy: Option<f64>,
     },
-    /// A table model was validated. The metrics are means over the sites, weighted by their rows.
+    /// The model of a running session was validated. The metrics are means over the sites, weighted by their rows.
     Validated {
         /// The model's height.
         height: u64,
         /// The number of sites that reported.
         sites: usize,
-        /// Their validation rows.
+        /// Their validation rows, or windows of text.
         rows: u32,
-        /// Nats per row, or the mean squared error of the standardized label.
+        /// Nats per row or token, or the mean squared error of the standardized label.
         loss: f32,
         /// Accuracy, for classification.
         accuracy: Option<f32>,
@@ -288,6 +297,7 @@ impl From<Event> for Report {
             Event::Joined { height } => Report::Joined { height },
             Event::Removed { height } => Report::Removed { height },
             Event::Revoked { key, height } => Report::Revoked { key, height },
+            Event::Changed { height, change } => Report::Changed { height, change },
             Event::Trained { step, loss, speed } => {
                 Report::Trained { step, loss, steps_per_second: f64::from(speed) / 1000.0 }
             }

@@ -55,6 +55,7 @@ impl Report {
             Report::Revoked { key, height } => {
                 format!("access for {} was revoked at height {height}", key.short())
             }
+            Report::Changed { height, change } => format!("after height {height}, {change}"),
             Report::Block { height, digest, counted, tokens, last, .. } => {
                 let end = if *last { " (final block)" } else { "" };
                 let digest = digest.short();
@@ -71,7 +72,7 @@ impl Report {
                 let (scores, plural) =
                     (scores(*accuracy, *balanced_accuracy, *auc), if *sites == 1 { "" } else { "s" });
                 format!(
-                    "validation loss at height {height}: {loss:.4}{scores}, on {rows} rows of {sites} site{plural}"
+                    "validation loss at height {height}: {loss:.4}{scores}, on {rows} samples of {sites} site{plural}"
                 )
             }
             Report::AddsNoise { member, unit, epsilon } => noise_text(*member, unit, *epsilon),

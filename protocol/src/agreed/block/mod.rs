@@ -5,10 +5,13 @@
 //! `transition/`.
 
 mod certificate;
+mod change;
 mod finding;
 mod roster;
 
 pub use certificate::{Certificate, CertifiedBlock, Proposal, Step, Vote};
+#[doc(hidden)]
+pub use change::{Change, ChangeRequest};
 pub use finding::{Defect, Finding};
 #[doc(hidden)]
 pub use roster::{Roster, RoundKey};
@@ -257,6 +260,9 @@ pub enum Item {
     Result(Vec<Hash>),
     /// A member declares its noise, or that validation has stopped improving (rules 6).
     Declare(Signed<super::membership::Declaration>),
+    /// The owner changes the session.
+    #[doc(hidden)]
+    Change(Signed<ChangeRequest>),
 }
 
 /// One step of the chain.
@@ -297,6 +303,15 @@ impl Block {
             Some(Item::Seats(seating)) => Some(seating),
             _ => None,
         }
+    }
+
+    /// The owner's change, if the block has one.
+    #[doc(hidden)]
+    pub fn change(&self) -> Option<Change> {
+        self.items.iter().find_map(|item| match item {
+            Item::Change(request) => Some(request.content.change),
+            _ => None,
+        })
     }
 
     /// The updates that arrived.

@@ -18,9 +18,11 @@ use crate::basics::mutant::Mutant;
 
 /// The smallest elected committee: no seat is removed below it, and a sole creator waits until it can be
 /// filled.
-const FEWEST: usize = 4;
+pub(crate) const FEWEST: usize = 4;
 /// The number of counted slots that a candidate needs.
 pub(crate) const CANDIDATE_SLOTS: u32 = 64;
+/// With quick seats, a candidate for one of the first four needs only this many, in a row.
+pub(crate) const QUICK_SLOTS: u32 = 2;
 /// The number of its last 64 selected slots in which a candidate must have been counted: 90%.
 const CANDIDATE_RECENT: u32 = 58;
 
@@ -63,9 +65,12 @@ pub fn silent_seats(control: &ControlPage) -> impl Iterator<Item = usize> + '_ {
 
 /// Ends a block of an elected session: free seats are refilled or removed, then the committee grows.
 /// Returns whether the seats changed.
-pub(crate) fn turn_seats(control: &mut ControlPage) -> bool {
+pub(crate) fn turn_seats(control: &mut ControlPage, has_quick_seats: bool) -> bool {
     let before = control.seats.clone();
-    let mut candidates = candidates(control).into_iter();
+    let is_filled =
+        |seat: usize| !control.attendance[seat].vacant && silent_seats(control).all(|other| other != seat);
+    let is_short = || (0..before.len()).filter(|seat| is_filled(*seat)).count() < FEWEST;
+    let mut candidates = ranked(control, has_quick_seats && is_short()).into_iter();
     let mut free: Vec<usize> = silent_seats(control).collect();
     for seat in &free {
         stands_no_more(control, *seat);
@@ -95,10 +100,15 @@ pub(crate) fn turn_seats(control: &mut ControlPage) -> bool {
 
 /// Those who may take a seat, best first: ranked by counted slots, then by key.
 pub(crate) fn candidates(control: &ControlPage) -> Vec<PeerKey> {
+    ranked(control, false)
+}
+
+fn ranked(control: &ControlPage, is_urgent: bool) -> Vec<PeerKey> {
     let earned = |member: &Member| {
-        member.counted >= CANDIDATE_SLOTS
-            && member.recent & 1 == 1
-            && member.recent.count_ones() >= CANDIDATE_RECENT
+        is_urgent && member.recent.trailing_ones() >= QUICK_SLOTS
+            || member.counted >= CANDIDATE_SLOTS
+                && member.recent & 1 == 1
+                && member.recent.count_ones() >= CANDIDATE_RECENT
     };
     let qualifies = |member: &&Member| {
         let earned = earned(member) || Mutant::SeatsAnybody.lives();

@@ -45,10 +45,10 @@ fn absent(control: &mut ControlPage, gone: &[u8], blocks: usize, proposers: usiz
 #[test]
 fn a_committee_of_one_grows_to_four_in_one_block_and_to_sixteen_one_by_one() {
     let mut control = page(1, 3);
-    assert!(!turn_seats(&mut control), "two candidates are not three");
+    assert!(!turn_seats(&mut control, false), "two candidates are not three");
     let mut control = page(1, 30);
     let mut sizes = Vec::new();
-    while turn_seats(&mut control) {
+    while turn_seats(&mut control, false) {
         sizes.push(control.seats.len());
     }
     assert_eq!(sizes, (4..=16).collect::<Vec<_>>());
@@ -97,10 +97,10 @@ fn silence_takes_as_many_blocks_as_seats_and_one_proposer_more_than_may_lie() {
 fn a_silent_seat_is_refilled_in_the_same_block() {
     let mut control = page(4, 6);
     absent(&mut control, &[2], 4, 3);
-    assert!(turn_seats(&mut control));
+    assert!(turn_seats(&mut control, false));
     assert_eq!(seats(&control), [1, 6, 3, 4]);
     assert!(!member(&mut control, 2).stands, "it has to stand again");
-    assert!(turn_seats(&mut control), "and the next candidate is one more");
+    assert!(turn_seats(&mut control, false), "and the next candidate is one more");
     assert_eq!(seats(&control), [1, 6, 3, 4, 5]);
 }
 
@@ -108,13 +108,13 @@ fn a_silent_seat_is_refilled_in_the_same_block() {
 fn without_candidates_a_seat_goes_but_never_below_four() {
     let mut control = page(16, 16);
     absent(&mut control, &[3, 5, 9, 11, 16], 16, 11);
-    assert!(turn_seats(&mut control));
+    assert!(turn_seats(&mut control, false));
     assert_eq!(seats(&control), [1, 2, 4, 6, 7, 8, 10, 12, 13, 14, 15]);
     let mut control = page(5, 5);
     absent(&mut control, &[2, 4], 5, 3);
-    assert!(turn_seats(&mut control));
+    assert!(turn_seats(&mut control, false));
     assert_eq!(seats(&control), [1, 2, 3, 5]);
-    assert!(!turn_seats(&mut control), "the other one stays, and counts");
+    assert!(!turn_seats(&mut control, false), "the other one stays, and counts");
     absent(&mut control, &[], 1, 1);
     assert_eq!(silent_seats(&control).count(), 0, "and may come back");
 }
@@ -137,12 +137,24 @@ fn what_proposers_saw_stays_theirs_when_seats_go() {
 fn who_leaves_is_replaced_and_who_returns_in_time_sits_again() {
     let mut control = page(4, 4);
     vacate(&mut control, &key(3));
-    assert!(!turn_seats(&mut control), "there is nobody: the seat stays, and counts");
+    assert!(!turn_seats(&mut control, false), "there is nobody: the seat stays, and counts");
     assert_eq!((control.seat_of(&key(3)), control.seats.len()), (None, 4));
     seat_again(&mut control, &key(3));
     assert_eq!(control.seat_of(&key(3)), Some(2));
     let mut control = page(4, 5);
     vacate(&mut control, &key(3));
-    assert!(turn_seats(&mut control));
+    assert!(turn_seats(&mut control, false));
     assert_eq!(seats(&control), [1, 2, 5, 4]);
+}
+
+#[test]
+fn quick_seats_are_the_first_four_and_take_two_slots_in_a_row() {
+    let mut control = page(1, 6);
+    control.members.iter_mut().for_each(|member| (member.counted, member.recent) = (2, 0b101));
+    assert!(!turn_seats(&mut control, true));
+    control.members.iter_mut().for_each(|member| member.recent = 0b11);
+    assert!(!turn_seats(&mut control, false));
+    assert!(turn_seats(&mut control, true));
+    assert!(!turn_seats(&mut control, true), "the fifth seat takes 64 slots");
+    assert_eq!(control.seats.len(), 4);
 }

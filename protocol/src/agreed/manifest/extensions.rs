@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::check::need;
 use super::{Manifest, ManifestError, Origin};
-use crate::basics::identity::Hash;
+use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::wire::extensions::{Extensible, Field, Version};
 use crate::method::Combine;
 
@@ -32,6 +32,8 @@ pub struct Extensions {
     pub cooldown: Option<f32>,
     /// The decay of AdamW's first moment, if it is not 0.9.
     pub beta1: Option<f32>,
+    /// The key that may change the running session, until it hands that right on.
+    pub owner: Option<PeerKey>,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -45,6 +47,7 @@ impl Extensible for Extensions {
             outer_gain,
             cooldown,
             beta1,
+            owner,
             #[cfg(test)]
             example,
         } = self;
@@ -54,6 +57,7 @@ impl Extensible for Extensions {
             Field { name: "outer_gain", since: Version(0, 2, 0), value: outer_gain },
             Field { name: "cooldown", since: Version(0, 2, 0), value: cooldown },
             Field { name: "beta1", since: Version(0, 2, 0), value: beta1 },
+            Field { name: "owner", since: Version(0, 2, 0), value: owner },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]

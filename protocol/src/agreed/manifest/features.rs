@@ -1,6 +1,7 @@
 //! What a session does, as far as that depends on its rules. Other code asks here, and never compares the number.
 
-use super::{EXTENSIBLE_RULES, Manifest, STRICT_RULES, TABLE_RULES};
+use super::{Admission, EXTENSIBLE_RULES, Manifest, STRICT_RULES, TABLE_RULES};
+use crate::basics::identity::PeerKey;
 
 /// One answer for each behaviour that differs between versions of the rules.
 #[doc(hidden)]
@@ -39,6 +40,12 @@ pub struct Features {
     pub repeatable: bool,
     /// The outer step is longer the less a slot's updates agree, and so grows with their number.
     pub outer_gain: bool,
+    /// The session's first owner, if it can be changed while it runs.
+    pub owner: Option<PeerKey>,
+    /// Invitations can be restricted and revoked, and members removed.
+    pub revocations: bool,
+    /// The first four seats go to invited candidates after two counted slots.
+    pub quick_seats: bool,
 }
 
 impl Manifest {
@@ -49,8 +56,9 @@ impl Manifest {
         let table = strict && self.data.schema().is_some();
         let screened = strict && self.averages_unknown_members();
         let base = self.origin.base().zip(self.model.language());
+        let (closed, owner) = (self.rules >= TABLE_RULES && self.is_for_members(), self.extensions().owner);
         Features {
-            closed: self.rules >= TABLE_RULES && self.is_for_members(),
+            closed,
             revocation_by_issuer: strict,
             round_keys: strict && self.is_masked(),
             chunk_clipping: screened,
@@ -67,6 +75,9 @@ impl Manifest {
             extensions: self.rules >= EXTENSIBLE_RULES,
             repeatable: self.extensions().repeatable,
             outer_gain: self.extensions().outer_gain,
+            owner,
+            revocations: closed || owner.is_some(),
+            quick_seats: owner.is_some() && self.admission != Admission::Open,
         }
     }
 }

@@ -11,7 +11,7 @@ use bincode::{Decode, Encode};
 
 use super::declarations::Declarations;
 use super::{ControlPage, Federation, More};
-use crate::agreed::block::Roster;
+use crate::agreed::block::{Change, Height, Roster};
 use crate::basics::identity::PeerKey;
 use crate::basics::wire::Tail;
 use crate::basics::wire::extensions::{self, Extensible, Field, Version};
@@ -30,13 +30,18 @@ pub struct Extensions {
     /// The members with a group size above 1, ascending.
     pub(super) groups: Vec<(PeerKey, u16)>,
     pub(super) declarations: Tail<Declarations>,
+    /// The owner's changes with the heights of their blocks, oldest first.
+    pub(super) changes: Vec<(Height, Change)>,
+    /// The past and present members that may rejoin although their invitation is revoked, ascending.
+    pub(super) established: Vec<PeerKey>,
 }
 
 impl Extensible for Federation {
     fn fields(&mut self) -> Vec<Field<'_>> {
         let Federation { coordination, used, more } = self;
         let More { gathered, may_vote, delegates, strict } = more.get_or_insert_default();
-        let Extensions { is_list: _, roster, groups, declarations } = strict.get_or_insert_default();
+        let Extensions { is_list: _, roster, groups, declarations, changes, established } =
+            strict.get_or_insert_default();
         let since = Version(0, 1, 0);
         vec![
             Field { name: "coordination", since, value: coordination },
@@ -47,6 +52,8 @@ impl Extensible for Federation {
             Field { name: "may_vote", since, value: may_vote },
             Field { name: "roster", since, value: roster },
             Field { name: "used", since, value: used },
+            Field { name: "changes", since: Version(0, 2, 0), value: changes },
+            Field { name: "established", since: Version(0, 2, 0), value: established },
         ]
     }
 }
@@ -198,7 +205,7 @@ mod tests {
 
     #[test]
     fn unknown_entries_name_the_version_that_knows_them_all() {
-        let entries = [entry("changes", [7, 2, 0], &[1]), delegates(), entry("end", [7, 10, 3], &[1])];
+        let entries = [entry("bounds", [7, 2, 0], &[1]), delegates(), entry("end", [7, 10, 3], &[1])];
         let error = ControlPage::from_bytes(&listed(&entries)).unwrap_err().to_string();
         let expected = "control page: it needs Driftless 7.10.3 or later for the extension \"end\"";
         assert!(error.starts_with(expected), "{error}");

@@ -5,7 +5,7 @@ use super::{Aggregation, Invalid, Part, masked};
 use crate::agreed::block::{Closing, Counted, Payload, Slot, Work};
 use crate::agreed::charter::Charter;
 use crate::agreed::manifest::{Held, Pacing, Weight};
-use crate::agreed::membership::{ControlPage, Member, consume};
+use crate::agreed::membership::{ControlPage, Member, NEWCOMER_SLOTS, consume};
 use crate::basics::identity::{Domain, Hash, PeerKey, Scope};
 use crate::basics::mutant::Mutant;
 use crate::basics::positions::Piece;
@@ -139,7 +139,7 @@ pub(super) fn check_work(
     if work.steps == 0 || work.tokens == 0 {
         return Err("the contribution claims no work");
     }
-    if u64::from(work.steps) > charter.largest_claim() {
+    if u64::from(work.steps) > charter.largest_claim(control) {
         return Err("the contribution claims more steps than its leases allow");
     }
     if ranks(charter, work) > u64::from(control.group_size(&member.key)) {
@@ -262,8 +262,17 @@ fn book(
     for (part, counted) in parts.iter().zip(counted) {
         let index = control.index_of(&part.member).expect("checked against the parent's members");
         control.book(index, &counted.work.samples, part.tokens / sites, counted.work.speed);
+        // Everybody may have joined such a session with the same invitation, so revoking that must not lock them out.
+        let shares_invitations = charter.features.revocations && !charter.is_closed();
+        if shares_invitations
+            && charter.token_issuer().is_some()
+            && control.members[index].counted == NEWCOMER_SLOTS
+        {
+            control.establish(part.member);
+        }
     }
-    control.turn_slot(slot.ordinal, charter.lease_rules());
+    let leases = charter.leases(control);
+    control.turn_slot(slot.ordinal, leases);
 }
 
 /// The blob of a payload, if it is one.

@@ -145,9 +145,9 @@ pub(super) fn end(charter: &Charter, control: &mut ControlPage, federated: &mut 
     if let Ok((_, known)) = parts(charter, control) {
         members.into_iter().filter(|_| begun).for_each(|key| known.schedule.join(&rules, now, key, 0));
     }
-    let before = control.counted_tokens;
+    let (before, stop_at) = (control.counted_tokens, charter.stop_at(control));
     let Ok((_, known)) = parts(charter, control) else { return };
-    let is_last = |tokens: u64| charter.manifest.stop_at.is_some_and(|stop_at| before + tokens >= stop_at);
+    let is_last = |tokens: u64| stop_at.is_some_and(|stop_at| before + tokens >= stop_at);
     if is_last(federated.tokens(charter, &known.schedule)) {
         let rest = known.schedule.finish(&rules);
         federated.merge(rest);

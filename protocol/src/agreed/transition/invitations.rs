@@ -32,22 +32,23 @@ pub fn check_invited(
     joiner: PeerKey,
 ) -> Result<(Grant, PeerKey), &'static str> {
     let creator = charter.token_issuer().ok_or("this session does not use invitations")?;
-    let issuers = std::iter::once(creator).chain(control.delegates().iter().copied());
+    let issuers = charter.issuers(control).chain(control.delegates().iter().copied());
     let of_group = || group_grant(charter, admittance, joiner).map(|(grant, _)| (grant, creator));
     let granted = admittance.grant_by(charter.session, issuers, joiner).or_else(of_group);
     // Other sessions may have members whose release does not know these tickets.
-    let granted = granted.filter(|(grant, _)| *grant == Grant::default() || charter.is_closed());
+    let granted = granted.filter(|(grant, _)| *grant == Grant::default() || charter.features.revocations);
     let (grant, issuer) =
         granted.ok_or("the invitation is not signed by its issuer, or was issued to another key")?;
-    if charter.is_closed() {
+    if charter.features.revocations {
         check_ticket(control, &admittance.ticket, joiner)?;
-        if charter.features.revocation_by_issuer && is_revoked(control, issuer, admittance.ticket) {
+        let is_revoked = is_revoked(control, issuer, admittance.ticket) && !control.is_established(&joiner);
+        if charter.features.revocation_by_issuer && is_revoked {
             return Err("the invitation was revoked");
         }
     }
     let is_delegate = control.delegates().binary_search(&joiner).is_ok();
     match control.ticket_used_by(&admittance.ticket) {
-        _ if grant.role == Role::Invite && issuer != creator => {
+        _ if grant.role == Role::Invite && !charter.issuers(control).any(|key| key == issuer) => {
             Err("only the session's creator can allow others to invite")
         }
         _ if grant.role == Role::Invite && !is_delegate && control.delegates().len() >= MAX_DELEGATES => {
@@ -77,7 +78,7 @@ pub(super) fn group_size(charter: &Charter, admittance: &Admittance, joiner: Pee
 /// Whether a ticket that was valid when `joiner` presented it still is.
 pub fn check_ticket(control: &ControlPage, ticket: &PeerKey, joiner: PeerKey) -> Result<(), &'static str> {
     let revoked = |key: &PeerKey| control.convicted.binary_search(key).is_ok();
-    if revoked(ticket) || revoked(&joiner) {
+    if revoked(ticket) && !control.is_established(&joiner) || revoked(&joiner) {
         return Err("the invitation was revoked");
     }
     match control.ticket_used_by(ticket) {
@@ -123,7 +124,7 @@ fn toggle(list: &mut Vec<PeerKey>, key: PeerKey) {
 /// Whether this peer may issue invitations.
 #[doc(hidden)]
 pub fn may_invite(charter: &Charter, control: &ControlPage, key: &PeerKey) -> bool {
-    charter.token_issuer() == Some(*key) || control.delegates().binary_search(key).is_ok()
+    charter.issuers(control).any(|issuer| issuer == *key) || control.delegates().binary_search(key).is_ok()
 }
 
 /// Whether a member may take a seat. In a closed session, only initial voters and members with that role
@@ -140,6 +141,10 @@ pub(super) fn revoked(
     control: &ControlPage,
     statement: &Signed<Revocation>,
 ) -> Result<PeerKey, &'static str> {
+    if charter.owner(control) == Some(statement.by) {
+        // Anybody could replay it after the ban is lifted.
+        return Err("an owner bans with a change");
+    }
     let banned = check_revocation(charter, control, statement.by, statement.content.key)?;
     let scope = Scope { session: charter.session, generation: 0 };
     if statement.holds(Domain::Revocation, scope) { Ok(banned) } else { Err("the signature is invalid") }
@@ -153,13 +158,19 @@ pub fn check_revocation(
     by: PeerKey,
     key: PeerKey,
 ) -> Result<PeerKey, &'static str> {
-    if !charter.is_closed() || !may_invite(charter, control, &by) {
+    let administrator = charter.administrator(control);
+    let is_delegate = administrator != Some(by);
+    if !charter.features.revocations || is_delegate && !may_invite(charter, control, &by) {
         return Err("only a member who may invite to a closed session can revoke");
     }
-    if charter.token_issuer() == Some(key) {
+    if administrator == Some(key) {
         return Err("the session's creator cannot be removed");
     }
-    let is_delegate = charter.token_issuer() != Some(by);
+    let others = control.seats.iter().filter(|seat| **seat != key && control.seat_of(seat).is_some());
+    let is_needed = control.seat_of(&key).is_some() && others.count() < charter.quorum(control.seats.len());
+    if charter.features.owner.is_some() && is_needed {
+        return Err("the other voters would have no quorum without that one");
+    }
     if is_delegate && (control.has_part(&key) || may_invite(charter, control, &key)) {
         return Err("only the session's creator can remove members");
     }

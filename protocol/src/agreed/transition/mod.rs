@@ -6,6 +6,7 @@
 //! `rules` number pins.
 
 mod candidate;
+mod changes;
 #[allow(unreachable_pub)]
 mod contributions;
 mod declarations;
@@ -20,6 +21,9 @@ pub use super::plan::{Aggregation, Federated, Part, Plan};
 #[doc(hidden)]
 pub use candidate::Computed;
 pub use candidate::{CandidateError, CandidateJob};
+#[doc(hidden)]
+pub use changes::check_change;
+pub(crate) use changes::{change_scope, check_request};
 pub use contributions::blob_root;
 pub(crate) use contributions::check_counted;
 pub(crate) use declarations::check_declaration;
@@ -50,7 +54,7 @@ pub enum Invalid {
         /// The height that would.
         expected: u64,
     },
-    /// Items are not in the order reset, close or arrive, join, leave, convict, stand, declare, roll, merge, result, seats,
+    /// Items are not in the order reset, close or arrive, join, leave, convict, stand, declare, change, roll, merge, result, seats,
     /// or one comes twice of which there is one.
     #[error("item {0} is out of order")]
     ItemOrder(usize),
@@ -249,6 +253,7 @@ fn plan(
             Item::Declare(signed) => {
                 declarations::declare(charter, scope, &mut control, signed).map_err(statement)?;
             }
+            Item::Change(request) => changes::change(charter, &mut control, request).map_err(statement)?,
             Item::Roll(roll) => {
                 book_roll(charter, scope, before, parent, &mut control, roll).map_err(statement)?;
             }
@@ -271,7 +276,7 @@ fn plan(
     }
     let elected = matches!(charter.manifest.committee, Committee::Elected { .. });
     let is_reset = control.generation != before.generation;
-    if is_reset || (elected && election::turn_seats(&mut control)) {
+    if is_reset || (elected && election::turn_seats(&mut control, charter.features.quick_seats)) {
         control.seats_changed = control.height;
     }
     Ok(Plan { control: control.into(), aggregations: aggregations.into(), federated: federated.into() })
@@ -292,6 +297,7 @@ fn check_order(items: &[Item]) -> Result<(), Invalid> {
                 | Item::Gather(_)
                 | Item::Unmask(_)
                 | Item::Result(_)
+                | Item::Change(_)
         );
         let alone = matches!(pair[0], Item::Reset(_) | Item::Roster(_) | Item::Gather(_))
             && !matches!(pair[1], Item::Seats(_));
@@ -335,6 +341,7 @@ fn item_order(item: &Item) -> (u8, u16) {
         Item::Convict(_) => (4, 0),
         Item::Stand(_) => (5, 0),
         Item::Declare(_) => (5, 1),
+        Item::Change(_) => (5, 2),
         Item::Roll(_) => (6, 0),
         Item::Merge(_) => (7, 0),
         Item::Result(_) => (7, 1),

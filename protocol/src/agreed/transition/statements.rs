@@ -17,7 +17,7 @@ pub const LEAVE_AGE: u64 = 1024;
 /// one must not bring back a member that left.
 pub const JOIN_AGE: u64 = 16;
 
-fn is_recent(at: Height, height: Height, age: u64) -> bool {
+pub(super) fn is_recent(at: Height, height: Height, age: u64) -> bool {
     height < at && at - height <= age
 }
 
@@ -66,10 +66,11 @@ pub(super) fn admit(
 ) -> Result<(), &'static str> {
     // The page has the height of the block that is being checked already.
     let granted = check_join(charter, scope, control, control.height, join)?;
-    control.admit(join.by, charter.lease_rules());
+    let leases = charter.leases(control);
+    control.admit(join.by, leases);
     if let (Some(grant), Some(admittance)) = (granted, &join.content.admittance) {
         note_grant(control, grant, admittance.ticket, join.by);
-        control.set_group_size(join.by, group_size(charter, admittance, join.by), charter.lease_rules());
+        control.set_group_size(join.by, group_size(charter, admittance, join.by), leases);
     }
     election::seat_again(control, &join.by);
     Ok(())
@@ -144,12 +145,16 @@ pub(super) fn convict(
     evidence: &Evidence,
 ) -> Result<(), &'static str> {
     let key = check_evidence(charter, scope, control, evidence)?;
+    ban(control, key);
+    Ok(())
+}
+
+pub(super) fn ban(control: &mut ControlPage, key: PeerKey) {
     let at = control.convicted.partition_point(|other| *other < key);
     control.convicted.insert(at, key);
     control.dismiss(&key);
     forget_role(control, key);
     election::vacate(control, &key);
-    Ok(())
 }
 
 /// Whether `statement` may enter the block of height `at` on `control`.

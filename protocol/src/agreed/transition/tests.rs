@@ -1,5 +1,6 @@
 //! Tests of blocks with several items.
 
+mod changes;
 mod declarations;
 mod groups;
 mod random_blocks;

@@ -1,7 +1,7 @@
 //! The voters' findings against members, as far as this voter has received them.
 //!
-//! A member is left out of proposals once it has failed checks in two periods, by so many voters that one is honest. It is
-//! still checked, so it is either cleared or banned.
+//! A member is left out of proposals once it has failed three checks in two periods, by so many voters that one is honest. It
+//! is still checked, so it is either cleared or banned. One voter alone never bans.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +15,10 @@ use crate::session::context::Context;
 
 /// The most members that one voter can accuse at a time.
 const ACCUSED: usize = limits::COUNTED;
+/// The failed checks after which a member is left out, and after which a ban is proposed. One voter keeps only
+/// [`FAILED_CHECKS`] of them.
+const TO_LEAVE_OUT: usize = 3;
+const TO_BAN: usize = 2 * FAILED_CHECKS;
 
 /// By voter and member, the latest checks that the member has failed since it last passed one.
 #[derive(Debug, Default)]
@@ -60,12 +64,15 @@ impl Findings {
 
     pub(super) fn leaves_out(&self, cx: &Context, member: &PeerKey) -> bool {
         let (voters, periods) = extent(self.against(member));
-        voters > cx.voters().len().saturating_sub(1) / 3 && periods >= 2
+        voters > cx.voters().len().saturating_sub(1) / 3
+            && periods >= 2
+            && self.against(member).count() >= TO_LEAVE_OUT
     }
 
-    /// All findings against a member, which may be enough to ban it.
-    pub(super) fn evidence(&self, member: &PeerKey) -> Evidence {
-        Evidence::FailedChecks(self.against(member).cloned().collect())
+    /// All findings against a member, if they are so many that they may ban it.
+    pub(super) fn evidence(&self, member: &PeerKey) -> Option<Evidence> {
+        let findings: Vec<_> = self.against(member).cloned().collect();
+        (findings.len() >= TO_BAN).then_some(Evidence::FailedChecks(findings))
     }
 
     pub(super) fn holdings(&self, to: Tell<'_>) {

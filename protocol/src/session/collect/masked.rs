@@ -130,6 +130,9 @@ impl Collect {
 
     /// The items about slots that this voter would propose now.
     pub(crate) fn slot_items(&self, now: Time, cx: &Context) -> Vec<Item> {
+        if cx.state.control.is_paused() {
+            return Vec::new();
+        }
         if !cx.charter.is_masked() {
             return self.slots.closable(now, cx.ground()).into_iter().map(Item::Close).collect();
         }

@@ -10,6 +10,7 @@ mod listed;
 pub(super) mod masked;
 mod mirrors;
 pub(super) mod priorities;
+mod scores;
 pub mod slots;
 pub(super) mod spot_checks;
 

@@ -3,13 +3,14 @@
 //! A check measures how much an update lowers the loss on a batch that its author claims to have trained on
 //! (`machines/worker/spot_check.rs`). Members that a voter has accused come first, then newcomers.
 //!
-//! Honest scores fall as training slows down. While the updates that pass do so narrowly, a low score is no failure. After
-//! several failures in a row a voter checks its own update, and if that fails too, it withdraws its findings.
+//! `scores.rs` judges the result against those of the other members. After several failures in a row a voter checks its own
+//! update, and if that fails too, it withdraws its findings.
 
 use std::collections::BTreeMap;
 
 use super::Collect;
-use crate::agreed::block::{Announcement, Defect, Evidence, Finding, Slot};
+use super::scores::{self, Scores};
+use crate::agreed::block::{Announcement, Evidence, Finding, Slot};
 use crate::agreed::membership::{MAX_MEMBERS, NEWCOMER_SLOTS};
 use crate::basics::holdings::{Tell, report_size};
 use crate::basics::identity::{Domain, Hash, PeerKey, Signed};
@@ -20,10 +21,6 @@ use crate::session::message::Message;
 
 /// A voter spends at most one part in this many of its time on checks.
 const TIME_PARTS: u64 = 20;
-/// The score that an update needs, in standard deviations of an update with random signs.
-const PASSING_SCORE: f32 = 2.0;
-/// If the updates that pass usually score less than this, too many honest ones miss the passing score by chance.
-const CLEAR_SCORE: f32 = 4.0;
 /// Smaller contributions have too few values for a reliable score.
 const FEWEST_BYTES: u64 = 512;
 /// After this many failures in a row, a voter checks its own update.
@@ -46,8 +43,7 @@ pub(in crate::session) struct SpotChecks {
     /// The number of the last check of each member.
     checked: BTreeMap<PeerKey, u64>,
     failures_in_a_row: u32,
-    /// A running mean of the scores that passed and of this voter's own.
-    usual_score: Option<f32>,
+    scores: Scores,
 }
 
 /// A contribution that was chosen for a check.
@@ -79,17 +75,19 @@ impl SpotChecks {
 
     pub(super) fn forget_stale(&mut self, cx: &Context) {
         self.checked.retain(|key, _| cx.state.control.index_of(key).is_some());
+        self.scores.forget(&cx.state.control.convicted);
     }
 
     pub(super) fn holdings(&self, to: Tell<'_>) {
         report_size(to, "members that were spot-checked", self.checked.len(), MAX_MEMBERS + 1);
+        report_size(to, "scores of spot checks", self.scores.len(), scores::KEPT);
     }
 }
 
 impl Collect {
     /// The contribution to a closing slot that this voter checks, if it has time for one.
     pub(in crate::session) fn choose_check(&self, now: Time, cx: &Context, slot: Slot) -> Option<Check> {
-        let SpotChecks { free_at, is_enabled, done, routine, checked, failures_in_a_row, .. } =
+        let SpotChecks { free_at, is_enabled, done, routine, checked, failures_in_a_row, scores } =
             &self.spot_checks;
         if !is_enabled || now < (*free_at)? || !are_meaningful(cx, slot) {
             return None;
@@ -99,6 +97,13 @@ impl Collect {
         if *failures_in_a_row >= DOUBT_AFTER {
             return own.into_iter().next();
         }
+        // In a small session, this voter's own updates are all that another member's can be compared with.
+        let accused = self.findings.accused_by(&cx.me);
+        if !own.is_empty() && scores.lacks_others(&cx.me, &accused) {
+            return own.into_iter().next();
+        }
+        let is_doubtful =
+            |check: &Check| !accused.contains(&check.member) && scores.is_doubtful(&check.member);
         let is_accused =
             |check: &Check| *done >= FIRST_CHECKS && self.findings.against(&check.member).next().is_some();
         let is_new = |check: &Check| {
@@ -107,7 +112,7 @@ impl Collect {
                 && member.is_some_and(|member| member.joined > 0 && member.counted < NEWCOMER_SLOTS)
         };
         let (seat, seats) = (cx.voters().iter().position(|key| *key == cx.me)?, cx.voters().len());
-        for is_urgent in [&is_accused as &dyn Fn(&Check) -> bool, &is_new] {
+        for is_urgent in [&is_doubtful as &dyn Fn(&Check) -> bool, &is_accused, &is_new] {
             let mut urgent: Vec<&Check> = others.iter().filter(|check| is_urgent(check)).collect();
             if done % ROUTINE_EVERY != 0 && !urgent.is_empty() {
                 let first = (seat + *done as usize * (seats + 1)) % urgent.len();
@@ -134,23 +139,21 @@ impl Collect {
         let is_first = state.done + 1 < FIRST_CHECKS && score.is_some();
         state.free_at = Some(if is_first { now } else { now + took.times(TIME_PARTS - 1) });
         let score = score?;
-        if score >= PASSING_SCORE || (check.member == cx.me && score.is_finite()) {
-            state.usual_score = Some(state.usual_score.map_or(score, |usual| (usual + score) / 2.0));
-        }
-        let is_clear = state.usual_score.is_none_or(|usual| usual >= CLEAR_SCORE);
-        let defect = match score {
-            score if score.is_nan() => Some(Defect::Zeros),
-            score if score <= -PASSING_SCORE => Some(Defect::RaisesLoss),
-            score => (score < PASSING_SCORE && is_clear).then_some(Defect::NoEffect),
-        };
+        let accused = self.findings.accused_by(&cx.me);
+        state.scores.begin(check.slot.ordinal);
+        let defect = state.scores.judge(&cx.me, (check.member, score), &accused);
+        state.scores.add(check.member, score);
         state.done += 1;
         state.routine += usize::from(check.is_routine);
         state.checked.insert(check.member, state.done);
-        state.failures_in_a_row =
-            if defect.is_some() { state.failures_in_a_row.saturating_add(1) } else { 0 };
-        let accused = self.findings.accused_by(&cx.me);
+        state.failures_in_a_row = if defect.is_some() && check.member != cx.me {
+            state.failures_in_a_row.saturating_add(1)
+        } else {
+            0
+        };
         let (members, defect) = match (check.member == cx.me, defect) {
-            (true, _) if score.is_nan() || score < PASSING_SCORE => (accused, None),
+            (true, _) if !scores::passes(score) => (accused, None),
+            (false, None) if state.scores.lacks_others(&cx.me, &accused) => return None,
             (false, _) if defect.is_some() || accused.contains(&check.member) => (vec![check.member], defect),
             _ => return None,
         };
@@ -164,7 +167,7 @@ impl Collect {
         evidence
     }
 
-    /// Handles a voter's finding. Returns the evidence against its member, if that is now left out.
+    /// Handles a voter's finding. Returns the evidence against its member, if that is enough for a ban.
     pub(in crate::session) fn finding_received(
         &mut self,
         cx: &Context,
@@ -177,10 +180,10 @@ impl Collect {
             return None;
         }
         self.findings.keep(cx, finding);
-        self.findings.leaves_out(cx, &member).then(|| {
+        if self.findings.leaves_out(cx, &member) {
             self.slots.leave_out(&member);
-            self.findings.evidence(&member)
-        })
+        }
+        self.findings.evidence(&member)
     }
 }
 
@@ -189,8 +192,8 @@ fn are_meaningful(cx: &Context, slot: Slot) -> bool {
     let (manifest, values) = (&cx.charter.manifest, cx.charter.lengths[usize::from(slot.stream)]);
     let training = &manifest.training;
     // Updates shrink to rounding errors where the learning rate ends at zero.
-    let has_run_down =
-        training.final_share < 0.01 && cx.state.control.counted_tokens > training.budget_tokens / 10 * 9;
+    let has_run_down = training.final_share < 0.01
+        && cx.state.control.counted_tokens > cx.charter.schedule_tokens(&cx.state.control) / 10 * 9;
     let is_possible = cx.charter.features.spot_checks && !manifest.data.is_private();
     is_possible && !has_run_down && manifest.method.usual_bytes(values) >= FEWEST_BYTES
 }
@@ -205,7 +208,7 @@ fn check_of(cx: &Context, signed: &Signed<Announcement>) -> Option<Check> {
         // Only stream 0 names samples. Those after its last claim were trained before the other streams' turns.
         _ if control.closed[0] == slot.ordinal + 1
             && member.missed[0] == 0
-            && 2 * work.steps >= manifest.method.period() =>
+            && 2 * work.steps >= cx.charter.period(control) =>
         {
             member.positions().first(batch * u64::from(manifest.method.schedule().stagger / 2).max(1))
         }

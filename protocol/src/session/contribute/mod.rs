@@ -7,6 +7,7 @@ pub(super) mod orders;
 pub(super) mod outgoing;
 pub(super) mod release;
 pub mod training;
+mod validations;
 
 pub use super::machines::worker;
 

@@ -4,6 +4,7 @@ use bincode::{Decode, Encode};
 
 use super::Contribute;
 use super::training::{Next, SavedTraining, Training};
+use super::validations::{self, Validations};
 use super::worker::{EngineFailure, Evaluation, Work, WorkDone};
 use crate::agreed::block::{Block, Height, Slot, Work as ClaimedWork};
 use crate::basics::identity::{Hash, PeerKey};
@@ -15,6 +16,7 @@ use crate::session::collect::spot_checks::Check;
 use crate::session::context::Context;
 use crate::session::event::{Checkpoint, Event, Output, Record, Waiting};
 use crate::session::machines::catch_up::CatchUp;
+use crate::session::message::Validation;
 use crate::session::readiness::Readiness;
 
 /// The round in which a site first evaluates the model on its validation set. The interval then doubles.
@@ -46,6 +48,8 @@ enum Order {
     /// With the schedule's state when the command was sent. Blocks may arrive before the result.
     Save(Height, SavedTraining),
     Evaluate,
+    /// With the height of the parameters.
+    Validate(Height),
     /// With the slot of the batch.
     Measure(Slot),
     SpotCheck(Check),
@@ -73,6 +77,7 @@ pub(in crate::session) struct Orders {
     evaluate: bool,
     /// A spot check that waits for the engine.
     pub check: Option<(Check, Work)>,
+    pub validations: Validations,
     pub evaluated: bool,
     pub saved: bool,
 }
@@ -183,6 +188,10 @@ impl Contribute {
         if std::mem::take(&mut self.orders.evaluate) {
             return Some((Order::Evaluate, Work::Evaluate { outer: cx.state.arrays[0].clone() }));
         }
+        if self.orders.validations.take_due() && !ending && self.training.halted().is_none() {
+            let (outer, samples) = (cx.state.arrays[0].clone(), validations::samples(cx));
+            return Some((Order::Validate(cx.height()), Work::Validate { outer, samples }));
+        }
         if ending && let Some(work) = self.training.settle(&cx.state) {
             return Some((Order::Change, work));
         }
@@ -282,6 +291,15 @@ impl Contribute {
                 self.metrics.report_held_out(cx, loss, accuracy);
             }
             (Order::Evaluate, WorkDone::Applied) => self.orders.evaluated = true,
+            (Order::Validate(height), WorkDone::Evaluated(Evaluation { loss, accuracy })) => {
+                self.orders.validations.ended(since, now, true);
+                let bits = |value: f64| (value as f32).to_bits();
+                let (rows, loss, accuracy) =
+                    (validations::samples(cx) as u32, bits(loss), accuracy.map(bits));
+                let metrics = Validation { height, rows, loss, accuracy, balanced_accuracy: None, auc: None };
+                cx.event(Event::Validated { sites: 1, metrics });
+            }
+            (Order::Validate(_), WorkDone::Applied) => self.orders.validations.ended(since, now, false),
             (Order::Save(height, saved), WorkDone::Saved(engine)) => {
                 self.orders.checkpoint(now, cx, height, saved, engine)
             }
@@ -315,6 +333,7 @@ impl Contribute {
                 cx.warn(format!("cannot compute the validation loss: {failure}"));
             }
             _ if matches!(failure, EngineFailure::Lost(_)) => {}
+            Order::Validate(_) => cx.warn(format!("cannot compute the validation loss: {failure}")),
             Order::SpotCheck(_) => cx.warn(format!("skipping a spot check: {failure}")),
             Order::Train | Order::Encode { .. } | Order::Change | Order::Measure(_) => {
                 stop_training(cx, &mut self.training, &failure);

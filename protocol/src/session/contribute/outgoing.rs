@@ -383,9 +383,13 @@ fn send_announcement(cx: &mut Context, ready: &Ready) {
 }
 
 fn is_awaited(cx: &Context, slots: &Slots, slot: Slot) -> bool {
-    let known = cx.state.control.coordination();
-    match known {
+    let control = &cx.state.control;
+    match control.coordination() {
         Some(known) => known.assignment(&cx.me).is_some_and(|client| client.next_update == slot.ordinal),
+        // A peer that starts during a pause opens no slot until it ends.
+        None if control.is_paused() => {
+            control.closed.get(usize::from(slot.stream)).is_some_and(|next| slot.ordinal >= *next)
+        }
         None => slots.is_open(slot),
     }
 }

@@ -22,6 +22,8 @@ pub enum Hold {
     Unexpected(PeerKey),
     /// The validation loss has stopped improving. This holds under any rule.
     Converged,
+    /// The owner has paused the session. This holds under any rule.
+    Paused,
 }
 
 impl ReleaseRule {
@@ -47,6 +49,7 @@ impl ReleaseRule {
         });
         let is_alone = self.needs_others && members.len() == 1 && cx.is_member();
         let converged = cx.state.control.has_converged().then_some(Hold::Converged);
-        converged.or(unexpected.map(Hold::Unexpected)).or(is_alone.then_some(Hold::Alone))
+        let paused = cx.state.control.is_paused().then_some(Hold::Paused);
+        paused.or(converged).or(unexpected.map(Hold::Unexpected)).or(is_alone.then_some(Hold::Alone))
     }
 }

@@ -2,6 +2,7 @@
 //! recomputes another voter's block.
 
 pub(super) mod candidates;
+mod changes;
 mod checking;
 mod elections;
 mod overhearing;

@@ -1,8 +1,9 @@
-//! The pool of joins, leaves, candidacies, declarations, revocations and evidence that wait for a block.
+//! The pool of joins, leaves, candidacies, declarations, revocations, changes and evidence that wait for a block.
 
 use std::collections::BTreeMap;
 
-use crate::agreed::block::{Block, Evidence, Item, Join, Leave, Revocation, Stand};
+use super::changes::Changes;
+use crate::agreed::block::{Block, Change, Evidence, Item, Join, Leave, Revocation, Stand};
 use crate::agreed::membership::Declaration;
 use crate::agreed::{limits, transition};
 use crate::basics::holdings::{Tell, report_size};
@@ -19,6 +20,7 @@ pub(in crate::session) struct Pending {
     stands: BTreeMap<PeerKey, Signed<Stand>>,
     declarations: BTreeMap<PeerKey, Signed<Declaration>>,
     evidence: Vec<Evidence>,
+    pub changes: Changes,
 }
 
 impl Pending {
@@ -28,6 +30,7 @@ impl Pending {
         report_size(to, "candidacies", self.stands.len(), MAX_PENDING);
         report_size(to, "declarations", self.declarations.len(), MAX_PENDING);
         report_size(to, "evidence", self.evidence.len(), MAX_PENDING);
+        self.changes.holdings(to);
     }
 
     /// Removes a key's pending candidacy to make room for a newer one.
@@ -78,6 +81,9 @@ impl Pending {
 
     /// Revokes a member or an invitation at the user's command.
     pub fn revoke(&mut self, cx: &mut Context, key: PeerKey) {
+        if cx.charter.owner(&cx.state.control) == Some(cx.me) {
+            return self.changes.request(cx, Change::Ban(key));
+        }
         let scope = Scope { session: cx.charter.session, generation: 0 };
         let statement = cx.signer.seal(Domain::Revocation, scope, Revocation { key });
         self.revocation_received(cx, statement);
@@ -129,7 +135,8 @@ impl Pending {
     }
 
     pub fn has_statements(&self) -> bool {
-        let of_members = self.stands.is_empty() && self.declarations.is_empty();
+        let of_members =
+            self.stands.is_empty() && self.declarations.is_empty() && self.changes.next.is_none();
         !(self.joins.is_empty() && self.leaves.is_empty() && self.evidence.is_empty() && of_members)
     }
 
@@ -140,7 +147,8 @@ impl Pending {
         let convictions = self.evidence.iter().take(1).cloned().map(Item::Convict);
         let stands = self.stands.values().take(limits::JOINS).cloned().map(Item::Stand);
         let declarations = self.declarations.values().take(limits::JOINS).cloned().map(Item::Declare);
-        joins.chain(leaves).chain(convictions).chain(stands).chain(declarations).collect()
+        let change = self.changes.next.clone().map(Item::Change);
+        joins.chain(leaves).chain(convictions).chain(stands).chain(declarations).chain(change).collect()
     }
 
     /// Drops statements that the new head has fulfilled or made stale.
@@ -157,5 +165,6 @@ impl Pending {
         self.evidence
             .retain(|evidence| transition::check_evidence(charter, scope, control, evidence).is_ok());
         self.repeat_revocations(cx);
+        self.changes.advance(cx);
     }
 }

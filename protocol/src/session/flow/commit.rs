@@ -84,6 +84,9 @@ impl Session {
             self.announce_return();
         }
         self.end_restoring(now);
+        if !durable && !self.follow.catch_up.is_behind(self.cx.height()) {
+            self.contribute.orders.validations.applied(now, &self.cx, &block);
+        }
         self.contribute.orders.judge_now_and_then(&self.cx, &block);
         self.check_completion(now);
     }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::agreed::block::Item;
+use crate::agreed::block::{Change, Item};
 use crate::agreed::charter::Charter;
 use crate::agreed::circle::{Cipher, Circle};
 use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
@@ -57,14 +57,17 @@ impl Ciphers {
     /// After a member was removed, the session's creator issues a new secret to the others.
     pub fn close_circle(&mut self, cx: &mut Context) {
         let out = out(cx);
-        if cx.charter.is_closed() && cx.charter.token_issuer() == Some(cx.me) && out > self.announced_out() {
+        if cx.charter.is_closed()
+            && cx.charter.administrator(&cx.state.control) == Some(cx.me)
+            && out > self.announced_out()
+        {
             self.circle_received(cx, cx.signer.seal(Domain::Circle, circle_scope(cx), Circle { out }));
         }
     }
 
     pub fn circle_received(&mut self, cx: &mut Context, statement: Signed<Circle>) {
         let is_new = cx.charter.is_closed() && statement.content.out > self.announced_out();
-        let is_from_creator = cx.charter.token_issuer() == Some(statement.by);
+        let is_from_creator = cx.charter.issuers(&cx.state.control).any(|key| key == statement.by);
         if is_new && is_from_creator && statement.holds(Domain::Circle, circle_scope(cx)) {
             let cipher = Cipher::new(&cx.charter, Some(&statement.signature));
             self.known.insert(statement.content.out, cipher);
@@ -92,12 +95,13 @@ impl Ciphers {
 /// The number of keys that a message bans.
 fn removals(message: &Message) -> u32 {
     let Message::Block(certified) = message else { return 0 };
-    certified.block.items.iter().map(|item| u32::from(matches!(item, Item::Convict(_)))).sum()
+    let convicted = certified.block.items.iter().filter(|item| matches!(item, Item::Convict(_))).count();
+    convicted as u32 + u32::from(matches!(certified.block.change(), Some(Change::Ban(_))))
 }
 
-/// The number of banned keys and revoked invitations.
+/// The number of bans of keys and invitations. It never falls.
 fn out(cx: &Context) -> u32 {
-    u32::try_from(cx.state.control.convicted.len()).unwrap_or(u32::MAX)
+    u32::try_from(cx.state.control.bans()).unwrap_or(u32::MAX)
 }
 
 /// A reset does not change the membership.

@@ -1,6 +1,6 @@
 //! Emits the events and warnings with which a block is reported to the user.
 
-use crate::agreed::block::{Block, Evidence, Finding, Item, Payload, Slot};
+use crate::agreed::block::{Block, Change, Evidence, Finding, Item, Payload, Slot};
 use crate::session::context::Context;
 use crate::session::event::Event;
 
@@ -36,6 +36,11 @@ pub(in crate::session) fn report(cx: &mut Context, block: &Block, was_member: bo
             cx.event(Event::Revoked { key: statement.content.key, height: block.height });
         }
     }
+    match block.change() {
+        Some(Change::Ban(key)) => cx.event(Event::Revoked { key, height: block.height }),
+        Some(change) => cx.event(Event::Changed { height: block.height, change }),
+        None => {}
+    }
     match (was_member, cx.is_member()) {
         (false, true) => {
             cx.event(Event::Joined { height: block.height });
@@ -49,7 +54,7 @@ pub(in crate::session) fn report(cx: &mut Context, block: &Block, was_member: bo
 /// A peer that joins after the learning rate has decayed has little effect.
 fn warn_if_late(cx: &mut Context) {
     let training = &cx.charter.manifest.training;
-    if cx.state.control.scheduled_tokens() < training.budget_tokens {
+    if cx.state.control.scheduled_tokens() < cx.charter.schedule_tokens(&cx.state.control) {
         return;
     }
     let left = match (100.0 * training.final_share).round() {

@@ -8,8 +8,8 @@ mod tests;
 use bincode::{Decode, Encode};
 
 use crate::agreed::block::{
-    Admittance, Announcement, Block, CertifiedBlock, Finding, Height, HeldOut, Join, Leave, Presence,
-    Proposal, Reset, Revocation, RoundKey, Slot, Stand, Unmasking, Vote,
+    Admittance, Announcement, Block, CertifiedBlock, ChangeRequest, Finding, Height, HeldOut, Join, Leave,
+    Presence, Proposal, Reset, Revocation, RoundKey, Slot, Stand, Unmasking, Vote,
 };
 use crate::agreed::circle::Circle;
 use crate::agreed::committee::MAX_SEATS;
@@ -158,6 +158,9 @@ pub enum Message {
     Declare(Signed<Declaration>),
     /// A table model's metrics on the sender's validation rows (rules 6), read by the driver.
     Validation(Validation),
+    /// The owner changes the session.
+    #[doc(hidden)]
+    Change(Signed<ChangeRequest>),
 }
 
 /// The metrics of a certified model on some validation rows. Each metric is the bits of an f32.

@@ -211,6 +211,10 @@ fn golden_bytes_of_federated_items() {
         Message::Declare(declared).to_bytes(),
         [&[37][..], &[8; 32], &[9, 1, 1, 5, 0], &[7; 64]].concat()
     );
+    let content =
+        super::ChangeRequest { number: 3, height: 9, change: crate::agreed::block::Change::Period(20) };
+    let change = Signed { by: PeerKey([8; 32]), content, signature: Signature([7; 64]) };
+    assert_eq!(Message::Change(change).to_bytes(), [&[39][..], &[8; 32], &[3, 9, 2, 20], &[7; 64]].concat());
     let metrics = super::Validation {
         height: 9,
         rows: 40,

@@ -9,7 +9,7 @@ use super::machines::catch_up::CatchUp;
 use super::message::Message;
 use super::readiness::Readiness;
 use crate::agreed::block::{Height, Join, Leave, Role, Stand};
-use crate::agreed::election::CANDIDATE_SLOTS;
+use crate::agreed::election::{CANDIDATE_SLOTS, FEWEST, QUICK_SLOTS};
 use crate::agreed::transition;
 use crate::basics::identity::Domain;
 use crate::basics::time::{Span, Time};
@@ -128,7 +128,11 @@ impl Participation {
         let bytes = manifest.method.usual_bytes(cx.charter.lengths[0]).saturating_mul(1_000_000);
         let doublings =
             (bytes / self.push_time.0.max(1) / manifest.slowest_link).checked_ilog2().unwrap_or(0);
-        CANDIDATE_SLOTS + SLOTS_PER_DOUBLING * DOUBLINGS.saturating_sub(doublings)
+        let slowness = DOUBLINGS.saturating_sub(doublings);
+        match cx.charter.features.quick_seats && cx.voters().len() < FEWEST {
+            true => QUICK_SLOTS + slowness / 2,
+            false => CANDIDATE_SLOTS + SLOTS_PER_DOUBLING * slowness,
+        }
     }
 
     /// When this peer next repeats a request to join, to leave or for a seat.

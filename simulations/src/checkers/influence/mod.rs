@@ -124,10 +124,12 @@ impl Influence {
         Ok(steps * step / active)
     }
 
-    /// The most steps between two contributions.
-    fn largest_steps(&self) -> u32 {
+    /// The most steps between two contributions so far.
+    fn largest_steps(&self, control: &ControlPage) -> u32 {
         match self.charter.manifest.pacing {
-            Pacing::Uniform | Pacing::Decoupled { .. } => self.charter.manifest.method.period(),
+            Pacing::Uniform | Pacing::Decoupled { .. } => {
+                control.changed_periods().fold(self.charter.manifest.method.period(), u32::max)
+            }
             Pacing::Proportional { maximum, .. } => maximum,
         }
     }
@@ -195,7 +197,7 @@ impl Influence {
             if before.convicted.contains(&member.key) {
                 return wrong("counted after it was banned");
             }
-            match self.claim(closing, counted, member) {
+            match self.claim(before, closing, counted, member) {
                 Ok(tokens) => claims.push((member.key, tokens, u64::from(counted.work.steps))),
                 Err(what) => return wrong(what),
             }
@@ -228,11 +230,17 @@ impl Influence {
     }
 
     /// The tokens of one contribution, at most what was leased.
-    fn claim(&self, closing: &Closing, counted: &Counted, member: &Member) -> Result<u64, &'static str> {
+    fn claim(
+        &self,
+        before: &ControlPage,
+        closing: &Closing,
+        counted: &Counted,
+        member: &Member,
+    ) -> Result<u64, &'static str> {
         let (manifest, work) = (&self.charter.manifest, &counted.work);
         let context = u64::from(manifest.model.context());
         let slots = u64::from(manifest.max_lag) + 2;
-        if u64::from(work.steps) > slots * u64::from(self.largest_steps()) {
+        if u64::from(work.steps) > slots * u64::from(self.largest_steps(before)) {
             return Err("more steps than its leases allow");
         }
         if work.tokens > u64::from(work.steps) * u64::from(manifest.training.batch) * context {
@@ -276,7 +284,7 @@ impl Influence {
                     Method::TernLoCo(method) => method.overrun.max(1),
                     other => other.window(),
                 }) + 1;
-                slots * u64::from(self.largest_steps()) * u64::from(self.charter.manifest.training.batch)
+                slots * u64::from(self.largest_steps(after)) * u64::from(self.charter.manifest.training.batch)
             }
             Held::ByEach { .. } => 0,
         };

@@ -1,6 +1,7 @@
 //! Generates a random simulation from a seed: committee, peers, links, faults and user commands. After
 //! the last fault it must finish within a bound.
 
+mod changes;
 mod methods;
 mod stragglers;
 
@@ -58,6 +59,7 @@ impl Draw {
         if Random::new(seed, "rules").chance(500) {
             draw.setup.manifest.rules = EXTENSIBLE_RULES;
             methods::outer_gain(&mut draw.setup);
+            changes::changes(&mut draw);
         }
         draw
     }

@@ -47,6 +47,9 @@ pub(crate) struct Options {
     /// Use the certified state with the lowest validation loss instead of the latest (tables only).
     #[arg(long)]
     pub best: bool,
+    /// List everybody who contributed in the model card, also past members, by their chosen name and their key.
+    #[arg(long)]
+    pub credits: bool,
 }
 
 /// The data type of exported weights.
@@ -63,6 +66,9 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
     check_empty(&options.out)?;
     let offline = or_best(load(dir, options.state.session.as_deref(), output)?, options.best, output)?;
     if offline.charter.manifest.model.is_external() {
+        if options.credits {
+            return Err(CommandError::Usage("the export of a script's model has no model card for --credits; `driftless members` lists the contributors".into()));
+        }
         return external::run(&offline, options, output);
     }
     let shape = shape_of(&offline.charter.manifest.model);
@@ -72,7 +78,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         return Err(CommandError::Usage(what.into()));
     }
     if shape.text().is_none() && offline.charter.manifest.data.schema().is_some() {
-        return table::run(&offline, &options.out, output);
+        return table::run(&offline, &options.out, options.credits, output);
     }
     if shape.text().is_none() {
         return Err(no_text(&shape, "exported because the session has no table schema"));
@@ -99,7 +105,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         Some(_) => "adapter_config.json and adapter_model.safetensors, which PEFT can load",
         None => "config.json and model.safetensors, which transformers' AutoModelForCausalLM can load",
     };
-    model_card::write(&options.out, folder.staging(), &offline)?;
+    model_card::write(&options.out, folder.staging(), &offline, options.credits)?;
     let is_stale = |name: &str| is_superseded(name, options.adapters.is_some());
     folder.commit(&files::session_inputs(&offline.folder), is_stale).map_err(files::failed(&options.out))?;
     let (height, digest) = (offline.state.control.height, offline.state.digest());

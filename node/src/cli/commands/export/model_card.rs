@@ -1,10 +1,15 @@
 //! Generates the model card (`README.md`) of an exported model.
 
+use std::cmp::Reverse;
 use std::path::Path;
+
+use driftless_protocol::PeerKey;
+use driftless_protocol::session::credit::Total;
 
 use crate::error::CommandError;
 use crate::files;
 use crate::offline::Offline;
+use crate::verify;
 
 /// The file name under which model hubs show the card.
 pub(super) const CARD: &str = "README.md";
@@ -18,7 +23,7 @@ pub(super) fn opening(offline: &Offline, data: &str) -> String {
         "# {}\n\nTrained with [Driftless](https://github.com/driftless/driftless) by {} on {data}: {} \
          tokens, state `{}` at height {} of session `{}`.\n",
         plain(&offline.charter.manifest.name),
-        match control.members.len() {
+        match contributors(offline).len().max(1) {
             1 => "one peer".to_owned(),
             peers => format!("{peers} peers"),
         },
@@ -29,13 +34,37 @@ pub(super) fn opening(offline: &Offline, data: &str) -> String {
     )
 }
 
+/// Everybody with a counted update, those with the most tokens first.
+fn contributors(offline: &Offline) -> Vec<(PeerKey, Total)> {
+    // The state was loaded from the same chain, so that can be read.
+    let credit = verify::credit(&offline.folder, &offline.charter).unwrap_or_default();
+    let mut totals: Vec<_> = credit.totals.into_iter().filter(|(_, total)| total.updates > 0).collect();
+    totals.sort_by_key(|(_, total)| Reverse(total.tokens));
+    totals
+}
+
+/// The section of `--credits`.
+pub(super) fn credits(offline: &Offline) -> String {
+    let row = |(key, total): &(PeerKey, Total)| {
+        format!("| {} | `{key}` | {} |\n", plain(total.name().unwrap_or_default()), total.tokens)
+    };
+    let rows: String = contributors(offline).iter().map(row).collect();
+    format!("\n## Contributors\n\n| Name | Key | Tokens |\n|---|---|---|\n{rows}")
+}
+
 /// Writes the model card of a language model, unless a hand-written one exists.
-pub(super) fn write(out: &Path, staging: &Path, offline: &Offline) -> Result<(), CommandError> {
+pub(super) fn write(
+    out: &Path,
+    staging: &Path,
+    offline: &Offline,
+    has_credits: bool,
+) -> Result<(), CommandError> {
     let path = out.join(CARD);
     if path.exists() && !std::fs::read_to_string(&path).is_ok_and(|text| text.contains(MARK)) {
         return Ok(());
     }
-    std::fs::write(staging.join(CARD), card(offline)?).map_err(files::failed(&path))
+    let credits = if has_credits { credits(offline) } else { String::new() };
+    std::fs::write(staging.join(CARD), card(offline)? + &credits).map_err(files::failed(&path))
 }
 
 fn card(offline: &Offline) -> Result<String, CommandError> {

@@ -29,7 +29,12 @@ pub(super) fn is_exported(name: &str) -> bool {
 }
 
 /// Writes the folder.
-pub(super) fn run(offline: &Offline, out: &Path, output: Output) -> Result<(), CommandError> {
+pub(super) fn run(
+    offline: &Offline,
+    out: &Path,
+    has_credits: bool,
+    output: Output,
+) -> Result<(), CommandError> {
     let mut predictor = predictor(offline, None)?;
     let schema = predictor.schema().clone();
     let (session, height) = (offline.charter.session, offline.state.control.height);
@@ -58,7 +63,8 @@ pub(super) fn run(offline: &Offline, out: &Path, output: Output) -> Result<(), C
         "model": offline.charter.manifest.model, "schema": schema, "held_out": quality,
     });
     put(TERMS, format!("{terms:#}\n").as_bytes())?;
-    put(CARD, card(offline, quality.as_ref()).as_bytes())?;
+    let credits = if has_credits { model_card::credits(offline) } else { String::new() };
+    put(CARD, (card(offline, quality.as_ref()) + &credits).as_bytes())?;
     folder.commit(&files::session_inputs(&offline.folder), |_| false).map_err(files::failed(out))?;
     let object =
         json!({ "event": "exported", "out": out.to_string_lossy(), "height": height, "digest": digest });

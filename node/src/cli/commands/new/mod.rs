@@ -11,11 +11,11 @@ use driftless_protocol::agreed::manifest::Manifest;
 use driftless_tables::TableError;
 
 use super::identity;
-use crate::creation::config::{NewSession, TermsError};
+use crate::creation::config::TermsError;
 use crate::creation::disclosure;
 use crate::creation::hub::Files;
 use crate::creation::private_texts::adopt_texts;
-use crate::creation::request::{Creator, Request};
+use crate::creation::request::{Created, Creator, Request};
 use crate::creation::source::Source;
 use crate::daemon::foreground::Forecast;
 use crate::daemon::host::Host;
@@ -25,8 +25,8 @@ use crate::daemon::settings::{Settings, SettingsWithProxy};
 use crate::engine::shape_of;
 use crate::engine::table::TableSettings;
 use crate::error::CommandError;
-use crate::privacy::Budget;
 use crate::session::node::create_folder;
+use crate::session::wait::dependence;
 use crate::store::{Folder, SessionFolder};
 use crate::terminal::output::{Output, Progress};
 use crate::terminal::report::{Line, ParentState, Report, short};
@@ -58,14 +58,15 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     let (config, proxy) = typed.resolve(dir)?;
     if options.print_manifest {
         let folder = Folder::create(&config.node.dir)?;
-        let (created, _) = create(options, &request, &folder, scratch_in(&folder)?.path(), output)?;
+        let created = create(options, &request, &folder, scratch_in(&folder)?.path(), output)?.session;
         let text = created.manifest.manifest().to_toml().map_err(TermsError::from)?;
         output.result(&serde_json::json!({ "manifest": text }), || text.clone());
         return Ok(());
     }
     let host = Host::start(&typed, &config, proxy, output).await?;
     let (folder, scratch) = (host.folder(), scratch_in(host.folder())?);
-    let (created, budget) = create(options, &request, folder, scratch.path(), output)?;
+    let Created { session: created, budget, has_default_end } =
+        create(options, &request, folder, scratch.path(), output)?;
     let manifest = created.manifest.manifest().clone();
     check_name(folder, &manifest)?;
     estimate::check(&manifest, &request, options.force, &config, output)?;
@@ -88,6 +89,14 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     // The files are in the session's folder now. Drop them, or they would stay in memory and on disk.
     drop((created, scratch));
     saved::keep(&own, &typed, None)?;
+    options.network.keep_tensorboard(&own)?;
+    if let Some(end) = manifest.stop_at.filter(|_| has_default_end) {
+        own.stay_online()?;
+        output.note(&format!(
+            "note: the session ends with its learning rate schedule, after {end} tokens, and this peer then stays online. \
+             `driftless change --end` moves the end, and a session created with --forever has none"
+        ));
+    }
     start(host, &own, &manifest, &request, output).await
 }
 
@@ -98,10 +107,10 @@ fn create(
     folder: &Folder,
     scratch: &Path,
     output: Output,
-) -> Result<(NewSession, Option<Budget>), CommandError> {
+) -> Result<Created, CommandError> {
     let creator =
         Creator { signer: &identity::own(folder)?, scratch, output, will_run: !options.print_manifest };
-    let (created, budget) = match (request.create(creator), &request.source, &options.model) {
+    let created = match (request.create(creator), &request.source, &options.model) {
         (Err(CommandError::Table(TableError::TooWide { .. })), Source::Table(_), Some(model)) => {
             options.request_without_schema(model)?.create(creator)?
         }
@@ -113,11 +122,11 @@ fn create(
         }
         (created, ..) => created?,
     };
-    let manifest = created.manifest.manifest();
+    let manifest = created.session.manifest.manifest();
     disclosure::check(request, manifest, output)?;
     request.peers.report(manifest, output);
     check_stability(options, manifest, output)?;
-    Ok((created, budget))
+    Ok(created)
 }
 
 /// Starts the session in the folder `own`, and prints its invitation.
@@ -151,10 +160,7 @@ async fn start(
     foreground.say(created(foreground.node().invitation(session, &status)?.to_text()?));
     foreground.warn_if_alone();
     warn_of_voters(manifest, output);
-    let is_fine_tuning = matches!(request.source, Source::Pretrained(_) | Source::Parent(_))
-        && manifest.model.is_of_texts()
-        && !manifest.method.is_lockstep();
-    foreground.forecast(Forecast::new(manifest, request.peers.count(), is_fine_tuning));
+    foreground.forecast(Forecast::new(manifest, request.peers.count()));
     foreground.run(std::future::pending()).await
 }
 
@@ -219,18 +225,9 @@ fn scratch_in(folder: &Folder) -> Result<tempfile::TempDir, CommandError> {
 
 /// Warns if the session cannot tolerate an offline voter, which is the case with fewer than 4.
 fn warn_of_voters(manifest: &Manifest, output: Output) {
-    if let Committee::Elected { .. } = manifest.committee {
-        // In a closed session, only peers with the vote role qualify.
-        let invited = if manifest.features().closed { "were invited with --role vote and " } else { "" };
-        output.note(&format!(
-            "note: this peer is the only voter until three others qualify, and the session pauses whenever it is \
-             offline. Peers that {invited}joined with --candidate qualify after 64 slots"
-        ));
-    }
     let voters = manifest.committee.founding_seats().len();
-    if voters > 1 && manifest.committee.needs_every_seat() {
-        output.note(&format!(
-            "note: all {voters} voters are needed for a quorum, so the session pauses whenever one is offline"
-        ));
+    // Whoever asks for a sole voter knows that.
+    if manifest.committee.needs_every_seat() && !matches!(manifest.committee, Committee::Steward { .. }) {
+        output.note(&format!("note: {}", dependence(manifest, voters, true)));
     }
 }

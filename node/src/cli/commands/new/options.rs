@@ -61,7 +61,7 @@ pub(crate) struct Options {
     /// Stop after this many epochs.
     ///
     /// The learning rate schedule is fitted to them [default: 3 when fine-tuning on conversations or completions; otherwise
-    /// no end, and when fine-tuning, the schedule lasts 1 epoch].
+    /// 1 when fine-tuning].
     #[arg(long, value_name = "N", conflicts_with_all = ["tokens", "stop_at"], value_parser = clap::value_parser!(u32).range(1..))]
     pub epochs: Option<u32>,
     /// Let any peer join without an invitation.
@@ -98,10 +98,13 @@ pub(crate) struct Options {
     /// The length of the learning rate schedule, in tokens.
     #[arg(help_heading = "Training", long, value_parser = quantity::count)]
     pub tokens: Option<u64>,
-    /// Stop once this many tokens have been counted [default: no end; training on a table stops when its validation loss no
-    /// longer improves].
+    /// Stop once this many tokens have been counted [default: training stops where the learning rate schedule ends, or on a
+    /// table when its validation loss no longer improves, and this peer stays online].
     #[arg(help_heading = "Training", long, value_parser = quantity::count)]
     pub stop_at: Option<u64>,
+    /// Train without an end. After the schedule, the learning rate stays at a quarter of its peak.
+    #[arg(help_heading = "Training", long, conflicts_with_all = ["stop_at", "epochs"])]
+    pub forever: bool,
     /// The peak learning rate of AdamW. With tern-loco and muloco it applies to embeddings, gains and biases;
     /// Muon's learning rate is set in the manifest, except in fine-tuning, where this value is used for both.
     /// With spsa and fzoo, the learning rate of their steps.

@@ -95,6 +95,7 @@ impl Options {
             }),
             stop_at: self.stop_at,
             epochs: self.epochs,
+            is_forever: self.forever,
             privacy: self.privacy.budget(),
             peers,
         };
@@ -117,7 +118,7 @@ impl Options {
     fn scopes(&self) -> Vec<(&'static str, bool, Scope)> {
         let Options {
             name: _, manifest: _, print_manifest: _, force: _, peers: _, privacy: _, network: _,
-            data, model, from, lora, epochs, open, method, period, codec, combine, pacing, tokens, stop_at, learning_rate,
+            data, model, from, lora, epochs, open, method, period, codec, combine, pacing, tokens, stop_at, forever, learning_rate,
             batch, gamma, proximal, seed, context, base_bits, tokenizer, columns, secure_aggregation, peer_up, peer_down,
             voter_up, voter_down, steps_per_second, tokens_per_second, committee, rules, tensors, dataset_size,
             group_size, outer_learning_rate, outer_momentum,
@@ -148,6 +149,7 @@ impl Options {
             ("--pacing", pacing.is_some(), Scope::Settings),
             ("--tokens", tokens.is_some(), Scope::Settings),
             ("--stop-at", stop_at.is_some(), Scope::Settings),
+            ("--forever", *forever, Scope::Forever),
             ("--learning-rate", learning_rate.is_some(), Scope::Settings),
             ("--batch", batch.is_some(), Scope::Settings),
             ("--gamma", gamma.is_some(), Scope::Settings),

@@ -243,9 +243,8 @@ pub(crate) async fn run(options: &Options, output: Output) -> Result<(), Command
     if let Some(noise) = options.dp {
         print_privacy(noise, output)?;
     }
-    if options.method.is_empty() && tuned.is_none() {
-        print_default(options, request, &around, limits, output);
-    }
+    let is_open = options.method.is_empty() && tuned.is_none();
+    let default = is_open.then(|| print_default(options, request, &around, limits, output)).flatten();
     // Zeroth-order methods need the least memory, but cannot pretrain a model in any useful time.
     let is_suitable = |name: MethodName| !name.is_fine_tuning() || !options.method.is_empty();
     let fitting: Vec<&Planned> =
@@ -255,7 +254,7 @@ pub(crate) async fn run(options: &Options, output: Output) -> Result<(), Command
     match recommend(&named) {
         Some(Advice { index, reason }) => {
             let name = fitting[index].name;
-            let object = json!({"event": "recommended", "method": name.as_str(), "reason": reason});
+            let object = json!({"event": "recommended", "method": name.as_str(), "reason": reason, "default": default});
             output.result(&object, || format!("Recommended: {name}. {}.", sentence(&reason)));
             Ok(())
         }
@@ -286,17 +285,16 @@ fn sized(
     Some((sizing.method, Manifest { deadline, slowest_link, ..sizing.apply(usual) }))
 }
 
-/// Prints what `new` chooses for these peers and links, unless that exceeds their memory or disk.
+/// Prints what `new` chooses for these peers and links, unless that exceeds their memory or disk. Returns it as JSON.
 fn print_default(
     options: &Options,
     request: &Request,
     around: &Circumstances,
     limits: Limits,
     output: Output,
-) {
+) -> Option<serde_json::Value> {
     let given =
-        manifest(options, request, None, MethodName::TernLoCo).ok().filter(|_| request.is_for_crowd());
-    let Some(given) = given else { return };
+        manifest(options, request, None, MethodName::TernLoCo).ok().filter(|_| request.is_for_crowd())?;
     let (batch, period) =
         (options.batch.is_none() && options.tokens_per_second.is_some(), options.period.is_none());
     let crowd = Crowd { around: *around, counts_optimizer: true, plan, batch, period, aggregation: true };
@@ -304,7 +302,7 @@ fn print_default(
     let Choice { manifest, around, plan, worth } = &choice;
     let is_of_limits = |misfit: &Misfit| matches!(misfit, Misfit::Memory { .. } | Misfit::Disk { .. });
     if misfits(manifest, around, limits, plan).iter().any(is_of_limits) {
-        return;
+        return None;
     }
     let (share, useful_peers) = (plan.counted_share(&around.peers), crowd.useful_peers(&given));
     output.text(&format!(
@@ -315,11 +313,11 @@ fn print_default(
         100.0 * share,
         forecast(&choice, useful_peers),
     ));
-    output.object(&json!({
-        "event": "default", "batch": manifest.training.batch, "period": manifest.method.period(),
+    Some(json!({
+        "batch": manifest.training.batch, "period": manifest.method.period(),
         "codec": manifest.method.encoding(), "aggregation": manifest.combine.to_string(), "counted_share": share,
         "rounds": worth.rounds, "worth": worth.machines, "extrapolated": worth.is_extrapolated, "useful_peers": useful_peers,
-    }));
+    }))
 }
 
 /// Prints epsilon after 10, 100 and 1000 updates with this noise multiplier.

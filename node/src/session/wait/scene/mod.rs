@@ -35,6 +35,7 @@ pub struct Scene {
     resets: bool,
     /// Whether members can be revoked.
     closed: bool,
+    has_owner: bool,
     /// The bandwidth limit that prevents this peer from training, if any.
     pub slow: Option<SlowLine>,
 }
@@ -51,7 +52,15 @@ impl Scene {
         // An initial voter delays no other peer, or was already warned by the plan.
         let is_first_voter = charter.founding_seats().contains(&me);
         let slow = SlowLine::of(manifest, caps).filter(|_| !is_first_voter);
-        Scene { name: manifest.name.clone(), me, creator, resets, closed: charter.is_closed(), slow }
+        Scene {
+            name: manifest.name.clone(),
+            me,
+            creator,
+            resets,
+            closed: charter.is_closed(),
+            has_owner: charter.features.owner.is_some(),
+            slow,
+        }
     }
 
     /// Before joining: why this peer will only follow although it wants to train, and the remedy.
@@ -188,6 +197,17 @@ impl Scene {
                      instead of a copy",
                 ],
             ),
+            Obstacle::Convicted if self.has_owner => say(
+                Matter::ShownOut,
+                false,
+                "this peer was removed from the session: it was revoked with `driftless revoke`, failed the voters' \
+                 spot checks, or signed two conflicting messages for one round, which happens when a data folder and \
+                 a copy of it run at the same time",
+                &[
+                    "`driftless history` shows the reason",
+                    "the session's owner can lift the ban with `driftless change --unban KEY`",
+                ],
+            ),
             Obstacle::Convicted if self.closed => say(
                 Matter::ShownOut,
                 false,
@@ -322,7 +342,7 @@ fn uninvited(issuer: &str) -> (String, String) {
     (
         format!(
             "this peer only follows: its invitation is not from {issuer}, whose invitations alone allow \
-             training"
+             training, or has been revoked"
         ),
         format!(
             "to train as well, `driftless join` with an invitation that {issuer} creates with `driftless \

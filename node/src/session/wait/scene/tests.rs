@@ -18,6 +18,7 @@ fn scene(me: u8) -> Scene {
         creator: Some(CREATOR),
         resets: true,
         closed: false,
+        has_owner: false,
         slow: None,
     }
 }

@@ -105,7 +105,10 @@ fn no_flipped_byte_of_an_extended_manifest_is_accepted() {
 fn rules_7_do_what_rules_6_do() {
     let none = Features::default();
     assert_eq!([open(RULES).features(), table(TABLE_RULES).features(), other().features()], [none; 3]);
-    assert_eq!(Manifest { rules: TABLE_RULES, ..other() }.features(), Features { closed: true, ..none });
+    assert_eq!(
+        Manifest { rules: TABLE_RULES, ..other() }.features(),
+        Features { closed: true, revocations: true, ..none }
+    );
     let strict = Features { revocation_by_issuer: true, declarations: true, ..none };
     let of_table = Features {
         hashed_split: true,

@@ -152,7 +152,9 @@ impl Slots {
         ground: Ground<'a>,
     ) -> impl Iterator<Item = (&'a Slot, &'a OpenSlot)> + 'a {
         let closed = &ground.state.control.closed;
-        self.open.iter().filter(|(slot, _)| closed[usize::from(slot.stream)] == slot.ordinal)
+        self.open
+            .iter()
+            .filter(|(slot, _)| !self.is_paused && closed[usize::from(slot.stream)] == slot.ordinal)
     }
 
     fn deadline(&self, slot: Slot, open: &OpenSlot) -> Time {
@@ -256,6 +258,7 @@ pub(super) fn certified_slot_time(ground: Ground<'_>) -> Option<Span> {
 
 /// How long the steps of a slot take at a certified speed, which is in steps per 1000 seconds, or 0 if it is unknown.
 fn steps_time(ground: Ground<'_>, speed: u32) -> Option<Span> {
-    let steps = u64::from(ground.charter.steps_for(speed));
+    let steps =
+        u64::from(ground.state.control.changed_periods().next().unwrap_or(ground.charter.steps_for(speed)));
     Span::seconds(1000).0.saturating_mul(steps).checked_div(u64::from(speed)).map(Span)
 }

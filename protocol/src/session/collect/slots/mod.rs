@@ -125,6 +125,8 @@ pub struct Slots {
     window: u32,
     /// The grace window of each stream, with decoupled pacing.
     graces: Vec<Grace>,
+    /// Whether the owner has paused the session. The open slots keep their contributions meanwhile.
+    is_paused: bool,
 }
 
 impl Slots {
@@ -145,6 +147,7 @@ impl Slots {
             push_time: Span::ZERO,
             certified_slot_time: None,
             window: charter.manifest.method.window(),
+            is_paused: false,
             graces: match charter.manifest.pacing {
                 Pacing::Decoupled { quorum_percent } => vec![Grace::new(quorum_percent); streams],
                 Pacing::Uniform | Pacing::Proportional { .. } => Vec::new(),
@@ -195,6 +198,10 @@ impl Slots {
         self.gone.retain(|key| ground.state.control.has_part(key));
         self.behind.retain(|key| ground.state.control.index_of(key).is_some());
         self.forget_closed(now, ground);
+        if std::mem::replace(&mut self.is_paused, ground.state.control.is_paused()) {
+            self.open.values_mut().for_each(|open| open.restart_clock(now));
+            self.missed.clear();
+        }
         let closed = &ground.state.control.closed;
         let window = self.window;
         for (stream, next) in closed.iter().enumerate() {
@@ -333,6 +340,13 @@ impl Slots {
 }
 
 impl OpenSlot {
+    /// The time of a pause counts towards no deadline.
+    fn restart_clock(&mut self, now: Time) {
+        (self.opened, self.first, self.whole) = (now, None, None);
+        let arrivals = self.entries.values_mut().map(|entry| &mut entry.arrived);
+        arrivals.chain([&mut self.roster_at]).flatten().for_each(|at| *at = now);
+    }
+
     fn is_announced(&self) -> bool {
         let here = |key: &PeerKey| self.entries.contains_key(key) || self.is_excused(key);
         let excused = self.excused.len() + self.refused.len() + self.late.len();

@@ -1,6 +1,6 @@
 //! Accounts for this peer's work: steps taken, work claimed and announced, and what each block counted.
 
-use super::{Change, InFlight, Training};
+use super::{Change, InFlight, Settings, Training};
 use crate::agreed::block::{Closing, Slot, Work as ClaimedWork};
 use crate::agreed::manifest::Weight;
 use crate::agreed::membership::{ControlPage, Lease, MISSED_LIMIT, positions};
@@ -43,7 +43,7 @@ impl Training {
         let stream = &self.streams[usize::from(slot.stream)];
         // Without expiring leases, work piles up over slots that count nothing. A claim above the limit
         // would be rejected forever.
-        let steps = u64::from(stream.steps).min(self.charter.largest_claim());
+        let steps = u64::from(stream.steps).min(self.settings.largest_claim);
         ClaimedWork {
             steps: steps as u32,
             tokens: stream.tokens.min(steps * self.tokens_per_step()),
@@ -79,7 +79,7 @@ impl Training {
 
     /// The contribution to `slot` is on its way; the next one is a slot's steps away.
     pub fn announced(&mut self, slot: Slot, work: ClaimedWork) {
-        let steps = u64::from(self.charter.steps_for(self.speed()));
+        let steps = u64::from(self.period());
         let work = self.leased_work(work);
         self.adrift = false;
         if slot.stream == 0 {
@@ -98,7 +98,7 @@ impl Training {
 
     /// Takes over a contribution that was signed before a restart and not decided yet.
     pub fn restore_announced(&mut self, slot: Slot, work: ClaimedWork) {
-        let steps = u64::from(self.charter.steps_for(self.speed()));
+        let steps = u64::from(self.period());
         let (rounds, work) = (self.has_rounds(), self.leased_work(work));
         let stream = &mut self.streams[usize::from(slot.stream)];
         let restored = InFlight { ordinal: slot.ordinal, at: self.step, work, restored: true };
@@ -265,6 +265,12 @@ impl Training {
         self.leases = member.map(|member| member.leases.clone()).unwrap_or_default();
         self.counted_tokens = control.scheduled_tokens();
         self.closed = control.closed[0];
+        self.settings = Settings {
+            period: control.changed_periods().next(),
+            largest_claim: self.charter.largest_claim(control),
+            schedule_tokens: self.charter.schedule_tokens(control),
+            rate_factor: control.rate_factor(),
+        };
     }
 
     /// Adopts `state` without history: at the start, after a snapshot, after joining. What was in flight may

@@ -140,6 +140,18 @@ pub struct Training {
     begun: Option<assignments::Begun>,
     /// With FedHyper: whether the engine has the last round's history.
     follows: bool,
+    settings: Settings,
+    /// The factor on the learning rates that the engine has.
+    rate_factor: f32,
+}
+
+/// What the session's owner may have changed.
+#[derive(Debug, Default)]
+struct Settings {
+    period: Option<u32>,
+    largest_claim: u64,
+    schedule_tokens: u64,
+    rate_factor: f32,
 }
 
 impl Training {
@@ -184,6 +196,8 @@ impl Training {
             given: 0,
             begun: None,
             follows: false,
+            settings: Settings::default(),
+            rate_factor: 1.0,
         };
         training.align(state);
         training.adrift = false;
@@ -221,6 +235,11 @@ impl Training {
         }
     }
 
+    /// The steps between two of this peer's contributions to a stream.
+    fn period(&self) -> u32 {
+        self.settings.period.unwrap_or_else(|| self.charter.steps_for(self.speed()))
+    }
+
     /// Whether this peer is selected for an open slot.
     pub fn is_drawn(&self) -> bool {
         !self.drawn.is_empty()
@@ -228,7 +247,7 @@ impl Training {
 
     /// How long this peer works on a slot, once it knows.
     pub fn slot_time(&self) -> Option<Span> {
-        let steps = u64::from(self.charter.steps_for(self.speed()));
+        let steps = u64::from(self.period());
         (self.step_time > 0).then(|| Span(self.step_time).times(steps))
     }
 

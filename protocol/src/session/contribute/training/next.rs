@@ -146,7 +146,9 @@ impl Training {
         let method = &self.charter.manifest.method;
         // Steps that are taken while a certificate is late depend on timing.
         let waits = self.charter.features.repeatable && self.contributors == 1;
-        let slack = if waits { 0 } else { u64::from(method.tau()) + u64::from(method.overrun_steps()) };
+        let (period, original) = (self.settings.period.unwrap_or(method.period()), method.period().max(1));
+        let overrun = u64::from(method.overrun_steps()) * u64::from(period) / u64::from(original);
+        let slack = if waits { 0 } else { u64::from(method.tau()) + overrun };
         let in_flight = self.streams.iter().flat_map(|stream| &stream.in_flight);
         in_flight.map(|flight| flight.at + slack).min().unwrap_or(u64::MAX)
     }
@@ -205,6 +207,10 @@ impl Training {
 
     /// The next inner steps, up to local step `limit`; `None` if the leases are used up.
     pub(super) fn train(&mut self, limit: u64, state: &State) -> Option<Work> {
+        let factor = self.settings.rate_factor;
+        if std::mem::replace(&mut self.rate_factor, factor) != factor {
+            return Some(Work::ScaleRates(factor));
+        }
         let rates = self.charter.manifest.combine.follows().filter(|rates| rates.concerns_members());
         if rates.is_some() && !std::mem::replace(&mut self.follows, true) {
             return Some(Work::Follow { rounds: state.arrays[1].clone() });
@@ -258,6 +264,6 @@ impl Training {
         let own = self.streams[0].uncounted_tokens() + u64::from(ahead) * per_step;
         let others = if self.charter.counts_rounds() { 0 } else { u64::from(self.contributors) - 1 };
         let tokens = self.counted_tokens + own + own / self.batches_per_step() * others;
-        (tokens as f64 / self.charter.manifest.training.budget_tokens.max(1) as f64).min(1.0) as f32
+        (tokens as f64 / self.settings.schedule_tokens as f64).min(1.0) as f32
     }
 }

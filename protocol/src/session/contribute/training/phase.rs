@@ -8,7 +8,7 @@ use crate::method::SyncSchedule;
 impl Training {
     /// Brings forward the contributions that would be too late at this step time, in microseconds.
     pub(super) fn hurry(&mut self, step_time: u64) {
-        let period = u64::from(self.charter.steps_for(self.speed()));
+        let period = u64::from(self.period());
         // A returning peer does not know the others' phase; on average they are halfway.
         let back = (self.adrift && self.trains_on()).then_some(period / 2);
         let most = back.into_iter().chain(self.steps_within_deadline(step_time)).min();
@@ -33,7 +33,7 @@ impl Training {
         if !self.trains_on() || self.finish_at.is_some() {
             return flight.at;
         }
-        let (period, waited) = (self.charter.steps_for(self.speed()), self.step.saturating_sub(flight.at));
+        let (period, waited) = (self.period(), self.step.saturating_sub(flight.at));
         let exchange = self.shortest_wait.unwrap_or(0).min(waited);
         // One that was brought forward waited for more than an exchange.
         if flight.work.steps >= period {
@@ -87,7 +87,7 @@ impl Training {
 
     /// The schedule in this peer's own steps.
     pub(super) fn own_schedule(&self) -> SyncSchedule {
-        let steps = self.charter.steps_for(self.speed());
+        let steps = self.period();
         let schedule = self.charter.manifest.method.schedule();
         match steps == schedule.period {
             true => schedule,

@@ -162,8 +162,12 @@ impl<E: Engine> Worker<E> {
                 self.apply_lists(&opening, &lists)?;
                 self.measure(&opening, step, member, &samples)
             }
-            Work::Evaluate { .. } if !self.engine.has_validation_set() => Ok(WorkDone::Applied),
-            Work::Evaluate { outer } => self.evaluate(&outer),
+            Work::Evaluate { .. } | Work::Validate { .. } if !self.engine.has_validation_set() => {
+                Ok(WorkDone::Applied)
+            }
+            Work::Evaluate { outer } => self.evaluate(&outer, None),
+            Work::Validate { outer, samples } => self.evaluate(&outer, Some(samples)),
+            Work::ScaleRates(factor) => self.engine.scale_learning_rates(factor).map(|()| WorkDone::Applied),
             Work::SpotCheck { fragment, outer, update, samples } => {
                 self.spot_check(fragment, &outer, &update, &samples)
             }
@@ -254,11 +258,11 @@ impl<E: Engine> Worker<E> {
         self.write(fragment, &theta)
     }
 
-    fn evaluate(&mut self, outer: &[Array]) -> Result<WorkDone, EngineFailure> {
+    fn evaluate(&mut self, outer: &[Array], samples: Option<u64>) -> Result<WorkDone, EngineFailure> {
         let fragments = 0..self.ranges.len();
         let theta = fragments.map(|fragment| self.read(fragment)).collect::<Result<Vec<_>, _>>()?;
         self.write_all(outer)?;
-        let evaluation = self.engine.evaluate(None);
+        let evaluation = self.engine.evaluate(samples);
         for (fragment, values) in theta.iter().enumerate() {
             self.write(fragment, values)?;
         }

@@ -106,6 +106,17 @@ pub enum Work {
         /// One batch.
         samples: Samples,
     },
+    /// From now on, the inner learning rates are the schedule's times this factor.
+    #[doc(hidden)]
+    ScaleRates(f32),
+    /// Like `Evaluate`, on a part of the validation set.
+    #[doc(hidden)]
+    Validate {
+        /// Outer parameters by fragment.
+        outer: Vec<Array>,
+        /// The most samples.
+        samples: u64,
+    },
 }
 
 /// The result of a command.

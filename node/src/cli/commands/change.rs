@@ -1,0 +1,127 @@
+//! `driftless change`: the owner's changes to a running session.
+
+use std::path::Path;
+
+use clap::{ArgGroup, Args};
+use driftless_protocol::agreed::block::Change;
+use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::basics::quantity;
+use serde_json::Value;
+
+use super::guests::resolve;
+use super::sessions::{SessionArgument, about, not_running};
+use crate::daemon::local_socket::{AskError, Verb, ask};
+use crate::error::CommandError;
+use crate::offline;
+use crate::store::Folder;
+use crate::terminal::output::Output;
+
+/// Change a running session for all members. Only its owner can, who is the creator at first.
+///
+/// Each change is signed and enters a block, and holds from the next one on. `driftless revoke` removes a member or revokes an
+/// invitation in the same way, and `driftless verify` lists all changes.
+#[derive(Debug, Clone, Args)]
+#[command(
+    group = ArgGroup::new("changes").required(true).multiple(true),
+    override_usage = "driftless change [OPTIONS] [SESSION]",
+    after_help = "Examples:\n  driftless change plays --learning-rate 50% --end 20M\n  driftless change --pause"
+)]
+pub(crate) struct Options {
+    /// The session.
+    #[command(flatten)]
+    which: SessionArgument,
+    /// End at this total of counted tokens, such as 20M. The learning rate schedule is fitted to it.
+    #[arg(long, group = "changes", value_name = "TOKENS", value_parser = quantity::count)]
+    end: Option<u64>,
+    /// The peak learning rate: a percentage of the one that the session was created with, or a number as for `new`. Muon's rate
+    /// changes in proportion.
+    #[arg(long, group = "changes", value_name = "RATE", value_parser = rate)]
+    learning_rate: Option<LearningRate>,
+    /// The inner steps between two exchanges.
+    #[arg(long, group = "changes", value_name = "STEPS")]
+    period: Option<u32>,
+    /// Pause training for all members.
+    #[arg(long, group = "changes", conflicts_with = "resume")]
+    pause: bool,
+    /// End such a pause.
+    #[arg(long, group = "changes")]
+    resume: bool,
+    /// Lift the ban of this key or invitation. A prefix is enough.
+    #[arg(long, group = "changes", value_name = "KEY")]
+    unban: Option<String>,
+    /// Make this member the owner. Only it can then change the session, or hand that right back.
+    #[arg(long, group = "changes", value_name = "KEY")]
+    owner: Option<String>,
+    /// Confirm an --end that has been reached already, which ends the session now.
+    #[arg(long, requires = "end")]
+    yes: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum LearningRate {
+    Percent(f64),
+    Peak(f64),
+}
+
+fn rate(text: &str) -> Result<LearningRate, &'static str> {
+    let number =
+        |text: &str| text.trim().parse().ok().filter(|number: &f64| number.is_finite() && *number > 0.0);
+    let rate = match text.trim().strip_suffix('%') {
+        Some(percent) => number(percent).map(LearningRate::Percent),
+        None => number(text).map(LearningRate::Peak),
+    };
+    rate.ok_or("expected a percentage such as 50%, or a number such as 3e-4")
+}
+
+impl LearningRate {
+    fn change(self, manifest: &Manifest) -> Result<Change, CommandError> {
+        let factor = match self {
+            LearningRate::Percent(percent) => percent / 100.0,
+            LearningRate::Peak(_) if manifest.model.is_external() => {
+                let what = "this session's learning rate is set by its script; give a percentage of that, such as 50%";
+                return Err(CommandError::Usage(what.into()));
+            }
+            LearningRate::Peak(peak) => peak / f64::from(manifest.training.learning_rate),
+        };
+        Ok(Change::LearningRate((factor * f64::from(Change::WHOLE_RATE)).round() as u32))
+    }
+}
+
+impl Options {
+    /// The owner changes last, because it could change nothing after that.
+    fn changes(&self, folder: &Folder) -> Result<Vec<Change>, CommandError> {
+        let key = |typed: &Option<String>| {
+            typed.as_ref().map(|typed| resolve(folder, &typed.trim().to_lowercase(), &self.which)).transpose()
+        };
+        let rate = |rate: LearningRate| {
+            rate.change(offline::pick(folder, self.which.session.as_deref())?.manifest()?.manifest())
+        };
+        let changes = [
+            self.pause.then_some(Change::Pause),
+            self.learning_rate.map(rate).transpose()?,
+            self.period.map(Change::Period),
+            key(&self.unban)?.map(Change::Unban),
+            self.end.map(Change::End),
+            self.resume.then_some(Change::Resume),
+            key(&self.owner)?.map(Change::Owner),
+        ];
+        Ok(changes.into_iter().flatten().collect())
+    }
+}
+
+pub(crate) async fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
+    let folder = Folder::open(dir)?;
+    let changes = options.changes(&folder)?;
+    let question = about(Verb::Change, &options.which).changing(changes.clone()).meant(options.yes);
+    let objects = match ask(&folder, question).await {
+        Err(AskError::NotRunning { .. }) => return Err(not_running(&folder)),
+        result => result?,
+    };
+    for (change, object) in changes.iter().zip(&objects) {
+        output.result(object, || match object.get("height").and_then(Value::as_u64) {
+            Some(height) => format!("after height {height}, {change}"),
+            None => format!("not in effect yet: {change}. It needs a block, and this peer keeps submitting it until it is stopped"),
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,15 @@
+//! A mark in the folder of a session whose end is only the default. Its creator stays online after that end.
+
+use super::{SessionFolder, StoreError};
+
+const FILE: &str = "stay-online";
+
+impl SessionFolder {
+    pub(crate) fn stay_online(&self) -> Result<(), StoreError> {
+        self.put(FILE, b"")
+    }
+
+    pub(crate) fn stays_online(&self) -> bool {
+        self.path().join(FILE).exists()
+    }
+}

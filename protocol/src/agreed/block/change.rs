@@ -1,0 +1,65 @@
+//! The changes with which a session's owner steers it while it runs.
+
+use std::fmt;
+
+use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use super::Height;
+use crate::basics::identity::PeerKey;
+
+/// A change to a running session. It holds from the block after the one that has it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, Serialize, Deserialize)]
+#[serde(tag = "change", content = "value", rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Change {
+    /// The session and its learning rate schedule end at this many counted tokens.
+    End(u64),
+    /// The inner learning rates are this many millionths of the manifest's.
+    LearningRate(u32),
+    /// The inner steps between two exchanges of a fragment.
+    Period(u32),
+    /// Nobody trains, and no slot closes.
+    Pause,
+    /// Ends a pause.
+    Resume,
+    /// Bans a peer or an invitation's ticket.
+    Ban(PeerKey),
+    /// Lifts a ban.
+    Unban(PeerKey),
+    /// This member becomes the owner.
+    Owner(PeerKey),
+}
+
+impl Change {
+    /// The value of [`Change::LearningRate`] that stands for the manifest's rates.
+    pub const WHOLE_RATE: u32 = 1_000_000;
+}
+
+/// A change as the owner signs it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct ChangeRequest {
+    /// The number of changes before it, so that it cannot be replayed.
+    pub number: u32,
+    /// The height of the state at which it was signed, so that it cannot be held back for long.
+    pub height: Height,
+    /// The change.
+    pub change: Change,
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Change::End(tokens) => write!(f, "the session ends at {tokens} tokens"),
+            Change::LearningRate(millionths) => {
+                write!(f, "the learning rate is {}% of the original one", f64::from(*millionths) / 1e4)
+            }
+            Change::Period(steps) => write!(f, "the period is {steps} steps"),
+            Change::Pause => write!(f, "training is paused for all members"),
+            Change::Resume => write!(f, "training resumes for all members"),
+            Change::Ban(key) => write!(f, "{} is revoked", key.short()),
+            Change::Unban(key) => write!(f, "the ban of {} is lifted", key.short()),
+            Change::Owner(key) => write!(f, "{} is the session's owner", key.short()),
+        }
+    }
+}

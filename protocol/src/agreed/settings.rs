@@ -1,0 +1,71 @@
+//! The settings that a session's owner can change, as they are in a given state.
+
+use super::block::Change;
+use super::charter::Charter;
+use super::membership::{ControlPage, LeaseRules};
+use crate::basics::identity::PeerKey;
+
+impl Charter {
+    /// The present owner and the former ones, the latest first.
+    fn owners(&self, control: &ControlPage) -> impl Iterator<Item = PeerKey> {
+        let later = control.changed(|change| if let Change::Owner(key) = change { Some(key) } else { None });
+        later.chain(self.features.owner)
+    }
+
+    /// The key that may change the session, if any may.
+    #[doc(hidden)]
+    pub fn owner(&self, control: &ControlPage) -> Option<PeerKey> {
+        self.owners(control).next()
+    }
+
+    /// The key that may remove members: the owner, or else the creator of a session with invitations.
+    #[doc(hidden)]
+    pub fn administrator(&self, control: &ControlPage) -> Option<PeerKey> {
+        self.owner(control).or(self.token_issuer())
+    }
+
+    /// The keys whose invitations have every right. A former owner stays among them until it is banned, because members rejoin
+    /// with their first invitation.
+    pub(crate) fn issuers(&self, control: &ControlPage) -> impl Iterator<Item = PeerKey> {
+        let owners = self.owners(control).filter(|_| self.token_issuer().is_some());
+        let owners = owners.filter(|key| Some(*key) != self.token_issuer());
+        let is_valid = |key: &PeerKey| self.features.owner.is_none() || !control.convicted.contains(key);
+        self.token_issuer().into_iter().chain(owners).filter(is_valid)
+    }
+
+    /// The counted tokens at which the session ends.
+    #[doc(hidden)]
+    pub fn stop_at(&self, control: &ControlPage) -> Option<u64> {
+        control.changed_end().or(self.manifest.stop_at)
+    }
+
+    /// Whether this is the session's last state.
+    #[doc(hidden)]
+    pub fn is_complete(&self, control: &ControlPage) -> bool {
+        self.stop_at(control).is_some_and(|end| control.counted_tokens >= end)
+    }
+
+    /// The length of the learning rate schedule, in tokens.
+    #[doc(hidden)]
+    pub fn schedule_tokens(&self, control: &ControlPage) -> u64 {
+        let until = |end: u64| end.saturating_sub(control.schedule_start().tokens);
+        control.changed_end().map_or(self.manifest.training.budget_tokens, until).max(1)
+    }
+
+    /// The inner steps between two exchanges of a fragment.
+    #[doc(hidden)]
+    pub fn period(&self, control: &ControlPage) -> u32 {
+        control.changed_periods().next().unwrap_or(self.manifest.method.period())
+    }
+
+    /// The lease sizes for the present period.
+    pub(crate) fn leases(&self, control: &ControlPage) -> LeaseRules {
+        self.leases_for(control.changed_periods().next().unwrap_or(self.manifest.largest_steps()))
+    }
+
+    /// The most steps that one contribution may stand for. It never falls, so that work under way stays valid.
+    pub(crate) fn largest_claim(&self, control: &ControlPage) -> u64 {
+        let longest = control.changed_periods().fold(self.manifest.largest_steps(), u32::max);
+        (u64::from(self.manifest.max_lag) + 2) * u64::from(longest)
+    }
+}

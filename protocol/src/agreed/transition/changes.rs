@@ -1,0 +1,131 @@
+//! Validates and applies the changes of a session's owner.
+
+use super::invitations::check_revocation;
+use super::statements::{LEAVE_AGE, MAX_CONVICTED, ban, is_recent};
+use crate::agreed::block::{Change, ChangeRequest, Height};
+use crate::agreed::charter::Charter;
+use crate::agreed::manifest::{Held, Manifest, Pacing};
+use crate::agreed::membership::ControlPage;
+use crate::basics::identity::{Domain, PeerKey, Scope, Signed};
+
+/// The list of changes is part of every state. Bans may fill all but the last places.
+const MAX_CHANGES: usize = MAX_CONVICTED + 1024;
+/// The period and the learning rate may grow to this multiple of the manifest's.
+const MOST_TIMES: u32 = 64;
+
+/// A change belongs to no generation, so that a reset does not void it.
+pub(crate) fn change_scope(charter: &Charter) -> Scope {
+    Scope { session: charter.session, generation: 0 }
+}
+
+/// Whether `by` may make this change now.
+#[doc(hidden)]
+pub fn check_change(
+    charter: &Charter,
+    control: &ControlPage,
+    by: PeerKey,
+    change: Change,
+) -> Result<(), &'static str> {
+    let owner = charter.owner(control).ok_or("this session has no owner, so it cannot be changed")?;
+    let need = |holds: bool, reason| if holds { Ok(()) } else { Err(reason) };
+    need(by == owner, "only the session's owner can change it")?;
+    need(control.changes().len() < MAX_CHANGES, "the limit on changes has been reached")?;
+    let is_banned = |key| control.convicted.binary_search(&key).is_ok();
+    match change {
+        Change::End(tokens) => {
+            need(charter.stop_at(control) != Some(tokens), "that is the session's end already")
+        }
+        Change::LearningRate(rate) => {
+            need(takes_inner_steps(&charter.manifest), "this method has no inner learning rate")?;
+            let is_possible = (1..=MOST_TIMES * Change::WHOLE_RATE).contains(&rate);
+            need(is_possible, "the learning rate must be above zero, and at most 64 times the original one")?;
+            need(rate != control.rate_in_millionths(), "that is the learning rate already")
+        }
+        Change::Period(steps) => {
+            check_period(&charter.manifest, steps)?;
+            need(steps != charter.period(control), "that is the period already")
+        }
+        Change::Pause => need(!control.is_paused(), "the session is paused already"),
+        Change::Resume => need(control.is_paused(), "the session is not paused"),
+        Change::Ban(key) => {
+            need(!is_banned(key), "the key is already banned")?;
+            check_revocation(charter, control, by, key).map(drop)
+        }
+        Change::Unban(key) => need(is_banned(key), "the key is not banned"),
+        Change::Owner(key) => {
+            need(key != owner, "that key is the owner already")?;
+            need(control.has_part(&key) && !is_banned(key), "the new owner must be a member")
+        }
+    }
+}
+
+fn takes_inner_steps(manifest: &Manifest) -> bool {
+    !manifest.method.is_lockstep() && !manifest.method.sends_gradients()
+}
+
+fn check_period(manifest: &Manifest, steps: u32) -> Result<(), &'static str> {
+    let method = &manifest.method;
+    if !takes_inner_steps(manifest) || method.is_asynchronous() {
+        return Err("the period of this method cannot be changed");
+    }
+    if matches!(manifest.pacing, Pacing::Proportional { .. }) {
+        return Err("with proportional pacing, each member has a period of its own");
+    }
+    if steps < u32::from(method.streams()) || steps <= method.tau() {
+        return Err("the period must have a step for each fragment, and be longer than the method's delay");
+    }
+    let samples = u64::from(steps) * u64::from(manifest.training.batch);
+    let is_leasable = samples * u64::from(method.leased_slots()) <= u64::from(u32::MAX);
+    if u64::from(steps) > u64::from(MOST_TIMES) * u64::from(method.period()) || !is_leasable {
+        return Err("the period may be at most 64 times the original one, and its samples must fit a lease");
+    }
+    match manifest.data.held() {
+        Held::ByEach { .. } if steps < method.period() => Err(
+            "with private data the period cannot be shorter than the original one, since an update from fewer rows reveals more",
+        ),
+        Held::ByEach { max_tokens_per_slot }
+            if samples.saturating_mul(manifest.model.context().into()) > max_tokens_per_slot =>
+        {
+            Err("an update would have more tokens than the manifest allows")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether `request` may enter the block of height `at` on `control`.
+pub(crate) fn check_request(
+    charter: &Charter,
+    control: &ControlPage,
+    at: Height,
+    request: &Signed<ChangeRequest>,
+) -> Result<(), &'static str> {
+    let ChangeRequest { number, height, change } = request.content;
+    check_change(charter, control, request.by, change)?;
+    if number as usize != control.changes().len() || !is_recent(at, height, LEAVE_AGE) {
+        return Err("the change is not the next one, or is too old");
+    }
+    if request.holds(Domain::Change, change_scope(charter)) {
+        Ok(())
+    } else {
+        Err("the signature is invalid")
+    }
+}
+
+pub(super) fn change(
+    charter: &Charter,
+    control: &mut ControlPage,
+    request: &Signed<ChangeRequest>,
+) -> Result<(), &'static str> {
+    check_request(charter, control, control.height, request)?;
+    control.record(request.content.change);
+    match request.content.change {
+        Change::Period(_) => {
+            let leases = charter.leases(control);
+            control.renew_leases(leases);
+        }
+        Change::Ban(key) => ban(control, key),
+        Change::Unban(key) => control.convicted.retain(|other| *other != key),
+        Change::End(_) | Change::LearningRate(_) | Change::Pause | Change::Resume | Change::Owner(_) => {}
+    }
+    Ok(())
+}
