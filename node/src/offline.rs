@@ -152,7 +152,8 @@ impl Offline {
                 })
                 .collect(),
             Held::ByEach { .. } => {
-                self.folder.private_data().map_err(|_| OfflineError::NoText("(private)".into()))
+                let paths = self.folder.private_data().ok().filter(|paths| !paths.is_empty());
+                paths.ok_or_else(|| OfflineError::NoText("(private)".into()))
             }
         }
     }
@@ -321,7 +322,8 @@ pub(crate) fn genesis(folder: &SessionFolder, charter: &Charter) -> Result<State
 pub(crate) fn read_contribution(folder: &SessionFolder, charter: &Charter, root: &Hash) -> Option<Vec<u8>> {
     let longest = charter.lengths.iter().max().copied().unwrap_or(0);
     let piece = charter.manifest.combine.encoding().map_or(0, |encoding| encoding.piece_bytes(longest));
-    read_blob(&folder.blobs(), root, charter.manifest.method.blob_bytes(longest).max(piece))
+    let statistics = 4 * charter.manifest.extensions().statistics;
+    read_blob(&folder.blobs(), root, charter.manifest.method.blob_bytes(longest).max(piece).max(statistics))
 }
 
 /// Reads a blob of at most `most` bytes, checking its hash.

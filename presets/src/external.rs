@@ -2,13 +2,14 @@
 //! the exchange are chosen here.
 
 use driftless_protocol::agreed::manifest::{Manifest, Preset};
-use driftless_protocol::method::{Method, MethodName};
+use driftless_protocol::method::codec::{Codec, Ternary};
+use driftless_protocol::method::{Method, MethodName, TernLoCo};
 use driftless_protocol::model::{ExternalShape, Model};
 
 use crate::TermsError;
 use crate::presets::Overrides;
 
-/// The method if none is requested.
+/// The method if none is requested, unless [`for_crowd`] applies.
 pub const METHOD: MethodName = MethodName::StreamingDiLoCo;
 
 /// The longest default period. A short session gets a shorter one ([`crate::tuning::set_period`]).
@@ -41,4 +42,34 @@ pub fn preset(shape: ExternalShape, requested: Overrides) -> Result<Preset, Term
         (method.eta, method.mu) = OUTER;
     }
     requested.apply(preset)
+}
+
+/// A session of [`for_crowd`] has this many times as many rounds, for about the same traffic.
+#[doc(hidden)]
+pub const MORE_ROUNDS: u64 = 3;
+
+/// The default for this many `peers` that share a dataset, with the period and the fragments of the `usual` method. It needs the
+/// extension `outer_gain`.
+#[doc(hidden)]
+#[must_use]
+pub fn for_crowd(usual: &Method, peers: u32) -> Method {
+    let (gamma, codec) = (2.0 / peers.max(4) as f32, Codec::Ternary(Ternary { bytes: 640 }));
+    let (fragments, period) = (usual.fragments(), usual.period());
+    Method::TernLoCo(TernLoCo { fragments, period, eta: 1.25, gamma, beta: 1.0 - gamma, codec, overrun: 3 })
+}
+
+/// Gives running statistics a fragment of their own, if the method would distort them and has a step to spare for it.
+#[doc(hidden)]
+pub fn add_statistics_fragment(method: &mut Method) {
+    let (fragments, period) = match method {
+        Method::StreamingDiLoCo(one)
+            if one.fragments == 1 && (one.codec, one.eta, one.mu) == (Codec::F32, 1.0, 0.0) =>
+        {
+            return;
+        }
+        Method::StreamingDiLoCo(one) if one.codec != Codec::Masked => (&mut one.fragments, one.period),
+        Method::TernLoCo(one) => (&mut one.fragments, one.period),
+        _ => return,
+    };
+    *fragments += u16::from(u32::from(*fragments) < period);
 }

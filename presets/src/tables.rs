@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use driftless_compute::{Data, DataError, RowShape, Split, Table};
-use driftless_protocol::agreed::manifest::{Kind, Optimizer, Preset, Schema, Target, Training};
+use driftless_protocol::agreed::manifest::{Kind, Optimizer, Preset, Scale, Schema, Target, Training};
 use driftless_protocol::method::Method;
 use driftless_protocol::method::codec::Codec;
 use driftless_protocol::model::{DenseShape, MlpShape, Model, ModelError};
@@ -159,6 +159,42 @@ pub fn for_sites(preset: Preset, rows: u64, epsilon: Option<f64>) -> Preset {
     Preset { training, ..preset }
 }
 
+/// Adapts the result of [`for_sites`] to sessions under rules 7 without noise.
+///
+/// Its steps are too short for a linear model to converge, and for a network to learn from bins. A network can also fit noise with
+/// bins, so it needs a stronger penalty. That of a linear model is for the rows of all `sites`.
+#[doc(hidden)]
+#[must_use]
+pub fn with_longer_steps(mut preset: Preset, schema: &Schema, sites: u16) -> Preset {
+    let is_linear = preset.model.layers() == 1;
+    if is_linear || schema.has_bins() {
+        preset.training.learning_rate *= 5.0;
+    }
+    if is_linear {
+        preset.training.weight_decay /= f32::from(sites.max(1));
+    } else if schema.has_bins() {
+        preset.training.weight_decay = (5.0 * preset.training.weight_decay).min(0.03);
+    }
+    preset
+}
+
+/// The clipping norm of DP-SGD on a table: the length of a linear model's gradient for a typical row that it gets all wrong.
+///
+/// A shorter one clips the rows of a rare class and no others, which makes its predicted probability too low. With more than two
+/// classes all rows are clipped more alike, and the noise of that norm would cost much accuracy, so it is halved.
+#[doc(hidden)]
+#[must_use]
+pub fn record_clip(schema: &Schema) -> f64 {
+    let square = |kind: &Kind| kind.inputs().min(1) as f64 + kind.ramps().count() as f64 / 2.0;
+    let row = 1.0 + schema.columns.iter().map(|column| square(&column.holds)).sum::<f64>();
+    let error = match schema.outputs() {
+        1 => 4.0,
+        2 => 2.0,
+        _ => 0.5,
+    };
+    (10.0 * (error * row).sqrt()).round() / 10.0
+}
+
 /// The codec of a small model between sites, whose updates are hardly longer than their signatures.
 #[doc(hidden)]
 #[must_use]
@@ -183,12 +219,16 @@ pub fn lines_with(schema: &Schema, [middle, spread]: [&str; 2]) -> Vec<String> {
     let line = |name: &str, holds: String| format!("  {name:width$}  {holds}");
     let columns = schema.columns.iter().map(|column| {
         let holds = match &column.holds {
-            Kind::Number(scale) => {
-                format!("numeric, {middle} {}, {spread} {}", scale.middle, scale.spread)
-            }
-            Kind::Date(scale) => {
+            Kind::Number(_) | Kind::Date(_) | Kind::Binned(_) => {
+                let (kind, scale) =
+                    (&column.holds, column.holds.scale().unwrap_or(Scale { middle: 0.0, spread: 1.0 }));
+                let bins =
+                    if kind.inputs() > 1 { format!(", {} bins", kind.inputs() - 1) } else { String::new() };
                 let day = driftless_tables::Cell::Date(f64::from(scale.middle)).to_text();
-                format!("date, {middle} {day}, {spread} {} days", scale.spread)
+                match kind.is_date() {
+                    true => format!("date, {middle} {day}, {spread} {} days{bins}", scale.spread),
+                    false => format!("numeric, {middle} {}, {spread} {}{bins}", scale.middle, scale.spread),
+                }
             }
             Kind::Category(words) => words.join(", "),
             Kind::Group => "group: its rows are validated together; not an input".into(),

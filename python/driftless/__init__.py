@@ -7,7 +7,7 @@
             optimizer.zero_grad(); loss.backward(); optimizer.step()
             peer.step(loss)
 
-Afterwards `model` holds the certified parameters, with the same bits on every peer.
+Afterwards `model` holds the certified parameters and running statistics, with the same bits on every peer.
 """
 
 from driftless._errors import DriftlessError

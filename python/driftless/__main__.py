@@ -23,6 +23,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     join.add_argument("invitation", help="the invitation, or a file that contains it")
     join.add_argument("--dir", help="the data folder")
+    join.add_argument("--proxy", help="as for `driftless join`; `env` takes the URL from DRIFTLESS_PROXY")
     join.add_argument("--device", help="a PyTorch device such as cuda:1 [default: the accelerator, or else the CPU]")
     join.add_argument("--tokens-per-pass", type=int, default=4096, help="fewer need less memory [default: 4096]")
     return parser
@@ -42,7 +43,7 @@ def _join(arguments: argparse.Namespace, others: list[str]) -> None:
         raise DriftlessError("this needs transformers and PEFT: pip install 'driftless[transformers]'")
     from driftless import _language
 
-    device, options = _device(arguments.device), {"dir": arguments.dir, "script": True}
+    device, options = _device(arguments.device), {"dir": arguments.dir, "proxy": arguments.proxy, "script": True}
     member = Member(Group(), lambda: _opening.join(arguments.invitation, options, others))
     try:
         if not member.has_ended:

@@ -13,7 +13,7 @@ from torch import nn
 
 from driftless._errors import DriftlessError, logger
 from driftless._group import Group, gathered, sharded_like
-from driftless._parameters import named
+from driftless._parameters import persistent_buffers
 
 
 class Stateful(Protocol):
@@ -34,7 +34,7 @@ class Checkpoint:
     def save(self) -> None:
         state = {
             "optimizers": [self._whole_state(optimizer) for optimizer in self._optimizers],
-            "buffers": {name: gathered(buffer).cpu() for name, buffer in self._buffers().items()},
+            "buffers": {name: gathered(buffer).cpu() for name, buffer in persistent_buffers(self._model).items()},
             "others": [other.state_dict() for other in self.others],
         }
         if self._group.rank != 0:
@@ -59,18 +59,13 @@ class Checkpoint:
             for optimizer, saved in zip(self._optimizers, state["optimizers"], strict=True):
                 _load_optimizer(optimizer, saved, keep_rates=not any(map(_is_scheduler, self.others)))
             with torch.no_grad():
-                for name, buffer in self._buffers().items():
+                for name, buffer in persistent_buffers(self._model).items():
                     buffer.copy_(sharded_like(buffer, state["buffers"][name]))
             for other, saved in zip(self.others, state["others"], strict=True):
                 other.load_state_dict(saved)
         except (LookupError, RuntimeError, ValueError) as error:
             raise self._unusable(error) from error
         return True
-
-    def _buffers(self) -> dict[str, torch.Tensor]:
-        """The persistent buffers. The others are caches, whose shapes may change."""
-        persistent = {id(value) for value in self._model.state_dict(keep_vars=True).values()}
-        return named(pair for pair in self._model.named_buffers() if id(pair[1]) in persistent)
 
     def _read(self) -> Any:
         try:

@@ -57,7 +57,10 @@ def is_sharded(tensor: torch.Tensor) -> bool:
 def gathered(tensor: torch.Tensor) -> torch.Tensor:
     """The whole tensor. All ranks must call this."""
     local: Any = tensor.detach()
-    return cast(torch.Tensor, local.full_tensor() if is_sharded(tensor) else local)
+    if not is_sharded(tensor):
+        return cast(torch.Tensor, local)
+    # With CPU offload, the shards are not on a device that the mesh's backend can gather.
+    return cast(torch.Tensor, local.to(local.device_mesh.device_type).full_tensor())
 
 
 def sharded_like(tensor: Any, whole: torch.Tensor) -> torch.Tensor:
@@ -66,4 +69,5 @@ def sharded_like(tensor: Any, whole: torch.Tensor) -> torch.Tensor:
         return whole
     from torch.distributed.tensor import distribute_tensor
 
-    return distribute_tensor(whole.to(tensor.device), tensor.device_mesh, tensor.placements, src_data_rank=None)
+    mesh = tensor.device_mesh
+    return distribute_tensor(whole.to(mesh.device_type), mesh, tensor.placements, src_data_rank=None).to(tensor.device)

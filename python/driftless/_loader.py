@@ -1,13 +1,50 @@
 """A DataLoader for batches whose indices are only known for certain just before they are needed."""
 
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Any
 
-from torch.utils.data import DataLoader, Dataset
+from torch.utils.data import DataLoader, Dataset, DistributedSampler, RandomSampler, SequentialSampler
+
+from driftless._errors import DriftlessError
 
 Indices = tuple[int, ...]
+_REMEDY = (
+    "the session shuffles the samples and sets the batch size. To weight samples, repeat their indices in a Subset, "
+    "or use your own loader with `steps` in a private session"
+)
+
+
+def sampler_of(loader: Any) -> Any:
+    """The sampler of single indices, inside the wrappers of accelerate too."""
+    batches = getattr(loader, "batch_sampler", None)
+    while hasattr(batches, "batch_sampler"):
+        batches = batches.batch_sampler  # type: ignore[union-attr]
+    return getattr(batches, "sampler", None)
+
+
+def options_of(loader: DataLoader[Any]) -> dict[str, Any]:
+    """The keywords for a loader that makes the same kind of batches."""
+    sampler = sampler_of(loader)
+    if not isinstance(sampler, (DistributedSampler, RandomSampler, SequentialSampler)):
+        raise DriftlessError(f"a DataLoader with a {type(sampler).__name__} cannot be used: {_REMEDY}")
+    names = ("num_workers", "collate_fn", "pin_memory", "worker_init_fn", "prefetch_factor", "multiprocessing_context")
+    return {name: getattr(loader, name) for name in names}
+
+
+class Epochs:
+    """Stands in for a DataLoader. Each pass over it yields this peer's batches of the session's next epoch."""
+
+    def __init__(self, dataset: Any, batch_size: int, length: int, one_pass: Callable[[], Iterator[Any]]) -> None:
+        self.dataset, self.batch_size, self._length, self._one_pass = dataset, batch_size, length, one_pass
+
+    def __len__(self) -> int:
+        """The batches of an epoch, for all peers together."""
+        return self._length
+
+    def __iter__(self) -> Iterator[Any]:
+        return self._one_pass()
 
 
 class _Sampler:
@@ -29,6 +66,9 @@ class Loader:
     """Prefetches the batches that probably come next, and discards those that do not."""
 
     def __init__(self, dataset: Dataset[Any], options: dict[str, Any]) -> None:
+        if refused := sorted({"batch_size", "sampler", "batch_sampler", "drop_last"} & options.keys()):
+            raise DriftlessError(f"leave out {refused[0]}: {_REMEDY}")
+        options = {option: value for option, value in options.items() if option != "shuffle"}
         self._sampler = _Sampler()
         self._loader = DataLoader(dataset, batch_sampler=self._sampler, **options)
         if not getattr(self._loader, "in_order", True):

@@ -7,6 +7,7 @@ from typing import Any
 
 import torch
 from safetensors import safe_open
+from safetensors.torch import save_file
 
 from driftless._checkpoint import Checkpoint
 from driftless._connection import Connection
@@ -37,6 +38,7 @@ class Member:
         self._fresh: Sequence[torch.optim.Optimizer] = ()
         self._scales: list[RateScale] = []
         self._last_loss = 0.0
+        self.unsent_steps = 0
 
     def adopt(self, parameters: Parameters, optimizers: Sequence[torch.optim.Optimizer]) -> None:
         """Checks that the model is the session's. Nothing is trained or sent before `begin`."""
@@ -44,6 +46,15 @@ class Member:
         self.checkpoint = Checkpoint(Path(self.description.get("folder", "")), self.group, parameters.model, optimizers)
         if not self.has_ended:
             parameters.arrange(self.description)
+
+    def keep_rest(self) -> None:
+        """Stores the tensors that `driftless export` cannot get from the session."""
+        tensors, tied = self._parameters.rest()
+        if self.group.rank == 0:
+            path = Path(self.description["folder"], "rest.safetensors")
+            path.parent.mkdir(exist_ok=True)
+            save_file(tensors, path.with_suffix(".new"), metadata=tied or None)
+            path.with_suffix(".new").replace(path)
 
     def begin(self, rows: int, lookahead: int) -> None:
         """Loads the checkpoint, and tells the node that this script can train."""
@@ -61,6 +72,7 @@ class Member:
                 case "train":
                     return self._accept(command)
                 case "read":
+                    self.unsent_steps *= command["start"] > 0
                     for tensor, part in self._parameters.pieces(command["start"], command["end"]):
                         self._send(read(tensor, part))
                 case "write":
@@ -69,7 +81,7 @@ class Member:
                         write(tensor, part, self._payload(part.stop - part.start, torch.float32))
                 case "save":
                     self.checkpoint.save()
-                    self._send(torch.zeros(1, dtype=torch.uint8))
+                    self._send(torch.zeros(1, dtype=torch.uint8, device="cpu"))
                 case "end":
                     self.has_ended, self.is_complete = True, command["complete"]
                     if command["error"]:
@@ -120,6 +132,19 @@ class Member:
         self.group.broadcast(values)
         return values
 
+    def end_for_all(self) -> None:
+        """Ends the session for all members, and waits until they have its last block."""
+
+        def end() -> None:
+            if not self.node.run("change", "--end=1", "--yes")["in_effect"]:
+                logger.warning("the session ends as soon as enough of its voters are online")
+            assert self._connection is not None
+            self._connection.close()
+            self.node.wait_for_end()
+
+        self.group.lead(end)
+        self.has_ended = self.is_complete = True
+
     def close(self, error: BaseException | None = None) -> None:
         """Ends the session on this peer. After a crash, a node that others depend on keeps running."""
         for scale in self._scales:
@@ -146,26 +171,29 @@ class Member:
         else:
             self.node.stop()
 
-    def load_certified(self) -> str:
-        """Replaces the local parameters by the latest certified ones, after `close`. Returns their state's digest."""
+    def load_certified(self, is_final: bool) -> str:
+        """Replaces the model's tensors by the latest certified ones. Returns their state's digest."""
         parent = self.node.folder if self.group.rank == 0 else None
         with tempfile.TemporaryDirectory(dir=parent) as folder:
             path = Path(folder, "model.safetensors")
 
             def export() -> tuple[str, dict[str, list[int]]]:
                 exported = self.node.run("export", f"--out={folder}")
-                if exported["missing"]:
+                if exported["missing"] and is_final:
                     raise DriftlessError("the latest blocks cannot be applied; run this script again to fetch them")
                 with safe_open(path, framework="pt") as file:
                     names = file.keys()
                     return exported["digest"], {name: file.get_slice(name).get_shape() for name in names}
 
             digest, shapes = self.group.lead(export)
-            self._parameters.check(shapes, self._parameters.frozen)
-            self._parameters.prepare_to_write()
+            parameters, own = self._parameters, self._parameters.exchanged()
+            parameters.check({name: shapes[name] for name in parameters.trained if name in shapes}, parameters.frozen)
+            parameters.prepare_to_write()
             file: Any = safe_open(path, framework="pt") if self.group.rank == 0 else None
-            for name, tensor in self._parameters.trained.items():
-                values = file.get_tensor(name) if file else torch.empty(tensor.shape, dtype=torch.float32, device="cpu")
-                self.group.broadcast(values)
-                write(tensor, slice(None), values.reshape(-1))
+            for name, tensor in own.items():
+                if shapes.get(name) == list(tensor.shape):
+                    empty = torch.empty(0 if file else tensor.shape, dtype=tensor.dtype, device="cpu")
+                    values = file.get_tensor(name).to(tensor.dtype) if file else empty
+                    self.group.broadcast(values)
+                    write(tensor, slice(None), values.reshape(-1))
         return digest

@@ -1,6 +1,7 @@
 """The node: a `driftless` process that does the networking and the voting, and may outlive its script."""
 
 import contextlib
+import os
 import subprocess
 import time
 from pathlib import Path
@@ -42,6 +43,10 @@ class Node:
 
     def start(self, arguments: list[str], secret: str = "") -> None:
         """Starts the process. The `secret` goes to its standard input, where other users cannot see it."""
+        # Nor can they see its environment, and a proxy's URL may have a password.
+        proxies = [word for word in arguments if word.startswith("--proxy=") and word != "--proxy=env"]
+        environment = os.environ | ({"DRIFTLESS_PROXY": proxies[-1].partition("=")[2]} if proxies else {})
+        arguments = ["--proxy=env" if word in proxies else word for word in arguments]
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         with self._log.open("ab") as log:
             # In a session of its own, the node survives the script's terminal and gets no Ctrl-C from it.
@@ -50,6 +55,7 @@ class Node:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 stderr=log,
+                env=environment,
                 start_new_session=True,
             )
         assert self._process.stdin is not None
@@ -113,6 +119,11 @@ class Node:
         self.show_log()
         unknown = f"the node stopped unexpectedly, and its log is {self._log}; run this script again to resume"
         return DriftlessError(error_in(self._error) or unknown)
+
+    def wait_for_end(self) -> None:
+        while self.status() is not None:
+            self.explain_wait()
+            time.sleep(_POLL_SECONDS)
 
     def abort(self) -> None:
         """Ends a process whose session is still loading."""

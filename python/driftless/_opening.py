@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from driftless._connection import Connection
-from driftless._errors import DriftlessError
+from driftless._errors import DriftlessError, logger
 from driftless._node import Node
 from driftless._program import flags
 
@@ -103,6 +103,37 @@ def _start(node: Node, arguments: list[str], options: dict[str, Any], secret: st
         path.with_suffix(".tmp").write_text(json.dumps(_as_stored(options)))
         path.with_suffix(".tmp").replace(path)
     return node, connection
+
+
+def compare_script(node: Node, script: dict[str, str], is_complete: bool) -> None:
+    """Notices a script that was changed and still has its session's name. `script` describes each of its parts."""
+    path = _options_path(node).with_name("script.json")
+    before = json.loads(path.read_text()) if path.exists() else script
+    changed = [part for part in script if before.get(part) != script[part]]
+    where = f"in {node.folder}. For a new run, choose another name, or delete this one with `driftless remove`"
+    if is_complete and "optimizer" in changed:
+        raise DriftlessError(
+            f"this script has {script['optimizer']}, but its session was trained to its end with {before['optimizer']} "
+            + where
+        )
+    if is_complete:
+        ignored = f" Its {' and '.join(changed)} differ from the first run's, and are ignored." if changed else ""
+        logger.warning("nothing is trained: this is the model of a complete session %s.%s", where, ignored)
+        return
+    if "optimizer" in changed:
+        logger.warning("resuming with %s a session that had %s %s", script["optimizer"], before["optimizer"], where)
+    path.parent.mkdir(exist_ok=True)
+    path.with_suffix(".tmp").write_text(json.dumps(script))
+    path.with_suffix(".tmp").replace(path)
+
+
+def is_complete(node: Node) -> bool:
+    """Whether an earlier script has seen the session's end."""
+    return _options_path(node).with_name("complete").exists()
+
+
+def mark_complete(node: Node) -> None:
+    _options_path(node).with_name("complete").touch()
 
 
 def _options_path(node: Node) -> Path:

@@ -1,10 +1,11 @@
-"""A model's trained tensors as the one flat array of float32 that the node reads and writes."""
+"""A model's trained tensors and running statistics as the one flat array of float32 that the node reads and writes."""
 
 import bisect
 import hashlib
 import itertools
 import json
-from collections.abc import Iterable, Iterator, Mapping
+import math
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -12,11 +13,16 @@ import torch
 from safetensors.torch import save_file
 from torch import nn
 
-from driftless._errors import DriftlessError
+from driftless._errors import DriftlessError, logger
 from driftless._group import gathered, is_sharded, sharded_like
 
 # The number of differences that an error lists.
 _LISTED = 5
+# These buffers are always averaged. Others are, as long as they come to at most this many values, or this part of the
+# trained ones, since they are sent without compression.
+_STATISTICS = ("running_mean", "running_var", "num_batches_tracked")
+_SMALL, _BUFFER_SHARE = 1 << 14, 64
+_MOST_REST_BYTES = 1 << 28
 
 
 def unwrapped(model: nn.Module) -> nn.Module:
@@ -42,54 +48,131 @@ def fingerprint(tensor: torch.Tensor) -> str:
     return digest.hexdigest()
 
 
+def persistent_buffers(model: nn.Module) -> dict[str, torch.Tensor]:
+    """The buffers in the state_dict. The others are caches, whose shapes may change."""
+    persistent = {id(value) for value in model.state_dict(keep_vars=True).values()}
+    return named(pair for pair in model.named_buffers() if id(pair[1]) in persistent)
+
+
+def _check_types(tensors: Mapping[str, torch.Tensor], trained: Mapping[str, torch.Tensor]) -> None:
+    # Beside float32 adapters, PEFT leaves a new head in the type of the frozen base, whose outputs it takes.
+    has_adapters = len(trained) < len(tensors) and any(one.dtype == torch.float32 for one in trained.values())
+    for name, tensor in tensors.items():
+        if isinstance(tensor, nn.parameter.UninitializedParameter) or tensor.is_meta:
+            raise DriftlessError(f"{name} has no values yet; load the model and run it once first")
+        if name in trained and tensor.dtype != torch.float32 and not (has_adapters and tensor.element_size() == 2):
+            raise DriftlessError(
+                f"{name} is {tensor.dtype}, but trained parameters must be float32, or small updates would be rounded "
+                "away; call model.float(), and use torch.autocast for mixed precision"
+            )
+
+
 class Parameters:
-    """The trained tensors by name, and the fingerprints of the frozen ones."""
+    """The trained tensors by name, the fingerprints of the frozen ones, and the buffers that are averaged."""
 
     def __init__(self, model: nn.Module, trained: Mapping[str, torch.Tensor], frozen: Mapping[str, str]) -> None:
         self.model, self.trained, self.frozen = model, dict(trained), dict(frozen)
-        self._tensors: list[torch.Tensor] = []
+        self._fixed = {name: one for name, one in named(model.named_parameters()).items() if name in frozen}
+        self._names: list[str] = []
         self._ends: list[int] = []
 
     @classmethod
-    def of(cls, model: nn.Module, optimizer: torch.optim.Optimizer) -> "Parameters":
+    def of(
+        cls, model: nn.Module, optimizers: Sequence[torch.optim.Optimizer], unfreeze: Iterable[nn.Module | torch.Tensor]
+    ) -> "Parameters":
         """Those of a script's model. Tied weights are listed once."""
         model = unwrapped(model)
         _reshard(model)
         tensors = named(model.named_parameters())
-        for name, tensor in tensors.items():
-            if isinstance(tensor, nn.parameter.UninitializedParameter) or tensor.is_meta:
-                raise DriftlessError(f"{name} has no values yet; load the model and run it once first")
-            if tensor.requires_grad and tensor.dtype != torch.float32:
-                raise DriftlessError(
-                    f"{name} is {tensor.dtype}, but trained parameters must be float32, or small updates would be "
-                    "rounded away; use torch.autocast for mixed precision"
-                )
-        trained = {name: tensor for name, tensor in tensors.items() if tensor.requires_grad}
+        later = {id(one) for part in unfreeze for one in (part.parameters() if isinstance(part, nn.Module) else [part])}
+        trained = {name: tensor for name, tensor in tensors.items() if tensor.requires_grad or id(tensor) in later}
+        _check_types(tensors, trained)
         if not trained:
             raise DriftlessError("the model has no parameter with requires_grad=True")
         known = {id(tensor) for tensor in tensors.values()}
-        if any(id(tensor) not in known for group in optimizer.param_groups for tensor in group["params"]):
+        if not later <= known:
+            raise DriftlessError("unfreeze must list modules or parameters of the model")
+        if not {id(one) for each in optimizers for group in each.param_groups for one in group["params"]} <= known:
             raise DriftlessError(
-                "the optimizer has parameters that are not the model's; create it from model.parameters() after "
-                "the model is moved or sharded"
+                "the optimizer has parameters that are not the model's; create it after the model is moved or sharded. "
+                "If a loss has some, pass nn.ModuleDict({'model': model, 'loss': loss}) as the model"
             )
-        return cls(model, trained, {name: fingerprint(one) for name, one in tensors.items() if name not in trained})
+        frozen = {name: fingerprint(one) for name, one in tensors.items() if name not in trained and _is_used(name)}
+        return cls(model, trained, frozen)
 
-    def whole(self, keep: bool) -> dict[str, torch.Tensor]:
-        """Gathers the trained tensors on the CPU. Ranks that do not `keep` them only take part."""
-        tensors = ((name, gathered(tensor)) for name, tensor in self.trained.items())
-        return {name: tensor.cpu().contiguous() for name, tensor in tensors if keep}
+    def initial(self, has_local_buffers: bool, keep: bool) -> Callable[[Path], None]:
+        """Gathers what a session starts from, and returns a function that writes it for `driftless new --tensors`.
 
-    def save(self, tensors: dict[str, torch.Tensor], path: Path) -> None:
-        """Writes the file for `driftless new --tensors`."""
-        save_file(tensors, path, metadata={"frozen": json.dumps(self.frozen)})
+        Ranks that do not `keep` it only take part.
+        """
+        buffers = {} if has_local_buffers else persistent_buffers(self.model)
+        room = max(_SMALL, sum(one.numel() for one in self.trained.values()) // _BUFFER_SHARE)
+        statistics = {}
+        for name, one in sorted(buffers.items(), key=lambda pair: pair[1].numel()):
+            if name.rpartition(".")[2] in _STATISTICS:
+                statistics[name] = one
+            elif one.is_floating_point() and one.element_size() <= 4 and one.numel() <= room and one.isfinite().all():
+                statistics[name], room = one, room - one.numel()
+        metadata = {
+            "frozen": json.dumps(self.frozen),
+            "statistics": json.dumps(list(statistics)),
+            "constants": json.dumps(
+                {name: fingerprint(one) for name, one in buffers.items() if name not in statistics}
+            ),
+        }
+        whole = ((name, gathered(tensor)) for name, tensor in (self.trained | statistics).items())
+        tensors = {name: tensor.to("cpu", torch.float32).contiguous() for name, tensor in whole if keep}
+        return lambda path: save_file(tensors, path, metadata=metadata)
 
     def arrange(self, description: Mapping[str, Any]) -> None:
         """Checks that this is the session's model, and adopts its order of tensors."""
         shapes = {tensor["name"]: tensor["shape"] for tensor in description["tensors"]}
-        self.check(shapes, description["frozen"])
-        self._tensors = [self.trained[name] for name in shapes]
-        self._ends = list(itertools.accumulate(tensor.numel() for tensor in self._tensors))
+        self.check(shapes, {name: one for name, one in description["frozen"].items() if _is_used(name)})
+        buffers = persistent_buffers(self.model)
+        for tensor in description.get("statistics", []):
+            name = tensor["name"]
+            shapes[name] = tensor["shape"]
+            if name not in buffers or list(buffers[name].shape) != shapes[name]:
+                raise DriftlessError(f"this model is not the session's, which has a buffer {name!r} of {shapes[name]}")
+        for name, theirs in description.get("constants", {}).items():
+            if name not in buffers or fingerprint(buffers[name]) != theirs:
+                logger.warning(
+                    "the buffer %r differs from the creator's, and is not exchanged. If it is a random constant, seed "
+                    "PyTorch alike on all peers before the model is built",
+                    name,
+                )
+        self._names = list(shapes)
+        self._ends = list(itertools.accumulate(math.prod(shape) for shape in shapes.values()))
+
+    def check_frozen(self) -> None:
+        for name, tensor in self._fixed.items():
+            if tensor.requires_grad:
+                raise DriftlessError(
+                    f"{name!r} was frozen when the session began, so it is neither exchanged nor saved. Create a new "
+                    "session in which every peer declares its layer, as in unfreeze=[model.encoder]"
+                )
+
+    def version(self) -> int:
+        """A number that changes when the script writes to the trained tensors."""
+        return sum(tensor._version for tensor in self.trained.values())
+
+    def exchanged(self) -> dict[str, torch.Tensor]:
+        """The tensors that a session may hold. A module may replace its buffers, so they are looked up each time."""
+        return named(self.model.named_buffers()) | self.trained
+
+    def rest(self) -> tuple[dict[str, torch.Tensor], dict[str, str]]:
+        """What `driftless export` needs for a whole state_dict: the other tensors, and the tensor of each tied name."""
+        tensors, tied = {}, {}
+        first = {id(one): name for name, one in self.trained.items()}
+        for name, one in named(self.model.state_dict(keep_vars=True).items()).items():
+            if isinstance(one, torch.Tensor) and first.setdefault(id(one), name) != name:
+                tied[name] = first[id(one)]
+            elif isinstance(one, torch.Tensor) and name not in self.trained:
+                tensors[name] = one
+        # A large frozen base is not copied.
+        if sum(one.numel() * one.element_size() for one in tensors.values()) > _MOST_REST_BYTES:
+            tensors = {name: one for name, one in tensors.items() if name not in self.frozen}
+        return {name: gathered(one).to("cpu", copy=True).contiguous() for name, one in tensors.items()}, tied
 
     def check(self, shapes: Mapping[str, list[int]], frozen: Mapping[str, str]) -> None:
         def state(name: str, shapes: Mapping[str, list[int]], frozen: Mapping[str, str]) -> str:
@@ -110,9 +193,9 @@ class Parameters:
 
     def pieces(self, start: int, end: int) -> Iterator[tuple[torch.Tensor, slice]]:
         """The tensors that a range of the flat array covers, each with its part of that range."""
-        index = bisect.bisect_right(self._ends, start)
+        index, tensors = bisect.bisect_right(self._ends, start), self.exchanged()
         while start < end:
-            tensor, last = self._tensors[index], min(end, self._ends[index])
+            tensor, last = tensors[self._names[index]], min(end, self._ends[index])
             offset = self._ends[index] - tensor.numel()
             if last > start:
                 yield tensor, slice(start - offset, last - offset)
@@ -125,8 +208,13 @@ class Parameters:
         return all(bool(gathered(tensor).isfinite().all()) for tensor in self.trained.values())
 
 
+def _is_used(name: str) -> bool:
+    """PEFT keeps the random original of a head that it has replaced."""
+    return ".original_module." not in name
+
+
 def read(tensor: torch.Tensor, part: slice) -> torch.Tensor:
-    return gathered(tensor).reshape(-1)[part].cpu().contiguous()
+    return gathered(tensor).reshape(-1)[part].to("cpu", torch.float32).contiguous()
 
 
 @torch.no_grad()

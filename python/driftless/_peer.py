@@ -1,100 +1,194 @@
 """`create`, `join`, and the `Peer` that they return."""
 
 import itertools
+import math
 import os
 from collections import deque
-from collections.abc import Callable, Iterator, Sized
+from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from functools import cached_property
 from types import TracebackType
-from typing import Any
+from typing import Any, ClassVar
 
 import torch
 from torch import nn
-from torch.utils.data import Dataset, IterableDataset
+from torch.utils.data import DataLoader, Dataset, IterableDataset, Subset
 
 from driftless import _opening
 from driftless._checkpoint import Stateful
 from driftless._errors import DriftlessError, logger
 from driftless._group import Group, gathered
-from driftless._loader import Indices, Loader
+from driftless._loader import Epochs, Indices, Loader, options_of
 from driftless._member import Member
-from driftless._parameters import Parameters
+from driftless._parameters import Parameters, fingerprint
 from driftless._program import flags
+from driftless._rates import Schedule
+
+Optimizers = torch.optim.Optimizer | Sequence[torch.optim.Optimizer]
 
 
 def create(
     name: str,
     model: nn.Module,
-    optimizer: torch.optim.Optimizer,
+    optimizer: Optimizers,
     *,
     dataset_size: int,
     batch_size: int,
     epochs: int | None = None,
+    unfreeze: Iterable[nn.Module | torch.Tensor] = (),
+    local_buffers: bool = False,
     **options: Any,
 ) -> "Peer":
     """Creates a session that starts from the model's parameters, or resumes the session of this name.
 
     `batch_size` is per rank. The session ends when all peers together have trained for `epochs` passes over
-    `dataset_size` samples; with `private=True`, when the sites have on average. The other keywords are the options of
-    `driftless new`, such as `dir`, `method`, `period`, `private`, `start_with` and `up`.
+    `dataset_size` samples; with `private=True`, when the sites have on average. `unfreeze` lists what is frozen now
+    and will be trained later. With `local_buffers`, each peer keeps its own running statistics. The other keywords are
+    the options of `driftless new`, such as `dir`, `method`, `period`, `private`, `start_with` and `up`.
     """
-    group, parameters = Group(), Parameters.of(model, optimizer)
+    Peer._close_abandoned(name, options)
+    group, optimizers = Group(), _unwrapped(optimizer)
+    parameters = Parameters.of(model, optimizers, unfreeze)
     options = {"dataset_size": dataset_size, "batch": batch_size, "epochs": epochs, **options}
-    initial = parameters.whole(keep=group.rank == 0)
-
-    def open_session() -> _opening.Opened:
-        return _opening.create(name, options, group.size, lambda path: parameters.save(initial, path))
-
-    return Peer(group, parameters, optimizer, open_session)
+    save = parameters.initial(local_buffers, keep=group.rank == 0)
+    peer = Peer(group, parameters, optimizers, lambda: _opening.create(name, options, group.size, save))
+    return peer._registered(name, options)
 
 
 def join(
-    invitation: str | os.PathLike[str], model: nn.Module, optimizer: torch.optim.Optimizer, **options: Any
+    invitation: str | os.PathLike[str],
+    model: nn.Module,
+    optimizer: Optimizers,
+    *,
+    unfreeze: Iterable[nn.Module | torch.Tensor] = (),
+    **options: Any,
 ) -> "Peer":
     """Joins or resumes a session with an invitation, or with a file that contains one.
 
-    The model must have the session's tensors, and its trained parameters are replaced by the session's. The keywords
+    The model must have the session's tensors, and holds the session's values when this returns. The other keywords
     are the options of `driftless join`, such as `dir`, `up`, `privacy_budget` and `require_secure_aggregation`.
     """
-    return Peer(Group(), Parameters.of(model, optimizer), optimizer, lambda: _opening.join(invitation, options))
+    Peer._close_abandoned(invitation, options)
+    optimizers = _unwrapped(optimizer)
+    parameters = Parameters.of(model, optimizers, unfreeze)
+    peer = Peer(Group(), parameters, optimizers, lambda: _opening.join(invitation, options))
+    return peer._registered(invitation, options)
+
+
+def _unwrapped(optimizers: Optimizers) -> list[torch.optim.Optimizer]:
+    """Accelerate and Lightning wrap an optimizer."""
+    listed = optimizers if isinstance(optimizers, Sequence) else [optimizers]
+    return [getattr(one, "optimizer", one) for one in listed]
+
+
+def _settings(optimizer: torch.optim.Optimizer) -> str:
+    """An optimizer's type and its main hyperparameters, before any scheduler has changed them."""
+    groups = ({**group, "lr": group.get("initial_lr", group.get("lr"))} for group in optimizer.param_groups)
+    names = ("lr", "max_lr", "weight_decay", "betas", "momentum")
+    each = (", ".join(f"{name}={group[name]}" for name in names if name in group) for group in groups)
+    return f"{type(optimizer).__name__}({'; '.join(each)})"
 
 
 class Peer:
-    """This script's part in a session. Use it in a `with` block, which loads the certified parameters at its end."""
+    """This script's part in a session. When the session ends, or `close` is called, the model is the certified one."""
 
-    progress: float
-    """The fraction of the whole session that is done, from 0 to 1. Learning rate schedules should follow this."""
     digest: str | None
-    """After the `with` block: the digest of the certified state that the model's parameters are from."""
+    """After `close`: the digest of the certified state that the model's parameters are from."""
+
+    # The open peers of this process, by their name or invitation and their data folder.
+    _open: ClassVar[dict[tuple[str, str], "Peer"]] = {}
 
     def __init__(
         self,
         group: Group,
         parameters: Parameters,
-        optimizer: torch.optim.Optimizer,
+        optimizers: Sequence[torch.optim.Optimizer],
         open_session: Callable[[], _opening.Opened],
     ) -> None:
-        self.progress, self.digest = 0.0, None
+        self.digest, self._progress, self._taken = None, 0.0, 0
+        self._parameters, self._optimizers = parameters, optimizers
         self._steps: deque[tuple[float, Indices]] = deque()
         self._upcoming: list[Indices] = []
         self._losses: list[torch.Tensor] = []
-        self._is_in_step = self._is_closed = self._has_warned = False
-        self._member = Member(group, open_session)
+        self._schedules: list[Schedule] = []
+        self._warned: set[str] = set()
+        self._rows = 0
+        self._is_in_step = self._is_closed = self._is_in_with = self._is_progress_used = False
+        self._member = member = Member(group, open_session)
         try:
-            self._member.adopt(parameters, [optimizer])
+            member.adopt(parameters, optimizers)
+            script = {
+                "optimizer": " and ".join(map(_settings, optimizers)),
+                "initial weights": fingerprint(next(iter(parameters.trained.values()))),
+            }
+            was_complete = group.lead(lambda: member.has_ended or _opening.is_complete(member.node))
+            group.lead(lambda: _opening.compare_script(member.node, script, was_complete))
+            member.load_certified(is_final=False)
+            if not member.has_ended:
+                member.keep_rest()
         except BaseException as error:
-            self._member.close(error)
+            member.close(error)
             raise
+        self._version = parameters.version()
+
+    @classmethod
+    def _close_abandoned(cls, name: object, options: dict[str, Any]) -> None:
+        """A notebook's cell may be run again while its earlier peer is open."""
+        peer = cls._open.get((str(name), str(options.get("dir"))))
+        if peer is not None and not peer._is_in_with:
+            peer._close(KeyboardInterrupt())
+
+    def _registered(self, name: object, options: dict[str, Any]) -> "Peer":
+        Peer._open[str(name), str(options.get("dir"))] = self
+        return self
 
     def __enter__(self) -> "Peer":
+        self._is_in_with = True
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None) -> None:
-        if not self._is_closed:
-            self._is_closed = True
-            self._member.close(error)
-            if error is None:
-                self.digest = self._member.load_certified()
+        self._close(error)
+
+    def close(self) -> None:
+        """Stops training on this peer, and loads the certified model, unless the script has just loaded another one."""
+        self._close(None)
+
+    def end(self) -> None:
+        """Ends the session for all peers, as early stopping needs, and closes this one. Only its creator can."""
+        if not self._is_closed and not self._member.has_ended:
+            self._member.end_for_all()
+            self._report_unsent()
+        self.close()
+
+    def _close(self, error: BaseException | None) -> None:
+        if self._is_closed:
+            return
+        self._is_closed, member = True, self._member
+        Peer._open = {key: peer for key, peer in Peer._open.items() if peer is not self}
+        is_replaced = self._taken > 0 and not self._is_in_step and self._version != self._parameters.version()
+        for schedule in self._schedules:
+            schedule.remove()
+        if error is None and not member.has_ended:
+            self._report_unsent()
+        member.close(error)
+        if error is not None:
+            return
+        if self._taken > 0 and not is_replaced:
+            member.keep_rest()
+        if member.is_complete and member.description and member.group.rank == 0:
+            _opening.mark_complete(member.node)
+        if is_replaced:
+            self._warn("the model keeps the weights that the script has loaded; the session does not have them")
+        else:
+            self.digest = member.load_certified(is_final=True)
+
+    def _report_unsent(self) -> None:
+        if unsent := self._member.unsent_steps:
+            self._warn(f"the last {unsent} of this peer's {self._taken} steps were not sent yet, and are dropped")
+
+    def _warn(self, text: str) -> None:
+        if self._member.group.rank == 0 and text not in self._warned:
+            logger.warning("%s", text)
+        self._warned.add(text)
 
     @cached_property
     def invitation(self) -> str:
@@ -126,6 +220,40 @@ class Peer:
         """The session's batch size per rank."""
         return int(self._member.description.get("batch", 0))
 
+    @property
+    def progress(self) -> float:
+        """The fraction of the whole session that is done, from 0 to 1. Learning rate schedules should follow this."""
+        self._is_progress_used = True
+        return self._progress
+
+    @property
+    def total_steps(self) -> int | None:
+        """The steps of the whole session for a lone peer like this one, if the session has an end."""
+        end = self._member.description.get("stop_at")
+        return end and math.ceil(end / self._samples_per_step)
+
+    @property
+    def epoch(self) -> int:
+        """The session's current pass over the dataset, counted from 0. Without an end, only this peer's steps count."""
+        end, rows = self._member.description.get("stop_at"), max(1, self._rows)
+        if end is None:
+            return self._taken * self._samples_per_step // rows
+        return min(int(self._progress * end / rows + 1e-6), math.ceil(end / rows) - 1)
+
+    @property
+    def _samples_per_step(self) -> int:
+        return max(1, self.batch_size * self._member.group.size)
+
+    def schedule(self, scheduler: Any, steps: int | None = None) -> None:
+        """Makes a learning rate scheduler follow the session's progress. The script's own calls of `step` do nothing.
+
+        `steps` is how often one process would step it in a whole run. OneCycleLR and CosineAnnealingLR know that.
+        """
+        if self._member.description and self.total_steps is None:
+            raise DriftlessError("a schedule needs a session with an end; create it with epochs or stop_at")
+        if not self._is_closed:
+            self._schedules.append(Schedule(scheduler, steps))
+
     def register_for_checkpointing(self, *objects: Stateful) -> None:
         """Saves and restores these with the optimizer, for example a scheduler and a GradScaler."""
         if self._member.has_begun:
@@ -138,10 +266,34 @@ class Peer:
         The keywords go to a DataLoader, for example `num_workers`, `collate_fn` and `pin_memory`. Between two batches
         the model's parameters may change, as other peers' updates arrive.
         """
-        if isinstance(dataset, (IterableDataset, torch.utils.data.DataLoader)) or not isinstance(dataset, Sized):
+        rows, loader = self._length(dataset), Loader(dataset, loader_options)
+        if self._is_closed and self._member.has_ended:
+            self._warn("the first loop over `batches` has run through all epochs; `loader` gives one epoch at a time")
+        return (loader.load(wanted, self._following()) for wanted in self._paced(rows, loader.lookahead))
+
+    def loader(self, loader: DataLoader[Any]) -> Epochs:
+        """Replaces a DataLoader, for a script that loops over epochs. Call `step` after each batch."""
+        rows = self._length(loader.dataset)
+        if self._member.description and loader.batch_size not in (None, self.batch_size):
+            raise DriftlessError(f"the loader's batch size is {loader.batch_size}, the session's {self.batch_size}")
+        own = Loader(loader.dataset, options_of(loader))
+
+        def one_pass() -> Iterator[Any]:
+            for wanted in self._paced(rows, own.lookahead, is_one_epoch=True):
+                batch = own.load(wanted, self._following())
+                if (device := getattr(loader, "device", None)) is not None:
+                    from accelerate.utils import send_to_device
+
+                    batch = send_to_device(batch, device)
+                yield batch
+
+        return Epochs(loader.dataset, self.batch_size, math.ceil(rows / self._samples_per_step), one_pass)
+
+    def _length(self, dataset: Dataset[Any]) -> int:
+        if isinstance(dataset, (IterableDataset, DataLoader)) or not isinstance(dataset, Sized):
             raise DriftlessError(
-                "batches needs a dataset with a length and indices, not a DataLoader or a stream. In a private "
-                "session, `steps` works with your own loader"
+                "this needs a dataset with a length and indices, not a DataLoader or a stream. `loader` takes a "
+                "DataLoader, and in a private session `steps` works with a stream"
             )
         shared = self._member.description.get("samples")
         if shared not in (None, len(dataset)):
@@ -149,8 +301,11 @@ class Peer:
                 f"this dataset has {len(dataset)} samples, but the session's has {shared}. All peers need the same "
                 "dataset, unless the session is created with private=True"
             )
-        loader = Loader(dataset, loader_options)
-        return (loader.load(wanted, self._following()) for wanted in self._paced(len(dataset), loader.lookahead))
+        if shared and isinstance(dataset, Subset) and any(a > b for a, b in itertools.pairwise(dataset.indices)):
+            self._warn(
+                "if this dataset is a random_split, seed that alike on all peers, or they train on held-out rows"
+            )
+        return len(dataset)
 
     def steps(self, dataset_size: int) -> Iterator[None]:
         """Like `batches`, for a site that loads its own: yields once for each step that it should take."""
@@ -162,37 +317,72 @@ class Peer:
         """Reports that the latest batch has been trained on, and its loss."""
         if not self._is_in_step:
             raise DriftlessError("call peer.step(loss) exactly once for each batch")
-        value = gathered(loss) if isinstance(loss, torch.Tensor) else torch.tensor(loss)
+        self._parameters.check_frozen()
+        value = gathered(loss) if isinstance(loss, torch.Tensor) else torch.tensor(loss, device="cpu")
         if value.numel() != 1:
             raise DriftlessError(f"peer.step needs the batch's mean loss, not a tensor of shape {list(value.shape)}")
-        self._is_in_step = False
+        self._is_in_step, self._version = False, self._parameters.version()
+        self._steps.popleft()
+        self._taken += 1
+        self._member.unsent_steps += 1
         # The output of a compiled model may be overwritten by its next run.
         self._losses.append(value.reshape(()).clone())
         if not self._steps:
             losses, self._losses = self._losses, []
             self._member.finish_order(losses)
 
-    def _paced(self, rows: int, lookahead: int) -> Iterator[Indices]:
+    def _paced(self, rows: int, lookahead: int, is_one_epoch: bool = False) -> Iterator[Indices]:
         if rows < 1:
             raise DriftlessError("the dataset is empty")
-        if self._is_closed:
-            raise DriftlessError("this peer's `with` block has ended")
+        if self._is_closed and not self._member.has_ended:
+            raise DriftlessError("this peer is closed; call create or join again to resume")
+        if not self._member.has_begun and self._version != self._parameters.version() and not self._is_closed:
+            self._warn("weights that are loaded after create or join are replaced by the session's; load them before")
+        # A loop that was interrupted may be run again, and repeats its last batch.
+        self._rows, self._is_in_step, epoch = rows, False, None
         self._member.begin(rows, lookahead)
-        while True:
+        while not self._is_closed:
             if self._is_in_step:
                 raise DriftlessError("call peer.step(loss) after each batch, before the next one is loaded")
-            if not self._steps:
-                if (order := self._member.next_order()) is None:
-                    return
-                per_step = len(order["indices"]) // len(order["progress"])
-                self._steps.extend(zip(order["progress"], self._shares(order["indices"], per_step), strict=True))
-                self._upcoming = self._shares(order["upcoming"], per_step)
-            self.progress, indices = self._steps.popleft()
+            if not self._steps and not self._take_order():
+                self.close()
+                return
+            self._progress, indices = self._steps[0]
+            epoch = self.epoch if epoch is None else epoch
+            if is_one_epoch and self.epoch > epoch:
+                return
+            self._follow_schedules()
             self._is_in_step = True
             yield indices
 
+    def _take_order(self) -> bool:
+        """Serves the node until it wants further steps. Returns False if the session has ended instead."""
+        try:
+            order = self._member.next_order()
+        except BaseException as error:
+            # The connection may be in the middle of a message.
+            self._close(error)
+            raise
+        self._version = self._parameters.version()
+        if order is not None:
+            per_step = len(order["indices"]) // len(order["progress"])
+            self._steps.extend(zip(order["progress"], self._shares(order["indices"], per_step), strict=True))
+            self._upcoming = self._shares(order["upcoming"], per_step)
+        return order is not None
+
+    def _follow_schedules(self) -> None:
+        for schedule in self._schedules:
+            schedule.follow(self._progress)
+        is_behind = self._progress * (self.total_steps or 0) > 1.5 * self._taken + 20
+        has_scheduler = any("initial_lr" in one.param_groups[0] for one in self._optimizers)
+        if is_behind and has_scheduler and not (self._schedules or self._is_progress_used or self._member.resumed):
+            self._warn(
+                "this peer takes only some of the session's steps, so a scheduler that counts them will not reach its "
+                "end; call peer.schedule(scheduler) before the loop"
+            )
+
     def _following(self) -> Iterator[Indices]:
-        return itertools.chain((indices for _, indices in self._steps), self._upcoming)
+        return itertools.chain((indices for _, indices in itertools.islice(self._steps, 1, None)), self._upcoming)
 
     def _shares(self, indices: list[int], per_step: int) -> list[Indices]:
         """This rank's samples of each step."""
@@ -202,8 +392,6 @@ class Peer:
             remedy = f"The session's creator can grant more with group_size={group.size}"
             if per_step < group.size:
                 raise DriftlessError(f"{limit}, which leaves some without samples. {remedy}")
-            if group.rank == 0 and not self._has_warned:
-                logger.warning("%s, so its ranks get smaller batches. %s", limit, remedy)
-                self._has_warned = True
+            self._warn(f"{limit}, so its ranks get smaller batches. {remedy}")
         steps = range(0, len(indices) - per_step + 1, per_step)
         return [tuple(indices[start + group.rank : start + per_step : group.size]) for start in steps]

@@ -1,6 +1,12 @@
-"""Scales an optimizer's learning rate for the session."""
+"""Learning rates that follow the session: its owner's factor, a late joiner's warm-up, and a script's scheduler."""
+
+import warnings
+from typing import Any
 
 import torch
+from torch.optim.lr_scheduler import LambdaLR, ReduceLROnPlateau
+
+from driftless._errors import DriftlessError
 
 # As many steps as the built-in engine takes.
 WARM_UP_STEPS = 20
@@ -16,7 +22,7 @@ class RateScale:
     def __init__(self, optimizer: torch.optim.Optimizer, warms_up: bool) -> None:
         self.factor = 1.0
         self._steps = 0 if warms_up else WARM_UP_STEPS
-        self._rates: list[float | torch.Tensor | None] = []
+        self._rates: list[tuple[dict[str, Any], Any]] = []
         self._hooks = optimizer.register_step_pre_hook(self._scale), optimizer.register_step_post_hook(self._restore)
 
     def remove(self) -> None:
@@ -26,13 +32,49 @@ class RateScale:
     def _scale(self, optimizer: torch.optim.Optimizer, *_: object) -> None:
         self._steps = min(self._steps + 1, WARM_UP_STEPS)
         scale = self.factor * self._steps / WARM_UP_STEPS
-        self._rates = [group.get("lr") for group in optimizer.param_groups] if scale != 1 else []
-        for group, rate in zip(optimizer.param_groups, self._rates, strict=False):
-            if rate is not None:
-                group["lr"] = rate * scale
+        for group in optimizer.param_groups if scale != 1 else []:
+            if (rate := group.get("lr")) is not None:
+                self._rates.append((group, rate.clone() if isinstance(rate, torch.Tensor) else rate))
+                _set_rate(group, rate * scale)
 
-    def _restore(self, optimizer: torch.optim.Optimizer, *_: object) -> None:
-        for group, rate in zip(optimizer.param_groups, self._rates, strict=False):
-            if rate is not None:
-                group["lr"] = rate
-        self._rates = []
+    def _restore(self, *_: object) -> None:
+        while self._rates:
+            _set_rate(*self._rates.pop())
+
+
+def _set_rate(group: dict[str, Any], rate: Any) -> None:
+    """A captured CUDA graph follows a tensor only if that changes in place."""
+    if isinstance(group["lr"], torch.Tensor):
+        group["lr"].copy_(rate)
+    else:
+        group["lr"] = rate
+
+
+class Schedule:
+    """Steps a scheduler by the session's progress. Meanwhile the script's own calls of `step` do nothing."""
+
+    def __init__(self, scheduler: Any, steps: int | None) -> None:
+        # Accelerate wraps it.
+        self._scheduler = scheduler = getattr(scheduler, "scheduler", scheduler)
+        if isinstance(scheduler, ReduceLROnPlateau):
+            raise DriftlessError("ReduceLROnPlateau follows a metric instead of the progress; step it yourself")
+        steps = steps or getattr(scheduler, "total_steps", None) or getattr(scheduler, "T_max", None)
+        if not steps:
+            raise DriftlessError(f"say how often a whole run would step this {type(scheduler).__name__}, with steps=")
+        self._steps: int = steps
+        self._class = type(scheduler)
+        # An attribute of the instance would become part of its state_dict.
+        scheduler.__class__ = type(self._class.__name__, (self._class,), {"step": lambda *_, **__: None})
+
+    def follow(self, progress: float) -> None:
+        wanted = min(int(progress * self._steps + 1e-3), self._steps - 1)
+        if isinstance(self._scheduler, LambdaLR):
+            self._scheduler.last_epoch = wanted - 1
+        with warnings.catch_warnings():
+            # A late joiner catches up before its optimizer's first step.
+            warnings.filterwarnings("ignore", "Detected call of|Seems like")
+            for _ in range(wanted - self._scheduler.last_epoch):
+                self._class.step(self._scheduler)
+
+    def remove(self) -> None:
+        self._scheduler.__class__ = self._class

@@ -1,70 +1,52 @@
-"""A callback that makes a `transformers.Trainer` a site of a private session."""
+"""A callback that makes a `transformers.Trainer` a peer, and so the trainers of TRL too."""
 
-import os
-from collections.abc import Callable, Iterator
 from typing import Any
 
+from torch.optim.lr_scheduler import LambdaLR
 from transformers import TrainerCallback, TrainerControl, TrainerState, TrainingArguments
 
-from driftless import _peer
-from driftless._errors import DriftlessError
+from driftless._framework import Callback, Run
 
-_Open = Callable[[Any, Any, int, int], _peer.Peer]
+# A Trainer with this many times the session's steps was only given them so that it does not stop.
+_ENDLESS = 100
+# A Trainer that runs out of steps beyond this progress stays in the session until its end.
+_NEARLY_DONE = 0.8
 
 
-class DriftlessCallback(TrainerCallback):
+class DriftlessCallback(Callback, TrainerCallback):
     """Exchanges updates between the Trainer's steps, and stops it at the session's end. The Trainer loads the data.
 
-    Use it in a `with` block around `trainer.train()`, and give the Trainer more `max_steps` than the session needs.
+    Use it in a `with` block around `trainer.train()`, so that an exception closes it.
     """
 
-    def __init__(self, open_peer: _Open) -> None:
-        self._open_peer = open_peer
-        self.peer: _peer.Peer | None = None
-        self._steps: Iterator[None] = iter(())
-        self._has_step = False
-        self._loss = 0.0
-
-    @classmethod
-    def create(cls, name: str, **options: Any) -> "DriftlessCallback":
-        """Creates a private session with the keywords of `driftless.create`, and prints its invitation."""
-
-        def open_peer(model: Any, optimizer: Any, rows: int, batch: int) -> _peer.Peer:
-            peer = _peer.create(name, model, optimizer, dataset_size=rows, batch_size=batch, private=True, **options)
-            if peer.invitation:
-                print(peer.invitation, flush=True)
-            return peer
-
-        return cls(open_peer)
-
-    @classmethod
-    def join(cls, invitation: str | os.PathLike[str], **options: Any) -> "DriftlessCallback":
-        """Joins a private session with the keywords of `driftless.join`."""
-        return cls(lambda model, optimizer, _rows, _batch: _peer.join(invitation, model, optimizer, **options))
-
-    def __enter__(self) -> "DriftlessCallback":
-        return self
-
-    def __exit__(self, *exception: Any) -> None:
-        if self.peer is not None:
-            self.peer.__exit__(*exception)
+    _loss = 0.0
 
     def on_train_begin(self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kw: Any) -> None:
-        rows = len(kw["train_dataloader"].dataset)
         batch = args.per_device_train_batch_size * args.gradient_accumulation_steps
-        # Accelerate wraps the optimizer.
-        optimizer = getattr(kw["optimizer"], "optimizer", kw["optimizer"])
-        self.peer = self._open_peer(kw["model"], optimizer, rows, batch)
-        if not self.peer.is_complete and self.peer.batch_size != batch:
-            raise DriftlessError(f"the Trainer's batch size is {batch}, but the session's is {self.peer.batch_size}")
-        self.peer.register_for_checkpointing(kw["lr_scheduler"])
-        self._steps = self.peer.steps(rows)
-        self._wait(control)
+        samples = state.max_steps * batch * args.world_size
+        peer = self._open(Run(kw["model"], kw["optimizer"], kw["train_dataloader"], batch, samples))
+        scheduler = getattr(kw["lr_scheduler"], "scheduler", kw["lr_scheduler"])
+        peer.register_for_checkpointing(scheduler)
+        if isinstance(scheduler, LambdaLR) and state.max_steps < _ENDLESS * (peer.total_steps or 0):
+            peer.schedule(scheduler, state.max_steps)
+        control.should_training_stop |= not self._wait()
 
     def on_step_end(self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kw: Any) -> None:
-        if self.peer is not None and self._has_step:
-            self.peer.step(self._loss)
-            self._wait(control)
+        goes_on = self._step(self._loss)
+        if goes_on and self.peer is not None and state.global_step >= state.max_steps:
+            if self.peer.progress < _NEARLY_DONE:
+                self.peer._warn(
+                    f"the Trainer has run out of steps at {self.peer.progress:.0%} of the session, so its model is not "
+                    f"the final one. Run it again with max_steps={self.peer.total_steps}"
+                )
+            # Its last steps are sent only when their period is complete.
+            while self.peer.progress >= _NEARLY_DONE and self._step(self._loss):
+                pass
+        if not self._has_step:
+            control.should_training_stop = True
+            # The best model can only be chosen among those that were evaluated and saved.
+            control.should_evaluate |= args.load_best_model_at_end and args.eval_strategy == "steps"
+            control.should_save |= args.save_strategy == "steps"
 
     def on_log(self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kw: Any) -> None:
         # Callbacks do not see the loss of a step, so the node shows the one that was logged last.
@@ -72,7 +54,3 @@ class DriftlessCallback(TrainerCallback):
 
     def on_train_end(self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kw: Any) -> None:
         self.__exit__(None, None, None)
-
-    def _wait(self, control: TrainerControl) -> None:
-        self._has_step = next(self._steps, False) is None
-        control.should_training_stop |= not self._has_step

@@ -71,8 +71,6 @@ def main() -> None:
             scheduler.step()
             peer.step(loss)
 
-    # BatchNorm's statistics stay local, so fit them to the certified parameters.
-    torch.optim.swa_utils.update_bn(dataset.tensors[0].split(256), model)
     print(f"digest {peer.digest} accuracy {accuracy(model, validation):.4f}")
 
 

@@ -10,7 +10,7 @@ import torch
 import torch.distributed as dist
 from torch import nn
 from torch.distributed.device_mesh import init_device_mesh
-from torch.distributed.fsdp import fully_shard
+from torch.distributed.fsdp import CPUOffloadPolicy, OffloadPolicy, fully_shard
 from torch.utils.data import TensorDataset
 
 import driftless
@@ -28,6 +28,7 @@ def main() -> None:
     parser.add_argument("--join", metavar="INVITATION")
     parser.add_argument("--invite-ranks", type=int, default=1, help="the ranks that an invited job may have")
     parser.add_argument("--fsdp", action="store_true")
+    parser.add_argument("--offload", action="store_true", help="with --fsdp, keep the shards on the CPU")
     parser.add_argument("--dir", help="the data folder")
     args = parser.parse_args()
 
@@ -38,7 +39,9 @@ def main() -> None:
         torch.cuda.set_device(device)
     dataset, model = task()
     if args.fsdp:
-        fully_shard(model.to(device), mesh=init_device_mesh(device.type, (dist.get_world_size(),)))
+        policy = CPUOffloadPolicy(pin_memory=device.type != "cpu") if args.offload else OffloadPolicy()
+        mesh = init_device_mesh(device.type, (dist.get_world_size(),))
+        fully_shard(model if args.offload else model.to(device), mesh=mesh, offload_policy=policy)
     else:
         model = nn.parallel.DistributedDataParallel(model.to(device))
     optimizer = torch.optim.AdamW(model.parameters(), lr=3e-3)

@@ -30,11 +30,9 @@ def main() -> None:
     if args.join:
         callback = DriftlessCallback.join(args.join, dir=args.dir)
     else:
-        callback = DriftlessCallback.create("sites", epochs=1, start_with=args.sites, dir=args.dir)
-    # The session decides when training ends, and the callback keeps the checkpoints.
-    settings = TrainingArguments(
-        args.out, max_steps=10**9, lr_scheduler_type="constant", save_strategy="no", logging_steps=10, disable_tqdm=True
-    )
+        callback = DriftlessCallback.create("sites", start_with=args.sites, dir=args.dir)
+    # The session is as long as the creator's run, and the callback keeps the checkpoints.
+    settings = TrainingArguments(args.out, num_train_epochs=1, save_strategy="no", logging_steps=10, disable_tqdm=True)
     trainer = Trainer(model, settings, train_dataset=dataset, callbacks=[callback])
     with callback:
         trainer.train()

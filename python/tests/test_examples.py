@@ -75,7 +75,7 @@ def test_two_hosts_train_a_cnn_although_a_script_is_killed(folders, hosts):
     assert first == second and float(first[3]) > alone - 0.01
 
 
-@pytest.mark.parametrize("flags", [[], ["--fsdp"]], ids=["ddp", "fsdp"])
+@pytest.mark.parametrize("flags", [[], ["--fsdp", "--offload"]], ids=["ddp", "fsdp"])
 def test_two_ranks_count_twice(folders, flags):
     dataset, model = task()
     optimizer = torch.optim.AdamW(model.parameters(), lr=3e-3)

@@ -1,9 +1,10 @@
 //! Encodes rows as a model's numeric inputs, according to a schema.
 
+use std::collections::HashSet;
 use std::path::PathBuf;
 
 use driftless_protocol::Hash;
-use driftless_protocol::agreed::manifest::{Gaps, Kind, Schema, Target};
+use driftless_protocol::agreed::manifest::{Bins, Gaps, Kind, Schema, Target};
 
 use crate::categories::Categories;
 use crate::cell::Cell;
@@ -168,8 +169,11 @@ impl<'s> Encoder<'s> {
             };
             match (self.value(at, line, cells)?, &column.holds) {
                 (_, Kind::Group | Kind::Ignored) => {}
-                (Value::Number(number), Kind::Number(scale) | Kind::Date(scale)) => {
-                    into.push(scale.apply(number).clamp(-LIMIT, LIMIT));
+                (Value::Number(number), kind) => {
+                    into.extend(kind.scale().map(|scale| scale.apply(number).clamp(-LIMIT, LIMIT)));
+                    into.extend(
+                        kind.ramps().map(|(bin, offset)| bin.apply(number).clamp(-1.0, 1.0) + offset),
+                    );
                 }
                 (Value::Listed(found), _) => into.extend(one_hot(Some(found))),
                 (Value::Unlisted, _) => into.extend(one_hot(self.categories[at].other)),
@@ -187,9 +191,9 @@ impl<'s> Encoder<'s> {
         let (cell, mark, name) = (&cells[position], self.marks[position], &column.name);
         let value = match &column.holds {
             Kind::Group | Kind::Ignored => return Ok(Value::Missing),
-            Kind::Number(_) | Kind::Date(_) if cell.is_blank() => Ok(Value::Missing),
-            Kind::Number(_) => number(cell, mark, name),
-            Kind::Date(_) => mark.date(cell, name).and_then(|days| {
+            Kind::Number(_) | Kind::Date(_) | Kind::Binned(_) if cell.is_blank() => Ok(Value::Missing),
+            Kind::Number(_) | Kind::Binned(Bins { date: false, .. }) => number(cell, mark, name),
+            Kind::Date(_) | Kind::Binned(_) => mark.date(cell, name).and_then(|days| {
                 days.map(Value::Number)
                     .ok_or_else(|| CellError::Date { column: name.clone(), text: cell.to_text() })
             }),
@@ -249,6 +253,18 @@ impl<'s> Encoder<'s> {
     pub(crate) fn group(&self, cells: &[Cell<'_>]) -> Option<u64> {
         let position = self.positions[self.group_column?]?;
         group_of(&cells[position], self.marks[position])
+    }
+
+    /// The names of the file's columns that the schema does not use.
+    pub(crate) fn unused(&self) -> impl Iterator<Item = &String> {
+        let used = self
+            .schema
+            .columns
+            .iter()
+            .zip(&self.positions)
+            .filter(|(column, _)| column.holds != Kind::Ignored);
+        let used: HashSet<usize> = used.filter_map(|(_, at)| *at).chain(self.label).collect();
+        self.sheet.names().iter().enumerate().filter(move |(at, _)| !used.contains(at)).map(|(_, name)| name)
     }
 
     /// The text of a row's cell in the schema's column `at`.

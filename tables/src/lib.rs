@@ -34,11 +34,13 @@
 //! | `datasets` | the files, records and formats of a language model's dataset |
 //! | `preparation` | what a session stores of such a dataset: plain text, token files or shards |
 //! | `survey`, `describe` | column statistics and schema inference |
+//! | `bins`, `summary` | the bins of numeric columns, and the schema of several sites |
 //! | `matching`, `categories`, `encode` | matching a file to a schema, and encoding its rows |
 //! | `reading` | the differences between the rules of sessions |
 //! | `profile` | what a site is told about its table |
 //! | `split` | training and validation rows |
 
+mod bins;
 mod categories;
 mod cell;
 mod columnar;
@@ -68,6 +70,7 @@ mod sheet;
 mod sparse;
 mod spelling;
 mod split;
+mod summary;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -84,13 +87,16 @@ pub use sheet::{Sheet, TakeRow};
 
 #[doc(hidden)]
 pub use {
+    bins::{add_bins, quantiles},
     content::looks_like_table,
     describe::{Choices, describe_as},
     encode::read_as,
-    onnx::output_name,
+    onnx::{onnx_with, output_name},
     profile::{Profile, column_values},
     reading::{Dialect, Reading},
+    spelling::key as name_key,
     split::{Repeats, Split, split},
+    summary::{Summary, merge},
 };
 
 /// The options of schema inference. This is another name for [`Wishes`].

@@ -1,6 +1,7 @@
 //! Matches a file's columns to the schema's: by name, or by position if the file has no header.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 use driftless_protocol::agreed::manifest::Schema;
 
@@ -32,6 +33,25 @@ pub(crate) fn named(sheet: &Sheet, name: &str, flag: &str) -> Result<usize, Tabl
     find(sheet, name).ok_or_else(|| TableError::file(sheet.path(), missing()))
 }
 
+/// The file's column names, with those of `--rename` replaced.
+pub(crate) fn renamed(sheet: &Sheet, pairs: &BTreeMap<String, String>) -> Result<Vec<String>, TableError> {
+    let mut names = sheet.names().to_vec();
+    for (own, new) in pairs {
+        names[named(sheet, own, "--rename")?].clone_from(new);
+    }
+    let reason = match pairs
+        .values()
+        .find(|new| names.iter().filter(|name| key(name) == key(new)).count() > 1)
+    {
+        Some(twice) => format!("with --rename it has two columns called {twice}; rename the other one too"),
+        None if !pairs.is_empty() && !sheet.has_header() => {
+            "it has no header, so --rename does not apply".into()
+        }
+        None => return Ok(names),
+    };
+    Err(TableError::file(sheet.path(), reason))
+}
+
 /// A file's indices of the schema's columns, and of the label. Every input column has one.
 pub(crate) type Positions = (Vec<Option<usize>>, Option<usize>);
 
@@ -48,7 +68,11 @@ pub(crate) fn positions(sheet: &Sheet, schema: &Schema) -> Result<Positions, Tab
         }
         Some(numbered) => return by_position(sheet, &numbered, number_of(&schema.label.name)),
         None if sheet.has_header() => {
-            format!("it has no column {}; it has {}", some(&missing), some(sheet.names()))
+            format!(
+                "it has no column {}; it has {}. --rename OWN=NAME maps a column that has another name",
+                some(&missing),
+                some(sheet.names())
+            )
         }
         None => format!("it has no header; the session's columns are {}", some(&missing)),
     };

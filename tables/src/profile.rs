@@ -1,7 +1,7 @@
 //! Compares a site's table with the session's schema, and counts what is dropped, filled or unknown. The result stays at the site.
 
-use std::collections::HashSet;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, HashSet};
+use std::path::{Path, PathBuf};
 
 use driftless_protocol::agreed::manifest::{Gaps, Kind, Scale, Schema, Target};
 
@@ -14,6 +14,8 @@ use crate::survey::Moments;
 
 /// The fewest values from which a column is judged.
 const FEWEST: u64 = 10;
+/// The most unlisted categories of a column that are counted.
+const COUNTED: usize = 1024;
 
 /// What a table holds, in terms of a schema.
 #[derive(Debug)]
@@ -21,10 +23,19 @@ pub struct Profile<'s> {
     schema: &'s Schema,
     /// The rows that are used.
     pub rows: u64,
-    dropped: u64,
+    /// The groups, and the rows that have none.
+    pub records: u64,
     ungrouped: u64,
     columns: Vec<Tally>,
     label: Tally,
+    skipped: Skipped,
+}
+
+/// What is not used of some files.
+#[derive(Debug, Default)]
+struct Skipped {
+    rows: u64,
+    columns: Vec<String>,
     remarks: Vec<String>,
 }
 
@@ -36,6 +47,8 @@ struct Tally {
     listed: Vec<u64>,
     unlisted: u64,
     first_unlisted: Option<String>,
+    /// The rows of each unlisted category.
+    unlisted_rows: BTreeMap<String, u64>,
 }
 
 impl Tally {
@@ -49,7 +62,11 @@ impl Tally {
             }
             Value::Unlisted => {
                 self.unlisted += 1;
-                self.first_unlisted.get_or_insert_with(text);
+                let text: String = text().chars().take(40).collect();
+                self.first_unlisted.get_or_insert_with(|| text.clone());
+                if self.unlisted_rows.len() < COUNTED || self.unlisted_rows.contains_key(&text) {
+                    *self.unlisted_rows.entry(text).or_default() += 1;
+                }
             }
         }
     }
@@ -64,15 +81,15 @@ struct Row<'r> {
     text: &'r dyn Fn(usize) -> String,
 }
 
-/// Passes each row that is used to `with`. Returns the number of dropped rows, and remarks on the files.
+/// Passes each row that is used to `with`.
 fn each_row(
     paths: &[PathBuf],
     schema: &Schema,
     reading: &Reading,
     needs_label: bool,
     with: &mut dyn FnMut(Row<'_>),
-) -> Result<(u64, Vec<String>), TableError> {
-    let (mut dropped, mut remarks, mut values) = (0, Vec::new(), Vec::new());
+) -> Result<Skipped, TableError> {
+    let (mut skipped, mut values) = (Skipped::default(), Vec::new());
     for path in paths {
         let sheet = Sheet::open_as(path, reading)?;
         let encoder = Encoder::new(&sheet, schema)?;
@@ -83,12 +100,12 @@ fn each_row(
             for (at, column) in schema.columns.iter().enumerate() {
                 values.push(encoder.value(at, line, cells)?);
                 if schema.gaps == Gaps::Dropped && values[at] == Value::Missing && column.holds.inputs() > 0 {
-                    dropped += 1;
+                    skipped.rows += 1;
                     return Ok(());
                 }
             }
             match label {
-                Value::Missing => dropped += 1,
+                Value::Missing => skipped.rows += 1,
                 _ => with(Row {
                     values: &values,
                     label,
@@ -99,9 +116,12 @@ fn each_row(
             Ok(())
         })?;
         let last = last.map(|line| format!("skipped line {line}, which looks like a total or a note"));
-        remarks.extend(sheet.remarks().chain(last).map(|remark| format!("{}: {remark}", path.display())));
+        skipped.columns = encoder.unused().cloned().collect();
+        skipped
+            .remarks
+            .extend(sheet.remarks().chain(last).map(|remark| format!("{}: {remark}", path.display())));
     }
-    Ok((dropped, remarks))
+    Ok(skipped)
 }
 
 /// The values of each of the schema's columns, and last of the label: numbers, days, or the indices of listed categories. Each
@@ -141,8 +161,9 @@ impl<'s> Profile<'s> {
         needs_label: bool,
     ) -> Result<Profile<'s>, TableError> {
         let (mut columns, mut label) = (vec![Tally::default(); schema.columns.len()], Tally::default());
-        let (mut rows, mut ungrouped) = (0, 0);
-        let (dropped, remarks) = each_row(paths, schema, reading, needs_label, &mut |row| {
+        let (mut rows, mut ungrouped, mut groups) = (0, 0, HashSet::new());
+        let skipped = each_row(paths, schema, reading, needs_label, &mut |row| {
+            groups.extend(row.group);
             (rows, ungrouped) = (rows + 1, ungrouped + u64::from(row.group.is_none()));
             label.add(row.label, String::new);
             columns
@@ -151,7 +172,15 @@ impl<'s> Profile<'s> {
                 .enumerate()
                 .for_each(|(at, (tally, value))| tally.add(*value, || (row.text)(at)));
         })?;
-        Ok(Profile { schema, rows, dropped, ungrouped, columns, label, remarks })
+        Ok(Profile {
+            schema,
+            rows,
+            records: groups.len() as u64 + ungrouped,
+            ungrouped,
+            columns,
+            label,
+            skipped,
+        })
     }
 
     fn inputs(&self) -> impl Iterator<Item = (&String, &Kind, &Tally)> {
@@ -164,10 +193,14 @@ impl<'s> Profile<'s> {
     /// What was skipped, dropped, filled in or not recognized.
     #[must_use]
     pub fn notes(&self) -> Vec<String> {
-        let mut notes = self.remarks.clone();
-        if self.dropped > 0 {
+        let mut notes = self.skipped.remarks.clone();
+        if self.skipped.rows > 0 {
             let what = if self.schema.gaps == Gaps::Dropped { "missing values" } else { "a missing label" };
-            notes.push(format!("dropped {} with {what}; {} remain", count(self.dropped, "row"), self.rows));
+            notes.push(format!(
+                "dropped {} with {what}; {} remain",
+                count(self.skipped.rows, "row"),
+                self.rows
+            ));
         }
         let filled = self.inputs().filter(|(.., tally)| tally.missing > 0);
         let filled: Vec<String> =
@@ -180,7 +213,7 @@ impl<'s> Profile<'s> {
         }
         for (name, kind, tally) in self.inputs() {
             let (Kind::Category(known), Some(first)) = (kind, &tally.first_unlisted) else { continue };
-            let (rows, first): (_, String) = (count(tally.unlisted, "row"), first.chars().take(40).collect());
+            let rows = count(tally.unlisted, "row");
             // Rare values are expected beside `(other)`, and may be private.
             notes.push(match known.iter().any(|one| one == Schema::OTHER) {
                 true => format!("{name} counts as {} in {rows}", Schema::OTHER),
@@ -190,6 +223,45 @@ impl<'s> Profile<'s> {
             });
         }
         notes.into_iter().map(|note| format!("note: {note}")).collect()
+    }
+
+    /// The columns and the frequent categories of a site's table that the session cannot use.
+    #[must_use]
+    pub fn unused(&self) -> Vec<String> {
+        let columns = &self.skipped.columns;
+        let columns = (!columns.is_empty()).then(|| format!("these columns: {}", columns.join(", ")));
+        let categories = self.inputs().filter_map(|(name, _, tally)| {
+            let frequent = tally.unlisted_rows.iter().filter(|(_, rows)| **rows >= FEWEST);
+            let frequent: Vec<String> = frequent.map(|(text, _)| text.clone()).collect();
+            (!frequent.is_empty()).then(|| format!("these categories of {name}: {}", some(&frequent)))
+        });
+        let mut notes: Vec<String> = columns
+            .into_iter()
+            .chain(categories)
+            .map(|what| format!("note: the session does not use {what}"))
+            .collect();
+        if let Some(last) = notes.last_mut() {
+            last.push_str(". A schema that is merged from every site's `driftless summarize` can list what only some sites have");
+        }
+        notes
+    }
+
+    /// Checks that record-level privacy can protect each group.
+    ///
+    /// # Errors
+    /// Fails if the schema has a group column, and a row has no value in it. The error names this `path`.
+    pub fn check_groups(&self, path: &Path) -> Result<(), TableError> {
+        crate::split::check_groups(path, self.schema, self.ungrouped)
+    }
+
+    /// The frequency of each class, rounded to two digits. No class counts as having fewer than ten rows.
+    #[must_use]
+    pub fn class_shares(&self) -> Option<Vec<f32>> {
+        let Target::Classes(names) = &self.schema.label.holds else { return None };
+        let rows = (0..names.len())
+            .map(|class| self.label.listed.get(class).map_or(FEWEST, |rows| FEWEST.max(*rows)));
+        let all: u64 = rows.clone().sum();
+        rows.map(|rows| format!("{:.1e}", rows as f64 / all as f64).parse().ok()).collect()
     }
 
     /// The columns that do not look like the session's.
@@ -223,14 +295,11 @@ impl<'s> Profile<'s> {
         match kind {
             _ if self.rows < FEWEST => None,
             _ if tally.missing == self.rows => Some("has no values".into()),
-            Kind::Number(scale) | Kind::Date(scale) => {
-                unlike(&tally.numbers, scale, matches!(kind, Kind::Date(_)))
-            }
             Kind::Category(known) if 10 * tally.unlisted >= 9 * self.rows => Some(format!(
                 "has hardly any of the session's categories, which are {}; check how it is coded",
                 some(known)
             )),
-            _ => None,
+            _ => unlike(&tally.numbers, &kind.scale()?, kind.is_date()),
         }
     }
 
@@ -257,7 +326,7 @@ impl<'s> Profile<'s> {
         (share * (names.len() as f64) < 0.3 && !self.schema.balanced).then(|| {
             format!(
                 "note: only {:.1}% of the rows have class {name}, so a model that never predicts it can have a high accuracy. \
-                 Watch the balanced accuracy, and consider --balance",
+                 Watch the balanced accuracy and the AUC. --balance lowers the probability at which it is predicted",
                 100.0 * share
             )
         })

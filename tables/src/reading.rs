@@ -1,5 +1,7 @@
 //! The options with which a table's files are read.
 
+use std::collections::BTreeMap;
+
 use driftless_protocol::agreed::manifest::Manifest;
 
 /// How cells are interpreted. A session keeps the dialect of its rules, so that its samples never change.
@@ -20,16 +22,19 @@ pub struct Reading {
     pub dialect: Dialect,
     /// The sheet of each workbook. By default it is the first that holds a table.
     pub sheet: Option<String>,
+    /// The name in the session of each column that has another one in the files.
+    pub renamed: BTreeMap<String, String>,
 }
 
 impl Reading {
     /// What the functions without a `Reading` parameter use.
-    pub(crate) const RULES_5: Reading = Reading { dialect: Dialect::Rules5, sheet: None };
+    pub(crate) const RULES_5: Reading =
+        Reading { dialect: Dialect::Rules5, sheet: None, renamed: BTreeMap::new() };
 
     /// How a session reads files.
     #[must_use]
     pub fn of(manifest: &Manifest, sheet: Option<&str>) -> Reading {
         let dialect = if manifest.features().normalized_cells { Dialect::Rules6 } else { Dialect::Rules5 };
-        Reading { dialect, sheet: sheet.map(str::to_owned) }
+        Reading { dialect, sheet: sheet.map(str::to_owned), renamed: BTreeMap::new() }
     }
 }

@@ -72,6 +72,8 @@ pub struct Sheet {
     path: PathBuf,
     source: Source,
     layout: Layout,
+    /// The names of the columns, after renaming.
+    names: Vec<String>,
     pub(crate) dialect: Dialect,
 }
 
@@ -117,7 +119,8 @@ impl Sheet {
                     .ok_or_else(|| TableError::file(path, "not a table: no row has more than one cell"))?
             }
         };
-        let sheet = Sheet { path: path.to_owned(), source, layout, dialect };
+        let mut sheet = Sheet { path: path.to_owned(), source, names: layout.names.clone(), layout, dialect };
+        sheet.names = crate::matching::renamed(&sheet, &reading.renamed)?;
         // Its last column is the label.
         let found =
             sheet.names().len().checked_sub(1).ok_or_else(|| TableError::file(path, "it has no columns"))?;
@@ -140,7 +143,7 @@ impl Sheet {
     /// The names of its columns; where it has no header `x1`, `x2` and so on.
     #[must_use]
     pub fn names(&self) -> &[String] {
-        &self.layout.names
+        &self.names
     }
 
     /// Whether the file names its columns.

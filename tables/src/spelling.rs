@@ -16,7 +16,7 @@ pub(crate) fn in_one_line(text: &str) -> String {
 }
 
 /// The key that all spellings of a word share.
-pub(crate) fn key(text: &str) -> String {
+pub fn key(text: &str) -> String {
     let parts: Vec<&str> = text.split(|one: char| one.is_whitespace() || one == '_').collect();
     let text = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ").to_lowercase();
     let text = plain(&text);

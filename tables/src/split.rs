@@ -3,12 +3,12 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use driftless_protocol::agreed::manifest::Schema;
+use driftless_protocol::agreed::manifest::{Kind, Schema};
 
 use crate::encode::{Encoded, read_with_groups, short_hash};
-use crate::error::TableError;
+use crate::error::{TableError, count};
 use crate::reading::Reading;
 
 /// One in this many records is for validation.
@@ -45,6 +45,9 @@ pub fn split(
 ) -> Result<Split, TableError> {
     let (table, groups) = read_with_groups(paths, schema, reading)?;
     let (count, inputs) = (table.labels.len(), schema.inputs());
+    if repeats == Repeats::Apart {
+        check_groups(&paths[0], schema, groups.iter().filter(|group| group.is_none()).count() as u64)?;
+    }
     let row = |at: usize| &table.features[at * inputs..(at + 1) * inputs];
     let group = |at: usize| groups.get(at).copied().flatten();
     let are_apart = repeats == Repeats::Apart || has_few_combinations(&table, schema);
@@ -90,6 +93,21 @@ pub fn split(
     order.iter().for_each(|(_, at)| features.extend_from_slice(row(*at)));
     let labels = order.iter().map(|(_, at)| table.labels[*at]).collect();
     Ok(Split { record_ends: record_ends.collect(), rows: Encoded { features, labels } })
+}
+
+/// Record-level privacy protects a group only if all its rows are known to belong to it.
+pub(crate) fn check_groups(path: &Path, schema: &Schema, ungrouped: u64) -> Result<(), TableError> {
+    let Some(group) =
+        schema.columns.iter().find(|column| column.holds == Kind::Group).filter(|_| ungrouped > 0)
+    else {
+        return Ok(());
+    };
+    let (name, rows) = (&group.name, count(ungrouped, "row"));
+    let reason = format!(
+        "the privacy budget protects all rows with the same {name} as one record, but {name} is missing in {rows}. Fill it in, \
+         or if that column has another name here, join with --rename OWN={name}"
+    );
+    Err(TableError::file(path, reason))
 }
 
 /// Whether equal rows are to be expected by chance, as with a few yes-or-no columns. Keeping those together would take whole

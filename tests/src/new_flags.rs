@@ -140,6 +140,7 @@ const SAMPLES: &[&str] = &[
     "--group family",
     "--one-vs-rest ill",
     "--sheet other",
+    "--private | --rename dose=amount",
     "--equal-weights",
     "--min-sites 5",
     "--secure-aggregation",

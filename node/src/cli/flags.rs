@@ -21,7 +21,7 @@ use crate::engine::device::{Device, Share};
 use crate::engine::table::TableSettings;
 use crate::engine::thread::slow_down;
 use crate::error::CommandError;
-use crate::privacy::{Budget, Terms, Unit};
+use crate::privacy::{Budget, DEFAULT_DELTA, Terms, Unit};
 use crate::store::SessionFolder;
 
 #[derive(Debug, Clone, Default, Args)]
@@ -43,6 +43,7 @@ pub(crate) struct NodeFlags {
     pub no_upnp: bool,
     /// Make all connections through a proxy: `http://[USER:PASSWORD@]HOST:PORT`, or the same with `socks5`.
     /// The node then sends no UDP and accepts connections only if --listen is given. `none` overrides a stored proxy.
+    /// `env` takes the URL from DRIFTLESS_PROXY, so that other users cannot see its password.
     #[arg(help_heading = "Network", long, value_name = "URL", value_parser = WithoutEcho)]
     pub proxy: Option<ProxySetting>,
     /// Upload bandwidth limit per session, such as 5Mbit. Control messages, which are the only traffic of spsa
@@ -146,6 +147,11 @@ impl TypedValueParser for WithoutEcho {
         _: Option<&clap::Arg>,
         value: &OsStr,
     ) -> Result<ProxySetting, clap::Error> {
+        let value = if value == "env" {
+            std::env::var_os("DRIFTLESS_PROXY").unwrap_or_default()
+        } else {
+            value.into()
+        };
         let setting = ProxySetting::try_from(value.to_string_lossy().into_owned());
         setting.map_err(|error| clap::Error::raw(ErrorKind::ValueValidation, format!("--proxy: {error}\n")))
     }
@@ -153,7 +159,7 @@ impl TypedValueParser for WithoutEcho {
 
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct PrivacyFlags {
-    /// Enable differential privacy with this total budget (epsilon, at delta 1e-5). This site stops contributing
+    /// Enable differential privacy with this total budget (epsilon). This site stops contributing
     /// before the budget is exceeded. For a table, add --privacy-unit record.
     #[arg(help_heading = "Differential privacy", long, value_name = "EPSILON")]
     pub privacy_budget: Option<f64>,
@@ -167,15 +173,13 @@ pub(crate) struct PrivacyFlags {
         default_value_t = 4.0
     )]
     pub privacy_noise: f64,
-    /// L2 clipping norm of each update, or with --privacy-unit record of each record's gradient.
-    #[arg(
-        help_heading = "Differential privacy",
-        long,
-        value_name = "NORM",
-        requires = "privacy_budget",
-        default_value_t = 1.0
-    )]
-    pub privacy_clip: f64,
+    /// L2 clipping norm of each update, or with --privacy-unit record of each record's gradient [default: 1, or for a
+    /// record one that follows from the number of columns].
+    #[arg(help_heading = "Differential privacy", long, value_name = "NORM", requires = "privacy_budget")]
+    pub privacy_clip: Option<f64>,
+    /// The delta of the budget. It should be below one over the number of records [default: 1e-5].
+    #[arg(help_heading = "Differential privacy", long, value_name = "DELTA", requires = "privacy_budget")]
+    pub privacy_delta: Option<f64>,
     /// What the privacy budget protects.
     #[arg(
         help_heading = "Differential privacy",
@@ -192,8 +196,9 @@ impl PrivacyFlags {
     /// The privacy budget, if differential privacy is enabled.
     pub(super) fn budget(&self) -> Option<Budget> {
         let PrivacyFlags { privacy_noise: noise, privacy_clip: clip, privacy_unit, .. } = *self;
-        self.privacy_budget
-            .map(|budget| Budget::new(Terms { noise, clip, budget, delta: 1e-5 }, privacy_unit))
+        let delta = self.privacy_delta.unwrap_or(DEFAULT_DELTA);
+        let terms = Terms { noise, clip: clip.unwrap_or(1.0), budget: self.privacy_budget?, delta };
+        Some(Budget { is_clip_open: clip.is_none(), ..Budget::new(terms, privacy_unit) })
     }
 }
 
@@ -202,14 +207,29 @@ pub(crate) struct TableFileFlags {
     /// The sheet to read from each workbook [default: the first visible one that holds a table].
     #[arg(help_heading = "Tables", long, value_name = "NAME")]
     sheet: Option<String>,
-    /// What to do with rows of these files that have missing values [default: the session's setting].
+    /// What to do with rows of these files that have missing values [default: the session's setting; in a summary, fill].
     #[arg(help_heading = "Tables", long = "missing", alias = "gaps", value_enum, value_name = "ACTION")]
     missing: Option<GapsName>,
+    /// Give a column of these files the name that it has in the session. This may be repeated.
+    #[arg(help_heading = "Tables", long, value_name = "OWN=NAME", value_parser = renaming)]
+    rename: Vec<(String, String)>,
+}
+
+/// Parses `--rename`.
+pub(super) fn renaming(text: &str) -> Result<(String, String), &'static str> {
+    let names = text.split_once('=').filter(|(own, name)| !own.is_empty() && !name.is_empty());
+    names
+        .map(|(own, name)| (own.into(), name.into()))
+        .ok_or("give your name and the session's, as in mrn=patient")
 }
 
 impl TableFileFlags {
     pub(super) fn settings(&self) -> TableSettings {
-        TableSettings { sheet: self.sheet.clone(), missing: self.missing.map(Into::into) }
+        TableSettings {
+            sheet: self.sheet.clone(),
+            missing: self.missing.map(Into::into),
+            renamed: self.rename.iter().cloned().collect(),
+        }
     }
 }
 

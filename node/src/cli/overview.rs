@@ -28,6 +28,8 @@ const TASKS: &[(&str, &[(&str, &str)])] = &[
         &[
             ("plan", "Estimate traffic, time, memory and disk space"),
             ("preview", "Show how a text dataset is read"),
+            ("summarize", "Write a summary of this site's table for the other sites"),
+            ("schema", "Merge the sites' summaries into a schema"),
             ("import", "Check a pretrained model and copy it to the data folder"),
             ("bench", "Benchmark this machine"),
         ],

@@ -4,7 +4,7 @@ use clap::Args;
 use driftless_protocol::PeerKey;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::SignedManifest;
+use driftless_protocol::agreed::manifest::{SignedManifest, Weight};
 use serde::Serialize;
 
 use crate::daemon::saved;
@@ -69,7 +69,11 @@ pub(super) fn show(
 ) -> Result<(), CommandError> {
     let charter = Charter::new(manifest.manifest().clone()).map_err(NodeError::from)?;
     let stored = Ledger::open(folder).map_err(no_privacy)?.map(|ledger| ledger.budget());
-    let terms = SessionTerms::of(&charter, manifest.founder(), stored.or(budget));
+    let terms = SessionTerms::of(
+        &charter,
+        manifest.founder(),
+        stored.or(budget.map(|budget| budget.for_session(&charter.manifest))),
+    );
     output.result(&terms, || terms.text());
     budget.map_or(Ok(()), |budget| budget.check_for(&charter.manifest)).map_err(no_privacy)?;
     arguments.requirements().check(&charter, manifest.founder()).map_err(no_privacy)
@@ -117,6 +121,8 @@ struct SessionTerms {
     secure_aggregation: bool,
     #[serde(skip)]
     has_round_keys: bool,
+    #[serde(skip)]
+    weighs_rows: bool,
     rows_per_update: u64,
     /// This site's own differential privacy.
     privacy: Option<Budget>,
@@ -140,6 +146,7 @@ impl SessionTerms {
             voters: charter.founding_seats(),
             secure_aggregation: charter.is_masked(),
             has_round_keys: charter.features.round_keys,
+            weighs_rows: manifest.data.houses().is_some_and(|sites| sites.weight != Weight::Equal),
             rows_per_update: rows_per_update(manifest),
             privacy,
         }
@@ -216,6 +223,12 @@ impl SessionTerms {
         if self.private && !self.closed {
             warnings.push(
                 "warning: anyone can fetch the updates computed from your data; --require-closed refuses such a session".into(),
+            );
+        }
+        if self.secure_aggregation && self.weighs_rows {
+            warnings.push(
+                "note: updates are weighted by their sites' rows. If yours has most of them, a sum is nearly your update, and \
+                 secure aggregation hides little; `driftless schema` says if that is so".into(),
             );
         }
         if self.private && self.privacy.is_none() && self.rows_per_update < FEW_ROWS {

@@ -24,7 +24,7 @@ use super::commands::verify::VerifyArguments;
 use super::commands::{
     audit, bench, change, chat, dashboard, devices, doctor, eval, export, guests, history, identity, import,
     invitations, join, list, manuals, members, new, peer, plan, predict, preview, remove, run, sample,
-    service, sessions, set, stop, verify,
+    service, sessions, set, stop, summarize, verify,
 };
 use super::{demo, overview};
 use crate::daemon::local_socket::Verb;
@@ -122,6 +122,8 @@ pub(super) enum Command {
     Export(export::Options),
     Import(ImportArguments),
     Preview(PreviewArguments),
+    Summarize(summarize::SummarizeOptions),
+    Schema(summarize::SchemaArguments),
     Plan(plan::Options),
     Bench(bench::Options),
     /// List the GPUs that can be selected with `--device gpu:NAME`.
@@ -180,6 +182,8 @@ pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), Co
         Command::Export(options) => export::run(options, &dir()?, output),
         Command::Import(options) => import::run(options, &dir()?, output).await,
         Command::Preview(options) => preview::run(options, output).await,
+        Command::Summarize(options) => summarize::summarize(options, &dir()?, output),
+        Command::Schema(options) => summarize::merge_summaries(options, output),
         Command::Plan(options) => match &options.invitation {
             Some(invitation) => join::preview(invitation, dir()?, output).await,
             None => plan::run(options, output).await,

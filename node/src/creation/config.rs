@@ -19,6 +19,7 @@ use rand::rngs::SysRng;
 use super::draft::Draft;
 use crate::engine::shape_of;
 use crate::session::node::SessionFiles;
+use driftless_protocol::agreed::manifest::Extensions;
 
 pub use super::presets::{Overrides, preset_for, preset_of};
 pub use driftless_presets::TermsError;
@@ -99,7 +100,18 @@ pub fn create_with_files(
 impl SessionConfig {
     /// The draft of a session on this data, under the lowest rules that suit it.
     pub(super) fn draft(self, data: Data, files: SessionFiles, seed: [u8; 32]) -> Result<Draft, TermsError> {
-        let manifest = Manifest {
+        self.draft_with(data, files, seed, Extensions::default())
+    }
+
+    /// The same with extensions that the initial state depends on.
+    pub(super) fn draft_with(
+        self,
+        data: Data,
+        files: SessionFiles,
+        seed: [u8; 32],
+        extensions: Extensions,
+    ) -> Result<Draft, TermsError> {
+        let mut manifest = Manifest {
             name: self.name,
             tokenizer: self.tokenizer.as_deref().map(list_file).transpose()?,
             seed,
@@ -111,6 +123,7 @@ impl SessionConfig {
             pacing: self.pacing,
             ..self.preset.manifest(self.committee, data)
         };
+        manifest.set_extensions(extensions);
         refuse_open_median(&manifest)?;
         let manifest = Manifest {
             rules: rules_for(&manifest),

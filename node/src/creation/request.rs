@@ -144,7 +144,12 @@ impl Request {
     /// Whether the session ends with its schedule, unless it has an end already. Older rules keep the default of their release.
     pub(super) fn ends_by_default(&self) -> bool {
         let is_open_ended = self.stop_at.is_none() && self.epochs.is_none() && !self.is_forever;
-        is_open_ended && self.rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
+        is_open_ended && self.has_newest_rules()
+    }
+
+    /// Whether the session may have the defaults that need extensions.
+    pub(super) fn has_newest_rules(&self) -> bool {
+        self.rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
     }
 
     fn manifest_seed(&self) -> Result<[u8; 32], TermsError> {

@@ -62,6 +62,13 @@ pub(crate) fn promise(
         _ => "It is carried over from the session that this one continues, which sends nothing more",
     };
     output.note(&format!("note: the privacy budget stands at {ledger}. {scope}"));
+    if privacy::summaries::of(folder, manifest)
+        .map_err(no_privacy)?
+        .iter()
+        .any(|summary| summary.cost.is_none())
+    {
+        output.note("warning: this folder has written a summary of the table without noise, which the epsilon does not cover");
+    }
     if ledger.budget().unit == Unit::Site {
         let remedy = if manifest.features().record_privacy {
             ". Use --privacy-unit record to protect each row instead"

@@ -15,6 +15,7 @@ pub(crate) mod tensor_table;
 #[doc(hidden)]
 pub mod thread;
 pub(crate) mod throttle;
+pub(crate) mod uncertainty;
 pub(crate) mod validator;
 mod worker;
 

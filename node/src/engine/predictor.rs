@@ -4,18 +4,35 @@ use driftless_compute::{CpuEngine, EngineError, Shape, Tensor};
 use driftless_protocol::agreed::manifest::{Schema, Target};
 use driftless_tables::Layer;
 
-use super::quality::{Classes, Quality, Values};
+use super::quality::{Classes, Quality, Values, likeliest};
 
 /// The latest model of a session that has a table schema.
 pub struct Predictor {
     engine: CpuEngine,
     schema: Schema,
+    class_shares: Option<Vec<f32>>,
 }
 
 impl Predictor {
     /// Wraps an engine that holds the parameters.
     pub fn new(engine: CpuEngine, schema: &Schema) -> Predictor {
-        Predictor { engine, schema: schema.clone() }
+        Predictor { engine, schema: schema.clone(), class_shares: None }
+    }
+
+    /// With the classes' frequencies, it chooses the class whose probability is highest relative to its frequency. That maximizes
+    /// the balanced accuracy.
+    pub(crate) fn deciding_by(self, class_shares: Option<Vec<f32>>) -> Predictor {
+        Predictor { class_shares, ..self }
+    }
+
+    /// The predicted class of a row with these probabilities.
+    pub(crate) fn class(&self, probabilities: &[f32]) -> usize {
+        match &self.class_shares {
+            Some(shares) => likeliest(
+                &probabilities.iter().zip(shares).map(|(one, share)| one / share).collect::<Vec<_>>(),
+            ),
+            None => likeliest(probabilities),
+        }
     }
 
     /// The table schema.
@@ -51,7 +68,9 @@ impl Predictor {
     /// Computes metrics from predictions and labels.
     pub fn quality(&self, predicted: &[f32], labels: &[u32]) -> Quality {
         match &self.schema.label.holds {
-            Target::Classes(names) => Quality::Classes(Classes::of(names, predicted, labels)),
+            Target::Classes(names) => {
+                Quality::Classes(Classes::decided(names, predicted, labels, |row| self.class(row)))
+            }
             Target::Value(scale) => {
                 let truth: Vec<f32> = labels.iter().map(|bits| scale.undo(f32::from_bits(*bits))).collect();
                 Quality::Values(Values::of(predicted, &truth))

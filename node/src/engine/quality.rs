@@ -57,10 +57,20 @@ pub struct Values {
 impl Classes {
     /// Computes the metrics from probabilities of shape (rows, classes) and the true labels.
     pub fn of(names: &[String], probabilities: &[f32], labels: &[u32]) -> Classes {
+        Classes::decided(names, probabilities, labels, likeliest)
+    }
+
+    /// The same, if `decide` chooses a row's class.
+    pub(crate) fn decided(
+        names: &[String],
+        probabilities: &[f32],
+        labels: &[u32],
+        decide: impl Fn(&[f32]) -> usize,
+    ) -> Classes {
         let count = names.len();
         let mut confusion = vec![vec![0; count]; count];
         for (row, label) in probabilities.chunks(count).zip(labels) {
-            confusion[*label as usize][likeliest(row)] += 1;
+            confusion[*label as usize][decide(row)] += 1;
         }
         let share = |part: u64, all: u64| (all > 0).then(|| part as f64 / all as f64);
         let class = |(at, name): (usize, &String)| {

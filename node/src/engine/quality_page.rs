@@ -28,9 +28,14 @@ pub struct Judged<'a> {
 
 /// Renders the page.
 pub fn page(judged: &Judged<'_>) -> String {
+    page_with(judged, &[])
+}
+
+/// Renders it with further lines below the metrics.
+pub(crate) fn page_with(judged: &Judged<'_>, more: &[String]) -> String {
     let Judged { name, about, schema, told: predictions, labels, quality } = judged;
     let mut page = Page::new(format!("{name}: predicting {}", schema.label.name));
-    page.paragraph(about).preformatted(quality.lines().join("\n"));
+    page.paragraph(about).preformatted([&quality.lines(), more].concat().join("\n"));
     match (&schema.label.holds, quality) {
         (Target::Classes(names), Quality::Classes(metrics)) => {
             let curve = |(name, class): (&String, u32)| {

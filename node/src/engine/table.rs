@@ -1,5 +1,6 @@
 //! Reads a session's table as its rules and this site's own settings say.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
@@ -8,7 +9,7 @@ use driftless_protocol::agreed::manifest::{Gaps, Manifest, Schema};
 use driftless_tables::{Profile, Reading, Repeats, TableError};
 use serde::{Deserialize, Serialize};
 
-use crate::privacy::{Ledger, Unit};
+use crate::privacy::{Budget, Ledger, Unit};
 use crate::store::{SessionFolder, StoreError, plain};
 
 const FILE: &str = "table.toml";
@@ -20,12 +21,20 @@ pub(crate) struct TableSettings {
     pub sheet: Option<String>,
     /// Replaces the session's treatment of missing values.
     pub missing: Option<Gaps>,
+    /// The session's name of each column that has another one in the files.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub renamed: BTreeMap<String, String>,
 }
 
 impl TableSettings {
+    /// How files are read for a new session.
+    pub(crate) fn reading(&self) -> Reading {
+        Reading { sheet: self.sheet.clone(), renamed: self.renamed.clone(), ..Reading::default() }
+    }
+
     pub(crate) fn read(folder: &SessionFolder) -> Result<TableSettings, StoreError> {
         let path = folder.path().join(FILE);
-        let parsed = plain::read(&path, 4096)
+        let parsed = plain::read(&path, 1 << 23)
             .and_then(|bytes| toml::from_slice(&bytes).map_err(std::io::Error::other));
         match parsed {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(TableSettings::default()),
@@ -53,7 +62,8 @@ pub(crate) struct TableReader {
     pub schema: Schema,
     pub reading: Reading,
     pub seed: [u8; 32],
-    pub repeats: Repeats,
+    /// The delta of the budget, at a site with record-level privacy.
+    pub record_delta: Option<f64>,
 }
 
 impl TableReader {
@@ -61,15 +71,15 @@ impl TableReader {
     pub(crate) fn new(manifest: &Manifest, settings: &TableSettings) -> Option<TableReader> {
         let schema = manifest.data.schema()?;
         let schema = Schema { gaps: settings.missing.unwrap_or(schema.gaps), ..schema.clone() };
-        let reading = Reading::of(manifest, settings.sheet.as_deref());
-        Some(TableReader { schema, reading, seed: manifest.seed, repeats: Repeats::Together })
+        let reading = Reading { dialect: Reading::of(manifest, None).dialect, ..settings.reading() };
+        Some(TableReader { schema, reading, seed: manifest.seed, record_delta: None })
     }
 
     /// The reader of the session's shared table.
     pub(crate) fn shared(manifest: &Manifest) -> Option<TableReader> {
         TableReader::new(
             manifest,
-            &TableSettings { sheet: manifest.data.sheet().map(str::to_owned), missing: None },
+            &TableSettings { sheet: manifest.data.sheet().map(str::to_owned), ..TableSettings::default() },
         )
     }
 
@@ -80,13 +90,14 @@ impl TableReader {
         }
         let settings = TableSettings::read(folder).map_err(|error| DataError::Other(Box::new(error)))?;
         let ledger = Ledger::open(folder).map_err(|error| DataError::Other(Box::new(error)))?;
-        let repeats = repeats_with(ledger.map(|ledger| ledger.budget().unit));
-        Ok(TableReader::new(manifest, &settings).map(|reader| TableReader { repeats, ..reader }))
+        let record_delta = record_delta(ledger.map(|ledger| ledger.budget()));
+        Ok(TableReader::new(manifest, &settings).map(|reader| TableReader { record_delta, ..reader }))
     }
 
     /// The training and validation rows.
     pub(crate) fn open(&self, files: &[PathBuf]) -> Result<Data, DataError> {
-        driftless_presets::tables::open_as(files, &self.schema, &self.reading, self.seed, self.repeats)
+        let repeats = if self.record_delta.is_some() { Repeats::Apart } else { Repeats::Together };
+        driftless_presets::tables::open_as(files, &self.schema, &self.reading, self.seed, repeats)
     }
 
     pub(crate) fn profile(&self, files: &[PathBuf], needs_label: bool) -> Result<Profile<'_>, TableError> {
@@ -96,9 +107,9 @@ impl TableReader {
     /// Checks a site's training rows. Returns their number, and what to tell the user.
     pub(crate) fn check(&self, files: &[PathBuf]) -> Result<(u64, Vec<String>), TableError> {
         let profile = self.profile(files, true)?;
-        let mut lines = [profile.notes(), profile.warnings()].concat();
-        lines.extend(profile.ungrouped());
-        if self.schema.balanced && self.repeats == Repeats::Apart {
+        let mut lines = [profile.notes(), profile.unused(), profile.warnings()].concat();
+        lines.extend(self.check_records(&profile, files)?);
+        if self.schema.balanced && self.record_delta.is_some() {
             lines.push(
                 "note: this site does not oversample rare classes, because DP-SGD samples all records alike"
                     .into(),
@@ -106,9 +117,27 @@ impl TableReader {
         }
         Ok((profile.rows, lines))
     }
+
+    /// Checks that the groups and the delta suit the table. Returns a warning.
+    pub(crate) fn check_records(
+        &self,
+        profile: &Profile<'_>,
+        files: &[PathBuf],
+    ) -> Result<Option<String>, TableError> {
+        let Some(delta) = self.record_delta else { return Ok(profile.ungrouped()) };
+        files.iter().take(1).try_for_each(|file| profile.check_groups(file))?;
+        let records = profile.records;
+        Ok((delta * records as f64 >= 1.0).then(|| {
+            format!(
+                "warning: delta {delta:e} is not below one over this site's {records} records, so the guarantee would allow \
+                 some of them to be disclosed. A safe value is --privacy-delta 1e-{}",
+                records.ilog10() + 2
+            )
+        }))
+    }
 }
 
-/// How a site with this unit of privacy splits equal rows.
-pub(crate) fn repeats_with(unit: Option<Unit>) -> Repeats {
-    if unit == Some(Unit::Record) { Repeats::Apart } else { Repeats::Together }
+/// The delta of a budget that protects records.
+pub(crate) fn record_delta(budget: Option<Budget>) -> Option<f64> {
+    budget.filter(|budget| budget.unit == Unit::Record).map(|budget| budget.terms.delta)
 }

@@ -1,6 +1,6 @@
 //! The names and shapes of an external model's tensors, which its manifest names as the companion file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -16,8 +16,14 @@ const MAX_BYTES: u64 = 64 << 20;
 pub(crate) struct TensorTable {
     /// The trained tensors, in the order of the flat parameters.
     pub tensors: Vec<NamedTensor>,
+    /// The running statistics, which follow them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub statistics: Vec<NamedTensor>,
     /// A fingerprint of each frozen tensor, by name. Trainers compute and compare them.
     pub frozen: BTreeMap<String, String>,
+    /// The same for the buffers that are not exchanged.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub constants: BTreeMap<String, String>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +41,11 @@ impl NamedTensor {
 }
 
 impl TensorTable {
+    /// Everything that is exchanged, in the order of the flat parameters.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &NamedTensor> {
+        self.tensors.iter().chain(&self.statistics)
+    }
+
     /// Reads the table of a model with this many `parameters`.
     pub(crate) fn read(path: &Path, parameters: u64) -> Result<TensorTable, String> {
         let bytes =
@@ -45,10 +56,11 @@ impl TensorTable {
 
     fn parse(bytes: &[u8], parameters: u64) -> Result<TensorTable, String> {
         let table: TensorTable = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
-        if !table.tensors.is_sorted_by(|a, b| a.name < b.name) {
+        let names: BTreeSet<&String> = table.all().map(|tensor| &tensor.name).collect();
+        if !table.tensors.is_sorted_by(|a, b| a.name < b.name) || names.len() < table.all().count() {
             return Err("its names are not ascending".into());
         }
-        match table.tensors.iter().fold(0, |sum: u64, tensor| sum.saturating_add(tensor.len() as u64)) {
+        match table.all().fold(0, |sum: u64, tensor| sum.saturating_add(tensor.len() as u64)) {
             found if found == parameters => Ok(table),
             found => Err(format!("it has {found} parameters, but the manifest has {parameters}")),
         }

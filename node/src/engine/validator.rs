@@ -52,6 +52,11 @@ impl Validator {
         Ok(Validator { predictor, features, labels })
     }
 
+    /// See [`Predictor::deciding_by`].
+    pub(crate) fn deciding_by(self, class_shares: Option<Vec<f32>>) -> Validator {
+        Validator { predictor: self.predictor.deciding_by(class_shares), ..self }
+    }
+
     /// Measures parameters that are in the engine's order.
     pub(crate) fn measure(&mut self, parameters: &[f32]) -> Result<Measured, EngineError> {
         self.predictor.set_parameters(parameters);
@@ -70,7 +75,12 @@ impl Validator {
 
 /// Trains a model on one site's rows alone, with the defaults for a shared table. Returns its state with the lowest validation
 /// loss, measured on all validation rows.
-pub(crate) fn train_alone(model: Model, schema: &Schema, table: Table) -> Result<Measured, EngineSetupError> {
+pub(crate) fn train_alone(
+    model: Model,
+    schema: &Schema,
+    class_shares: Option<Vec<f32>>,
+    table: Table,
+) -> Result<Measured, EngineSetupError> {
     let preset = Manifest::preset_of_rows(model);
     let training = preset.training.clone();
     let manifest = preset.manifest(
@@ -85,7 +95,7 @@ pub(crate) fn train_alone(model: Model, schema: &Schema, table: Table) -> Result
         parameters::from_state(&charter, &charter.genesis_state()).map_err(|error| invalid(&error))?;
     let (mut sample, mut all) = (
         Validator::new(&model, schema, &table, SAMPLE)?,
-        Validator::new(&model, schema, &table, usize::MAX)?,
+        Validator::new(&model, schema, &table, usize::MAX)?.deciding_by(class_shares),
     );
     let batch = u64::from(training.batch);
     let steps =

@@ -4,7 +4,7 @@
 //! the updates with Rényi differential privacy at the best order (Mironov 2017, arXiv 1702.07476). Two datasets are neighbors
 //! if one has the site as a whole and the other does not.
 
-use driftless_protocol::agreed::manifest::Manifest;
+use driftless_protocol::agreed::manifest::{Manifest, Schema};
 use driftless_protocol::session::contribute::worker::EngineFailure;
 use rand::SeedableRng;
 use rand::rngs::{StdRng, SysRng};
@@ -12,6 +12,9 @@ use rand_distr::{Distribution, StandardNormal};
 use serde::{Deserialize, Serialize};
 
 use super::PrivacyError;
+use super::summaries::Cost;
+
+pub(crate) const DEFAULT_DELTA: f64 = 1e-5;
 
 /// A site's differential privacy parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -46,15 +49,42 @@ pub(crate) struct Budget {
     /// What the noisy statistics of a schema have cost, as the rho of zero-concentrated differential privacy.
     #[serde(skip)]
     pub schema_cost: f64,
+    /// What this site's summaries of its table have cost.
+    #[serde(skip)]
+    pub summaries: Cost,
+    /// Whether the user has left the clipping norm open.
+    #[serde(skip)]
+    pub is_clip_open: bool,
 }
 
 impl Budget {
     pub(crate) fn new(terms: Terms, unit: Unit) -> Budget {
-        Budget { terms, unit, schema_cost: 0.0 }
+        Budget { terms, unit, schema_cost: 0.0, summaries: Cost::default(), is_clip_open: false }
+    }
+
+    /// Settles an open clipping norm of DP-SGD for this schema.
+    pub(crate) fn with_clip_for(mut self, schema: Option<&Schema>) -> Budget {
+        if let Some(schema) = schema.filter(|_| self.is_clip_open && self.unit == Unit::Record) {
+            self.terms.clip = driftless_presets::tables::record_clip(schema);
+        }
+        self
+    }
+
+    /// The same for a session. The learning rates of older rules suit a norm of 1.
+    pub(crate) fn for_session(self, manifest: &Manifest) -> Budget {
+        self.with_clip_for(manifest.data.schema().filter(|_| manifest.features().extensions))
+    }
+
+    /// What all statistics have cost, as rho.
+    pub(super) fn statistics_cost(&self) -> f64 {
+        self.schema_cost + self.summaries.rho
     }
 
     /// Checks the parameters, and that the session can honor them.
     pub(crate) fn check_for(&self, manifest: &Manifest) -> Result<(), PrivacyError> {
+        if manifest.extensions().statistics > 0 {
+            return Err(PrivacyError::Statistics);
+        }
         if self.unit == Unit::Site {
             return self.terms.check_for(manifest);
         }
@@ -73,13 +103,14 @@ impl Budget {
     /// The epsilon of one record after this many site-level updates. Changing a record can move an update by two clipping
     /// norms instead of one.
     pub(crate) fn record_epsilon(&self, updates: u64) -> f64 {
-        let rho = 2.0 * updates as f64 / (self.terms.noise * self.terms.noise) + self.schema_cost;
+        let rho = 2.0 * updates as f64 / (self.terms.noise * self.terms.noise) + self.statistics_cost();
         rho + 2.0 * (rho * (1.0 / self.delta()).ln()).sqrt()
     }
 
-    /// The delta that is left beside that of the schema's categories.
+    /// The delta that is left beside that of the categories in the schema and the summaries.
     pub(super) fn delta(&self) -> f64 {
         self.terms.delta * if self.schema_cost > 0.0 { 1.0 - super::statistics::DELTA_SHARE } else { 1.0 }
+            - self.summaries.delta
     }
 }
 
@@ -118,7 +149,7 @@ impl Terms {
         need((0.01..=1e6).contains(&noise), "--privacy-noise", noise, "0.01 to 1000000")?;
         need(clip > 0.0 && clip <= 1e6, "--privacy-clip", clip, "above 0 and at most 1000000")?;
         need(budget > 0.0 && budget <= 1e6, "--privacy-budget", budget, "above 0 and at most 1000000")?;
-        need(delta > 0.0 && delta < 1.0, "delta", delta, "between 0 and 1")
+        need(delta > 0.0 && delta < 1.0, "--privacy-delta", delta, "between 0 and 1")
     }
 
     /// Checks the parameters, and that the accountant covers the session's method.

@@ -15,6 +15,7 @@ use driftless_protocol::session::contribute::worker::EngineFailure;
 use serde::{Deserialize, Serialize};
 
 use super::accountant::Step;
+use super::summaries::Cost;
 use super::{Budget, PrivacyError, Requirements, Terms, Unit};
 use crate::store::{SessionFolder, StoreError, plain};
 
@@ -53,6 +54,8 @@ pub(super) struct Book {
     pub records: Option<Records>,
     #[serde(default)]
     pub schema_cost: f64,
+    #[serde(default)]
+    pub summaries: Cost,
 }
 
 /// The steps of DP-SGD. Each is charged before it is taken, so updates cost nothing further.
@@ -80,7 +83,7 @@ impl FileIdentity {
 impl Book {
     /// An unspent budget. With record-level privacy, it lasts as long as the manifest's learning rate schedule.
     pub(super) fn new(budget: Budget, manifest: &Manifest) -> Book {
-        let Budget { terms, unit, schema_cost } = budget;
+        let Budget { terms, unit, schema_cost, summaries, .. } = budget;
         let training = &manifest.training;
         let tokens = manifest
             .stop_at
@@ -89,8 +92,14 @@ impl Book {
         // A site trains ahead while it waits for a certificate.
         let steps = tokens / u64::from(training.batch) + 3 * u64::from(manifest.largest_steps());
         let records = (unit == Unit::Record).then(|| Records {
-            sampling_rate: Step::fitted(terms.noise, steps, terms.budget, schema_cost, budget.delta())
-                .sampling_rate,
+            sampling_rate: Step::fitted(
+                terms.noise,
+                steps,
+                terms.budget,
+                budget.statistics_cost(),
+                budget.delta(),
+            )
+            .sampling_rate,
             steps: 0,
         });
         let (copied, assumed_spent) = (false, false);
@@ -104,12 +113,13 @@ impl Book {
             identity: None,
             records,
             schema_cost,
+            summaries,
         }
     }
 
     pub(super) fn budget(&self) -> Budget {
         let unit = if self.records.is_some() { Unit::Record } else { Unit::Site };
-        Budget { terms: self.terms, unit, schema_cost: self.schema_cost }
+        Budget { schema_cost: self.schema_cost, summaries: self.summaries, ..Budget::new(self.terms, unit) }
     }
 
     /// The updates, or with record-level privacy the steps, that have been charged.
@@ -143,6 +153,8 @@ impl Ledger {
         let identity = FileIdentity::of(&file).map_err(failed)?;
         book.copied |= book.identity.is_some_and(|written| written != identity);
         if book.schema_cost < 0.0
+            || book.summaries.rho < 0.0
+            || !(0.0..book.terms.delta).contains(&book.summaries.delta)
             || book.records.is_some_and(|records| records.sampling_rate <= 0.0 || records.sampling_rate > 1.0)
         {
             return Err(PrivacyError::file(&path, "its sampling rate or schema cost is out of range"));
@@ -152,7 +164,9 @@ impl Ledger {
 
     pub(super) fn new(folder: &SessionFolder, book: Book) -> Ledger {
         let allowed = match book.step() {
-            Some(step) => step.affordable(book.terms.budget, book.schema_cost, book.budget().delta()),
+            Some(step) => {
+                step.affordable(book.terms.budget, book.budget().statistics_cost(), book.budget().delta())
+            }
             None => book.terms.updates(),
         };
         Ledger { folder: folder.clone(), book, allowed }
@@ -187,7 +201,7 @@ impl Ledger {
     pub(crate) fn epsilon(&self) -> f64 {
         let book = &self.book;
         match book.step() {
-            Some(step) => step.epsilon(book.spent(), book.schema_cost, book.budget().delta()),
+            Some(step) => step.epsilon(book.spent(), book.budget().statistics_cost(), book.budget().delta()),
             None => book.terms.epsilon(book.released),
         }
     }

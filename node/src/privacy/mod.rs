@@ -5,6 +5,7 @@
 //! | `budget` | what a site asks for; site-level noise and its accountant |
 //! | `dp_sgd`, `accountant` | record-level noise and its accountant |
 //! | `statistics` | noise in a schema's column statistics |
+//! | `summaries` | `summaries.json`: what summaries of a table have cost before any session began |
 //! | `ledger` | `privacy.json`: how much of the budget is spent |
 //! | `promise` | gives a session's folder its budget, or carries one over from the session that it continues |
 //! | `requirements` | `requirements.toml`: the terms and keys that the user insists on |
@@ -22,12 +23,13 @@ mod promise;
 mod requirements;
 mod site;
 pub(crate) mod statistics;
+pub(crate) mod summaries;
 #[cfg(test)]
 mod tests;
 
 use std::path::{Path, PathBuf};
 
-pub(crate) use budget::{Budget, Terms, Unit};
+pub(crate) use budget::{Budget, DEFAULT_DELTA, Terms, Unit};
 pub(crate) use gate::Gate;
 pub(crate) use ledger::Ledger;
 pub(crate) use promise::promise;
@@ -70,6 +72,23 @@ pub enum PrivacyError {
          undo what was sent: the epsilons of all updates from the same data add up"
     )]
     Begun(String),
+    /// The starting model was trained on this site's rows without noise.
+    #[error(
+        "this session starts from the model of session {0}, which this site trained without noise, so no epsilon would hold for \
+         its rows. Start a new session without --from, or continue without --privacy-budget"
+    )]
+    NoiselessParent(String),
+    /// Noise could make a running variance negative.
+    #[error(
+        "--privacy-budget does not work in a session that averages buffers such as BatchNorm's statistics. Its creator can keep \
+         them local with local_buffers=True"
+    )]
+    Statistics,
+    /// Nothing is left of the budget.
+    #[error(
+        "this folder's summaries of the table (`driftless summarize`) have used up a budget of {0}; give a larger one"
+    )]
+    Summarized(f64),
     /// The method's updates are not independent releases.
     #[error(
         "--privacy-budget does not work with this session's method, which uses error feedback or sends a value per sample. It \

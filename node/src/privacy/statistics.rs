@@ -14,7 +14,7 @@ use super::accountant::whole_rho;
 use super::budget::secret_random;
 
 /// The share of delta for the chance that a category passes the threshold although it is only just frequent enough to be tested.
-pub(super) const DELTA_SHARE: f64 = 0.1;
+pub(crate) const DELTA_SHARE: f64 = 0.1;
 /// Categories of fewer records are not in the schema to begin with.
 const TESTED: f64 = 10.0;
 /// How much less likely than the median a value outside all rows should be, in nats.
@@ -76,6 +76,7 @@ pub(crate) fn add_noise(
                 names.retain(|name| passes.next() == Some(true) && name != Schema::OTHER);
                 names.push(Schema::OTHER.into());
             }
+            Kind::Binned(_) => return Err("the edges of bins cannot be given noise".into()),
             Kind::Group | Kind::Ignored => {}
         }
     }

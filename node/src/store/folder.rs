@@ -322,6 +322,11 @@ impl SessionFolder {
         Ok(lines.map(path_of).collect())
     }
 
+    /// Whether this peer follows a private session without data of its own, which an empty list records.
+    pub(crate) fn has_no_data(&self) -> bool {
+        self.private_data().is_ok_and(|paths| paths.is_empty())
+    }
+
     /// Stores those paths durably, with the names of the files that lie in this folder. The paths are made absolute, since
     /// `run` may be started in another folder.
     pub(crate) fn keep_private_data(&self, paths: &[PathBuf]) -> Result<(), StoreError> {

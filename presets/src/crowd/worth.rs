@@ -39,7 +39,9 @@ impl Worth {
         let delay = (plan.pace.exchange / plan.pace.period).min(1.0);
         let result_bits =
             manifest.combine.encoding().map_or(32.0, |result| result.codec.encoded_len(4096) as f64 / 512.0);
-        let codecs = bits.min(1.5).powf(-0.5) * (1.0 + 0.15 / (result_bits * result_bits));
+        // In a large crowd, a coarse result costs less than the rounds that it saves.
+        let coarseness = 0.15 * (16.0 / peers).min(1.0).powi(2) / (result_bits * result_bits);
+        let codecs = bits.min(1.5).powf(-0.5) * (1.0 + coarseness);
         let excess = 115.0 * (1.0 - 1.0 / peers).powi(3) * codecs * (1.0 + 0.85 * delay) / rounds.powf(0.8)
             * f64::from(plan.steps).powf(0.1);
 

@@ -82,6 +82,18 @@ impl Layout {
         layout
     }
 
+    /// Cuts an external model's one tensor into `fragments` parts, and a further one of its last `tail` values.
+    pub(crate) fn with_tail(tensors: &[Tensor], fragments: usize, tail: u64) -> Layout {
+        let whole = tensors.first().map_or(0, Tensor::len);
+        let head = whole.saturating_sub(tail);
+        let shortened = tensors.iter().map(|tensor| Tensor { shape: vec![head as u32], ..tensor.clone() });
+        let mut layout = Layout::new(&shortened.collect::<Vec<_>>(), fragments);
+        layout.tensors.iter_mut().for_each(|(_, values)| *values = whole);
+        layout.fragments.push(Fragment::default());
+        layout.push(layout.fragments.len() - 1, 0, head..whole);
+        layout
+    }
+
     fn split(&mut self, index: usize, tensor: &Tensor) {
         let count = self.fragments.len() as u64;
         let rows = u64::from(tensor.shape.first().copied().unwrap_or(0));

@@ -21,8 +21,6 @@ HERE = Path(__file__).parent
 # Each is a library and its options.
 CONTENDERS = [
     "driftless {}",
-    'driftless {"method": "tern-loco"}',
-    'driftless {"method": "tern-loco", "codec": "ternary-640"}',
     'torchft {"outer_learning_rate": 1.0, "outer_momentum": 0.5}',
     'hivemind {"compression": "Float16Compression"}',
 ]

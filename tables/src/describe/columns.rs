@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use driftless_protocol::agreed::manifest::{Kind, Schema};
 
 use super::codes::{self, Code, Codes, RARE};
-use super::{Table, names, scale, scale_by};
+use super::{Table, names};
 use crate::error::{CellError, TableError};
 use crate::sheet::Sheet;
 
@@ -14,7 +14,7 @@ const FEW: usize = 64;
 /// Otherwise it lists those that have this many rows.
 const FREQUENT: u64 = 5;
 /// The most categories that are listed.
-const LISTED: usize = 256;
+pub(crate) const LISTED: usize = 256;
 /// The most different numbers of a column that also holds words, such as 0, 1, 2 and 3+.
 const GRADES: usize = 16;
 /// A column that is named like an identifier and has at most this many values is a category, such as a ward.
@@ -70,11 +70,11 @@ impl Table<'_> {
 
     /// A model that is given with all its sizes expects every column of numbers as an input.
     fn keeps_all_numbers(&self) -> bool {
-        self.options.outputs.is_some()
+        self.options.outputs.is_some() && !self.choices.is_summary
     }
 
     fn numbers(&self, at: usize) -> Verdict {
-        Verdict::keep(Kind::Number(scale_by(self.options.scaling, &self.columns[at].numbers)))
+        Verdict::keep(Kind::Number(self.scale_by(self.options.scaling, &self.columns[at].numbers)))
     }
 
     fn survey(&self, at: usize) -> Result<Survey, TableError> {
@@ -103,7 +103,9 @@ impl Table<'_> {
                     false => self.numbers(at),
                 }
             }
-            false if dates == column.filled && !is_numeric => Verdict::keep(Kind::Date(scale(&column.dates))),
+            false if dates == column.filled && !is_numeric => {
+                Verdict::keep(Kind::Date(self.scale(&column.dates)))
+            }
             false if !is_numeric && (numbers + dates == 0 || self.mixes_codes(at)) => {
                 return Ok(Survey::Categories);
             }
@@ -212,12 +214,13 @@ impl Table<'_> {
         names.extend((covered < codes.rows).then(|| Schema::OTHER.to_owned()));
         match names.len() {
             0 => Verdict::leave_out(self.sheet.why_empty()),
+            1 if covered > 0 && self.choices.is_summary => Verdict::keep(Kind::Category(names)),
             1 if covered > 0 => Verdict::leave_out("it is the same in all rows"),
             many if many > 1 && (is_named || 10 * covered >= codes.rows) => {
                 Verdict::keep(Kind::Category(names))
             }
             _ => {
-                let unit = if self.choices.private && self.roles.group.is_some() { "groups" } else { "rows" };
+                let unit = self.unit();
                 let why = if self.choices.private {
                     " and could identify people; --schema can list them"
                 } else {

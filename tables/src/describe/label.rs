@@ -2,7 +2,7 @@
 
 use driftless_protocol::agreed::manifest::{Gaps, Schema, Target};
 
-use super::{Table, scale};
+use super::Table;
 use crate::categories::Categories;
 use crate::cell::Cell;
 use crate::error::{CellError, TableError, some};
@@ -126,7 +126,7 @@ impl Table<'_> {
                 None if self.options.outputs.is_none_or(|outputs| outputs == 1)
                     && column.numbers.count > 0 =>
                 {
-                    Ok(Target::Value(scale(&column.numbers)))
+                    Ok(Target::Value(self.scale(&column.numbers)))
                 }
                 None => Err(file(format!(
                     "the label {name} does not hold classes: choose another column with --label, or use a \
@@ -140,7 +140,7 @@ impl Table<'_> {
         }
         let Some(outputs) = self.options.outputs else {
             return match classes.len() {
-                0 | 1 => Err(file(format!(
+                0 | 1 if !self.choices.is_summary => Err(file(format!(
                     "the label {name} is the same in all rows, so there is nothing to learn"
                 ))),
                 _ => Ok(Target::Classes(classes)),

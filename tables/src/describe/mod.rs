@@ -4,16 +4,19 @@ mod codes;
 mod columns;
 mod label;
 mod names;
+mod rare;
 
 use std::path::PathBuf;
 
-use driftless_protocol::agreed::manifest::{Column, Gaps, Kind, Label, Scale, Schema};
+use driftless_protocol::agreed::manifest::{Column, Gaps, Kind, Label, Scale, Schema, Target};
 
 use crate::error::{CellError, TableError};
 use crate::matching::named;
 use crate::reading::{Dialect, Reading};
 use crate::sheet::Sheet;
 use crate::survey::{self, Moments, survey};
+use codes::RARE;
+pub(crate) use columns::LISTED;
 use columns::Verdict;
 
 /// How numbers are scaled.
@@ -83,6 +86,8 @@ pub struct Choices {
     pub private: bool,
     /// Whether a table that marks missing values with `?` has them filled, instead of refused.
     pub fills_question_marks: bool,
+    /// Whether this is one of several sites, so that what is constant here is described too. The result is then no valid schema.
+    pub is_summary: bool,
 }
 
 /// Infers the schema of some files, which form one table, for [`crate::read`].
@@ -113,12 +118,31 @@ pub fn describe_as(
     let options = &Wishes { gaps: if fills { Gaps::Filled } else { options.gaps }, ..options.clone() };
     let table = Table { sheet: first, rows, columns: &columns, options, choices, roles: &roles };
     let at = table.label()?;
-    let label = Label { name: first.names()[at].clone(), holds: table.target(at)? };
+    let mut label = Label { name: first.names()[at].clone(), holds: table.target(at)? };
     let (mut described, mut left_out, mut advice) = (Vec::new(), Vec::new(), Vec::new());
+    advice.extend(table.hide_rare_classes(&sheets, at, &mut label.holds)?);
+    advice.extend(names::survival_warning(first.names(), at));
+    let sparse = table.sparse_columns(&sheets)?;
+    let too_few = format!(
+        "it has values in fewer than {RARE} {}, which its mean would disclose; --schema can describe it",
+        table.unit()
+    );
+    if sparse[at] && matches!(label.holds, Target::Value(_)) {
+        return Err(TableError::file(
+            first.path(),
+            format!("the label {} cannot be used: {too_few}", label.name),
+        ));
+    }
     for (position, Verdict { holds, advice: more }) in table.verdicts(&sheets, at)? {
         let name = first.names()[position].clone();
         advice.extend(more);
-        match holds {
+        // What one site ignores must be absent from its summary, so that no other site's description brings it back.
+        if choices.is_summary && roles.ignored.contains(&position) {
+            continue;
+        }
+        match holds.and_then(|holds| {
+            if sparse[position] && holds.scale().is_some() { Err(too_few.clone()) } else { Ok(holds) }
+        }) {
             Ok(holds) => {
                 table.check_missing_values(position, &holds)?;
                 described.push(Column { name, holds });
@@ -142,7 +166,9 @@ pub fn describe_as(
         scale_alike(&mut described);
     }
     let schema = Schema { label, gaps: options.gaps, columns: described, balanced: options.balanced };
-    schema.check()?;
+    if !choices.is_summary {
+        schema.check()?;
+    }
     Ok((Described { schema, rows, left_out }, advice))
 }
 
@@ -238,27 +264,41 @@ fn scale_alike(columns: &mut [Column]) {
     scales.iter_mut().for_each(|scale| **scale = all);
 }
 
-fn scale_by(scaling: Scaling, numbers: &Moments) -> Scale {
-    let largest = numbers.least.abs().max(numbers.most.abs());
-    match scaling {
-        Scaling::Standard => scale(numbers),
-        Scaling::Largest | Scaling::Alike if largest > 0.0 => Scale { middle: 0.0, spread: largest },
-        Scaling::Largest | Scaling::Alike => Scale { middle: 0.0, spread: 1.0 },
+impl Table<'_> {
+    /// A figure that follows from a column's extreme values. In a private schema it is a power of two, so that it shows no row's value.
+    fn extreme(&self, value: f64, round: fn(f64) -> f64) -> f64 {
+        if self.choices.private { round(value.log2()).exp2() } else { value }
+    }
+
+    fn scale_by(&self, scaling: Scaling, numbers: &Moments) -> Scale {
+        let largest = self.extreme(numbers.least.abs().max(numbers.most.abs()).into(), f64::ceil) as f32;
+        match scaling {
+            Scaling::Standard => self.scale(numbers),
+            Scaling::Largest | Scaling::Alike if largest > 0.0 => Scale { middle: 0.0, spread: largest },
+            Scaling::Largest | Scaling::Alike => Scale { middle: 0.0, spread: 1.0 },
+        }
+    }
+
+    /// The mean and standard deviation of a column.
+    ///
+    /// The standard deviation is at least a tenth of the range, because other sites may have more varied values.
+    fn scale(&self, numbers: &Moments) -> Scale {
+        let range = f64::from(numbers.most) - f64::from(numbers.least);
+        let scale = rounded(numbers.mean(), numbers.deviation().max(self.extreme(range / 10.0, f64::floor)));
+        if self.choices.is_summary && range == 0.0 {
+            Scale { middle: numbers.least, spread: 0.0 }
+        } else {
+            scale
+        }
     }
 }
 
-/// The mean and standard deviation of a column, rounded because every member of the session sees them.
-///
-/// The standard deviation is at least a tenth of the range, because other sites may have more varied values.
-fn scale(numbers: &Moments) -> Scale {
-    let range = f64::from(numbers.most) - f64::from(numbers.least);
-    let spread = match numbers.deviation().max(range / 10.0) {
-        spread if spread > 0.0 => spread,
-        _ => numbers.mean().abs().max(1.0),
-    };
+/// A scale with two digits, because every member of the session sees it.
+pub(crate) fn rounded(mean: f64, deviation: f64) -> Scale {
+    let spread = if deviation > 0.0 { deviation } else { mean.abs().max(1.0) };
     let digit = 10_f64.powf(spread.log10().floor() - 1.0);
     let round = |value: f64| ((value / digit).round() * digit) as f32;
     // Remove the digits that only come from representing a decimal fraction in f32.
     let short = |value: f32| format!("{value:.6e}").parse().unwrap_or(value);
-    Scale { middle: short(round(numbers.mean())), spread: short(round(spread)) }
+    Scale { middle: short(round(mean)), spread: short(round(spread)) }
 }

@@ -55,6 +55,17 @@ pub enum Layer {
 /// Encodes the model as an ONNX file. `about` becomes its metadata.
 #[must_use]
 pub fn onnx(schema: &Schema, layers: &[Layer], about: &[(&str, String)]) -> Vec<u8> {
+    onnx_with(schema, layers, None, about)
+}
+
+/// Like [`onnx`]. With `class_shares`, the class is the one whose probability is highest relative to its share.
+#[must_use]
+pub fn onnx_with(
+    schema: &Schema,
+    layers: &[Layer],
+    class_shares: Option<&[f32]>,
+    about: &[(&str, String)],
+) -> Vec<u8> {
     let mut writer = Writer { schema, graph: Graph::default(), names: 0 };
     let parts: Vec<String> =
         schema.columns.iter().filter_map(|column| writer.column(&column.name, &column.holds)).collect();
@@ -63,7 +74,7 @@ pub fn onnx(schema: &Schema, layers: &[Layer], about: &[(&str, String)]) -> Vec<
     for layer in layers {
         last = writer.layer(layer, &last);
     }
-    writer.outputs(&schema.label.holds, &last);
+    writer.outputs(&schema.label.holds, class_shares, &last);
     let entry = |(key, value): &(&str, String)| Entry { key: (*key).to_owned(), value: value.clone() };
     let set = |domain: &str, version| OperatorSet { domain: domain.to_owned(), version };
     let model = Model {
@@ -149,22 +160,29 @@ impl Writer<'_> {
         name
     }
 
-    fn scaled(&mut self, input: &str, scale: &Scale) -> String {
-        let (middle, spread) = (self.floats(&[], vec![scale.middle]), self.floats(&[], vec![scale.spread]));
-        let (low, high) = (self.floats(&[], vec![-LIMIT]), self.floats(&[], vec![LIMIT]));
-        let away = self.node("Sub", &[input, &middle], Vec::new());
-        let scaled = self.node("Div", &[&away, &spread], Vec::new());
-        let within = self.node("Clip", &[&scaled, &low, &high], Vec::new());
+    /// The standardized value and the bins of a numeric column, which are all zero for a missing value.
+    fn scaled(&mut self, input: &str, kind: &Kind) -> String {
+        let whole = kind.scale().map(|scale| (scale, LIMIT, 0.0));
+        let parts: Vec<(Scale, f32, f32)> =
+            whole.into_iter().chain(kind.ramps().map(|(bin, offset)| (bin, 1.0, offset))).collect();
+        let mut last = input.to_owned();
+        for (step, operation) in ["Sub", "Div", "Max", "Min", "Add"].into_iter().enumerate() {
+            let operands = parts
+                .iter()
+                .map(|(scale, limit, offset)| [scale.middle, scale.spread, -limit, *limit, *offset][step]);
+            let operand = self.floats(&[1, parts.len()], operands.collect());
+            last = self.node(operation, &[&last, &operand], Vec::new());
+        }
         let (missing, zero) = (self.node("IsNaN", &[input], Vec::new()), self.floats(&[], vec![0.0]));
-        self.node("Where", &[&missing, &zero, &within], Vec::new())
+        self.node("Where", &[&missing, &zero, &last], Vec::new())
     }
 
     /// A column's input, as the model takes it, if it is one.
     fn column(&mut self, name: &str, kind: &Kind) -> Option<String> {
         let words = match kind {
-            Kind::Number(scale) | Kind::Date(scale) => {
+            Kind::Number(_) | Kind::Date(_) | Kind::Binned(_) => {
                 self.graph.input.push(value(name, FLOAT, &[None, Some(1)]));
-                return Some(self.scaled(name, scale));
+                return Some(self.scaled(name, kind));
             }
             Kind::Category(words) => words,
             Kind::Group | Kind::Ignored => return None,
@@ -235,14 +253,18 @@ impl Writer<'_> {
         }
     }
 
-    fn outputs(&mut self, target: &Target, last: &str) {
+    fn outputs(&mut self, target: &Target, class_shares: Option<&[f32]>, last: &str) {
         let [class, probabilities, number] =
             ["class", "probabilities", "value"].map(|name| output_name(self.schema, name));
         match target {
             Target::Classes(names) => {
                 let count = names.len() as i64;
                 self.add("Softmax", "", &[last], vec![int("axis", 1)], probabilities.clone());
-                let likeliest = self.node("ArgMax", &[last], vec![int("axis", 1), int("keepdims", 0)]);
+                let scores = class_shares.map_or(last.to_owned(), |shares| {
+                    let shares = self.floats(&[1, shares.len()], shares.to_vec());
+                    self.node("Div", &[&probabilities, &shares], Vec::new())
+                });
+                let likeliest = self.node("ArgMax", &[&scores], vec![int("axis", 1), int("keepdims", 0)]);
                 let keys: Vec<i64> = (0..count).collect();
                 let names = vec![ints("keys_int64s", &keys), strings("values_strings", names)];
                 self.add("LabelEncoder", LEARNING, &[&likeliest], names, class.clone());

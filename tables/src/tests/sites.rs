@@ -1,5 +1,7 @@
 //! How another site's table is matched with the schema, and what that site is told.
 
+use driftless_protocol::agreed::manifest::{Bins, Kind};
+
 use super::*;
 
 fn cholesterol(value: impl Fn(usize) -> f64) -> String {
@@ -77,4 +79,15 @@ fn a_rare_class_is_pointed_out() {
         lines("age,label", 100, |at| format!("{},{}", at % 41, if at % 20 == 0 { "yes" } else { "no" }));
     let said = encode(&table, &infer(&table, &private()).unwrap().0.schema).unwrap().1;
     assert!(said.contains("only 5.0% of the rows have class yes") && said.contains("--balance"), "{said}");
+}
+
+#[test]
+fn bins_are_ramps_beside_the_standardized_value_and_zero_if_it_is_missing() {
+    let bins = Bins { middle: 50.0, spread: 10.0, edges: vec![20.0, 40.0, 80.0], date: false };
+    let mut schema = infer(&cholesterol(|at| at as f64 + 0.5), &private()).unwrap().0.schema;
+    (schema.gaps, schema.columns[0].holds) = (Gaps::Filled, Kind::Binned(bins));
+    schema.columns.truncate(1);
+    let rows = encode("cholesterol,label\n10,no\n30,no\n70,no\nNA,no\n", &schema).unwrap().0;
+    // The ramps run from -1 to 1, and their offsets are -0.5 and 0.5.
+    assert_eq!(rows.features, [-4.0, -1.5, -0.5, -2.0, -0.5, -0.5, 2.0, 0.5, 1.0, 0.0, 0.0, 0.0]);
 }

@@ -1,6 +1,7 @@
 //! Private data, privacy budgets, the audit, and what a joiner requires. Validation of private tables.
 
 mod budget;
+mod consortium;
 mod creating;
 mod joining;
 mod records;

@@ -16,6 +16,12 @@ fn last_block(node: &mut Running) -> Value {
     node.until("the last block", |line| line["last"] == true)
 }
 
+/// The flags with which a node gets its former addresses again.
+fn listen_flags(node: &Running) -> String {
+    let addresses = node.events("started").next().unwrap()["addresses"].as_array().unwrap();
+    addresses.iter().map(|address| format!(" --listen {}", address.as_str().unwrap())).collect()
+}
+
 /// The story of docs/sessions.md. Only the model and the pace differ from the defaults, and the members volunteer to vote.
 #[test]
 fn a_session_is_steered_outlasts_its_creator_and_ends_with_one_model() {
@@ -51,7 +57,6 @@ fn a_session_is_steered_outlasts_its_creator_and_ends_with_one_model() {
 
     eventually("four voters", || creator.objects("status")[0]["depends_on"].is_null().then_some(()));
     let invitation = creator.objects("invite")[0]["invitation"].as_str().unwrap().to_owned();
-    let listen = first.events("started").next().unwrap()["addresses"].as_array().unwrap().clone();
     first.interrupt();
     let blocks: Vec<Value> = nodes.iter_mut().map(last_block).collect();
     assert!(
@@ -59,12 +64,14 @@ fn a_session_is_steered_outlasts_its_creator_and_ends_with_one_model() {
     );
     assert!(nodes[0].events("validated").count() > 1);
 
-    // The creator catches up and stays online, so a member that comes after the end gets the final model from it.
-    let listen: String =
-        listen.iter().map(|address| format!(" --listen {}", address.as_str().unwrap())).collect();
-    let mut back = creator.starts(&format!("run{listen}"));
-    assert_eq!(last_block(&mut back)["digest"], blocks[0]["digest"]);
     nodes.iter_mut().for_each(|node| assert_eq!(node.wait(), Some(0)));
+
+    // The creator catches up and stays online, so a member that comes after the end gets the final model from it.
+    let mut serving = members[0].starts(&format!("serve{}", listen_flags(&nodes[0])));
+    serving.event("started");
+    let mut back = creator.starts(&format!("run{}", listen_flags(&first)));
+    assert_eq!(last_block(&mut back)["digest"], blocks[0]["digest"]);
+    serving.interrupt();
     assert_eq!(last_block(&mut late.starts(&format!("join {invitation}")))["digest"], blocks[0]["digest"]);
     back.interrupt();
 

@@ -13,8 +13,9 @@ use crate::daemon::settings::threads;
 use crate::engine::data::data_in;
 use crate::engine::predictor::Predictor;
 use crate::engine::quality::Quality;
-use crate::engine::quality_page::{Judged, page};
+use crate::engine::quality_page::{Judged, page_with};
 use crate::engine::table::{TableReader, TableSettings};
+use crate::engine::uncertainty::Uncertainty;
 use crate::engine::validator::{Measured, train_alone};
 use crate::error::CommandError;
 use crate::files;
@@ -71,7 +72,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         && (options.data.is_empty() || offline.charter.manifest.model.is_of_texts())
     {
         return Err(CommandError::Usage(
-            "--sheet and --missing apply to the tables given with --data".into(),
+            "--sheet, --missing and --rename apply to the tables given with --data".into(),
         ));
     }
     if !options.data.is_empty() {
@@ -109,17 +110,18 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
     if let Some(share) = accuracy {
         object["accuracy"] = share.into();
     }
-    let quality = match manifest.data.schema() {
-        Some(_) => held_out(&data, &mut predictor(&offline, options.threads)?),
-        None => None,
+    let (quality, uncertainty) = match manifest.data.schema() {
+        Some(_) => held_out(&data, &mut predictor(&offline, options.threads, output)?).unzip(),
+        None => (None, None),
     };
     if let Some(quality) = &quality {
-        object["quality"] = json!(quality);
+        (object["quality"], object["uncertainty"]) = (json!(quality), json!(uncertainty));
     }
     let alone = match (data, manifest.data.schema().filter(|_| manifest.data.is_private())) {
-        (Data::Rows(table), Some(schema)) => {
-            Some(train_alone(manifest.model, schema, table).map_err(NodeError::from)?)
-        }
+        (Data::Rows(table), Some(schema)) => Some(
+            train_alone(manifest.model, schema, manifest.extensions().class_shares, table)
+                .map_err(NodeError::from)?,
+        ),
         _ => None,
     };
     if let Some(alone) = &alone {
@@ -132,7 +134,11 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
             digest.short()
         )
     });
-    quality.iter().flat_map(Quality::lines).for_each(|line| output.text(&line));
+    quality
+        .iter()
+        .flat_map(Quality::lines)
+        .chain(uncertainty.iter().flat_map(Uncertainty::lines))
+        .for_each(|line| output.text(&line));
     if let Some((shared, alone)) = quality.zip(alone) {
         output.text(&comparison(loss, &shared, &alone));
     }
@@ -242,7 +248,7 @@ fn judge(
     settings: &TableSettings,
     output: Output,
 ) -> Result<(), CommandError> {
-    let mut predictor = predictor(offline, options.threads)?;
+    let mut predictor = predictor(offline, options.threads, output)?;
     let reader = reader_of(offline, &options.data, settings, true, output)?;
     let rows = driftless_tables::read_as(&options.data, &reader.schema, &reader.reading)?;
     if rows.labels.is_empty() {
@@ -252,6 +258,7 @@ fn judge(
     }
     let predicted = predictor.predict(&rows.features)?;
     let quality = predictor.quality(&predicted, &rows.labels);
+    let uncertainty = Uncertainty::of(&predictor, &predicted, &rows.labels, &quality);
     let (height, digest) = (offline.state.control.height, offline.state.digest());
     let count = rows.labels.len();
     if let Some(path) = &options.page {
@@ -259,11 +266,18 @@ fn judge(
         let (schema, name) = (predictor.schema(), offline.charter.manifest.name.as_str());
         let judged =
             Judged { name, about, schema, told: &predicted, labels: &rows.labels, quality: &quality };
-        files::write(path, page(&judged), &files::session_inputs(&offline.folder).and(&options.data))?;
+        files::write(
+            path,
+            page_with(&judged, &uncertainty.lines()),
+            &files::session_inputs(&offline.folder).and(&options.data),
+        )?;
     }
-    let object = json!({ "event": "evaluated", "height": height, "digest": digest, "rows": count, "quality": quality });
+    let object = json!({
+        "event": "evaluated", "height": height, "digest": digest, "rows": count, "quality": quality,
+        "uncertainty": uncertainty,
+    });
     output.result(&object, || {
-        let lines = quality.lines().join("\n");
+        let lines = [quality.lines(), uncertainty.lines()].concat().join("\n");
         format!("{count} rows at height {height}, state {}\n{lines}", digest.short())
     });
     Ok(())
@@ -300,17 +314,33 @@ pub(crate) fn load_built_in(
 pub(crate) const ROWS: usize = 256;
 
 /// A predictor for the latest model of a session that has a table schema.
-pub(crate) fn predictor(offline: &Offline, threads: Option<usize>) -> Result<Predictor, CommandError> {
-    let schema = offline.charter.manifest.data.schema().ok_or_else(no_schema)?;
-    Ok(Predictor::new(evaluator(offline, &offline.state, threads, ROWS)?, schema))
+pub(crate) fn predictor(
+    offline: &Offline,
+    threads: Option<usize>,
+    output: Output,
+) -> Result<Predictor, CommandError> {
+    let manifest = &offline.charter.manifest;
+    let schema = manifest.data.schema().ok_or_else(no_schema)?;
+    if schema.balanced && schema.outputs() > 1 {
+        output.note(&format!("warning: {OVERSAMPLED}"));
+    }
+    let predictor = Predictor::new(evaluator(offline, &offline.state, threads, ROWS)?, schema);
+    Ok(predictor.deciding_by(manifest.extensions().class_shares))
 }
 
+/// What `balanced` in a schema means for the predictions.
+pub(crate) const OVERSAMPLED: &str = "this session oversamples rare classes, so their probabilities are too high, and must not be read as risks";
+
 /// The model's metrics on the validation set.
-pub(crate) fn held_out(data: &Data, predictor: &mut Predictor) -> Option<Quality> {
+pub(crate) fn held_out(data: &Data, predictor: &mut Predictor) -> Option<(Quality, Uncertainty)> {
     let Data::Rows(table) = data else { return None };
     let training = table.training_rows() as usize;
-    match table.rows(training..training + table.validation_rows() as usize) {
-        Batch::Rows { features, labels } => predictor.judge(features, labels).ok(),
-        Batch::Tokens(_) => None,
-    }
+    let Batch::Rows { features, labels } = table.rows(training..training + table.validation_rows() as usize)
+    else {
+        return None;
+    };
+    let predicted = predictor.predict(features).ok()?;
+    let quality = predictor.quality(&predicted, labels);
+    let uncertainty = Uncertainty::of(predictor, &predicted, labels, &quality);
+    Some((quality, uncertainty))
 }

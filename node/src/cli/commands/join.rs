@@ -52,7 +52,7 @@ pub(crate) struct Options {
     /// [default: download it from peers].
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
-    /// Follow the session without training: keep the model up to date, but contribute nothing.
+    /// Follow the session without training: keep the model up to date, but contribute nothing. It needs no --data.
     #[arg(long)]
     pub follow: bool,
     /// Differential privacy options.
@@ -140,7 +140,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         && !options.data.is_empty();
     if !has_own_table && options.table_files.settings() != TableSettings::default() {
         return Err(CommandError::Usage(
-            "--sheet and --missing apply to a site's own table, given with --data".into(),
+            "--sheet, --missing and --rename apply to a site's own table, given with --data".into(),
         ));
     }
     let parent = manifest.manifest().origin.parent().filter(|_| !own.exists());
@@ -150,6 +150,11 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
         output.note(&accepted);
     }
     has_own_table.then(|| options.table_files.settings().write(&own)).transpose()?;
+    let is_private = manifest.manifest().data.is_private() && !manifest.manifest().model.is_external();
+    if is_private && options.follow && options.data.is_empty() && !own.exists() {
+        driftless_platform::create_private_folder(own.path()).map_err(crate::files::failed(own.path()))?;
+        own.keep_private_data(&[])?;
+    }
     host.download(&invitation, (&options.data, &options.columns.names), &typed, output).await?;
     options.keep_dataset.then(|| own.keep_all_shards()).transpose()?;
     saved::keep(&own, &typed, Some(&invitation.to_text()?))?;

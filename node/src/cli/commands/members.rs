@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use driftless_output::{Cell, Page};
 use driftless_protocol::PeerKey;
+use driftless_protocol::agreed::manifest::{Label, Target};
 use driftless_protocol::session::credit::Total;
 use serde::Serialize;
 
@@ -139,10 +140,16 @@ impl Former<'_> {
 }
 
 /// The validation metrics of all sites together, and of each.
-fn details(rows: &[Row<'_>]) -> Option<String> {
+fn details(rows: &[Row<'_>], label: Option<&Label>) -> Option<String> {
     let line = |name: String, metrics: &Metrics| {
         let scores = validation::scores(metrics.accuracy, metrics.balanced_accuracy, metrics.auc);
-        format!("{name} on {} rows: loss {:.4}{scores}", metrics.rows, metrics.loss)
+        let error = match label {
+            Some(Label { name, holds: Target::Value(scale) }) => {
+                format!(", root mean squared error of {name} {:.4}", metrics.loss.sqrt() * scale.spread)
+            }
+            _ => String::new(),
+        };
+        format!("{name} on {} rows: loss {:.4}{scores}{error}", metrics.rows, metrics.loss)
     };
     let mean = Metrics::mean(rows.iter().filter_map(|row| row.validation))?;
     let sites =
@@ -202,7 +209,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
         ));
     }
     let sum = held_out::sum(reported.iter().filter(|(key, _)| state.control.index_of(key).is_some()));
-    let sum = details(&rows).or(sum);
+    let sum = details(&rows, charter.manifest.data.schema().map(|schema| &schema.label)).or(sum);
     sum.iter().for_each(|sum| output.text(sum));
     for row in &rows {
         row.noise.iter().for_each(|noise| output.text(&noise_text(row.member, noise.unit, noise.epsilon)));

@@ -31,6 +31,7 @@ pub(crate) mod service;
 pub mod sessions;
 pub(crate) mod set;
 pub(crate) mod stop;
+pub(crate) mod summarize;
 pub mod verify;
 
 use clap::Args;

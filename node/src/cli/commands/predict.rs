@@ -13,7 +13,6 @@ use super::eval::{ROWS, load_built_in, or_best, predictor, reader_of};
 use crate::cli::flags::TableFileFlags;
 use crate::daemon::settings::threads;
 use crate::engine::predictor::Predictor;
-use crate::engine::quality::likeliest;
 use crate::error::CommandError;
 use crate::files;
 use crate::terminal::output::Output;
@@ -53,7 +52,7 @@ pub(crate) fn run(options: &Options, dir: &Path, output: Output) -> Result<(), C
 
 fn predict(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let offline = or_best(load_built_in(dir, Some(&options.session), output)?, options.best, output)?;
-    let predictor = predictor(&offline, options.threads)?;
+    let predictor = predictor(&offline, options.threads, output)?;
     let reader = reader_of(
         &offline,
         std::slice::from_ref(&options.file),
@@ -103,7 +102,7 @@ impl Group {
         for (mut row, whole) in self.rows.drain(..) {
             let given = if whole { predictions.next().unwrap_or_default() } else { &[] };
             match holds {
-                Target::Classes(names) if whole => row.push(names[likeliest(given)].clone()),
+                Target::Classes(names) if whole => row.push(names[self.predictor.class(given)].clone()),
                 _ => {}
             }
             row.extend(given.iter().map(f32::to_string));

@@ -95,7 +95,7 @@ pub struct PrivacyArguments {
     pub privacy_clip: f64,
 }
 
-frozen!(PrivacyArguments => PrivacyFlags: privacy_budget, privacy_noise, privacy_clip);
+frozen!(PrivacyArguments => PrivacyFlags: privacy_budget, privacy_noise; privacy_clip = 1.0);
 
 impl PrivacyArguments {
     /// The differential privacy settings, if enabled.

@@ -106,7 +106,7 @@ fn draft(
         && preset.method.sends_gradients()
         && let Some(gamma) = step_size::of_data(&preset, &request.data).map_err(TermsError::from)?
     {
-        preset = with_step_size(preset, gamma, output)?;
+        preset = with_step_size(preset, gamma, request, output)?;
     }
     let mut config = SessionConfig { tokenizer, parameters, ..request.config(preset, creator.signer.key())? };
     if config.preset.model.is_of_texts() {
@@ -152,11 +152,22 @@ fn draft(
 }
 
 /// Gives EF21 the step size that was derived from the data.
-pub(super) fn with_step_size(preset: Preset, gamma: f32, output: Output) -> Result<Preset, TermsError> {
+pub(super) fn with_step_size(
+    preset: Preset,
+    gamma: f32,
+    request: &Request,
+    output: Output,
+) -> Result<Preset, CommandError> {
+    if request.privacy.is_some() && request.sites.are_private {
+        return Err(CommandError::Usage(
+            "this method's step size would be computed from this site's rows, which the privacy budget does not cover; give it \
+             with --gamma".into(),
+        ));
+    }
     output.note(&format!(
         "note: EF21 uses step size gamma = {gamma:e}, derived from the smoothness constant of the data"
     ));
-    Overrides { gamma: Some(gamma), ..Overrides::default() }.apply(preset)
+    Ok(Overrides { gamma: Some(gamma), ..Overrides::default() }.apply(preset)?)
 }
 
 /// The manifest's data section, and the tokens of one epoch. This validates the dataset, even if it is private.

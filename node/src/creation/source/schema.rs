@@ -1,5 +1,6 @@
 //! The schema of a new session: read from `--schema`, or inferred from the creator's table.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use driftless_protocol::agreed::manifest::text::explain;
@@ -7,6 +8,7 @@ use driftless_protocol::agreed::manifest::{Gaps, Kind, Manifest, Schema};
 use driftless_tables::{
     Choices, Described, LeftOut, Reading, Scaling, SchemaOptions, column_values, describe_as,
 };
+use serde::de::DeserializeOwned;
 
 use crate::creation::tables::{self, MOMENTS, Wanted};
 use crate::error::{CommandError, no_privacy};
@@ -26,12 +28,23 @@ pub(crate) struct TableOptions {
     pub balance: bool,
     pub choices: Choices,
     pub sheet: Option<String>,
+    pub renamed: BTreeMap<String, String>,
 }
 
 impl TableOptions {
     pub(super) fn reading(&self) -> Reading {
-        Reading { sheet: self.sheet.clone(), ..Reading::default() }
+        Reading { sheet: self.sheet.clone(), renamed: self.renamed.clone(), ..Reading::default() }
     }
+}
+
+/// The names of a numeric column's centre and scale if they have noise.
+pub(crate) const NOISY: [&str; 2] = ["centre", "scale"];
+
+/// What kind of session a schema is for.
+#[derive(Clone, Copy)]
+pub(super) struct Purpose {
+    pub is_private: bool,
+    pub takes_bins: bool,
 }
 
 /// Returns the schema, and prints it if it was inferred. With a `budget`, its statistics get noise, and their cost is noted there.
@@ -39,12 +52,13 @@ pub(super) fn schema(
     data: &[PathBuf],
     table: &TableOptions,
     wanted: &Wanted,
-    private: bool,
+    Purpose { is_private: private, takes_bins }: Purpose,
     budget: Option<&mut Budget>,
     output: Output,
 ) -> Result<Schema, CommandError> {
     if let Some(path) = &table.schema {
-        let schema = read(path)?;
+        let schema: Schema = read_toml(path)?;
+        schema.check().map_err(|error| CommandError::Failed(format!("{}: {error}", path.display())))?;
         return Ok(Schema {
             gaps: table.missing.unwrap_or(schema.gaps),
             balanced: schema.balanced || table.balance,
@@ -63,28 +77,16 @@ pub(super) fn schema(
     let (mut described, mut advice) = describe_as(data, &options, &choices, &table.reading())?;
     let mut names = MOMENTS;
     if let Some(budget) = budget.filter(|_| private) {
-        names = ["centre", "scale"];
-        budget.terms.check().map_err(no_privacy)?;
-        let values = column_values(data, &described.schema, &table.reading())?;
-        let records = values.last().map_or(0, Vec::len);
-        let noised = statistics::add_noise(&mut described.schema, &values, records, budget.terms)
-            .map_err(CommandError::Failed)?;
+        names = NOISY;
+        advice.extend(add_noise(data, &mut described, &table.reading(), budget)?);
         if options.scaling != Scaling::Standard {
             leave_uncentred(&mut described.schema, options.scaling);
         }
-        budget.schema_cost = noised.cost;
-        let reason = "none of its values is frequent enough to be listed within the privacy budget; --schema can list them";
-        described
-            .left_out
-            .extend(noised.removed.into_iter().map(|name| LeftOut { name, reason: reason.into() }));
-        advice.push(format!(
-            "note: the centres, scales and categories above have noise. They take {:.0}% of a record-level budget, again each time \
-             that they are computed and shared; --schema takes none",
-            100.0 * noised.share
-        ));
-        advice.extend(noised.is_rough.then(|| {
-            format!("warning: {records} records are too few for good statistics at this epsilon; describe the columns with --schema")
-        }));
+    } else if takes_bins {
+        let quantiles = quantiles(data, &described.schema, &table.reading())?;
+        let points =
+            |name: &str| quantiles.get(name).into_iter().flatten().map(|value| (*value, 1.0)).collect();
+        driftless_tables::add_bins(&mut described.schema, described.rows, points);
     }
     output.note(&format!(
         "{} rows. The following goes into the session's manifest, which every peer that joins receives:",
@@ -92,6 +94,45 @@ pub(super) fn schema(
     ));
     lines(&described, names).iter().chain(&advice).for_each(|line| output.note(line));
     Ok(described.schema)
+}
+
+/// Replaces the statistics by noisy ones, and notes their cost in the `budget`. Returns what to tell the user.
+pub(crate) fn add_noise(
+    data: &[PathBuf],
+    described: &mut Described,
+    reading: &Reading,
+    budget: &mut Budget,
+) -> Result<Vec<String>, CommandError> {
+    budget.terms.check().map_err(no_privacy)?;
+    let values = column_values(data, &described.schema, reading)?;
+    let records = values.last().map_or(0, Vec::len);
+    let noised = statistics::add_noise(&mut described.schema, &values, records, budget.terms)
+        .map_err(CommandError::Failed)?;
+    budget.schema_cost = noised.cost;
+    let reason = "none of its values is frequent enough to be listed within the privacy budget; --schema can list them";
+    described.left_out.extend(noised.removed.into_iter().map(|name| LeftOut { name, reason: reason.into() }));
+    let mut advice = vec![format!(
+        "note: the centres, scales and categories above have noise. They take {:.0}% of a record-level budget, again each time \
+         that they are computed and shared; a schema that you write for --schema takes none",
+        100.0 * noised.share
+    )];
+    advice.extend(noised.is_rough.then(|| {
+        format!("warning: {records} records are too few for good statistics at this epsilon; describe the columns with --schema")
+    }));
+    Ok(advice)
+}
+
+/// The quantiles of each numeric column that has enough values.
+pub(crate) fn quantiles(
+    data: &[PathBuf],
+    schema: &Schema,
+    reading: &Reading,
+) -> Result<BTreeMap<String, Vec<f32>>, CommandError> {
+    let columns = schema.columns.iter().zip(column_values(data, schema, reading)?);
+    let all = columns.filter_map(|(column, values)| {
+        Some((column.name.clone(), driftless_tables::quantiles(values, column.holds.scale()?)))
+    });
+    Ok(all.filter(|(_, quantiles)| !quantiles.is_empty()).collect())
 }
 
 /// An inferred schema as text, with the columns that it leaves out. `statistics` names a column's centre and scale.
@@ -118,11 +159,9 @@ fn leave_uncentred(schema: &mut Schema, scaling: Scaling) {
 /// A schema has to fit into a manifest; as TOML it takes a few times as much room.
 const MAX_BYTES: u64 = 8 * Manifest::MAX_BYTES as u64;
 
-fn read(path: &Path) -> Result<Schema, CommandError> {
+/// Reads a schema or a summary.
+pub(crate) fn read_toml<T: DeserializeOwned>(path: &Path) -> Result<T, CommandError> {
     let text = files::read_text(path, MAX_BYTES)?;
-    let wrong =
-        |reason: &dyn std::fmt::Display| CommandError::Failed(format!("{}: {reason}", path.display()));
-    let schema: Schema = toml::from_str(&text).map_err(|error| wrong(&explain(&text, &error)))?;
-    schema.check().map_err(|error| wrong(&error))?;
-    Ok(schema)
+    toml::from_str(&text)
+        .map_err(|error| CommandError::Failed(format!("{}: {}", path.display(), explain(&text, &error))))
 }

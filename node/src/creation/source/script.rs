@@ -1,9 +1,10 @@
 //! A session of a model that a script trains. `driftless.create` in Python asks for these.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use driftless_presets::external;
-use driftless_protocol::agreed::manifest::Data;
+use driftless_protocol::agreed::manifest::{Data, Extensions, Manifest};
 use driftless_protocol::method::{Method, MethodName};
 use driftless_protocol::model::ExternalShape;
 use safetensors::{Dtype, SafeTensors};
@@ -38,34 +39,90 @@ impl Script {
     ) -> Result<Draft, CommandError> {
         let (path, samples) = (&self.tensors, self.samples);
         let bytes = std::fs::read(path).map_err(files::failed(path))?;
-        let (table, parameters) =
+        let (mut table, mut parameters) =
             parse(&bytes).map_err(|reason| CommandError::Failed(format!("{}: {reason}", path.display())))?;
         drop(bytes);
-        let table_path = creator.scratch.join("tensors.json");
-        let written = serde_json::to_vec(&table)
-            .map_err(std::io::Error::from)
-            .and_then(|json| std::fs::write(&table_path, json));
-        written.map_err(files::failed(&table_path))?;
-
-        let shape =
-            ExternalShape { parameters: parameters.len() as u64, creator_group_size: self.group_size };
-        let method = request.overrides.method.unwrap_or(external::METHOD);
-        let mut preset = external::preset(shape, Overrides { method: Some(method), ..request.overrides })?;
-        self.set_outer_step(&mut preset.method, method)?;
-        let mut config =
-            SessionConfig { parameters: Some(parameters), ..request.config(preset, creator.signer.key())? };
-        set_length(&mut config, request, samples);
+        let mut statistics: u64 = table.statistics.iter().map(|tensor| tensor.len() as u64).sum();
+        let mut config = self.config(request, parameters.len() as u64, statistics > 0, creator)?;
         let data = match request.sites.are_private {
             true => Data::Sites(request.site_settings(samples)),
             false => {
                 Data::Indexed { samples_per_epoch: samples, start_with: request.sites.minimum.unwrap_or(1) }
             }
         };
-        Ok(config.draft(
-            data,
-            SessionFiles { companions: Some(table_path), ..SessionFiles::default() },
-            seed,
-        )?)
+        let outline = config.preset.clone().manifest(config.committee.clone(), data.clone());
+        let is_averaged = Manifest { combine: config.combine, ..outline }.averages_statistics();
+        if statistics > 0 && (!is_averaged || request.privacy.is_some() || !request.has_newest_rules()) {
+            creator.output.note(
+                "warning: with this method, aggregation, privacy budget or rules, buffers such as BatchNorm's statistics stay local, so \
+                 they differ between peers",
+            );
+            parameters.truncate(parameters.len() - std::mem::take(&mut statistics) as usize);
+            table.statistics.clear();
+            config = self.config(request, parameters.len() as u64, false, creator)?;
+        }
+        if !request.has_newest_rules() {
+            table.constants.clear();
+        }
+        let table_path = creator.scratch.join("tensors.json");
+        let written = serde_json::to_vec(&table)
+            .map_err(std::io::Error::from)
+            .and_then(|json| std::fs::write(&table_path, json));
+        written.map_err(files::failed(&table_path))?;
+
+        let mut extensions = Extensions::default();
+        (extensions.statistics, extensions.outer_gain) = (statistics, self.is_for_crowd(request));
+        let files = SessionFiles { companions: Some(table_path), ..SessionFiles::default() };
+        Ok(SessionConfig { parameters: Some(parameters), ..config }
+            .draft_with(data, files, seed, extensions)?)
+    }
+
+    /// Whether the exchange is left open, and every peer can use error feedback.
+    fn is_for_crowd(&self, request: &Request) -> bool {
+        let Overrides { method, codec, combine, .. } = request.overrides;
+        let is_open = method.is_none() && codec.is_none() && combine.is_none();
+        let has_outer_step = self.outer_learning_rate.or(self.outer_momentum).is_some();
+        is_open
+            && !has_outer_step
+            && !request.sites.are_private
+            && request.privacy.is_none()
+            && request.has_newest_rules()
+    }
+
+    fn config(
+        &self,
+        request: &Request,
+        parameters: u64,
+        has_statistics: bool,
+        creator: Creator<'_>,
+    ) -> Result<SessionConfig, CommandError> {
+        let shape = ExternalShape { parameters, creator_group_size: self.group_size };
+        let method = request.overrides.method.unwrap_or(external::METHOD);
+        let mut preset = external::preset(shape, Overrides { method: Some(method), ..request.overrides })?;
+        self.set_outer_step(&mut preset.method, method)?;
+        if self.is_for_crowd(request) {
+            preset.method = external::for_crowd(&preset.method, request.peers.count());
+        }
+        let mut config = request.config(preset, creator.signer.key())?;
+        self.set_length(&mut config, request);
+        if has_statistics {
+            external::add_statistics_fragment(&mut config.preset.method);
+        }
+        Ok(config)
+    }
+
+    /// Sets the session's end and the length of its schedule, which is one epoch if neither is given, and fits the period to it.
+    fn set_length(&self, config: &mut SessionConfig, request: &Request) {
+        config.stop_at =
+            request.stop_at.or(request.epochs.map(|epochs| self.samples.saturating_mul(epochs.into())));
+        let planned = request.overrides.budget_tokens.or(config.stop_at);
+        config.preset.training.budget_tokens = planned.unwrap_or(self.samples);
+        if let (Some(planned), None) = (planned, request.overrides.period) {
+            // Each site takes all the steps of a federated session.
+            let peers = if request.sites.are_private { 1 } else { request.peers.count() };
+            let more = if self.is_for_crowd(request) { external::MORE_ROUNDS } else { 1 };
+            tuning::set_period(config, planned / more, peers);
+        }
     }
 
     fn set_outer_step(&self, method: &mut Method, name: MethodName) -> Result<(), CommandError> {
@@ -84,31 +141,25 @@ impl Script {
     }
 }
 
-/// Sets the session's end and the length of its schedule, which is one epoch if neither is given, and fits the period to it.
-fn set_length(config: &mut SessionConfig, request: &Request, samples: u64) {
-    config.stop_at = request.stop_at.or(request.epochs.map(|epochs| samples.saturating_mul(epochs.into())));
-    let planned = request.overrides.budget_tokens.or(config.stop_at);
-    config.preset.training.budget_tokens = planned.unwrap_or(samples);
-    if let (Some(planned), None) = (planned, request.overrides.period) {
-        // Each site takes all the steps of a federated session.
-        tuning::set_period(
-            config,
-            planned,
-            if request.sites.are_private { 1 } else { request.peers.count() },
-        );
-    }
-}
-
-/// The tensors of a safetensors file, ascending by name, and their values. The metadata may list frozen tensors.
+/// The tensors of a safetensors file and their values, ascending by name, with the statistics last. The metadata may name those, and
+/// list frozen tensors and constants.
 fn parse(bytes: &[u8]) -> Result<(TensorTable, Vec<f32>), String> {
     let invalid = |error: &dyn std::fmt::Display| format!("it is not a valid safetensors file: {error}");
     let (_, header) = SafeTensors::read_metadata(bytes).map_err(|error| invalid(&error))?;
-    let frozen = header.metadata().as_ref().and_then(|metadata| metadata.get("frozen"));
-    let frozen =
-        frozen.map(|json| serde_json::from_str(json)).transpose().map_err(|error| invalid(&error))?;
+    let metadata = |key: &str, default| {
+        header.metadata().as_ref().and_then(|all| all.get(key)).map_or(default, String::as_str)
+    };
+    let fingerprints = |key| serde_json::from_str(metadata(key, "{}")).map_err(|error| invalid(&error));
+    let mut table = TensorTable {
+        frozen: fingerprints("frozen")?,
+        constants: fingerprints("constants")?,
+        ..TensorTable::default()
+    };
+    let statistics: BTreeSet<String> =
+        serde_json::from_str(metadata("statistics", "[]")).map_err(|error| invalid(&error))?;
     let mut views = SafeTensors::deserialize(bytes).map_err(|error| invalid(&error))?.tensors();
-    views.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-    let (mut tensors, mut values) = (Vec::new(), Vec::with_capacity(bytes.len() / 4));
+    views.sort_by_cached_key(|(name, _)| (statistics.contains(name), name.clone()));
+    let mut values = Vec::with_capacity(bytes.len() / 4);
     for (name, view) in views {
         if view.dtype() != Dtype::F32 {
             return Err(format!("tensor {name} is {:?}, but trained parameters must be F32", view.dtype()));
@@ -118,7 +169,8 @@ fn parse(bytes: &[u8]) -> Result<(TensorTable, Vec<f32>), String> {
         if !values[start..].iter().all(|value| value.is_finite()) {
             return Err(format!("tensor {name} has values that are not finite"));
         }
-        tensors.push(NamedTensor { name, shape: view.shape().to_vec() });
+        let list = if statistics.contains(&name) { &mut table.statistics } else { &mut table.tensors };
+        list.push(NamedTensor { name, shape: view.shape().to_vec() });
     }
-    Ok((TensorTable { tensors, frozen: frozen.unwrap_or_default() }, values))
+    Ok((table, values))
 }

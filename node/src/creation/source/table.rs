@@ -3,18 +3,20 @@
 use std::path::PathBuf;
 
 use driftless_compute::{Data as Dataset, Table};
-use driftless_protocol::agreed::manifest::{Admission, Data, Manifest, Preset, Rows, STRICT_RULES, Schema};
+use driftless_protocol::agreed::manifest::{
+    Admission, Data, EXTENSIBLE_RULES, Manifest, Preset, Rows, STRICT_RULES, Schema,
+};
 use driftless_protocol::method::{Clip, MethodName};
 use driftless_protocol::model::Model;
 
 use super::model::with_step_size;
-use super::schema::{TableOptions, schema};
+use super::schema::{Purpose, TableOptions, schema};
 use crate::creation::config::{Overrides, SessionConfig, TermsError, list_files};
 use crate::creation::draft::Draft;
 use crate::creation::request::{Creator, Request};
 use crate::creation::step_size;
 use crate::creation::tables::{self, Wanted};
-use crate::engine::table::{TableReader, repeats_with};
+use crate::engine::table::{TableReader, record_delta};
 use crate::engine::validator::train_alone;
 use crate::error::CommandError;
 use crate::privacy::{Budget, Unit};
@@ -27,6 +29,8 @@ const FEW_ROWS: u64 = 1000;
 const CLEARLY_BETTER: f64 = 0.8;
 /// Without an end, the learning rate schedule lasts at least this many epochs.
 const EPOCHS: u64 = 4;
+/// The period of a linear model between sites.
+const LINEAR_PERIOD: u32 = 6;
 /// The updates of sites with different patients differ in length, and the usual clip would bias their mean.
 const SITE_CLIP: Clip = Clip { factor: 8.0 };
 
@@ -47,7 +51,16 @@ impl TableModel {
         creator: Creator<'_>,
     ) -> Result<Draft, CommandError> {
         let (private, output) = (request.sites.are_private, creator.output);
-        let reader = self.read(&request.data, private, seed, budget, output)?;
+        let is_newest = request.has_newest_rules();
+        // Bins are tuned for the sites' default optimizer, and would make a linear model's weights hard to read.
+        let takes_bins = is_newest && is_for_sites(request, *budget) && matches!(self.wanted, Wanted::Mlp(_));
+        let (mut reader, shares) =
+            self.read(&request.data, Purpose { is_private: private, takes_bins }, seed, budget, output)?;
+        let mut class_shares = None;
+        if is_newest {
+            *budget = budget.map(|budget| budget.with_clip_for(Some(&reader.schema)));
+            class_shares = balance(&mut reader.schema, shares, *budget, output);
+        }
         let data = reader.open(&request.data)?;
         let model = match self.wanted.for_table(&reader.schema).map_err(CommandError::Usage)? {
             mlp if self.is_default && private => default_model(mlp, &reader, &request.data, *budget, output)?,
@@ -55,9 +68,9 @@ impl TableModel {
         };
         let protects_records = budget.is_some_and(|budget| budget.unit == Unit::Record);
         let epochs = request.epochs.map(|epochs| data.samples().saturating_mul(epochs.into()));
-        let mut preset = preset(request, model, &data, epochs, *budget)?;
+        let mut preset = preset(request, model, &reader.schema, &data, epochs, *budget)?;
         if let (None, Some(gamma)) = (request.overrides.gamma, step_size::of_rows(&preset, &data)) {
-            preset = with_step_size(preset, gamma, output)?;
+            preset = with_step_size(preset, gamma, request, output)?;
         }
         // The creator's budget lasts for one learning rate schedule.
         let stop_at =
@@ -71,7 +84,14 @@ impl TableModel {
             );
         }
         let config = SessionConfig { stop_at, ..request.config(preset, creator.signer.key())? };
-        Ok(draft_with(config, reader.schema, rows, seed)?)
+        let mut draft = draft_with(config, reader.schema, rows, seed)?;
+        if class_shares.is_some() {
+            let mut extensions = draft.manifest.extensions();
+            extensions.class_shares = class_shares;
+            draft.manifest.set_extensions(extensions);
+            draft.manifest.rules = EXTENSIBLE_RULES;
+        }
+        Ok(draft)
     }
 
     /// Infers the schema for a manifest file that has none.
@@ -83,37 +103,36 @@ impl TableModel {
         budget: &mut Option<Budget>,
         output: Output,
     ) -> Result<Manifest, CommandError> {
-        let reader = self.read(&request.data, private, manifest.seed, budget, output)?;
+        let purpose = Purpose { is_private: private, takes_bins: false };
+        let (reader, _) = self.read(&request.data, purpose, manifest.seed, budget, output)?;
         self.wanted.for_table(&reader.schema).map_err(CommandError::Usage)?;
         let rows = self.rows(request, private, reader.open(&request.data)?.samples(), true)?;
         let data = Data::Table { schema: reader.schema, rows };
         Ok(Manifest { data, rules: manifest.rules.max(STRICT_RULES), ..manifest.clone() })
     }
 
-    /// Settles the schema, and tells the user what it makes of the table.
+    /// Settles the schema, and tells the user what it makes of the table. Also returns the frequencies of its classes.
     fn read(
         &self,
         data: &[PathBuf],
-        private: bool,
+        purpose: Purpose,
         seed: [u8; 32],
         budget: &mut Option<Budget>,
         output: Output,
-    ) -> Result<TableReader, CommandError> {
-        let schema = schema(data, &self.options, &self.wanted, private, budget.as_mut(), output)?;
-        let repeats = repeats_with(budget.filter(|_| private).map(|budget| budget.unit));
-        let reader = TableReader { schema, reading: self.options.reading(), seed, repeats };
+    ) -> Result<(TableReader, Option<Vec<f32>>), CommandError> {
+        let schema = schema(data, &self.options, &self.wanted, purpose, budget.as_mut(), output)?;
+        let record_delta = record_delta(budget.filter(|_| purpose.is_private));
+        let reader = TableReader { schema, reading: self.options.reading(), seed, record_delta };
         let profile = reader.profile(data, true)?;
-        // Exact statistics fit the table that they come from.
-        let is_exact = self.options.schema.is_none() && budget.is_none();
-        let warnings = if is_exact { Vec::new() } else { profile.warnings() };
-        let lines = profile
-            .notes()
-            .into_iter()
-            .chain(warnings)
-            .chain(profile.ungrouped())
-            .chain(profile.rare_class());
-        lines.for_each(|line| output.note(&line));
-        Ok(reader)
+        let mut lines = profile.notes();
+        // An inferred schema fits the table that it comes from.
+        if self.options.schema.is_some() {
+            lines.extend([profile.unused(), profile.warnings()].concat());
+        }
+        lines.extend(reader.check_records(&profile, data)?.into_iter().chain(profile.rare_class()));
+        lines.iter().for_each(|line| output.note(line));
+        let shares = profile.class_shares();
+        Ok((reader, shares))
     }
 
     /// Whether each site has its own rows, or all share these files.
@@ -135,6 +154,24 @@ impl TableModel {
     }
 }
 
+/// Turns a schema's wish for balanced classes into the frequencies that move the decision, so that probabilities stay true.
+fn balance(
+    schema: &mut Schema,
+    shares: Option<Vec<f32>>,
+    budget: Option<Budget>,
+    output: Output,
+) -> Option<Vec<f32>> {
+    let is_wanted = std::mem::take(&mut schema.balanced);
+    let shares = shares.filter(|_| is_wanted)?;
+    output.note(&match budget {
+        Some(_) => "warning: --balance has no effect with a privacy budget, because it would disclose the classes' frequencies. \
+                    Compare the predicted probabilities with a threshold of your own"
+            .into(),
+        None => format!("note: for --balance, the manifest also has the frequencies of the classes, {shares:?}"),
+    });
+    budget.is_none().then_some(shares)
+}
+
 /// The draft of a session on a table that was read under rules 6, with this seed.
 pub(super) fn draft_with(
     config: SessionConfig,
@@ -147,7 +184,7 @@ pub(super) fn draft_with(
     if manifest.data.is_private() && manifest.admission != Admission::Open {
         manifest.clip = manifest.clip.and(Some(SITE_CLIP));
     }
-    manifest.rules = STRICT_RULES;
+    manifest.rules = manifest.needed_rules().max(STRICT_RULES);
     Ok(draft)
 }
 
@@ -179,7 +216,7 @@ fn default_model(
     };
     let loss = |model| -> Result<Option<f64>, CommandError> {
         let trained = table()?
-            .map(|table| train_alone(model, &reader.schema, table))
+            .map(|table| train_alone(model, &reader.schema, None, table))
             .transpose()
             .map_err(NodeError::from)?;
         Ok(trained.map(|measured| measured.loss))
@@ -202,23 +239,48 @@ fn default_model(
 fn preset(
     request: &Request,
     model: Model,
+    schema: &Schema,
     data: &Dataset,
     epochs: Option<u64>,
     budget: Option<Budget>,
 ) -> Result<Preset, CommandError> {
-    let (usual, typed) = (Manifest::preset_of_rows(model), request.overrides);
+    let (usual, mut typed) = (Manifest::preset_of_rows(model), request.overrides);
+    let is_for_sites = is_for_sites(request, budget);
+    let is_open = typed.method.is_none() && typed.codec.is_none() && request.has_newest_rules();
+    if is_for_sites && is_open && budget.is_none() && model.layers() == 1 {
+        // Where sites have different classes, unequal numbers of steps and a long period both bias a linear model.
+        (typed.method, typed.period) = (Some(MethodName::FedAvg), typed.period.or(Some(LINEAR_PERIOD)));
+    }
     let method = typed.method.unwrap_or(MethodName::DEFAULT);
-    let is_own_optimizer =
-        typed.learning_rate.is_some() || typed.proximal.is_some() || typed.combine.is_some();
-    let averages = matches!(method, MethodName::MuLoCo | MethodName::StreamingDiLoCo | MethodName::FedAvg);
-    let is_for_sites = request.sites.are_private
-        && averages
-        && !is_own_optimizer
-        && budget.is_none_or(|budget| budget.unit == Unit::Record);
     let long = Some(EPOCHS * data.samples()).filter(|tokens| *tokens > usual.training.budget_tokens);
     let budget_tokens = typed.budget_tokens.or(epochs).or(long.filter(|_| budget.is_none()));
     let codec = typed.codec.or(tables::site_codec(&model).filter(|_| is_for_sites && typed.method.is_none()));
     let preset = Overrides { method: Some(method), budget_tokens, codec, ..typed }.apply(usual)?;
-    let epsilon = budget.map(|budget| budget.terms.budget);
-    Ok(if is_for_sites { tables::for_sites(preset, data.samples(), epsilon) } else { preset })
+    if !is_for_sites {
+        return Ok(preset);
+    }
+    let is_newest = request.has_newest_rules();
+    // A longer clipping norm adds noise as a smaller epsilon would. A part of it is free, since the bias of a rare class needs long
+    // steps to arrive.
+    let free = if schema.outputs() <= 2 { 2.0 } else { 1.0 };
+    let noise = |budget: Budget| if is_newest { (budget.terms.clip / free).max(1.0) } else { 1.0 };
+    let epsilon = budget.map(|budget| budget.terms.budget / noise(budget).powi(2));
+    let preset = tables::for_sites(preset, data.samples(), epsilon);
+    if is_newest && budget.is_none() {
+        return Ok(tables::with_longer_steps(preset, schema, request.sites.minimum.unwrap_or(1)));
+    }
+    Ok(preset)
+}
+
+/// Whether the session gets the optimizer for sites with their own rows.
+fn is_for_sites(request: &Request, budget: Option<Budget>) -> bool {
+    let typed = request.overrides;
+    let method = typed.method.unwrap_or(MethodName::DEFAULT);
+    let is_own_optimizer =
+        typed.learning_rate.is_some() || typed.proximal.is_some() || typed.combine.is_some();
+    let averages = matches!(method, MethodName::MuLoCo | MethodName::StreamingDiLoCo | MethodName::FedAvg);
+    request.sites.are_private
+        && averages
+        && !is_own_optimizer
+        && budget.is_none_or(|budget| budget.unit == Unit::Record)
 }

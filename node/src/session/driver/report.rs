@@ -235,7 +235,11 @@ impl Driver {
         if let Event::Joined { .. } = event {
             self.exchange.hurry();
         }
-        if matches!(event, Event::Joined { .. } | Event::Changed { .. } | Event::Revoked { .. }) {
+        let has_other_members =
+            self.parts.roster.borrow().members.len() != self.session.state().control.members.len();
+        if has_other_members
+            || matches!(event, Event::Joined { .. } | Event::Changed { .. } | Event::Revoked { .. })
+        {
             // A reader of this event may immediately request something that depends on it.
             (self.reporter.last, self.reporter.stale) = (None, true);
             self.report_status();

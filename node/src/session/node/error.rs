@@ -105,7 +105,9 @@ pub enum NodeError {
     )]
     Moved(std::path::PathBuf),
     /// A session with private data needs files of its own.
-    #[error("this session's data is private, so each site brings its own; pass your files with --data")]
+    #[error(
+        "this session's data is private, so each site brings its own; pass your files with --data, or join with --follow"
+    )]
     PrivateData,
     /// A data file of the session is not in the folder.
     #[error("{name} ({}) is missing from this folder; join again to download it", root.short())]

@@ -85,7 +85,9 @@ fn insert_data(charter: &Charter, blobs: &BlobStore, paths: &[PathBuf]) -> Resul
             }
             files.iter().zip(paths).try_for_each(|(file, path)| insert(blobs, path, &file.name, file.root))
         }
-        Held::ByEach { .. } if paths.is_empty() => Err(NodeError::PrivateData),
+        Held::ByEach { .. } if paths.is_empty() && !folder_of(blobs).has_no_data() => {
+            Err(NodeError::PrivateData)
+        }
         Held::ByEach { .. } => keep_private_list(blobs, paths),
     }
 }
@@ -113,7 +115,8 @@ fn insert(blobs: &BlobStore, path: &Path, name: &str, expected: Hash) -> Result<
 pub(super) fn data_paths(charter: &Charter, reader: &StoreReader) -> Result<Vec<PathBuf>, NodeError> {
     match charter.manifest.data.held() {
         Held::ByEach { .. } => {
-            let paths = folder_of(reader.blobs()).private_data().map_err(|_| NodeError::PrivateData)?;
+            let paths = folder_of(reader.blobs()).private_data().ok().filter(|paths| !paths.is_empty());
+            let paths = paths.ok_or(NodeError::PrivateData)?;
             match paths.iter().find(|path| !path.exists()) {
                 Some(gone) => Err(NodeError::Moved(gone.clone())),
                 None => Ok(paths),

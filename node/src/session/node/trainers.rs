@@ -39,6 +39,7 @@ impl Node {
         let start = move |prepared: &Prepared, answers| match prepared.charter.manifest.model.is_external() {
             true if contributes => script(prepared, answers),
             true => Ok(Trainer::default()),
+            false if !contributes && prepared.folder.has_no_data() => Ok(Trainer::default()),
             false => built_in(prepared, &compute, answers),
         };
         self.run(session, options, Box::new(start)).await
@@ -110,6 +111,7 @@ fn built_in(prepared: &Prepared, compute: &Compute, answers: Sender<Input>) -> R
         (Data::Rows(table), Some(schema)) => {
             let validator =
                 Validator::new(&manifest.model, schema, table, SAMPLE).map_err(EngineSetupError::from)?;
+            let validator = validator.deciding_by(manifest.extensions().class_shares);
             Some(Validating::new(validator, &prepared.folder, &prepared.charter))
         }
         _ => None,

@@ -11,10 +11,11 @@ use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use super::check::need;
-use super::{Manifest, ManifestError, Origin};
+use super::{Manifest, ManifestError, Origin, Schema};
 use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::wire::extensions::{Extensible, Field, Version};
-use crate::method::Combine;
+use crate::method::codec::Codec;
+use crate::method::{Combine, Method};
 
 /// The settings that only sessions under rules 7 can have. The default of each means that the session does not use it.
 #[doc(hidden)]
@@ -34,6 +35,11 @@ pub struct Extensions {
     pub beta1: Option<f32>,
     /// The key that may change the running session, until it hands that right on.
     pub owner: Option<PeerKey>,
+    /// The frequency of each class of a table. The predicted class is then the one whose probability is highest relative to it.
+    pub class_shares: Option<Vec<f32>>,
+    /// The last this many values of an external model are running statistics. With several fragments they are the last one, which
+    /// is averaged exactly, without the codec and the outer step.
+    pub statistics: u64,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -48,6 +54,8 @@ impl Extensible for Extensions {
             cooldown,
             beta1,
             owner,
+            class_shares,
+            statistics,
             #[cfg(test)]
             example,
         } = self;
@@ -58,6 +66,8 @@ impl Extensible for Extensions {
             Field { name: "cooldown", since: Version(0, 2, 0), value: cooldown },
             Field { name: "beta1", since: Version(0, 2, 0), value: beta1 },
             Field { name: "owner", since: Version(0, 2, 0), value: owner },
+            Field { name: "class_shares", since: Version(0, 2, 0), value: class_shares },
+            Field { name: "statistics", since: Version(0, 2, 0), value: statistics },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]
@@ -116,8 +126,52 @@ impl Manifest {
         }
     }
 
+    /// Whether running statistics are averaged: as a fragment of their own, or because the method takes plain means anyway.
+    #[doc(hidden)]
+    pub fn averages_statistics(&self) -> bool {
+        let is_uncompressed = matches!(self.method.codec(), Some(Codec::F32 | Codec::Masked));
+        let has_own_fragment = self.method.fragments() > 1 && !self.is_masked();
+        self.combine == Combine::Mean
+            && match &self.method {
+                Method::StreamingDiLoCo(_) | Method::TernLoCo(_) if has_own_fragment => true,
+                Method::StreamingDiLoCo(method) => is_uncompressed && method.eta == 1.0 && method.mu == 0.0,
+                Method::FedCompass(_) => is_uncompressed,
+                _ => false,
+            }
+    }
+
+    /// The fragment that consists of running statistics, and their number.
+    #[doc(hidden)]
+    pub fn statistics_fragment(&self) -> Option<(usize, u64)> {
+        let Origin::Extended(extended) = &self.origin else { return None };
+        let (last, values) =
+            (usize::from(self.method.fragments()).checked_sub(1)?, extended.extensions.statistics);
+        (values > 0 && last > 0 && !self.is_masked()).then_some((last, values))
+    }
+
+    /// The codec of a fragment, if it is not the method's.
+    #[doc(hidden)]
+    pub fn exact_codec(&self, fragment: usize) -> Option<Codec> {
+        self.statistics_fragment().filter(|(own, _)| *own == fragment).map(|_| Codec::F32)
+    }
+
     pub(super) fn check_extensions(&self) -> Result<(), ManifestError> {
-        let Extensions { outer_gain, cooldown, beta1, .. } = self.extensions();
+        let Extensions { outer_gain, cooldown, beta1, class_shares, statistics, .. } = self.extensions();
+        let fits =
+            self.model.is_external() && statistics < self.model.parameters() && self.averages_statistics();
+        let allowed = "omitted, unless the model is external and larger, and its method can average them";
+        need(statistics == 0 || fits, "extensions.statistics", statistics, allowed)?;
+        if let Some(shares) = class_shares {
+            let classes = self.data.schema().map(Schema::outputs).filter(|classes| *classes > 1);
+            let fit =
+                classes == Some(shares.len()) && shares.iter().all(|share| (1e-9..=1.0).contains(share));
+            need(
+                fit,
+                "extensions.class_shares",
+                format!("{shares:?}"),
+                "one share above 0 for each class of a table",
+            )?;
+        }
         let (cooldown, beta1) = (cooldown.unwrap_or(1.0), beta1.unwrap_or(0.0));
         need((0.001..=1.0).contains(&cooldown), "extensions.cooldown", cooldown, "0.001 to 1")?;
         need((0.0..=0.999).contains(&beta1), "extensions.beta1", beta1, "0 to 0.999")?;

@@ -57,7 +57,7 @@ pub use features::Features;
 pub use origin::{Accompanied, Origin, Parent};
 pub use preset::Preset;
 pub use rules::{EXTENSIBLE_RULES, RULES, STRICT_RULES, TABLE_RULES};
-pub use schema::{Column, Gaps, Houses, Kind, Label, Rows, Scale, Schema, Target, Weight};
+pub use schema::{Bins, Column, Gaps, Houses, Kind, Label, Rows, Scale, Schema, Target, Weight};
 pub use schema::{Gaps as MissingValues, Houses as Sites};
 pub use signed::SignedManifest;
 
@@ -358,6 +358,9 @@ impl Manifest {
 
     /// The partition of the model into fragments.
     pub fn layout(&self) -> Layout {
-        Layout::new(&self.model.tensors(), usize::from(self.method.fragments()))
+        match self.statistics_fragment() {
+            Some((others, values)) => Layout::with_tail(&self.model.tensors(), others, values),
+            None => Layout::new(&self.model.tensors(), usize::from(self.method.fragments())),
+        }
     }
 }

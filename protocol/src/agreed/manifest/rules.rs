@@ -62,7 +62,10 @@ impl Manifest {
     /// The lowest rules under which this configuration is valid, and the requirement in words.
     fn oldest_rules(&self) -> (u32, &'static str) {
         let schema = self.data.schema();
-        let extensible = [(self.extensions() != Extensions::default(), "7 with extensions")];
+        let extensible = [
+            (self.extensions() != Extensions::default(), "7 with extensions"),
+            (schema.is_some_and(Schema::has_bins), "7 with binned columns"),
+        ];
         let strict = [
             (
                 matches!(self.model, Model::TokenRows(_)),

@@ -49,6 +49,23 @@ pub enum Kind {
     Group,
     /// No input. It records the width of a table without a header (rules 6).
     Ignored,
+    /// Numbers or dates: one input as for those, and one for each bin (rules 7).
+    Binned(Bins),
+}
+
+/// The piecewise-linear encoding of a numeric column.
+#[derive(Clone, PartialEq, Debug, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Bins {
+    /// As in a [`Scale`].
+    pub middle: f32,
+    /// As in a [`Scale`].
+    pub spread: f32,
+    /// In ascending order. Each bin lies between two neighbours.
+    pub edges: Vec<f32>,
+    /// Whether the values are dates.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub date: bool,
 }
 
 /// Standardization: a value becomes (value - middle) / spread.
@@ -163,6 +180,11 @@ impl Schema {
         self.columns.iter().any(|column| column.holds.inputs() == 0)
     }
 
+    /// Whether a column has bins, which need rules 7.
+    pub fn has_bins(&self) -> bool {
+        self.columns.iter().any(|column| matches!(column.holds, Kind::Binned(_)))
+    }
+
     /// The number of model inputs per row.
     pub fn inputs(&self) -> usize {
         self.columns.iter().map(|column| column.holds.inputs()).sum()
@@ -194,6 +216,7 @@ impl Schema {
             match &column.holds {
                 Kind::Number(scale) | Kind::Date(scale) => scale.check()?,
                 Kind::Category(words) => check_words("data.table.schema.columns.category", words)?,
+                Kind::Binned(bins) => bins.check()?,
                 Kind::Group | Kind::Ignored => {}
             }
         }
@@ -212,8 +235,43 @@ impl Kind {
         match self {
             Kind::Number(_) | Kind::Date(_) => 1,
             Kind::Category(words) => words.len(),
+            Kind::Binned(bins) => bins.edges.len(),
             Kind::Group | Kind::Ignored => 0,
         }
+    }
+
+    /// The standardization of numbers or dates.
+    pub fn scale(&self) -> Option<Scale> {
+        match self {
+            Kind::Number(scale) | Kind::Date(scale) => Some(*scale),
+            Kind::Binned(bins) => Some(Scale { middle: bins.middle, spread: bins.spread }),
+            Kind::Category(_) | Kind::Group | Kind::Ignored => None,
+        }
+    }
+
+    /// Whether the values are dates.
+    pub fn is_date(&self) -> bool {
+        matches!(self, Kind::Date(_) | Kind::Binned(Bins { date: true, .. }))
+    }
+
+    /// For each bin, the standardization that takes its edges to -1 and 1, and an offset. Its input is the standardized value,
+    /// clamped to that range, plus the offset, which centres it if all bins have equally many rows.
+    pub fn ramps(&self) -> impl Iterator<Item = (Scale, f32)> {
+        let edges = if let Kind::Binned(bins) = self { &bins.edges[..] } else { &[] };
+        edges.windows(2).enumerate().map(|(at, pair)| {
+            let spread = (pair[1] - pair[0]) / 2.0;
+            (Scale { middle: pair[0] + spread, spread }, (2 * at + 1) as f32 / (edges.len() - 1) as f32 - 1.0)
+        })
+    }
+}
+
+impl Bins {
+    fn check(&self) -> Result<(), ManifestError> {
+        let (field, edges) = ("data.table.schema.columns.binned.edges", &self.edges);
+        need((2..=Schema::MAX_WORDS).contains(&edges.len()), field, edges.len(), "2 to 1024 numbers")?;
+        let ascend = edges.windows(2).all(|pair| pair[1] > pair[0] && (pair[1] - pair[0]).is_normal());
+        need(ascend, field, format!("{edges:?}"), "finite and ascending")?;
+        Scale { middle: self.middle, spread: self.spread }.check()
     }
 }
 

@@ -108,7 +108,8 @@ pub(crate) fn check_counted(
     }
     let values = charter.lengths[usize::from(slot.stream)];
     let method = &charter.manifest.method;
-    let expected = method.codec_after(member.counted).map(|codec| codec.encoded_len(values));
+    let codec = charter.manifest.exact_codec(slot.stream.into()).or(method.codec_after(member.counted));
+    let expected = codec.map(|codec| codec.encoded_len(values));
     if expected.is_some_and(|expected| length != expected) {
         return Err("the blob's length does not match the codec");
     }

@@ -20,6 +20,9 @@ const RARE: usize = 32;
 /// A judgement needs this many scores of others. A voter that has checked from the session's start on, when all honest scores
 /// are high, needs one for every so many of its checks.
 const ENOUGH: usize = 8;
+/// One of this many checks before a failure must have given another member a clear score. All honest scores can fall within a few
+/// slots, which voters that only checked the accused would not notice.
+pub(super) const FRESH: usize = 2;
 
 /// A voter's latest scores, its own among them. That of an update of zeros is NaN.
 #[derive(Debug, Default)]
@@ -31,6 +34,11 @@ pub(super) struct Scores {
 
 pub(super) fn passes(score: f32) -> bool {
     score >= PASSING
+}
+
+/// Whether random values could not have got this score.
+pub(super) fn is_clear(score: f32) -> bool {
+    score >= CLEAR
 }
 
 impl Scores {
@@ -75,10 +83,19 @@ impl Scores {
         others.map(|(_, score)| *score).collect()
     }
 
-    /// Whether the member that was checked last has a low score, and too few others are known to judge it.
+    /// Whether the checks before the last `skipped` ones show that they can still tell.
+    fn is_fresh(&self, member: &PeerKey, skipped: usize) -> bool {
+        let mut before = self.latest.iter().rev().skip(skipped).take(FRESH);
+        before.len() < FRESH || before.any(|(key, score)| key != member && is_clear(*score))
+    }
+
+    /// Whether the member that was checked last has a low score, and too few or too old others are known to judge it.
     pub(super) fn lacks_others(&self, me: &PeerKey, accused: &[PeerKey]) -> bool {
         let is_unjudged = |(member, score): &(PeerKey, f32)| {
-            member != me && !passes(*score) && self.of_others(me, member, accused).len() < self.needed()
+            let is_stale = !score.is_nan() && !self.is_fresh(member, 1);
+            member != me
+                && !passes(*score)
+                && (is_stale || self.of_others(me, member, accused).len() < self.needed())
         };
         self.latest.back().is_some_and(is_unjudged)
     }
@@ -92,11 +109,12 @@ impl Scores {
     ) -> Option<Defect> {
         let others = self.of_others(me, &member, accused);
         let count = |is: fn(f32) -> bool| others.iter().filter(|score| is(**score)).count();
-        let are_clear = count(|score| !passes(score)) * RARE <= others.len()
-            && 4 * count(|score| score >= CLEAR) >= 3 * others.len();
+        let are_clear =
+            count(|score| !passes(score)) * RARE <= others.len() && 4 * count(is_clear) >= 3 * others.len();
         match score {
             _ if passes(score) || others.len() < self.needed() => None,
             _ if score.is_nan() => (count(f32::is_nan) == 0).then_some(Defect::Zeros),
+            _ if !self.is_fresh(&member, 0) => None,
             _ if score <= -PASSING => are_clear.then_some(Defect::RaisesLoss),
             _ => are_clear.then_some(Defect::NoEffect),
         }
@@ -131,6 +149,12 @@ mod tests {
     }
 
     #[test]
+    fn a_third_low_score_in_a_row_fails_only_after_somebody_else_has_passed() {
+        let after = |more: &[(u8, f32)]| verdict(&[&high(8), more].concat(), -9.0, LATE).is_some();
+        assert!(after(&[(9, -9.0)]) && !after(&[(9, -9.0); 2]) && after(&[(9, -9.0), (9, -9.0), (0, 8.0)]));
+    }
+
+    #[test]
     fn one_low_score_of_a_member_that_also_passes_needs_31_high_ones() {
         let with_low = |count| [vec![(1, -3.0)], high(count)].concat();
         assert_eq!(verdict(&with_low(30), -9.0, LATE), None);
@@ -140,7 +164,7 @@ mod tests {
     #[test]
     fn members_that_never_pass_cover_for_nobody_once_they_were_checked_twice() {
         let with_liars =
-            |checks: u8| [high(8), (0..checks).map(|check| (20 + check / 2, 0.0)).collect()].concat();
+            |checks: u8| [(0..checks).map(|check| (20 + check / 2, 0.0)).collect(), high(8)].concat();
         assert_eq!(verdict(&with_liars(10), 0.0, LATE), Some(Defect::NoEffect));
         assert_eq!(verdict(&with_liars(11), 0.0, LATE), None);
     }

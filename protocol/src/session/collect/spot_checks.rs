@@ -24,7 +24,7 @@ const TIME_PARTS: u64 = 20;
 /// Smaller contributions have too few values for a reliable score.
 const FEWEST_BYTES: u64 = 512;
 /// After this many failures in a row, a voter checks its own update.
-const DOUBT_AFTER: u32 = 3;
+const DOUBT_AFTER: u32 = scores::FRESH as u32;
 /// One check in this many takes the members in turn, so that accusations and new keys cannot direct all of them.
 const ROUTINE_EVERY: u64 = 6;
 /// A voter begins with this many checks in a row, so that the voters cover a small session at once.
@@ -40,6 +40,8 @@ pub(in crate::session) struct SpotChecks {
     /// The number of checks so far, and of those that took the members in turn.
     done: u64,
     routine: usize,
+    /// The number of checks before the last of those.
+    routine_at: u64,
     /// The number of the last check of each member.
     checked: BTreeMap<PeerKey, u64>,
     failures_in_a_row: u32,
@@ -87,7 +89,7 @@ impl SpotChecks {
 impl Collect {
     /// The contribution to a closing slot that this voter checks, if it has time for one.
     pub(in crate::session) fn choose_check(&self, now: Time, cx: &Context, slot: Slot) -> Option<Check> {
-        let SpotChecks { free_at, is_enabled, done, routine, checked, failures_in_a_row, scores } =
+        let SpotChecks { free_at, is_enabled, done, routine, routine_at, checked, failures_in_a_row, scores } =
             &self.spot_checks;
         if !is_enabled || now < (*free_at)? || !are_meaningful(cx, slot) {
             return None;
@@ -112,9 +114,11 @@ impl Collect {
                 && member.is_some_and(|member| member.joined > 0 && member.counted < NEWCOMER_SLOTS)
         };
         let (seat, seats) = (cx.voters().iter().position(|key| *key == cx.me)?, cx.voters().len());
+        // A check of its own update may have taken the place of the one in turn.
+        let is_routine_due = done % ROUTINE_EVERY == 0 || routine_at / ROUTINE_EVERY < done / ROUTINE_EVERY;
         for is_urgent in [&is_doubtful as &dyn Fn(&Check) -> bool, &is_accused, &is_new] {
             let mut urgent: Vec<&Check> = others.iter().filter(|check| is_urgent(check)).collect();
-            if done % ROUTINE_EVERY != 0 && !urgent.is_empty() {
+            if !is_routine_due && !urgent.is_empty() {
                 let first = (seat + *done as usize * (seats + 1)) % urgent.len();
                 urgent.rotate_left(first);
                 return urgent.into_iter().min_by_key(|check| checked.get(&check.member)).cloned();
@@ -143,6 +147,7 @@ impl Collect {
         state.scores.begin(check.slot.ordinal);
         let defect = state.scores.judge(&cx.me, (check.member, score), &accused);
         state.scores.add(check.member, score);
+        state.routine_at = if check.is_routine { state.done } else { state.routine_at };
         state.done += 1;
         state.routine += usize::from(check.is_routine);
         state.checked.insert(check.member, state.done);
@@ -153,6 +158,12 @@ impl Collect {
         };
         let (members, defect) = match (check.member == cx.me, defect) {
             (true, _) if !scores::passes(score) => (accused, None),
+            // The first statement withdraws this voter's findings, and one without any clears the member of the others'.
+            (false, None)
+                if scores::is_clear(score) && self.findings.against(&check.member).next().is_some() =>
+            {
+                (vec![check.member; 1 + usize::from(accused.contains(&check.member))], None)
+            }
             (false, None) if state.scores.lacks_others(&cx.me, &accused) => return None,
             (false, _) if defect.is_some() || accused.contains(&check.member) => (vec![check.member], defect),
             _ => return None,

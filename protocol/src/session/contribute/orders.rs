@@ -393,9 +393,12 @@ pub(in crate::session) fn stop_training(cx: &mut Context, training: &mut Trainin
         ));
     }
     training.stop(Waiting::Stopped);
-    cx.warn(format!(
-        "training stopped: {failure}. The bad values were not sent, and this peer keeps following and \
-         voting. Run `driftless resume` to restart from the outer parameters; if this happens again, the \
-         learning rate is too high for this data"
-    ));
+    cx.warn(match failure {
+        EngineFailure::NotFinite(_) => format!(
+            "training stopped: {failure}. The bad values were not sent, and this peer keeps following and \
+             voting. Run `driftless resume` to restart from the outer parameters; if this happens again, the \
+             learning rate is too high for this data"
+        ),
+        _ => format!("training stopped: {failure}. `driftless resume` or `driftless run` starts it again"),
+    });
 }

@@ -1,5 +1,6 @@
 //! `driftless audit`: everything that left this site, for the person who is responsible for its data.
 
+mod coverage;
 mod record;
 
 use std::path::{Path, PathBuf};
@@ -13,7 +14,8 @@ use driftless_protocol::agreed::manifest::Schema;
 use serde_json::json;
 
 use super::StateArgument;
-use crate::creation::tables;
+use crate::creation::source::schema::NOISY;
+use crate::creation::tables::{self, MOMENTS};
 use crate::error::{CommandError, no_privacy};
 use crate::files;
 use crate::offline;
@@ -21,6 +23,7 @@ use crate::privacy::Ledger;
 use crate::store::Folder;
 use crate::terminal::output::{Output, bytes, columns};
 use crate::verify::charter_of;
+use coverage::Coverage;
 use record::{Record, Update};
 
 /// List everything that this site sent in a session, who could receive it, and the privacy budget spent.
@@ -37,7 +40,7 @@ pub struct AuditArguments {
 
 const HEAD: [&str; 8] = ["height", "update", "steps", "bytes", "seconds", "to", "counted", "logged"];
 
-fn cells(update: &Update) -> [String; 8] {
+fn cells(update: &Update, record: &Record) -> [String; 8] {
     [
         update.height.to_string(),
         update.ordinal.to_string(),
@@ -45,7 +48,12 @@ fn cells(update: &Update) -> [String; 8] {
         update.bytes.to_string(),
         update.seconds.map_or_else(String::new, |at| format!("{at:.0}")),
         update.to.len().to_string(),
-        if update.block.is_some() { "yes" } else { "no" }.into(),
+        match update.block {
+            Some(_) => "yes",
+            None if record.last_unknown.is_some_and(|last| update.height < last) => "unknown",
+            None => "no",
+        }
+        .into(),
         update.time.map_or_else(String::new, date),
     ]
 }
@@ -75,11 +83,14 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
     let title = format!("Updates that {} sent to session {name}. Its training data {whose}.", key.short());
     let all: u64 = record.updates.iter().map(|update| update.bytes).sum();
     let mut lines = details(&record, &charter, schema, ledger.as_ref());
+    let coverage =
+        Coverage::of(&folder, &charter.manifest, is_creator, ledger.as_ref()).map_err(no_privacy)?;
+    lines.extend(coverage.lines());
     lines.push(summary(&record, all, &charter, ledger.as_ref()));
 
     output.text(&title);
     output.text(&columns(HEAD));
-    record.updates.iter().for_each(|update| output.result(update, || columns(cells(update))));
+    record.updates.iter().for_each(|update| output.result(update, || columns(cells(update, &record))));
     let ledger = ledger.as_ref();
     let (sampling_rate, steps) = ledger.and_then(Ledger::sampling).unzip();
     let object = json!({
@@ -89,11 +100,12 @@ pub(crate) fn run(options: &AuditArguments, dir: &Path, output: Output) -> Resul
         "unit": ledger.map(|ledger| ledger.budget().unit), "record_epsilon": ledger.map(Ledger::record_epsilon),
         "sampling_rate": sampling_rate, "steps": steps,
         "members": record.members, "followers": record.followers, "gaps": record.gaps,
+        "record": coverage.record, "summaries": coverage.summaries, "not_covered": coverage.not_covered,
     });
     output.result(&object, || lines.join("\n"));
     if let Some(path) = &options.page {
         lines.insert(0, title);
-        files::write(path, page(name, &lines, &record.updates), &files::session_inputs(&folder))?;
+        files::write(path, page(name, &lines, &record), &files::session_inputs(&folder))?;
         output.note(&format!("wrote {}", path.display()));
     }
     Ok(())
@@ -115,9 +127,11 @@ fn details(
     section(
         &format!(
             "The schema that this site put into the manifest, {}:",
-            if has_noise { "with noisy statistics" } else { "without noise" }
+            if has_noise { "with noisy statistics" } else { "to which it added no noise" }
         ),
-        schema.map(tables::lines).unwrap_or_default(),
+        schema
+            .map(|schema| tables::lines_with(schema, if has_noise { NOISY } else { MOMENTS }))
+            .unwrap_or_default(),
     );
     let metrics = record.metrics.iter().map(|metrics| {
         let loss = metrics.loss.map_or("not finite".into(), |loss| format!("{loss:.4}"));
@@ -160,10 +174,13 @@ fn summary(record: &Record, all: u64, charter: &Charter, ledger: Option<&Ledger>
     text
 }
 
-fn page(name: &str, lines: &[String], updates: &[Update]) -> String {
+fn page(name: &str, lines: &[String], record: &Record) -> String {
     let head = HEAD.into_iter().chain(["certified block"]).map(Cell::new);
     let block = |update: &Update| update.block.map_or_else(String::new, |block| block.to_string());
-    let rows = updates.iter().map(|update| cells(update).into_iter().chain([block(update)]).map(Cell::new));
+    let rows = record
+        .updates
+        .iter()
+        .map(|update| cells(update, record).into_iter().chain([block(update)]).map(Cell::new));
     let mut page = Page::new(format!("{name}: updates sent"));
     for line in lines {
         page.paragraph(line);

@@ -64,6 +64,8 @@ pub(super) struct Record {
     /// Peers that were invited and never became members.
     pub followers: BTreeSet<PeerKey>,
     pub gaps: Vec<Gap>,
+    /// The last height whose block this folder does not have.
+    pub last_unknown: Option<Height>,
 }
 
 impl Record {
@@ -124,10 +126,11 @@ impl Record {
             }
             next = height + 1;
         })?;
+        self.last_unknown = unknown.last().map(|(_, last)| *last);
         for (first, last) in unknown {
             self.gap(
                 "blocks",
-                format!("this site skipped blocks {first} to {last}, and does not know what they counted"),
+                format!("this site has skipped or deleted blocks {first} to {last}, and does not know what they counted"),
             );
         }
         if !problems.is_empty() {

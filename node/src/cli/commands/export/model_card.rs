@@ -9,6 +9,8 @@ use driftless_protocol::session::credit::Total;
 use crate::error::CommandError;
 use crate::files;
 use crate::offline::Offline;
+use crate::privacy::Ledger;
+use crate::terminal::report::noise_parts;
 use crate::verify;
 
 /// The file name under which model hubs show the card.
@@ -21,7 +23,7 @@ pub(super) fn opening(offline: &Offline, data: &str) -> String {
     let control = &offline.state.control;
     format!(
         "# {}\n\nTrained with [Driftless](https://github.com/driftless/driftless) by {} on {data}: {} \
-         tokens, state `{}` at height {} of session `{}`.\n",
+         tokens, state `{}` at height {} of session `{}`.\n{}",
         plain(&offline.charter.manifest.name),
         match contributors(offline).len().max(1) {
             1 => "one peer".to_owned(),
@@ -31,6 +33,28 @@ pub(super) fn opening(offline: &Offline, data: &str) -> String {
         offline.state.digest(),
         control.height,
         offline.charter.session,
+        noise(offline),
+    )
+}
+
+/// A paragraph on the differential privacy that members have declared, and that this site has used.
+fn noise(offline: &Offline) -> String {
+    let control = &offline.state.control;
+    let declared =
+        control.members.iter().filter_map(|member| control.declaration(&member.key)?.noise).map(noise_parts);
+    let declared: Vec<String> = declared.map(|(unit, epsilon)| format!("{epsilon} per {unit}")).collect();
+    let who = match declared.len() {
+        0 if matches!(Ledger::open(&offline.folder), Ok(None)) => return String::new(),
+        0 => "the exporting site".into(),
+        sites => format!(
+            "{sites} of its {} present members (epsilon {})",
+            control.members.len(),
+            declared.join(", ")
+        ),
+    };
+    format!(
+        "\nIt was trained with noise for differential privacy by {who}. That weakens its predictions and can shift them, so check \
+         them on your own data. A site that added no noise has no such protection.\n"
     )
 }
 

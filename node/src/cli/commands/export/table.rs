@@ -3,16 +3,17 @@
 use std::path::Path;
 
 use driftless_output::OutputFolder;
-use driftless_tables::{onnx, output_name};
+use driftless_tables::{onnx_with, output_name};
 use safetensors::tensor::{Dtype, TensorView};
 use serde_json::json;
 
 use super::model_card::{self, CARD};
-use crate::cli::commands::eval::{held_out, predictor};
+use crate::cli::commands::eval::{OVERSAMPLED, held_out, predictor};
 use crate::creation::tables;
 use crate::engine::data::data_in;
 use crate::engine::quality::Quality;
 use crate::engine::shape_of;
+use crate::engine::uncertainty::Uncertainty;
 use crate::error::CommandError;
 use crate::files;
 use crate::offline::Offline;
@@ -35,7 +36,7 @@ pub(super) fn run(
     has_credits: bool,
     output: Output,
 ) -> Result<(), CommandError> {
-    let mut predictor = predictor(offline, None)?;
+    let mut predictor = predictor(offline, None, output)?;
     let schema = predictor.schema().clone();
     let (session, height) = (offline.charter.session, offline.state.control.height);
     let digest = offline.state.digest();
@@ -49,22 +50,24 @@ pub(super) fn run(
             "note: this site has a privacy budget, so its validation metrics are left out of the export",
         );
     }
-    let quality = rows.filter(|_| !has_budget).and_then(|rows| held_out(&rows, &mut predictor));
+    let (quality, uncertainty) =
+        rows.filter(|_| !has_budget).and_then(|rows| held_out(&rows, &mut predictor)).unzip();
+    let class_shares = offline.charter.manifest.extensions().class_shares;
     let folder = OutputFolder::new(out).map_err(files::failed(out))?;
     let put = |name: &str, bytes: &[u8]| {
         std::fs::write(folder.staging().join(name), bytes).map_err(files::failed(&out.join(name)))
     };
     let about =
         [("session", session.to_string()), ("height", height.to_string()), ("digest", digest.to_string())];
-    put(MODEL, &onnx(&schema, &predictor.layers(), &about))?;
+    put(MODEL, &onnx_with(&schema, &predictor.layers(), class_shares.as_deref(), &about))?;
     put(WEIGHTS, &weights(offline)?)?;
     let terms = json!({
         "session": session, "height": height, "digest": digest,
-        "model": offline.charter.manifest.model, "schema": schema, "held_out": quality,
+        "model": offline.charter.manifest.model, "schema": schema, "held_out": quality, "class_shares": class_shares,
     });
     put(TERMS, format!("{terms:#}\n").as_bytes())?;
     let credits = if has_credits { model_card::credits(offline) } else { String::new() };
-    put(CARD, (card(offline, quality.as_ref()) + &credits).as_bytes())?;
+    put(CARD, (card(offline, quality.zip(uncertainty)) + &credits).as_bytes())?;
     folder.commit(&files::session_inputs(&offline.folder), |_| false).map_err(files::failed(out))?;
     let object =
         json!({ "event": "exported", "out": out.to_string_lossy(), "height": height, "digest": digest });
@@ -92,16 +95,24 @@ fn weights(offline: &Offline) -> Result<Vec<u8>, CommandError> {
 }
 
 /// The model card.
-fn card(offline: &Offline, quality: Option<&Quality>) -> String {
+fn card(offline: &Offline, metrics: Option<(Quality, Uncertainty)>) -> String {
     let manifest = &offline.charter.manifest;
     let schema = manifest.data.schema();
     let rows = if manifest.data.is_private() { "a private table at each site" } else { "a shared table" };
     let columns = schema.map(tables::lines).unwrap_or_default().join("\n");
     let opening = model_card::opening(offline, rows);
     let mut text = format!("{opening}\n## Columns\n\n```\n{columns}\n```\n");
-    if let Some(quality) = quality {
-        let lines = quality.lines().join("\n");
+    if let Some((quality, uncertainty)) = metrics {
+        let lines = [quality.lines(), uncertainty.lines()].concat().join("\n");
         text.push_str(&format!("\n## Metrics on one site's validation set\n\n```\n{lines}\n```\n"));
+    }
+    if schema.is_some_and(|schema| schema.balanced && schema.outputs() > 1) {
+        text.push_str(&format!("\n**Warning:** {OVERSAMPLED}.\n"));
+    }
+    if let Some(shares) = manifest.extensions().class_shares {
+        text.push_str(&format!(
+            "\nThe predicted class is the one whose probability is highest relative to its frequency, which is {shares:?}.\n"
+        ));
     }
     let [class, probabilities, value] = ["class", "probabilities", "value"]
         .map(|name| schema.map_or(name.into(), |schema| output_name(schema, name)));

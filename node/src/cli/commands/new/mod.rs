@@ -81,7 +81,11 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     if manifest.data.is_private() {
         let inherited = parent.filter(|_| request.data.is_empty()).map(TableSettings::read).transpose()?;
         inherited
-            .unwrap_or(TableSettings { sheet: options.table.sheet.clone(), missing: None })
+            .unwrap_or(TableSettings {
+                sheet: options.table.sheet.clone(),
+                missing: None,
+                renamed: options.table.rename.iter().cloned().collect(),
+            })
             .write(&own)?;
     }
     create_folder(folder, &created.manifest, &created.files)?;

@@ -225,14 +225,14 @@ pub(crate) struct TableFlags {
     /// Additional classes that occur at other sites but not in this table.
     #[arg(help_heading = "Tables", long, value_name = "NAME", num_args = 1.., conflicts_with = "schema")]
     pub classes: Vec<String>,
-    /// A TOML file that describes the columns, in the format that --print-manifest shows under
-    /// data.table.schema [default: inferred from the data].
+    /// A TOML file that describes the columns, as `driftless schema` writes it [default: inferred from the data].
     #[arg(help_heading = "Tables", long, value_name = "FILE", conflicts_with = "label")]
     pub schema: Option<PathBuf>,
     /// What to do with rows that have missing values [default: refuse; fill if the table marks them with ?].
     #[arg(help_heading = "Tables", long = "missing", alias = "gaps", value_enum, value_name = "ACTION")]
     pub gaps: Option<GapsName>,
-    /// Oversample rare classes, up to twenty times, so that all classes count equally.
+    /// Predict a rare class as soon as its probability exceeds its frequency, so that all classes count equally. The
+    /// probabilities do not change.
     #[arg(help_heading = "Tables", long)]
     pub balance: bool,
     /// Columns to leave out.
@@ -254,6 +254,9 @@ pub(crate) struct TableFlags {
     /// The sheet to read from each workbook [default: the first visible one that holds a table].
     #[arg(help_heading = "Tables", long, value_name = "NAME")]
     pub sheet: Option<String>,
+    /// Give a column of this site's private table another name in the session. This may be repeated.
+    #[arg(help_heading = "Tables", long, value_name = "OWN=NAME", value_parser = crate::cli::flags::renaming, requires = "private")]
+    pub rename: Vec<(String, String)>,
     /// Weight all sites equally instead of by their number of rows.
     #[arg(help_heading = "Sites", long = "equal-weights", alias = "equal", requires = "private")]
     pub equal: bool,

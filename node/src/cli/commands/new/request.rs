@@ -124,7 +124,7 @@ impl Options {
             group_size, outer_learning_rate, outer_momentum,
             table: TableFlags {
                 private: _,
-                label, classes, schema, gaps, balance, ignore, categorical, numeric, group, one_vs_rest, sheet, equal,
+                label, classes, schema, gaps, balance, ignore, categorical, numeric, group, one_vs_rest, sheet, rename, equal,
                 start_with,
             },
         } = self;
@@ -173,6 +173,7 @@ impl Options {
             ("--group", group.is_some(), Scope::Schema),
             ("--one-vs-rest", one_vs_rest.is_some(), Scope::Schema),
             ("--sheet", sheet.is_some(), Scope::Workbook),
+            ("--rename", !rename.is_empty(), Scope::Workbook),
             ("--equal-weights", *equal, Scope::Sites),
             ("--min-sites", start_with.is_some(), Scope::Sites),
             ("--dataset-size", dataset_size.is_some(), Scope::Script),
@@ -253,11 +254,21 @@ impl TableFlags {
             group,
             one_vs_rest,
             sheet,
+            rename,
             ..
         } = self.clone();
         let choices =
             Choices { ignored: ignore, categorical, numeric, group, one_vs_rest, ..Choices::default() };
-        TableOptions { schema, label, classes, missing: gaps.map(Into::into), balance, choices, sheet }
+        TableOptions {
+            schema,
+            label,
+            classes,
+            missing: gaps.map(Into::into),
+            balance,
+            choices,
+            sheet,
+            renamed: rename.into_iter().collect(),
+        }
     }
 }
 

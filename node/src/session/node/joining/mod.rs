@@ -169,6 +169,7 @@ impl Node {
         let contributes = |ticket: &Ticket| ticket.lets_contribute(charter.session, issuer, self.key());
         if let Some((what, remedy)) =
             scene.only_follows(&charter, invitation.ticket.as_ref().is_some_and(contributes))
+            && !self.inner.folder.session(session).has_no_data()
         {
             progress(JoinProgress::OnlyFollows { what, remedy });
         }
@@ -201,7 +202,11 @@ impl Node {
         files: &[PathBuf],
         reading: Reading<'_>,
     ) -> Result<Option<usize>, NodeError> {
-        let reader = TableReader::of(manifest, &self.inner.folder.session(manifest.id()))?;
+        let folder = self.inner.folder.session(manifest.id());
+        if files.is_empty() && folder.has_no_data() {
+            return Ok(None);
+        }
+        let reader = TableReader::of(manifest, &folder)?;
         let Some(reader) = reader.filter(|_| manifest.data.is_private()) else { return Ok(None) };
         if files.is_empty() {
             return Err(NodeError::PrivateData);

@@ -342,7 +342,7 @@ fn uninvited(issuer: &str) -> (String, String) {
     (
         format!(
             "this peer only follows: its invitation is not from {issuer}, whose invitations alone allow \
-             training, or has been revoked"
+             training, or it has the role follow, or has been revoked"
         ),
         format!(
             "to train as well, `driftless join` with an invitation that {issuer} creates with `driftless \

@@ -5,6 +5,7 @@ use crate::agreed::block::{Block, Slot};
 use crate::agreed::plan::Aggregation;
 use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::mutant::Mutant;
+use crate::method::aggregate::Rules;
 use crate::method::codec::Codec;
 use crate::method::{Aggregate, Contribution, EncodedMean, MethodError, aggregate, chunk_clip, outer_gain};
 
@@ -63,6 +64,12 @@ impl CandidateJob {
     ) -> Result<Vec<Vec<u8>>, (usize, MethodError)> {
         let (manifest, values) = (&self.charter.manifest, arrays[0].len());
         let (method, rules) = (&manifest.method, manifest.aggregation(codec));
+        if let Some(codec) = manifest.exact_codec(aggregation.slot.stream.into()) {
+            let mut mean = vec![0.0; values];
+            aggregate::aggregate(Rules { codec, clip: None, ..rules }, contributions, &mut mean)?;
+            arrays[0].iter_mut().zip(mean).for_each(|(value, mean)| *value -= mean);
+            return Ok(Vec::new());
+        }
         let (chunks, encoding) =
             (manifest.clip.filter(|_| self.charter.features.chunk_clipping), manifest.combine.encoding());
         let has_gain = self.charter.features.outer_gain;

@@ -269,6 +269,7 @@ impl Training {
             period: control.changed_periods().next(),
             largest_claim: self.charter.largest_claim(control),
             schedule_tokens: self.charter.schedule_tokens(control),
+            end: self.charter.stop_at(control),
             rate_factor: control.rate_factor(),
         };
     }

@@ -151,6 +151,7 @@ struct Settings {
     period: Option<u32>,
     largest_claim: u64,
     schedule_tokens: u64,
+    end: Option<u64>,
     rate_factor: f32,
 }
 

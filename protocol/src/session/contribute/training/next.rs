@@ -112,7 +112,11 @@ impl Training {
     }
 
     fn carry_out(&mut self, fragment: usize, change: Change) -> Work {
-        let alpha = self.charter.manifest.method.alpha();
+        let alpha = match self.charter.manifest.statistics_fragment() {
+            // Statistics are replaced by their mean, unless that would then be sent in the place of this peer's own.
+            Some((own, _)) if own == fragment => f32::from(u8::from(self.streams[fragment].due <= self.step)),
+            _ => self.charter.manifest.method.alpha(),
+        };
         match change {
             Change::Merge { outer, .. } => {
                 self.follows = false;
@@ -225,7 +229,7 @@ impl Training {
             0 => 1,
             micros => (CHUNK.0 / micros).clamp(1, 1024),
         };
-        let steps = chunk.min(limit.saturating_sub(self.step)) as u32;
+        let steps = chunk.min(limit.saturating_sub(self.step)).min(self.steps_to_end()) as u32;
         let samples = match self.charter.manifest.data.is_private() {
             true => Samples::Own,
             false => Samples::Leased(self.leased_samples(steps)?),
@@ -236,6 +240,14 @@ impl Training {
         };
         let progress = (0..steps).map(|ahead| self.progress(ahead)).collect();
         Some(Work::Train { samples, progress })
+    }
+
+    /// The steps after which this peer alone would complete the session. A script's scheduler may fail beyond them.
+    fn steps_to_end(&self) -> u64 {
+        let done = self.counted_tokens + self.streams[0].uncounted_tokens();
+        let end = self.settings.end.filter(|_| self.charter.manifest.model.is_external());
+        let end = end.filter(|_| !self.charter.manifest.data.is_private());
+        end.map_or(u64::MAX, |end| end.saturating_sub(done).div_ceil(self.tokens_per_step()))
     }
 
     /// Samples for up to `steps` steps from the unused part of the leases; at least one step's.

@@ -42,6 +42,8 @@ pub struct Worker<E> {
     method: Method,
     /// Each fragment as ranges of the engine's buffer, in the fragment's order.
     ranges: Vec<Vec<Range<usize>>>,
+    /// The fragment of running statistics, which is sent exactly.
+    statistics: Option<usize>,
     /// The residual of each fragment, if the method has error feedback.
     residuals: Vec<Residual>,
     /// By fragment, the contribution that awaits its merge, if the method keeps the steps taken meanwhile.
@@ -68,6 +70,7 @@ impl<E: Engine> Worker<E> {
             engine,
             method: charter.manifest.method.clone(),
             ranges,
+            statistics: charter.manifest.statistics_fragment().map(|(fragment, _)| fragment),
             residuals: Vec::new(),
             in_flight: BTreeMap::new(),
             sent: VecDeque::new(),
@@ -128,6 +131,8 @@ impl<E: Engine> Worker<E> {
                 self.gradients.iter_mut().for_each(Gradients::counted);
                 Ok(WorkDone::Applied)
             }
+            // Adding the others' change could make a variance negative.
+            Work::Rebase { fragment, .. } if self.statistics == Some(fragment) => Ok(WorkDone::Applied),
             Work::Rebase { fragment, base, now } => {
                 // The slot has closed without this peer's contribution.
                 self.in_flight.remove(&fragment);
@@ -220,6 +225,9 @@ impl<E: Engine> Worker<E> {
 
     fn encode(&mut self, fragment: usize, outer: &Array, noise: u64) -> Result<Vec<u8>, EngineFailure> {
         let (ranges, codec) = (&self.ranges[fragment], self.codec()?);
+        if self.statistics == Some(fragment) {
+            return self.engine.encode(ranges, outer.to_vec(), Codec::F32, noise);
+        }
         let (Some(beta), Some(residual)) = (self.method.feedback(), self.residuals.get_mut(fragment)) else {
             return self.engine.encode(ranges, outer.to_vec(), codec, noise);
         };

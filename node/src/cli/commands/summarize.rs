@@ -1,0 +1,160 @@
+//! `driftless summarize` and `driftless schema`: sites agree on their columns before they train.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use driftless_output::Inputs;
+use driftless_protocol::agreed::manifest::{Gaps, Kind};
+use driftless_tables::{Choices, Described, LeftOut, SchemaOptions, Summary, describe_as, merge};
+use serde::Serialize;
+use serde_json::json;
+
+use crate::cli::flags::TableFileFlags;
+use crate::creation::source::schema::{self, NOISY};
+use crate::creation::tables::{self, MOMENTS};
+use crate::error::{CommandError, no_privacy};
+use crate::files;
+use crate::privacy::summaries::{self, Cost, Written};
+use crate::privacy::{Budget, DEFAULT_DELTA, Terms, Unit, statistics};
+use crate::store::Folder;
+use crate::terminal::output::Output;
+
+const EXACT: &str = "\
+# A summary of one site's table, for `driftless schema`. It has the number of rows and the columns' names and types.
+# A numeric column has its mean (middle), its standard deviation (spread), and quantiles that are each a mean of ten values.
+# No category, class or statistic is shown that fewer than ten rows or groups have. It has no noise.
+";
+const WITH_NOISE: &str = "\
+# A summary of one site's table, for `driftless schema`. The centres (middle), scales (spread) and lists of categories have
+# noise, which is charged to this site's privacy budget. The number of rows, the columns' names and types, which columns are
+# left out, and the names of the classes that ten rows or groups have are without noise.
+";
+
+/// Write a summary of this site's table, which `driftless schema` merges with those of the other sites.
+///
+/// It has the columns, their scales and their categories, and nothing that fewer than ten rows have. It is a text file that a
+/// privacy officer can read.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Example: driftless summarize patients.csv --label readmitted --out north.toml")]
+pub(crate) struct SummarizeOptions {
+    /// The files of this site's table.
+    #[arg(required = true, value_name = "FILE")]
+    data: Vec<PathBuf>,
+    /// The file to write.
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+    /// The column to predict [default: as for `new`].
+    #[arg(long, value_name = "NAME")]
+    label: Option<String>,
+    /// The label is a measurement, even if it has few different values here.
+    #[arg(long)]
+    regression: bool,
+    /// Classes to name even if fewer than ten rows have them.
+    #[arg(long, value_name = "NAME", num_args = 1.., conflicts_with = "regression")]
+    classes: Vec<String>,
+    /// Columns that the session must not use.
+    #[arg(long, value_name = "NAME", num_args = 1..)]
+    ignore: Vec<String>,
+    /// Columns that hold categories or codes, even if they look like numbers or identifiers.
+    #[arg(long, value_name = "NAME", num_args = 1..)]
+    categorical: Vec<String>,
+    /// Columns that hold measurements, even if they look like identifiers or codes.
+    #[arg(long, value_name = "NAME", num_args = 1..)]
+    numeric: Vec<String>,
+    /// The column that names each row's subject, such as a patient. Its values stay on this machine.
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
+    #[command(flatten)]
+    files: TableFileFlags,
+    /// Add noise, for a session with this record-level budget. Each summary takes 3% to 30% of it, from every session in this
+    /// data folder that has the same label.
+    #[arg(help_heading = "Differential privacy", long, value_name = "EPSILON")]
+    privacy_budget: Option<f64>,
+    /// The delta of that budget.
+    #[arg(help_heading = "Differential privacy", long, value_name = "DELTA", requires = "privacy_budget", default_value_t = DEFAULT_DELTA)]
+    privacy_delta: f64,
+}
+
+/// Merge the sites' summaries into a schema for `new --schema`, and report where the sites differ.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Example: driftless schema north.toml south.toml east.toml --out schema.toml")]
+pub(crate) struct SchemaArguments {
+    /// One file of `driftless summarize` from each site.
+    #[arg(required = true, value_name = "SUMMARY")]
+    summaries: Vec<PathBuf>,
+    /// The file to write.
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+}
+
+pub(crate) fn summarize(options: &SummarizeOptions, dir: &Path, output: Output) -> Result<(), CommandError> {
+    let SummarizeOptions { data, out, label, classes, ignore, categorical, numeric, group, .. } =
+        options.clone();
+    // A summary that cannot be written must not be charged.
+    let inputs = Inputs::new(&data);
+    let file = driftless_output::OutputFile::new(&out, &inputs).map_err(files::failed(&out))?;
+    let settings = options.files.settings();
+    let (gaps, outputs) = (settings.missing.unwrap_or(Gaps::Filled), options.regression.then_some(1));
+    let wishes = SchemaOptions { label, classes, gaps, outputs, ..SchemaOptions::default() };
+    let choices = Choices {
+        ignored: ignore,
+        categorical,
+        numeric,
+        group,
+        private: true,
+        is_summary: true,
+        ..Choices::default()
+    };
+    let reading = settings.reading();
+    let (mut described, mut advice) = describe_as(&data, &wishes, &choices, &reading)?;
+    let (mut quantiles, mut cost) = (BTreeMap::new(), None);
+    match options.privacy_budget {
+        None => quantiles = schema::quantiles(&data, &described.schema, &reading)?,
+        Some(budget) => {
+            let terms = Terms { noise: 1.0, clip: 1.0, budget, delta: options.privacy_delta };
+            let mut budget = Budget::new(terms, Unit::Record);
+            advice.extend(schema::add_noise(&data, &mut described, &reading, &mut budget)?);
+            cost = Some(Cost { rho: budget.schema_cost, delta: terms.delta * statistics::DELTA_SHARE });
+            let Described { schema, left_out, .. } = &mut described;
+            let is_left_out = |name: &String| left_out.iter().any(|out| out.name == *name);
+            schema.columns.retain(|column| column.holds != Kind::Ignored || !is_left_out(&column.name));
+        }
+    }
+    let written =
+        Written { label: described.schema.label.name.clone(), file: out.display().to_string(), cost };
+    summaries::record(&Folder::create(dir)?, written).map_err(no_privacy)?;
+    let (head, names) = if cost.is_some() { (WITH_NOISE, NOISY) } else { (EXACT, MOMENTS) };
+    schema::lines(&described, names).iter().chain(&advice).for_each(|line| output.note(line));
+    let Described { schema, rows, left_out } = described;
+    let left_out = left_out.into_iter().map(|LeftOut { name, reason }| (name, reason)).collect();
+    let summary = Summary { rows, noise: cost.is_some(), left_out, quantiles, schema };
+    file.write(toml_of(head, &summary)?.as_bytes()).map_err(files::failed(&out))?;
+    output.result(&json!({ "event": "summarized", "out": out.to_string_lossy(), "summary": summary }), || {
+        format!("wrote {}, a summary of {rows} rows. Read it, and send it to the site that creates the session", out.display())
+    });
+    Ok(())
+}
+
+pub(crate) fn merge_summaries(options: &SchemaArguments, output: Output) -> Result<(), CommandError> {
+    let SchemaArguments { summaries, out } = options;
+    let read = |path: &PathBuf| Ok((path.display().to_string(), schema::read_toml(path)?));
+    let sites: Vec<(String, Summary)> = summaries.iter().map(read).collect::<Result<_, CommandError>>()?;
+    let (schema, differences) = merge(&sites).map_err(CommandError::Failed)?;
+    let names = if sites.iter().any(|(_, summary)| summary.noise) { NOISY } else { MOMENTS };
+    files::write(out, toml_of("", &schema)?, &Inputs::new(summaries))?;
+    let object = json!({ "event": "merged", "out": out.to_string_lossy(), "schema": schema, "differences": differences });
+    output.result(&object, || {
+        let mut lines = tables::lines_with(&schema, names);
+        lines.extend((!differences.is_empty()).then(|| "Where the sites differ:".into()));
+        lines.extend(differences.iter().map(|line| format!("  {line}")));
+        let (out, sites) = (out.display(), sites.len());
+        lines.push(format!("wrote {out}; pass it to `driftless new NAME --private --data FILE --min-sites {sites}` with --schema"));
+        lines.join("\n")
+    });
+    Ok(())
+}
+
+fn toml_of(head: &str, value: &impl Serialize) -> Result<String, CommandError> {
+    Ok(head.to_owned() + &toml::to_string(value).map_err(|error| CommandError::Failed(error.to_string()))?)
+}

@@ -1,0 +1,117 @@
+"""What the callbacks have in common. Their framework runs the loop and loads the data."""
+
+import os
+import secrets
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+import torch
+from torch import nn
+
+from driftless import _peer
+from driftless._errors import DriftlessError
+from driftless._loader import sampler_of
+
+Self = TypeVar("Self", bound="Callback")
+
+
+@dataclass(frozen=True)
+class Run:
+    """What a framework is about to train."""
+
+    model: nn.Module
+    optimizers: _peer.Optimizers
+    loader: Any
+    # The samples of one optimizer step on one rank.
+    batch: int
+    # The samples of its whole run, if that has a limit.
+    samples: int | None
+
+    @property
+    def rows(self) -> int | None:
+        """The dataset's length, which a stream does not have."""
+        dataset = getattr(self.loader, "dataset", None)
+        is_stream = isinstance(dataset, torch.utils.data.IterableDataset) or not hasattr(dataset, "__len__")
+        return None if is_stream else len(dataset)  # type: ignore[arg-type]
+
+
+class Callback:
+    """Exchanges updates between a framework's steps."""
+
+    def __init__(self, open_peer: Callable[[Run], _peer.Peer]) -> None:
+        self._open_peer = open_peer
+        self.peer: _peer.Peer | None = None
+        self._steps: Iterator[object] = iter(())
+        self._has_step = False
+
+    @classmethod
+    def create(cls: type[Self], name: str, *, private: bool = True, **options: Any) -> Self:
+        """Creates a session with the keywords of `driftless.create`, and prints its invitation.
+
+        Each site has its own dataset, unless `private=False`. By default the session is as long as the trainer's run.
+        """
+
+        def open_peer(run: Run) -> _peer.Peer:
+            given = {"dataset_size": run.rows or run.samples, **options}
+            if given["dataset_size"] is None or (run.rows is None and not private):
+                raise DriftlessError("a streaming dataset needs private=True, and max_steps or dataset_size")
+            if given.get("epochs") is None:
+                given.setdefault("stop_at", run.samples)
+            peer = _peer.create(name, run.model, run.optimizers, batch_size=run.batch, private=private, **given)
+            if peer.invitation:
+                print(peer.invitation, flush=True)
+            return peer
+
+        return cls(open_peer)
+
+    @classmethod
+    def join(cls: type[Self], invitation: str | os.PathLike[str], **options: Any) -> Self:
+        """Joins a session with the keywords of `driftless.join`."""
+        return cls(lambda run: _peer.join(invitation, run.model, run.optimizers, **options))
+
+    def __enter__(self: Self) -> Self:
+        return self
+
+    def __exit__(self, *exception: Any) -> None:
+        if self.peer is not None:
+            self.peer.__exit__(*exception)
+
+    def _open(self, run: Run) -> _peer.Peer:
+        self.peer = peer = self._open_peer(run)
+        if not peer.is_complete and peer.batch_size != run.batch:
+            raise DriftlessError(f"this trainer's batch size is {run.batch}, but the session's is {peer.batch_size}")
+        is_shared = peer._member.description.get("samples") is not None
+        if is_shared:
+            peer._length(run.loader.dataset)
+        if not _reseed(sampler_of(run.loader), peer._member.group.lead(lambda: secrets.randbits(31))):
+            if is_shared:
+                raise DriftlessError(
+                    "all peers would train on the same batches; shuffle the data, as with shuffle=True"
+                )
+            peer._warn("the data is not shuffled, so sites with the same data, and a restart, repeat the same batches")
+        self._steps = peer._paced(run.rows or peer._member.description.get("stop_at") or run.samples or 1, 0)
+        return peer
+
+    def _wait(self) -> bool:
+        """Waits until the session wants another step. Returns False once it has ended."""
+        self._has_step = next(self._steps, None) is not None
+        return self._has_step
+
+    def _step(self, loss: torch.Tensor | float) -> bool:
+        if self.peer is not None and self._has_step:
+            self.peer.step(loss)
+        return self._wait()
+
+
+def _reseed(sampler: Any, seed: int) -> bool:
+    """Gives this run an order of its own. Returns False if the sampler does not shuffle."""
+    if hasattr(sampler, "initial_seed"):
+        sampler.initial_seed = seed
+    elif hasattr(sampler, "generator"):
+        sampler.generator = torch.Generator().manual_seed(seed)
+    elif getattr(sampler, "shuffle", False):
+        sampler.seed = seed
+    else:
+        return False
+    return True
