@@ -179,6 +179,10 @@ impl Compute {
             // Steps of tabular models often take microseconds on the CPU, so a GPU is used only on request.
             Device::Auto if shape.text().is_none() || !GpuEngine::trains(&shape) => {}
             Device::Auto => match hardware_gpu().map(|gpu| on_gpu(&AdapterChoice::Number(gpu.number))) {
+                None if Path::new("/dev/nvidiactl").exists() => tracing::warn!(
+                    "an NVIDIA GPU is present, but has no Vulkan driver; training on the CPU. Start a container with \
+                     NVIDIA_DRIVER_CAPABILITIES=all and install libvulkan1, or use CUDA with `python -m driftless join`"
+                ),
                 None => tracing::info!("no GPU was found; training on the CPU"),
                 Some(Err(error)) => tracing::warn!("{error}; training on the CPU instead"),
                 Some(Ok(engine)) => {

@@ -1,5 +1,6 @@
 //! Reads the rows of Arrow files as records: the streams that `datasets` saves, and Feather files.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::Path;
@@ -17,6 +18,8 @@ use crate::error::TableError;
 const FEATHER: &[u8] = b"ARROW1";
 /// The last message of a stream. Every message starts with the first four bytes.
 const END_OF_STREAM: [u8; 8] = [0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0];
+/// The most memory that one row may take. Nulls and repeated words take next to none in the file.
+const MOST_BYTES: usize = 256 << 20;
 
 type Batches = Box<dyn Iterator<Item = Result<RecordBatch, ArrowError>>>;
 
@@ -32,7 +35,14 @@ pub(super) fn read(path: &Path, each: &mut EachRecord<'_>) -> Result<(), TableEr
         let batch = batch.map_err(damaged)?;
         for row in 0..batch.num_rows() {
             number += 1;
-            let record = Json::Object(fields(batch.schema_ref().fields(), batch.columns(), row));
+            let left = Cell::new(MOST_BYTES);
+            let record = Json::Object(fields(batch.schema_ref().fields(), batch.columns(), row, &left));
+            if left.get() == 0 {
+                return Err(TableError::file(
+                    path,
+                    format!("row {number} takes more than {} MiB", MOST_BYTES >> 20),
+                ));
+            }
             each(&record).map_err(|rejection| rejection.at(path, &format!("row {number}")))?;
         }
     }
@@ -54,13 +64,25 @@ fn batches(mut file: BufReader<File>) -> Result<Batches, ArrowError> {
     }
 }
 
-/// The named values of some columns in one row.
-fn fields(names: &Fields, columns: &[ArrayRef], row: usize) -> Vec<(String, Json)> {
-    names.iter().zip(columns).map(|(field, column)| (field.name().clone(), value(column, row))).collect()
+/// The named values of some columns in one row. They are incomplete if no bytes are `left` afterwards.
+fn fields(names: &Fields, columns: &[ArrayRef], row: usize, left: &Cell<usize>) -> Vec<(String, Json)> {
+    names
+        .iter()
+        .zip(columns)
+        .map(|(field, column)| (field.name().clone(), value(column, row, left)))
+        .collect()
 }
 
-fn value(column: &dyn Array, row: usize) -> Json {
-    let list = |items: ArrayRef| Json::List((0..items.len()).map(|item| value(&items, item)).collect());
+fn value(column: &dyn Array, row: usize, left: &Cell<usize>) -> Json {
+    let spend = |bytes: usize| {
+        left.set(left.get().saturating_sub(bytes));
+        left.get() > 0
+    };
+    let list = |items: ArrayRef| {
+        let count = if spend(items.len().saturating_mul(size_of::<Json>())) { items.len() } else { 0 };
+        Json::List((0..count).map(|item| value(&items, item, left)).collect())
+    };
+    let text = |text: &str| if spend(text.len()) { Json::Text(text.into()) } else { Json::Null };
     if column.is_null(row) {
         return Json::Null;
     }
@@ -70,17 +92,19 @@ fn value(column: &dyn Array, row: usize) -> Json {
         DataType::Boolean => Json::Bool(column.as_boolean().value(row)),
         DataType::Float32 => Json::float(column.as_primitive::<Float32Type>().value(row).into()),
         DataType::Float64 => Json::float(column.as_primitive::<Float64Type>().value(row)),
-        DataType::Utf8 => Json::Text(column.as_string::<i32>().value(row).into()),
-        DataType::LargeUtf8 => Json::Text(column.as_string::<i64>().value(row).into()),
-        DataType::Utf8View => Json::Text(column.as_string_view().value(row).into()),
+        DataType::Utf8 => text(column.as_string::<i32>().value(row)),
+        DataType::LargeUtf8 => text(column.as_string::<i64>().value(row)),
+        DataType::Utf8View => text(column.as_string_view().value(row)),
         DataType::List(_) => list(column.as_list::<i32>().value(row)),
         DataType::LargeList(_) => list(column.as_list::<i64>().value(row)),
         DataType::FixedSizeList(..) => list(column.as_fixed_size_list().value(row)),
-        DataType::Struct(names) => Json::without_nulls(fields(names, column.as_struct().columns(), row)),
+        DataType::Struct(names) if spend(names.iter().map(|one| size_of::<(String, Json)>() + one.name().len()).sum()) => {
+            Json::without_nulls(fields(names, column.as_struct().columns(), row, left))
+        }
         DataType::Dictionary(..) => {
             let dictionary = column.as_any_dictionary();
-            let Json::Number(key) = value(dictionary.keys(), row) else { return Json::Null };
-            key.as_u64().map_or(Json::Null, |key| value(dictionary.values(), key as usize))
+            let Json::Number(key) = value(dictionary.keys(), row, left) else { return Json::Null };
+            key.as_u64().map_or(Json::Null, |key| value(dictionary.values(), key as usize, left))
         }
         _ => Json::Opaque,
     )

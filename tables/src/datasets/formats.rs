@@ -18,6 +18,8 @@ enum Content<'a> {
     Messages(Vec<Json>),
     /// The record only wraps a list of records.
     Records(&'a [Json]),
+    /// The record shows what a model should not answer.
+    Undesirable,
 }
 
 /// A record that remembers which of its columns were read.
@@ -36,6 +38,7 @@ pub(super) fn read(
     let mut record = Record { json, used: Vec::new() };
     let (format, content) = record.content(columns).map_err(Rejection::Content)?;
     let is_wrapper = matches!(content, Content::Records(_));
+    let is_read = !matches!(content, Content::Undesirable);
     match content {
         Content::Document(text) if text.trim().is_empty() => {
             contents.empty += 1;
@@ -50,6 +53,7 @@ pub(super) fn read(
             contents.empty_answers += u64::from(messages.iter().any(is_empty_answer));
             each(Example::Conversation(&record.conversation(messages).map_err(Rejection::Content)?))?;
         }
+        Content::Undesirable => {}
         Content::Records(records) => records.iter().zip(1_u64..).try_for_each(|(record, number)| {
             read(record, columns, contents, each).map_err(|rejection| match rejection {
                 Rejection::Content(reason) => {
@@ -62,7 +66,7 @@ pub(super) fn read(
     if !is_wrapper {
         *contents.formats.entry(format).or_default() += 1;
     }
-    for (name, value) in json.fields() {
+    for (name, value) in json.fields().iter().filter(|_| is_read) {
         if !value.is_empty() && !record.used.contains(&name.as_str()) && contents.unused.len() < MOST_UNUSED {
             contents.unused.insert(name.clone());
         }
@@ -99,14 +103,21 @@ impl<'a> Record<'a> {
             Some(Json::Text(text)) => text.starts_with('['),
             value => matches!(value, Some(Json::List(_))),
         };
-        if let Some(name) = CHATS.into_iter().find(is_list) {
+        let chat = CHATS.into_iter().find(is_list);
+        let is_answer = chat.is_some() || has(&"completion") || answer.is_some();
+        if is_answer && !self.is_desirable()? {
+            Ok(("undesirable answers, which are left out".into(), Content::Undesirable))
+        } else if has(&"chosen") && has(&"rejected") {
+            let format = "the chosen answers of preferences (for DPO, use TRL with the Python package)";
+            Ok((format.into(), self.chosen(chat)?))
+        } else if let Some(name) = chat {
             self.column(name)
         } else if has(&"prompt") && has(&"completion") {
-            Ok(("prompt and completion".into(), self.completion()?))
+            Ok(("prompt and completion".into(), self.completion("completion")?))
         } else if let Some(answer) = answer.filter(|_| has(&"instruction")) {
             let format = if answer == "output" { "Alpaca" } else { "Dolly" };
             Ok((format.into(), self.instruction(answer)?))
-        } else if has(&"role") && has(&"content") {
+        } else if has(&"role") && (has(&"content") || has(&"text")) {
             Err("this is a single message; put each conversation into {\"messages\": [...]}".into())
         } else if let Some(name) = TEXTS.into_iter().find(filled).or(TEXTS.into_iter().find(has)) {
             Ok((format!("text in {name:?}"), Content::Document(self.text(name)?)))
@@ -173,20 +184,52 @@ impl<'a> Record<'a> {
     }
 
     /// TRL's `prompt` and `completion`, which are both strings or both lists of messages.
-    fn completion(&mut self) -> Result<Content<'a>, String> {
+    fn completion(&mut self, name: &'a str) -> Result<Content<'a>, String> {
         let chat = |value: &Json| list(value).filter(|items| is_chat(items));
-        let (Some(mut messages), Some(completion)) =
-            (chat(self.take("prompt")), chat(self.take("completion")))
-        else {
-            return Ok(Content::Completion(self.text("prompt")?, self.text("completion")?));
+        let (Some(messages), Some(completion)) = (chat(self.take("prompt")), chat(self.take(name))) else {
+            return Ok(Content::Completion(self.text("prompt")?, self.text(name)?));
         };
-        for message in &mut messages {
-            if let Json::Object(fields) = message {
-                fields.push(("weight".into(), Json::Number(0.into())));
+        Ok(continued(messages, completion))
+    }
+
+    /// What KTO's column says, under the names that TRL and LLaMA-Factory give it.
+    fn is_desirable(&mut self) -> Result<bool, String> {
+        let Some(name) = ["label", "kto_tag"].into_iter().find(|name| self.json.get(name).is_some()) else {
+            return Ok(true);
+        };
+        let truth = match self.json.get(name) {
+            Some(Json::Bool(truth)) => *truth,
+            Some(Json::Text(text)) if let Ok(truth) = text.to_lowercase().parse() => truth,
+            Some(Json::Number(number)) if number.as_f64() == Some(0.0) => {
+                return Err(format!(
+                    "{name} is 0, which may mark an undesirable answer; write true and false, or rename that column"
+                ));
             }
+            _ => return Ok(true),
+        };
+        self.used.push(name);
+        Ok(truth)
+    }
+
+    /// The preferred answer, after the conversation in the column `chat` if there is one.
+    fn chosen(&mut self, chat: Option<&'a str>) -> Result<Content<'a>, String> {
+        self.take("rejected");
+        let (json, chosen) = (self.json, self.take("chosen"));
+        let messages = |name: &str| json.get(name).and_then(list).filter(|items| is_chat(items));
+        match (messages("chosen"), chat.and_then(|name| list(self.take(name))), chosen) {
+            (Some(_), ..) if messages("prompt").is_some() => self.completion("chosen"),
+            (Some(mut whole), ..) if whole.len() > 1 => {
+                let last = whole.split_off(whole.len() - 1);
+                Ok(continued(whole, last))
+            }
+            (Some(answer), Some(before), _) => Ok(continued(before, answer)),
+            (None, Some(before), Json::Object(_)) => Ok(continued(before, vec![chosen.clone()])),
+            (None, None, Json::Text(_)) if json.get("instruction").is_some() => self.instruction("chosen"),
+            (None, None, Json::Text(_)) if json.get("prompt").is_some() => self.completion("chosen"),
+            _ => Err("this is preference data without a known prompt; use --column QUESTION,chosen to learn the chosen \
+                      answers, or TRL with the Python package for DPO"
+                .into()),
         }
-        messages.extend(completion);
-        Ok(Content::Messages(messages))
     }
 
     /// An instruction with an optional input, after any earlier turns in `history`.
@@ -232,6 +275,17 @@ impl<'a> Record<'a> {
         }
         serde_json::to_string(&Json::object(fields)).map_err(|error| error.to_string())
     }
+}
+
+/// A conversation of which only the last `answers` are learned.
+fn continued<'a>(mut messages: Vec<Json>, answers: Vec<Json>) -> Content<'a> {
+    for message in &mut messages {
+        if let Json::Object(fields) = message {
+            fields.push(("weight".into(), Json::Number(0.into())));
+        }
+    }
+    messages.extend(answers);
+    Content::Messages(messages)
 }
 
 fn message(role: &str, content: &str) -> Json {

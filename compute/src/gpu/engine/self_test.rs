@@ -13,6 +13,8 @@ use crate::rng;
 
 /// The largest error, relative to the largest expected value. Activations in 16 bits cause a seventh of it.
 const TOLERANCE: f32 = 1e-2;
+/// The same for each tensor's gradient by itself. Those of queries and keys are far smaller than the largest of a model.
+const TENSOR_TOLERANCE: f32 = 0.1;
 const BATCH: usize = 3;
 
 /// Tests the kernels that train a model of this kind with this optimizer.
@@ -29,7 +31,11 @@ pub(super) fn run(gpu: &Gpu, shape: &Shape, optimizer: Optimizer) -> Result<(), 
 type Tested = Result<(), Box<dyn std::error::Error>>;
 
 fn compare(what: &str, found: &[f32], expected: &[f32]) -> Tested {
-    let most = TOLERANCE * expected.iter().fold(0.0_f32, |largest, value| largest.max(value.abs()));
+    compare_within(TOLERANCE, what, found, expected)
+}
+
+fn compare_within(tolerance: f32, what: &str, found: &[f32], expected: &[f32]) -> Tested {
+    let most = tolerance * expected.iter().fold(0.0_f32, |largest, value| largest.max(value.abs()));
     match found.iter().zip(expected).all(|(found, expected)| (found - expected).abs() <= most) {
         true => Ok(()),
         false => Err(format!("{what} differs from the CPU's").into()),
@@ -105,6 +111,10 @@ fn training(gpu: &Arc<Gpu>, shape: Shape, batch: Batch<'_>, optimizer: Optimizer
         cpu.gradient(batch, &mut expected)?;
         there.gradient(batch, &mut found)?;
         compare("a gradient", &found, &expected)?;
+        for tensor in cpu.tensors() {
+            let (what, range) = (format!("the gradient of {}", tensor.name), tensor.range());
+            compare_within(TENSOR_TOLERANCE, &what, &found[range.clone()], &expected[range])?;
+        }
         // Muon's learning rate is a multiple of this one.
         let rate = 1e-2 / optimizer.muon().map_or(1.0, |muon| muon.rate.max(1.0));
         cpu.step(batch, rate)?;
@@ -125,6 +135,13 @@ mod tests {
         run(gpu(), &GPT.into(), muon()).unwrap();
         run(&gpu().with_f16(), &LLAMA.into(), Optimizer::default()).unwrap();
         run(gpu(), &MLP.into(), Optimizer::None).unwrap();
+    }
+
+    #[test]
+    fn small_gradients_with_the_wrong_sign_are_refused() {
+        let refused =
+            run(&gpu().miscompiling("LN_2 = 0.69", "LN_2 = -0.69"), &LLAMA.into(), Optimizer::default());
+        assert!(refused.unwrap_err().to_string().contains("gradient"));
     }
 
     #[test]

@@ -36,6 +36,33 @@ impl Conversation {
         Ok(Conversation { messages, learned, variables })
     }
 
+    /// Parses the arguments of tool calls that are strings of JSON, as OpenAI writes them, unless the `text` has them as they
+    /// are. Returns whether there were any.
+    pub(super) fn parse_arguments(&mut self, text: &str) -> bool {
+        let mut has_parsed = false;
+        let mut parsed = |function: &Value| {
+            let given = field(function, "arguments")?;
+            let json = given.as_str()?;
+            let is_kept = text.contains(json) && !text.contains(&serde_json::to_string(json).ok()?);
+            let object = serde_json::from_str::<Value>(json)
+                .ok()
+                .filter(|one| one.kind() == ValueKind::Map && !is_kept)?;
+            has_parsed = true;
+            Some(with(function, "arguments", object))
+        };
+        for message in &mut self.messages {
+            let Some(calls) = field(message, "tool_calls") else { continue };
+            let call = |call: Value| match field(&call, "function") {
+                Some(function) => {
+                    parsed(&function).map_or(call.clone(), |function| with(&call, "function", function))
+                }
+                None => parsed(&call).unwrap_or(call),
+            };
+            *message = with(message, "tool_calls", items(&calls).into_iter().map(call).collect::<Vec<_>>());
+        }
+        has_parsed
+    }
+
     /// Replaces null and missing content with an empty string. Returns whether there was any.
     pub(super) fn fill_in_content(&mut self) -> bool {
         let lacking = self.messages.iter_mut().filter(|message| field(message, "content").is_none());
@@ -134,15 +161,16 @@ fn tool_calls(content: &Value) -> Option<Value> {
     Some(functions.into_iter().map(call).collect::<Vec<_>>().into())
 }
 
-/// Whether it is an answer that is not marked as context only, by OpenAI's `weight` or Axolotl's `train`.
+/// Whether it is an answer that is not marked as context only, by OpenAI's `weight`, Axolotl's `train` or `training`, ms-swift's
+/// `loss` or torchtune's `masked`.
 fn is_learned(message: &Value, number: usize) -> Result<bool, String> {
-    match field(message, "weight").or_else(|| field(message, "train")) {
-        _ if !has_role(message, "assistant") => Ok(false),
-        None => Ok(true),
-        Some(weight) => match weight.to_string().as_str() {
-            "0" | "0.0" | "False" => Ok(false),
-            "1" | "1.0" | "True" => Ok(true),
-            other => Err(format!("message {number} has the weight {other}; only 0 and 1 are supported")),
-        },
-    }
+    let marks = ["weight", "train", "training", "loss", "masked"].into_iter();
+    let mut marks = marks.filter_map(|name| Some((name, field(message, name)?.to_string())));
+    let is_answer = has_role(message, "assistant");
+    marks.try_fold(is_answer, |is_learned, (name, value)| match value.as_str() {
+        _ if !is_answer => Ok(false),
+        "0" | "0.0" | "False" => Ok(is_learned && name == "masked"),
+        "1" | "1.0" | "True" => Ok(is_learned && name != "masked"),
+        other => Err(format!("message {number} has the {name} {other}; only 0 and 1 are supported")),
+    })
 }

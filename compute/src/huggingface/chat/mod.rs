@@ -89,10 +89,17 @@ impl ChatTemplate {
     #[doc(hidden)]
     pub fn conversation(&self, json: &str, tokenizer: &Tokenizer) -> Result<Rendered, String> {
         let mut conversation = Conversation::parse(json)?;
-        let mut text = self.render(&conversation.messages, &conversation.variables, false);
-        // Many templates can only concatenate strings, but a tool call often comes without content.
-        if text.is_err() && conversation.fill_in_content() {
-            text = self.render(&conversation.messages, &conversation.variables, false);
+        let render = |conversation: &mut Conversation| {
+            let text = self.render(&conversation.messages, &conversation.variables, false);
+            // Many templates can only concatenate strings, but a tool call often comes without content.
+            match text.is_err() && conversation.fill_in_content() {
+                true => self.render(&conversation.messages, &conversation.variables, false),
+                false => text,
+            }
+        };
+        let mut text = render(&mut conversation);
+        if conversation.parse_arguments(text.as_deref().unwrap_or_default()) {
+            text = render(&mut conversation);
         }
         spans::find(self, &conversation, text?, tokenizer)
     }

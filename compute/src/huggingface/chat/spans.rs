@@ -108,7 +108,7 @@ impl Search<'_> {
     /// The turns that are learned, or the number of the first message whose turn cannot be found.
     fn answers(&self, regions: &[Option<Region>]) -> Result<Vec<Range<usize>>, usize> {
         let mut answers: Vec<Range<usize>> = Vec::new();
-        for at in (0..regions.len()).filter(|at| self.conversation.learned[*at]) {
+        for at in (0..regions.len()).filter(|at| self.conversation.learned[*at] && !self.is_silenced(*at)) {
             let floor = answers.last().map_or(0, |answer| answer.end);
             answers.push(self.turn(at, regions).filter(|turn| turn.start >= floor).ok_or(at + 1)?);
         }
@@ -217,11 +217,7 @@ impl Search<'_> {
             } else if reasoning.is_some_and(|reasoning| !self.text.contains(reasoning.trim())) {
                 omitted.push(Omission::Reasoning);
             }
-            // `function_call` is the older form in OpenAI's datasets.
-            let is_omitted = |name: &str| {
-                field(message, name).is_some_and(|calls| calls.is_true()) && !self.writes_field(at, name)
-            };
-            if is_omitted("tool_calls") || is_omitted("function_call") {
+            if self.omits_call(at) {
                 omitted.push(Omission::ToolCall);
             }
         }
@@ -231,6 +227,19 @@ impl Search<'_> {
         omitted.sort_unstable();
         omitted.dedup();
         omitted
+    }
+
+    fn omits_call(&self, at: usize) -> bool {
+        let has =
+            |name: &str| field(&self.conversation.messages[at], name).is_some_and(|calls| calls.is_true());
+        // `function_call` is the older form in OpenAI's datasets.
+        ["tool_calls", "function_call"].into_iter().any(|name| has(name) && !self.writes_field(at, name))
+    }
+
+    /// Whether a message is only a tool call that the template leaves out. Learning it would teach the model to say nothing.
+    fn is_silenced(&self, at: usize) -> bool {
+        let content = field(&self.conversation.messages[at], "content");
+        content.is_none_or(|content| content.to_string().trim().is_empty()) && self.omits_call(at)
     }
 
     /// Whether the conversation defines tools, but has the same text without them.

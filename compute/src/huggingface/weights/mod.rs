@@ -19,7 +19,7 @@ pub(super) fn is_of_weights(name: &str) -> bool {
 /// Whether a name is that of a file that an index names: `model-00001-of-00003.safetensors`.
 fn is_part(name: &str) -> bool {
     let numbers = name.strip_prefix("model-").and_then(|name| name.strip_suffix(".safetensors"));
-    let digits = |part: &str| part.len() == 5 && part.bytes().all(|byte| byte.is_ascii_digit());
+    let digits = |part: &str| (1..=9).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());
     numbers
         .and_then(|numbers| numbers.split_once("-of-"))
         .is_some_and(|(part, all)| digits(part) && digits(all))

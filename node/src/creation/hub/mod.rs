@@ -74,7 +74,7 @@ impl Hub {
         let mut builder =
             api_builder(default).with_cache_dir(cache.path().clone()).with_progress(output.is_live());
         if let Some(token) = variable("HF_TOKEN") {
-            builder = builder.with_token(Some(token));
+            builder = builder.with_token(Some(token.trim().into()));
         }
         if let Some(endpoint) = variable("HF_ENDPOINT") {
             builder = builder.with_endpoint(endpoint.trim_end_matches('/').into());

@@ -223,3 +223,59 @@ fn documents_get_bos_and_eos_and_stay_plain_text_if_that_changes_nothing() {
         format!("{}\n{}", chat(json!(["Q", "A"])), json!({ "prompt": "P", "completion": "C<|im_end|>" }));
     assert_eq!(model.learns("a.jsonl", lines).0, [ANSWERED, "^P[[C$]]"]);
 }
+
+#[test]
+fn only_chosen_and_desirable_answers_are_learned() {
+    let model = Model::chatml();
+    let [question, good, bad] = [("user", "Q"), ("assistant", "A"), ("assistant", "BAD")]
+        .map(|(role, content)| json!({ "role": role, "content": content }));
+    let marked = |name: &str, value: bool| {
+        chat(json!(["P", { "role": "assistant", "content": "O", name: value }, "Q", "A"]))
+    };
+    let after_context = "^user\nP$\n^assistant\nO$\n^user\nQ$\n^assistant\n[[A$]]\n";
+    for (records, expected) in [
+        (json!([{ "prompt": [question], "chosen": [good], "rejected": [bad] }]), ANSWERED),
+        (json!([{ "prompt": "Q", "chosen": [question, good], "rejected": [question, bad] }]), ANSWERED),
+        (json!([{ "conversations": [question], "chosen": good, "rejected": bad }]), ANSWERED),
+        (json!([{ "instruction": "Q", "chosen": "A", "rejected": "BAD" }]), ANSWERED),
+        (json!([{ "prompt": "Q", "chosen": " A", "rejected": " BAD" }]), "Q[[ A$]]"),
+        (
+            json!([{ "prompt": "Q", "completion": " BAD", "label": false }, { "prompt": "Q", "completion": " A", "label": true }]),
+            "Q[[ A$]]",
+        ),
+        (
+            json!([{ "messages": [question, bad], "kto_tag": "False" }, { "messages": [question, good], "kto_tag": true }]),
+            ANSWERED,
+        ),
+        (json!([marked("training", false)]), after_context),
+        (json!([marked("loss", false)]), after_context),
+        (json!([marked("masked", true)]), after_context),
+    ] {
+        assert_eq!(model.learns("a.json", format!("{records:#}")).0, [expected], "{records}");
+    }
+    for (record, remedy) in [
+        (json!({ "role": "prompter", "text": "Q", "parent_id": null }), "a single message"),
+        (json!({ "chosen": "Human: Q", "rejected": "Human: R" }), "--column QUESTION,chosen"),
+        (json!({ "prompt": "Q", "completion": "BAD", "label": 0 }), "write true and false"),
+    ] {
+        assert!(model.refuses("a.jsonl", &record).contains(remedy), "{record}");
+    }
+}
+
+#[test]
+fn arguments_that_are_a_string_of_json_are_not_encoded_twice() {
+    let call = json!({ "function": { "arguments": "{\"day\": 0}", "name": "f" } });
+    let record = chat(json!(["Q", { "role": "assistant", "content": "", "tool_calls": [call] }]));
+    let (samples, _) = Model::new(CALLS).learns("a.jsonl", &record);
+    assert!(
+        samples[0].contains(r#"[[<tool_call>{"arguments": {"day": 0}, "name": "f"}</tool_call>$]]"#),
+        "{samples:?}"
+    );
+    let record = chat(json!(["Q", record["messages"][1], "R", "A"]));
+    let (samples, _) = Model::chatml().learns("a.jsonl", record);
+    assert_eq!(
+        samples,
+        ["^user\nQ$\n^assistant\n$\n^user\nR$\n^assistant\n[[A$]]\n"],
+        "an empty turn is not learned"
+    );
+}
