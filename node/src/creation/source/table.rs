@@ -247,12 +247,15 @@ fn preset(
     let (usual, mut typed) = (Manifest::preset_of_rows(model), request.overrides);
     let is_for_sites = is_for_sites(request, budget);
     let is_open = typed.method.is_none() && typed.codec.is_none() && request.has_newest_rules();
+    let mut long = EPOCHS * data.samples();
     if is_for_sites && is_open && budget.is_none() && model.layers() == 1 {
         // Where sites have different classes, unequal numbers of steps and a long period both bias a linear model.
         (typed.method, typed.period) = (Some(MethodName::FedAvg), typed.period.or(Some(LINEAR_PERIOD)));
+        // The usual schedule suffices for about ten classes.
+        long = long.max(usual.training.budget_tokens * (schema.outputs() as u64 / 10).min(4));
     }
     let method = typed.method.unwrap_or(MethodName::DEFAULT);
-    let long = Some(EPOCHS * data.samples()).filter(|tokens| *tokens > usual.training.budget_tokens);
+    let long = Some(long).filter(|tokens| *tokens > usual.training.budget_tokens);
     let budget_tokens = typed.budget_tokens.or(epochs).or(long.filter(|_| budget.is_none()));
     let codec = typed.codec.or(tables::site_codec(&model).filter(|_| is_for_sites && typed.method.is_none()));
     let preset = Overrides { method: Some(method), budget_tokens, codec, ..typed }.apply(usual)?;
