@@ -24,6 +24,7 @@ RESULTS = TARGET / "long"
 PYTHON = TARGET / "python/bin"
 HEART_DISEASE = "DRIFTLESS_HEART_DISEASE"
 DICTIONARY = "/usr/share/dictd/gcide.dict.dz"
+VALIDATION_LAYER = "/usr/share/vulkan/explicit_layer.d/VkLayer_khronos_validation.json"
 
 # The expected values below are those of docs/benchmarks.md. A loss may exceed them by this many nats.
 LOSS_TOLERANCE = 0.03
@@ -199,6 +200,15 @@ def python_examples() -> Failures:
     yield from run("pytest -m long", folder=ROOT)
 
 
+def gpu() -> Failures:
+    """The validation layer writes its errors to a file, since a test would pass in spite of them."""
+    log = Path("validation.log").resolve()
+    layer = {"VK_INSTANCE_LAYERS": "VK_LAYER_KHRONOS_validation", "VK_KHRONOS_VALIDATION_LOG_FILENAME": str(log)}
+    tests = "cargo test --workspace --features driftless-sim/mutants --lib -- --include-ignored gpu::"
+    yield from run("env", *(f"{name}={value}" for name, value in layer.items()), *tests.split(), folder=ROOT)
+    yield from within("errors of Vulkan's validation layer", log.read_text().count("Validation Error"), 0, 0)
+
+
 def api_documents() -> Failures:
     os.environ["RUSTDOCFLAGS"] = "-D warnings"
     yield from run("cargo doc --workspace --no-deps", folder=ROOT)
@@ -232,6 +242,7 @@ PARTS = {
     "limits": Part("a member's bandwidth, CPU and disk", lambda: run("driftless-measure limits"), "root ip"),
     "python": Part("the slower Python examples", python_examples),
     "dashboard": Part("the dashboard in a browser", dashboard, "npm node chromium promtool"),
+    "gpu": Part("faults in every kernel, and Vulkan's validation layer", gpu, VALIDATION_LAYER),
     "rustdoc": Part("the API documentation has no warning", api_documents),
     "planner": Part("planned bytes per token, and memory of an 8B model", planner),
     "fine-tuning": Part("memory to fine-tune distilgpt2, which it downloads", fine_tuning),
@@ -271,6 +282,7 @@ REMEDIES = {
     "node": "install Node.js 20 or later",
     "chromium": "for example: apt-get install chromium",
     "promtool": "for example: apt-get install prometheus",
+    VALIDATION_LAYER: "for example: apt-get install vulkan-validationlayers",
     DICTIONARY: "for example: apt-get install dict-gcide",
     HEART_DISEASE: "set this variable to a folder with processed.*.data from https://doi.org/10.24432/C52P4X",
 }
@@ -282,7 +294,7 @@ def is_met(need: str) -> bool:
         return subprocess.run("unshare --net true", shell=True, capture_output=True).returncode == 0
     if need == HEART_DISEASE:
         return need in os.environ and (ROOT / os.environ[need] / "processed.cleveland.data").is_file()
-    return Path(need).is_file() if need == DICTIONARY else shutil.which(need) is not None
+    return Path(need).is_file() if need.startswith("/") else shutil.which(need) is not None
 
 
 def run_part(name: str) -> list[str]:

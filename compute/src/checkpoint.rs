@@ -85,12 +85,20 @@ fn language(shape: &LanguageShape) -> [u64; 5] {
                 layers, heads, kv_heads, head_width, width, hidden, context, vocabulary, ..
             } = shape;
             let settings = [shape.tied, shape.biases, shape.head_norms].map(usize::from);
+            let bits =
+                |values: &[f32]| values.iter().map(|value| value.to_bits() as usize).collect::<Vec<_>>();
             let scaling = match shape.rope.scaling {
-                None => [0; 5],
-                Some(RopeScaling::Linear { factor }) => [1, factor.to_bits() as usize, 0, 0, 0],
+                None => vec![0; 5],
+                Some(RopeScaling::Linear { factor }) => vec![1, factor.to_bits() as usize, 0, 0, 0],
                 Some(RopeScaling::Llama3 { factor, low, high, original }) => {
-                    let [factor, low, high] = [factor, low, high].map(|value| value.to_bits() as usize);
-                    [2, factor, low, high, original]
+                    [vec![2], bits(&[factor, low, high]), vec![original]].concat()
+                }
+                Some(RopeScaling::Partial { channels }) => vec![3, channels],
+                Some(RopeScaling::Yarn { factor, low, high, original, attention }) => {
+                    [vec![4, original], bits(&[factor, low, high, attention])].concat()
+                }
+                Some(RopeScaling::LongRope { short, long, original, attention }) => {
+                    [vec![5, original], bits(&short), bits(&long), bits(&[attention])].concat()
                 }
             };
             let sizes = [2, layers, heads, kv_heads, head_width, width, hidden, context, vocabulary];

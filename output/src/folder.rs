@@ -52,7 +52,8 @@ impl OutputFolder {
     pub fn commit(self, inputs: &Inputs, is_stale: impl Fn(&str) -> bool) -> io::Result<()> {
         let written = names(&self.staging)?;
         for name in &written {
-            File::open(self.staging.join(name))?.sync_all()?;
+            // Windows flushes only a file that is open for writing.
+            File::options().write(true).open(self.staging.join(name))?.sync_all()?;
         }
         if self.is_new {
             return fs::rename(&self.staging, &self.path);

@@ -1,5 +1,5 @@
 // Stores the gradients of attention's backward pass for models with RoPE (epilogue_rotary.wgsl). It undoes the
-// rotation and restores the channel order of the weights.
+// rotation and restores the channel order of the weights. The first R4 of a head's D4 vectors are rotated.
 
 /// (R, STRIDE4), in half vectors.
 @group(0) @binding(3) var<storage, read_write> qkv_gradients: array<vec2<f32>>;
@@ -8,13 +8,13 @@
 
 fn store(row: u32, column: u32, value: vec4<f32>) {
     let place = 2u * (row * STRIDE4 + column);
-    if (column >= VALUES) {
+    let pair = column % D4;
+    if (column >= VALUES || pair >= R4) {
         qkv_gradients[place] = value.xy;
         qkv_gradients[place + 1u] = value.zw;
         return;
     }
-    let pair = column % D4;
     let angle = angles[row % LENGTH * D4 + pair];
     qkv_gradients[place - pair] = value.xy * angle.xy + value.zw * angle.zw;
-    qkv_gradients[place - pair + D4] = value.zw * angle.xy - value.xy * angle.zw;
+    qkv_gradients[place - pair + R4] = value.zw * angle.xy - value.xy * angle.zw;
 }

@@ -1,7 +1,8 @@
 // Prepares queries, keys and values for attention, from a product with channels in their natural order. Query and key
 // heads are normalised if NORMED is 1, and rotated by RoPE into the paired layout of epilogue_rotary.wgsl.
 //
-// Each invocation handles one of the HEADS + 2 x KEY_HEADS heads of a row. A head has D4 vectors.
+// Each invocation handles one of the HEADS + 2 x KEY_HEADS heads of a row. A head has D4 vectors, of which the first R4
+// are rotated.
 
 // (ROWS, all heads, D), in half vectors.
 @group(0) @binding(0) var<storage, read> unrotated: array<vec2f>;
@@ -45,12 +46,13 @@ fn main(
     inverses[place] = inverse;
     let gain = select(0u, 2u * D4, head >= HEADS);
     for (var i = 0u; i < D4; i++) {
-        // The two channels of a pair are half a head apart.
-        var one = unrotated[2u * first + i] * inverse;
-        var other = unrotated[2u * first + i + D4] * inverse;
+        // The two channels of a pair are half of the rotated part apart.
+        let halves = select(vec2u(2u * i, 2u * i + 1u), vec2u(i, i + R4), i < R4);
+        var one = unrotated[2u * first + halves.x] * inverse;
+        var other = unrotated[2u * first + halves.y] * inverse;
         if NORMED == 1u {
-            one *= gains[gain + i];
-            other *= gains[gain + i + D4];
+            one *= gains[gain + halves.x];
+            other *= gains[gain + halves.y];
         }
         let angle = angles[place / all % LENGTH * D4 + i];
         into[first + i] = store_into(vec4f(one * angle.xy - other * angle.zw, other * angle.xy + one * angle.zw));

@@ -43,6 +43,13 @@ fn decoder(shape: &model::DecoderShape) -> DecoderShape {
         model::RopeScaling::Llama3 { factor, low, high, original } => {
             RopeScaling::Llama3 { factor, low, high, original: original as usize }
         }
+        model::RopeScaling::Partial { channels } => RopeScaling::Partial { channels: channels as usize },
+        model::RopeScaling::Yarn { factor, low, high, original, attention } => {
+            RopeScaling::Yarn { factor, low, high, original: original as usize, attention }
+        }
+        model::RopeScaling::LongRope { short, long: longer, original, attention } => {
+            RopeScaling::LongRope { short, long: longer, original: original as usize, attention }
+        }
     };
     DecoderShape {
         layers: usize::from(shape.layers),
@@ -71,6 +78,13 @@ fn decoder_of(shape: &DecoderShape) -> model::DecoderShape {
         RopeScaling::Linear { factor } => model::RopeScaling::Linear { factor },
         RopeScaling::Llama3 { factor, low, high, original } => {
             model::RopeScaling::Llama3 { factor, low, high, original: long(original) }
+        }
+        RopeScaling::Partial { channels } => model::RopeScaling::Partial { channels: long(channels) },
+        RopeScaling::Yarn { factor, low, high, original, attention } => {
+            model::RopeScaling::Yarn { factor, low, high, original: long(original), attention }
+        }
+        RopeScaling::LongRope { short, long: longer, original, attention } => {
+            model::RopeScaling::LongRope { short, long: longer, original: long(original), attention }
         }
     };
     model::DecoderShape {

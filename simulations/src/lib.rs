@@ -51,6 +51,7 @@ pub mod flows;
 mod gossip;
 #[allow(unreachable_pub)]
 mod happening;
+mod input;
 mod meeting;
 pub mod network;
 mod overdue;

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::str::FromStr;
 
 /// How much of the memory budget that the driver reports may be allocated. Beyond it, most drivers would not refuse,
-/// but move buffers to the system's memory.
+/// but move buffers to the system's memory. wgpu also applies it to the staging buffer of every write, and loses the device if
+/// one is refused. So only a device that tries what fits has this limit.
 const BUDGET_PERCENT: u8 = 95;
 
 /// A GPU, as the system describes it. This is unrelated to LoRA [`Adapters`](crate::Adapters).
@@ -52,7 +53,7 @@ impl FromStr for AdapterChoice {
 /// All GPUs that support compute shaders, the fastest kind first.
 #[must_use]
 pub fn adapters() -> Vec<Adapter> {
-    enumerate().iter().enumerate().map(|(number, adapter)| describe(number, adapter)).collect()
+    enumerate(false).iter().enumerate().map(|(number, adapter)| describe(number, adapter)).collect()
 }
 
 impl AdapterChoice {
@@ -61,13 +62,13 @@ impl AdapterChoice {
     /// # Errors
     /// Fails if no GPU matches.
     pub fn find(&self) -> Result<Adapter, GpuError> {
-        Ok(choose(self)?.1)
+        Ok(choose(self, false)?.1)
     }
 }
 
 /// The adapter that was chosen, with its description.
-pub(super) fn choose(choice: &AdapterChoice) -> Result<(wgpu::Adapter, Adapter), GpuError> {
-    let all = enumerate();
+pub(super) fn choose(choice: &AdapterChoice, has_budget: bool) -> Result<(wgpu::Adapter, Adapter), GpuError> {
+    let all = enumerate(has_budget);
     let described: Vec<Adapter> =
         all.iter().enumerate().map(|(number, adapter)| describe(number, adapter)).collect();
     let place = match choice {
@@ -92,7 +93,7 @@ pub(super) fn choose(choice: &AdapterChoice) -> Result<(wgpu::Adapter, Adapter),
     })
 }
 
-fn enumerate() -> Vec<wgpu::Adapter> {
+fn enumerate(has_budget: bool) -> Vec<wgpu::Adapter> {
     // OpenGL is excluded because its compute support is poor.
     let backends = wgpu::Backends::VULKAN | wgpu::Backends::METAL | wgpu::Backends::DX12;
     // WSL's Vulkan driver is not certified as conformant. Like any other, it has to pass the self-test.
@@ -102,7 +103,7 @@ fn enumerate() -> Vec<wgpu::Adapter> {
         backends,
         flags: flags.with_env(),
         memory_budget_thresholds: wgpu::MemoryBudgetThresholds {
-            for_resource_creation: Some(BUDGET_PERCENT),
+            for_resource_creation: has_budget.then_some(BUDGET_PERCENT),
             for_device_loss: None,
         },
         ..wgpu::InstanceDescriptor::new_without_display_handle()

@@ -33,6 +33,8 @@ pub(crate) struct Attention {
     pub key_heads: usize,
     /// Numbers of each head (D): a multiple of 4.
     pub depth: usize,
+    /// The first so many of them are rotated by RoPE: a multiple of 4.
+    pub rotated: usize,
 }
 
 /// The inputs of the backward pass.
@@ -103,6 +105,7 @@ impl Attention {
             };
             let kernel = self
                 .kernel(name, &[shaders::ATTENTION_PRODUCTS, shaders::ATTENTION_BACKWARD, file, gradients])
+                .with("R4", self.rotated / 4)
                 .with("FIRSTS", shared.len() + own.len())
                 .with("ANGLES", buffers.len() - 1);
             let kernel = kernel.with_stored("qkv", qkv).with_stored("outputs", outputs);

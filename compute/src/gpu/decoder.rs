@@ -8,9 +8,9 @@ use crate::model::DecoderShape;
 /// Lays out a model with a sequence length of `window`.
 pub(super) fn places(shape: &DecoderShape, window: usize, arrangement: &mut Arrangement) -> Places {
     let (c, hidden, layout) = (shape.width, shape.hidden, shape.table().1);
-    // Queries and keys are rotated in pairs, and values are not. With biases or per-head norms, a separate kernel does
-    // that.
-    let rotated = match shape.biases || shape.head_norms {
+    // Queries and keys are rotated in pairs, and values are not. With biases, per-head norms or partial rotation,
+    // a separate kernel does that.
+    let rotated = match shape.biases || shape.head_norms || shape.rotates_partly() {
         true => Pairs::NONE,
         false => Pairs { end: (shape.heads + shape.kv_heads) * shape.head_width, span: shape.head_width },
     };

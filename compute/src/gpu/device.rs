@@ -23,7 +23,7 @@ pub(crate) struct Gpu {
     pub(super) device: wgpu::Device,
     pub(super) queue: wgpu::Queue,
     /// Compiled kernels by their text.
-    pipelines: Mutex<BTreeMap<String, wgpu::ComputePipeline>>,
+    pipelines: Arc<Mutex<BTreeMap<String, wgpu::ComputePipeline>>>,
     tiles: Mutex<Tiles>,
     pub(super) memory: Mutex<Memory>,
     /// The values that were written since writing last waited for the GPU.
@@ -31,22 +31,31 @@ pub(crate) struct Gpu {
     pub(super) counter: OnceLock<Counter>,
     /// The first error. The driver reports it to a callback, and callers that wait for results find it here.
     failure: Arc<Mutex<Option<String>>>,
-    /// A text in kernels, and what a faulty driver makes of it.
     #[cfg(test)]
-    fault: Option<[&'static str; 2]>,
+    compiler: Option<Arc<Compiler>>,
+}
+
+/// Gives the text that a faulty driver makes of a kernel.
+#[cfg(test)]
+type Compiler = dyn Fn(&Kernel) -> String + Send + Sync;
+
+/// Limits a device to the memory that its driver reports as available.
+#[derive(Clone, Copy)]
+pub(crate) struct Budget {
+    /// A GPU without memory of its own may use two thirds of this many bytes.
+    pub system_memory: Option<u64>,
 }
 
 impl Gpu {
     /// Opens a GPU with its full limits, and with subgroup operations if it has them. `tiles` is the file for
-    /// [`Tiles`], and `f16` stores activations in 16 bits. A GPU without memory of its own may use two thirds of
-    /// `system_memory`.
+    /// [`Tiles`], and `f16` stores activations in 16 bits.
     pub(crate) fn open(
         choice: &AdapterChoice,
         tiles: Option<&Path>,
         f16: bool,
-        system_memory: Option<u64>,
+        budget: Option<Budget>,
     ) -> Result<Arc<Gpu>, GpuError> {
-        let (found, adapter) = adapter::choose(choice)?;
+        let (found, adapter) = adapter::choose(choice, budget.is_some())?;
         let descriptor = wgpu::DeviceDescriptor {
             label: Some("driftless"),
             required_features: found.features() & wgpu::Features::SUBGROUP,
@@ -59,7 +68,8 @@ impl Gpu {
         let tiles = Mutex::new(Tiles::of(&adapter, f16, tiles));
         let is_shared =
             matches!(found.get_info().device_type, wgpu::DeviceType::IntegratedGpu | wgpu::DeviceType::Cpu);
-        let budget = system_memory.filter(|_| is_shared).map(|bytes| bytes / 3 * 2);
+        let budget =
+            budget.and_then(|budget| budget.system_memory).filter(|_| is_shared).map(|bytes| bytes / 3 * 2);
         let (memory, failure) = (Mutex::new(Memory::within(budget)), watch(&device));
         Ok(Arc::new(Gpu { f16, tiles, memory, ..Gpu::of(device, queue, adapter, failure) }))
     }
@@ -77,14 +87,14 @@ impl Gpu {
             f16: false,
             device,
             queue,
-            pipelines: Mutex::default(),
+            pipelines: Arc::default(),
             tiles: Mutex::default(),
             memory: Mutex::default(),
             staged: AtomicUsize::new(0),
             counter: OnceLock::new(),
             failure,
             #[cfg(test)]
-            fault: None,
+            compiler: None,
         }
     }
 
@@ -94,8 +104,9 @@ impl Gpu {
             limits: self.limits.clone(),
             most_flops: self.most_flops,
             f16: self.f16,
+            pipelines: Arc::clone(&self.pipelines),
             #[cfg(test)]
-            fault: self.fault,
+            compiler: self.compiler.clone(),
             ..Gpu::of(self.device.clone(), self.queue.clone(), self.adapter.clone(), self.failure.clone())
         }
     }
@@ -134,10 +145,10 @@ impl Gpu {
         self.with(|gpu| gpu.f16 = true)
     }
 
-    /// The same device with a driver that compiles one text as another.
+    /// The same device with a driver that compiles another text for each kernel.
     #[cfg(test)]
-    pub(super) fn miscompiling(&self, text: &'static str, result: &'static str) -> Arc<Gpu> {
-        self.with(|gpu| gpu.fault = Some([text, result]))
+    pub(super) fn compiling(&self, text_of: impl Fn(&Kernel) -> String + Send + Sync + 'static) -> Arc<Gpu> {
+        self.with(|gpu| gpu.compiler = Some(Arc::new(text_of)))
     }
 
     /// Whether kernels may use subgroup operations.
@@ -190,6 +201,11 @@ impl Gpu {
     }
 
     pub(super) fn pipeline(&self, kernel: &Kernel) -> wgpu::ComputePipeline {
+        #[cfg(test)]
+        let kernel = &self
+            .compiler
+            .as_ref()
+            .map_or(kernel.clone(), |text_of| Kernel::new(kernel.name, &[&text_of(kernel)]));
         let mut pipelines = self.pipelines.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(pipeline) = pipelines.get(&kernel.source) {
             return pipeline.clone();
@@ -211,10 +227,7 @@ impl Gpu {
     }
 
     fn module(&self, kernel: &Kernel) -> wgpu::ShaderModule {
-        let source = &kernel.source;
-        #[cfg(test)]
-        let source = &self.fault.map_or(source.clone(), |[text, result]| source.replace(text, result));
-        let source = wgpu::ShaderSource::Wgsl(source.into());
+        let source = wgpu::ShaderSource::Wgsl(kernel.source.as_str().into());
         let descriptor = wgpu::ShaderModuleDescriptor { label: Some(kernel.name), source };
         if cfg!(debug_assertions) {
             return self.device.create_shader_module(descriptor);

@@ -8,6 +8,7 @@ mod self_test;
 
 use super::adapters::Base;
 use super::arrangement::Arrangement;
+use super::device::Budget;
 use super::exchange::Exchange;
 use super::packed::Weights;
 use super::parts::Parts;
@@ -86,6 +87,7 @@ pub struct GpuEngine {
     done: Vec<StepReport>,
     /// The latest submissions, the oldest first.
     under_way: VecDeque<wgpu::SubmissionIndex>,
+    monitor: Option<Box<self_test::Monitor>>,
 }
 
 impl std::fmt::Debug for GpuEngine {
@@ -129,16 +131,18 @@ impl GpuEngine {
         if !(on.share > 0.0 && on.share <= 1.0) {
             return Err(EngineError::Option("the GPU share must be above 0 and at most 1"));
         }
-        let open = || Gpu::open(&on.adapter, on.tiles.as_deref(), on.f16, system_memory);
+        let budget = Budget { system_memory };
+        let open =
+            |is_trial: bool| Gpu::open(&on.adapter, on.tiles.as_deref(), on.f16, is_trial.then_some(budget));
         let engine = GpuEngine::fitting(open, &shape, options, base)?;
         Ok(GpuEngine { share: on.share, ..engine })
     }
 
     /// Free memory can only be found by trying. This halves the micro-batch until it fits, and uses activation
     /// checkpointing if one sample is too much. A device that ran out of memory may be unusable, so each attempt opens it
-    /// again.
+    /// again. `open` gives a device with a memory budget for such a trial, and one without for training, during which the budget may fall.
     fn fitting(
-        open: impl Fn() -> Result<Arc<Gpu>, GpuError>,
+        open: impl Fn(bool) -> Result<Arc<Gpu>, GpuError>,
         shape: &TrainedShape,
         options: EngineOptions,
         base: Option<&MappedModel>,
@@ -147,19 +151,24 @@ impl GpuEngine {
         let mut keep = if options.optimizer == Optimizer::None { Keep::Latest } else { Keep::Everything };
         shape.check()?;
         options.check(shape.shape())?;
-        self_test::run(&*open()?, shape.shape(), options.optimizer)?;
         loop {
-            let gpu = open()?;
-            match GpuEngine::with_base(&gpu, shape.clone(), options, sequences, keep, base) {
+            let gpu = open(true)?;
+            match GpuEngine::allocated_for(&gpu, shape.clone(), options, sequences, keep, base) {
                 Err(EngineError::Gpu(GpuError::TooSmall { .. })) if sequences > 1 => {
                     sequences = sequences.div_ceil(2);
                 }
                 Err(EngineError::Gpu(GpuError::TooSmall { .. })) if keep == Keep::Everything => {
                     keep = Keep::Blocks;
                 }
-                made => return made.inspect(|_| gpu.keep_tiles()),
+                made => break made.map(|_| gpu.keep_tiles())?,
             }
         }
+        let gpu = open(false)?;
+        let monitor = Some(Box::new(self_test::run(&gpu, shape, options.optimizer)?));
+        Ok(GpuEngine {
+            monitor,
+            ..GpuEngine::with_base(&gpu, shape.clone(), options, sequences, keep, base)?
+        })
     }
 
     /// Whether the GPU engine supports this model: language models and MLPs with suitable dimensions.
@@ -228,6 +237,7 @@ impl GpuEngine {
     /// Starts a training step on a batch of B samples. [`GpuEngine::finish_steps`] returns its result.
     pub(crate) fn begin_step(&mut self, batch: Batch<'_>, learning_rate: f32) -> Result<(), EngineError> {
         self.options.check_step(self.shape(), batch, learning_rate)?;
+        self.monitor()?;
         if self.pending == MOST_STEPS {
             self.done = self.finish_steps().map_err(|(_, error)| error)?;
         }

@@ -31,7 +31,7 @@ pub enum Encoding {
 
 impl Encoding {
     /// The values per block, the bytes of its header, and the bits per value.
-    fn block(self) -> [usize; 3] {
+    pub(super) fn block(self) -> [usize; 3] {
         match self {
             Encoding::E3M0 => [256, 4, 4],
             Encoding::Uniform { bits, .. } => [256, 4, bits.into()],

@@ -1,5 +1,5 @@
-//! Per-head norms of queries and keys, and RoPE for models whose QKV product is followed by biases or norms. In other
-//! models, the product's epilogue applies RoPE.
+//! Per-head norms of queries and keys, and RoPE for models whose QKV product is followed by biases or norms, or
+//! that rotate only a part of each head. In other models, the product's epilogue applies RoPE.
 
 use driftless_shaders as shaders;
 
@@ -56,6 +56,7 @@ impl Heads {
     ) -> Dispatch {
         let kernel = self
             .kernel("heads", shaders::HEADS)
+            .with("R4", self.attention.rotated / 4)
             .with("NORMED", from.gains.is_some().into())
             .with_float("EPSILON", self.epsilon)
             .with_stored("into", qkv);

@@ -27,6 +27,17 @@ impl Packed {
     /// Allocates a matrix in the format that it has in `model`, or in f32.
     pub(super) fn new(gpu: &Gpu, range: Range<usize>, model: Option<&MappedModel>) -> Packed {
         let packing = model.map_or(Packing::F32, |model| model.packing(range.clone()));
+        Packed::allocated(gpu, range, packing)
+    }
+
+    /// A matrix of `len` values with these bytes.
+    pub(super) fn of_bytes(gpu: &Gpu, packing: Packing, len: usize, bytes: &[u8]) -> Packed {
+        let packed = Packed::allocated(gpu, 0..len, packing);
+        gpu.write(&packed.words, 0, bytes);
+        packed
+    }
+
+    fn allocated(gpu: &Gpu, range: Range<usize>, packing: Packing) -> Packed {
         let [_, levels] = offsets(range.len(), packing);
         let words = gpu.array("a frozen matrix", levels + LEVELS.len());
         gpu.write(&words, levels, &LEVELS);

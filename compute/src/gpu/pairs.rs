@@ -20,11 +20,16 @@ impl Pairs {
     pub(crate) const NONE: Pairs = Pairs { end: 0, span: 4 };
 }
 
-/// RoPE angles in the kernels' layout: (T, D / 4) vectors of two cosines and their sines.
+/// RoPE angles in the kernels' layout: (T, D / 4) vectors of two cosines and their sines. They are zero for channels that are
+/// not rotated.
 pub(super) fn angles(rope: &Rope, depth: usize, context: usize) -> Vec<f32> {
     let Rotary { cosines, sines, .. } = Rotary::new(rope, depth, context);
-    let pairs = cosines.chunks_exact(2).zip(sines.chunks_exact(2));
-    pairs.flat_map(|(cosines, sines)| [cosines[0], cosines[1], sines[0], sines[1]]).collect()
+    let (mut table, rotated) = (still(depth, context), rope.channels(depth) / 4);
+    let vectors = table.chunks_exact_mut(depth).flat_map(|row| row.chunks_exact_mut(4).take(rotated));
+    for (vector, (cosines, sines)) in vectors.zip(cosines.chunks_exact(2).zip(sines.chunks_exact(2))) {
+        vector.copy_from_slice(&[cosines[0], cosines[1], sines[0], sines[1]]);
+    }
+    table
 }
 
 /// The same table for the identity rotation.

@@ -155,7 +155,11 @@ impl PassBuilder<'_> {
 
     fn attention(&self) -> Attention {
         let &Places { context: length, heads, key_heads, depth, .. } = self.places;
-        Attention { sequences: self.sequences, length, heads, key_heads, depth }
+        let rotated = match &self.places.positions {
+            Positions::Rotary(rope) => rope.channels(depth),
+            Positions::Learned(_) => depth,
+        };
+        Attention { sequences: self.sequences, length, heads, key_heads, depth, rotated }
     }
 
     fn norm(&self) -> Norm {

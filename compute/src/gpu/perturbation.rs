@@ -3,6 +3,8 @@
 use std::ops::Range;
 
 use driftless_shaders as shaders;
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::arrangement::Arrangement;
 use super::kernel::in_a_row;
@@ -18,6 +20,26 @@ pub struct Perturbation {
     /// The factor of the direction. With normal values it is rounded to 17 significant bits, so that every product is
     /// exact.
     pub size: f32,
+}
+
+impl Perturbation {
+    /// What a GPU has to compute. A value of -1 or 1 takes one bit of the stream, lowest first, and a normal value counts
+    /// the ones among 64 bits.
+    pub(super) fn applied_to(&self, origin: &[f32]) -> Vec<f32> {
+        let mut stream = ChaCha8Rng::from_seed(self.key);
+        let (mut bits, mut left) = (0, 0);
+        let size = if self.normal { f32::from_bits(self.size.to_bits() >> 7 << 7) } else { self.size };
+        let step = |value: &f32| {
+            let along = if self.normal {
+                (stream.next_u64().count_ones() as f32 - 32.0) / 4.0
+            } else {
+                (bits, left) = if left == 0 { (stream.next_u32(), 31) } else { (bits >> 1, left - 1) };
+                if bits & 1 == 1 { -1.0 } else { 1.0 }
+            };
+            value + size * along
+        };
+        origin.iter().map(step).collect()
+    }
 }
 
 /// The buffers and dispatch that perturb an engine's parameters.
@@ -79,26 +101,6 @@ fn parts(arrangement: &Arrangement, unit: usize) -> Vec<[u32; 2]> {
 mod tests {
     use super::*;
     use crate::gpu::testing::{array, gpu, random, values};
-    use rand_chacha::ChaCha8Rng;
-    use rand_chacha::rand_core::{Rng, SeedableRng};
-
-    /// The expected result. A value of -1 or 1 takes one bit of the stream, lowest first, and a normal value counts
-    /// the ones among 64 bits.
-    fn moved(origin: &[f32], by: &Perturbation) -> Vec<f32> {
-        let mut stream = ChaCha8Rng::from_seed(by.key);
-        let (mut bits, mut left) = (0, 0);
-        let size = if by.normal { f32::from_bits(by.size.to_bits() >> 7 << 7) } else { by.size };
-        let step = |value: &f32| {
-            let along = if by.normal {
-                (stream.next_u64().count_ones() as f32 - 32.0) / 4.0
-            } else {
-                (bits, left) = if left == 0 { (stream.next_u32(), 31) } else { (bits >> 1, left - 1) };
-                if bits & 1 == 1 { -1.0 } else { 1.0 }
-            };
-            value + size * along
-        };
-        origin.iter().map(step).collect()
-    }
 
     /// All peers must get the same direction, bit for bit. Tensors start anywhere in the stream and have another order
     /// on the GPU, some with padded rows.
@@ -118,7 +120,7 @@ mod tests {
             for (normal, size) in [(false, 1e-3), (true, -1e-3), (false, 0.0)] {
                 let by = Perturbation { key: [7; 32], normal, size };
                 perturbed.apply(gpu(), &by);
-                let (expected, mut found) = (moved(&origin, &by), values(&parameters, arrangement.len));
+                let (expected, mut found) = (by.applied_to(&origin), values(&parameters, arrangement.len));
                 for (part, place) in arrangement.parts(0..1577) {
                     let there = &mut found[place..place + part.len()];
                     assert_eq!(*there, expected[part], "{by:?}");

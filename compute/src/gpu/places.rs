@@ -54,7 +54,7 @@ impl BlockPlaces {
 
     /// Whether a separate kernel applies RoPE.
     pub(super) fn has_rope_kernel(&self) -> bool {
-        matches!(self.qkv.form, Form::Transposed { bias: Some(_), .. }) || self.head_gains.is_some()
+        matches!(self.qkv.form, Form::Transposed { pairs: Pairs::NONE, .. })
     }
 }
 
@@ -188,6 +188,9 @@ pub(super) fn obstacle(shape: &Shape) -> Option<&'static str> {
     };
     if !depth.is_multiple_of(4) || depth > 256 {
         return Some("the head size must be a multiple of 4 and at most 256");
+    }
+    if matches!(&language.family, Family::Decoder(shape) if !shape.rope.channels(depth).is_multiple_of(4)) {
+        return Some("the number of rotated channels must be a multiple of 4");
     }
     if !hidden.is_multiple_of(4) {
         return Some("the feed-forward width must be a multiple of 4");

@@ -52,6 +52,31 @@ impl Packing {
             Packing::Quantized(codes) => 4 * codes.code_bytes(2),
         }
     }
+
+    /// Rounds values to this format, and returns their bytes, followed by their scales if they have any.
+    pub(crate) fn round(self, values: &mut [f32]) -> Vec<u8> {
+        let (dtype, bytes): (_, Vec<u8>) = match self {
+            Packing::F32 => (Dtype::F32, values.iter().flat_map(|value| value.to_le_bytes()).collect()),
+            Packing::F16 => (
+                Dtype::F16,
+                values.iter().flat_map(|value| half::f16::from_f32(*value).to_le_bytes()).collect(),
+            ),
+            Packing::Bf16 => (
+                Dtype::BF16,
+                values.iter().flat_map(|value| half::bf16::from_f32(*value).to_le_bytes()).collect(),
+            ),
+            Packing::Quantized(quantization) => {
+                let mut codes = Vec::new();
+                values.chunks(BLOCK).for_each(|block| quantization.encode(block, &mut codes));
+                let scales: Vec<u8> =
+                    values.chunks(BLOCK).flat_map(|block| scale_of(block).to_le_bytes()).collect();
+                quantization.decode(&codes, &scales, 0, values);
+                return [codes, scales].concat();
+            }
+        };
+        Encoded::Floats(dtype, &bytes).widen(0, values);
+        bytes
+    }
 }
 
 impl Quantization {

@@ -146,7 +146,7 @@ fn write_folder(
         return Err(HuggingFaceError::ParameterCount { expected, got: count });
     }
     let mut tensors = shape.tensors();
-    if options.companions.has_model_type(fused::MODEL_TYPE) {
+    if options.companions.has_model_type(fused::MODEL_TYPE) || config["model_type"] == fused::MODEL_TYPE {
         config::make_phi3(&mut config);
         tensors = fused::tensors(tensors);
     }

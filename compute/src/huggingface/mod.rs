@@ -43,6 +43,7 @@ pub use peft::export_adapters;
 pub use peft::export_adapters_and_rows;
 #[doc(hidden)]
 pub use vocabulary::find_tokenizer;
+pub use weights::listed_weights;
 
 /// Names of the files of a folder.
 const CONFIG: &str = "config.json";

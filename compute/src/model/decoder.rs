@@ -73,6 +73,35 @@ pub enum RopeScaling {
         /// The original context length.
         original: usize,
     },
+    /// No scaling, but only the first channels of a head are rotated, as in Phi-3 with `partial_rotary_factor`.
+    Partial {
+        /// The number of rotated channels.
+        channels: usize,
+    },
+    /// YaRN (Peng et al. 2023): like Llama 3's scaling, but it interpolates linearly in the index of the pair.
+    Yarn {
+        /// The divisor of low frequencies.
+        factor: f32,
+        /// A frequency is low if it makes at most this many rotations within the original context.
+        low: f32,
+        /// A frequency is high if it makes at least this many.
+        high: f32,
+        /// The original context length.
+        original: usize,
+        /// The factor of the rotated channels.
+        attention: f32,
+    },
+    /// LongRoPE (Ding et al. 2024): a divisor for each pair's frequency. Zeros follow the last pair that is rotated.
+    LongRope {
+        /// The divisors for sequences of up to `original` positions.
+        short: [f32; 64],
+        /// Those for longer ones.
+        long: [f32; 64],
+        /// The original context length.
+        original: usize,
+        /// The factor of the rotated channels.
+        attention: f32,
+    },
 }
 
 impl Rope {
@@ -80,6 +109,17 @@ impl Rope {
     #[must_use]
     pub fn plain(theta: u32) -> Rope {
         Rope { theta, skipped: 0, scaling: None }
+    }
+
+    /// The number of channels that are rotated in a head of this width.
+    pub(crate) fn channels(&self, head_width: usize) -> usize {
+        match &self.scaling {
+            Some(RopeScaling::Partial { channels }) => *channels,
+            Some(RopeScaling::LongRope { short, .. }) => {
+                2 * short.iter().take_while(|one| **one != 0.0).count()
+            }
+            _ => head_width,
+        }
     }
 
     /// Whether a block applies RoPE.
@@ -181,22 +221,32 @@ impl DecoderShape {
         if !self.heads.is_multiple_of(self.kv_heads) {
             return Err(ShapeError::SharedHeads { heads: self.heads, kv_heads: self.kv_heads });
         }
+        let positive = |numbers: &[f32]| numbers.iter().all(|number| *number > 0.0 && number.is_finite());
+        let channels = self.rope.channels(self.head_width);
+        check_bounds(&[("rotated channels", channels, 2, self.head_width)])?;
         let possible = match self.rope.scaling {
             None => true,
-            Some(RopeScaling::Linear { factor }) => factor > 0.0 && factor.is_finite(),
+            Some(RopeScaling::Linear { factor }) => positive(&[factor]),
             Some(RopeScaling::Llama3 { factor, low, high, original }) => {
-                factor > 0.0
-                    && factor.is_finite()
-                    && low > 0.0
-                    && high > low
-                    && high.is_finite()
-                    && original > 0
+                positive(&[factor, low, high - low]) && original > 0
+            }
+            Some(RopeScaling::Partial { channels }) => channels.is_multiple_of(2),
+            Some(RopeScaling::Yarn { factor, low, high, original, attention }) => {
+                positive(&[factor, low, high - low, attention, original as f32 - std::f32::consts::TAU * low])
+            }
+            Some(RopeScaling::LongRope { short, long, attention, .. }) => {
+                [&short[..channels / 2], &long[..channels / 2], &[attention]].into_iter().all(positive)
             }
         };
         if !possible {
             return Err(ShapeError::Scaling);
         }
         check_bounds(&[("parameters", self.parameter_count(), 1, MAX_LANGUAGE_PARAMETERS)])
+    }
+
+    /// Whether RoPE leaves some channels of a head as they are.
+    pub(crate) fn rotates_partly(&self) -> bool {
+        self.rope.channels(self.head_width) < self.head_width
     }
 
     /// The norms' epsilon.

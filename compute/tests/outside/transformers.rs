@@ -11,12 +11,16 @@ fn folder(name: &str) -> PathBuf {
 
 /// The mean loss of two windows of 8 tokens.
 fn loss(folder: &Path) -> f64 {
-    let imported = huggingface::import(folder).unwrap().with_context(8).unwrap();
+    loss_of_windows(folder, 8)
+}
+
+fn loss_of_windows(folder: &Path, length: u32) -> f64 {
+    let imported = huggingface::import(folder).unwrap().with_context(length as usize).unwrap();
     let options = EngineOptions { threads: 1, batch: 2, optimizer: Optimizer::default() };
     let mut engine = CpuEngine::new(imported.shape, options).unwrap();
     engine.write(0..imported.parameters.len(), &imported.parameters);
     let tokens: Vec<u32> =
-        (0..9).map(|i| (i * i + 3 * i) % 16).chain((0..9).map(|i| (5 * i + 2) % 16)).collect();
+        (0..=length).map(|i| (i * i + 3 * i) % 16).chain((0..=length).map(|i| (5 * i + 2) % 16)).collect();
     engine.loss(Batch::Tokens(&tokens)).unwrap()
 }
 
@@ -40,6 +44,24 @@ fn losses_are_those_of_transformers() {
         huggingface::export(written.path(), &imported.shape, &imported.parameters, None).unwrap();
         assert_eq!(loss(written.path()), found);
         assert_eq!(huggingface::import(written.path()).unwrap().shape, imported.shape);
+    }
+}
+
+/// The original context of these models is 16.
+#[test]
+fn position_encodings_have_the_losses_of_transformers_within_the_original_context_and_beyond() {
+    for (name, losses) in [
+        ("partial", [3.684_602, 3.744_989]),
+        ("longrope", [3.826_732, 3.985_535]),
+        ("yarn", [3.642_196, 4.019_58]),
+    ] {
+        let (imported, written) = (huggingface::import(&folder(name)).unwrap(), tempfile::tempdir().unwrap());
+        huggingface::export(written.path(), &imported.shape, &imported.parameters, None).unwrap();
+        assert!(huggingface::import(written.path()).unwrap() == imported, "{name}");
+        for (length, expected) in [16, 48].into_iter().zip(losses) {
+            let found = loss_of_windows(&folder(name), length);
+            assert!((found - expected).abs() < 1e-5, "{name}, {length}: {found} instead of {expected}");
+        }
     }
 }
 
@@ -219,7 +241,7 @@ fn formats_that_cannot_be_trained_are_named() {
     let with = |field: &str, value| refused("config.json", |bytes| Some(with_field(&bytes, field, value)));
     let awq = with("quantization_config", serde_json::json!({ "quant_method": "awq", "bits": 4 }));
     assert!(awq.contains("quantized checkpoint (awq)"), "{awq}");
-    assert!(with("model_type", "gemma3_text".into()).contains("GeGLU"));
+    assert!(with("model_type", "gemma3_text".into()).contains("model_type is gemma3_text"));
     for (file, name) in
         [("m.Q4_K_M.gguf", "GGUF"), ("adapter_config.json", "PEFT"), ("pytorch_model.bin", "pickle")]
     {

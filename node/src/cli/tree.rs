@@ -27,6 +27,7 @@ use super::commands::{
     service, sessions, set, stop, summarize, verify,
 };
 use super::{demo, overview};
+use crate::creation::hub::Hub;
 use crate::daemon::local_socket::Verb;
 use crate::daemon::settings;
 use crate::error::CommandError;
@@ -143,6 +144,7 @@ pub(super) enum Command {
 /// Runs the subcommand.
 pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), CommandError> {
     let dir = || settings::data_folder(line.dir.as_deref());
+    let hub = || Hub::new(Default::default(), dir().ok(), output);
     match &line.command {
         Command::Demo(options) => demo::train(options, line.dir.as_deref(), line.verbose, output).await,
         Command::New(options) => new::run(options, dir()?, output).await,
@@ -180,15 +182,15 @@ pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), Co
         Command::Sample(options) => sample::run(options, &dir()?, output),
         Command::Chat(options) => chat::run(options, &dir()?, output),
         Command::Export(options) => export::run(options, &dir()?, output),
-        Command::Import(options) => import::run(options, &dir()?, output).await,
-        Command::Preview(options) => preview::run(options, output).await,
+        Command::Import(options) => import::run(options, &dir()?, &hub(), output).await,
+        Command::Preview(options) => preview::run(options, &hub(), output).await,
         Command::Summarize(options) => summarize::summarize(options, &dir()?, output),
         Command::Schema(options) => summarize::merge_summaries(options, output),
         Command::Plan(options) => match &options.invitation {
             Some(invitation) => join::preview(invitation, dir()?, output).await,
-            None => plan::run(options, output).await,
+            None => plan::run(options, &hub(), output).await,
         },
-        Command::Bench(options) => bench::run(options, output).await,
+        Command::Bench(options) => bench::run(options, &hub(), output).await,
         Command::Devices => devices::run(output),
         Command::Identity(options) => identity::run(options, &dir()?, output),
         Command::Completions(options) => manuals::completions(options, output),

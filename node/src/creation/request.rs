@@ -30,6 +30,8 @@ pub(crate) struct Request {
     pub source: Source,
     /// The dataset's files.
     pub data: Vec<PathBuf>,
+    /// The names on the Hub, with their commits, from which some of them were downloaded.
+    pub hub_datasets: Vec<String>,
     /// Fixes the initial weights, the sample order and the split.
     pub seed: Option<u64>,
     /// The version of the rules, unless it is the newest.
@@ -98,6 +100,7 @@ impl Request {
             name: name.into(),
             source,
             data: Vec::new(),
+            hub_datasets: Vec::new(),
             seed: None,
             rules: None,
             voters: Voters::default(),
@@ -131,6 +134,9 @@ impl Request {
         if draft.manifest.features().extensions {
             let mut extensions = draft.manifest.extensions();
             extensions.owner = Some(creator.signer.key());
+            if !self.hub_datasets.is_empty() && !draft.manifest.data.is_private() {
+                extensions.hub_datasets = Some(self.hub_datasets.clone());
+            }
             if self.seed.is_some() {
                 extensions.repeatable = true;
                 // A repeated command would otherwise give the same ID, and members would mistake it for the earlier session.

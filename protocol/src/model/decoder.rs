@@ -78,6 +78,53 @@ pub enum RopeScaling {
         /// The original context length.
         original: u32,
     },
+    /// No scaling, but only the first channels of a head are rotated, as in Phi-3 with `partial_rotary_factor`.
+    Partial {
+        /// The number of rotated channels.
+        channels: u32,
+    },
+    /// YaRN (Peng et al. 2023): like Llama 3's scaling, but it interpolates linearly in the index of the pair.
+    Yarn {
+        /// The divisor of low frequencies.
+        factor: f32,
+        /// A frequency is low if it makes at most this many rotations within the original context.
+        low: f32,
+        /// A frequency is high if it makes at least this many.
+        high: f32,
+        /// The original context length.
+        original: u32,
+        /// The factor of the rotated channels.
+        attention: f32,
+    },
+    /// LongRoPE (Ding et al. 2024): a divisor for each pair's frequency. Zeros follow the last pair that is rotated.
+    LongRope {
+        /// The divisors for sequences of up to `original` positions.
+        #[serde(with = "padded")]
+        short: [f32; 64],
+        /// Those for longer ones.
+        #[serde(with = "padded")]
+        long: [f32; 64],
+        /// The original context length.
+        original: u32,
+        /// The factor of the rotated channels.
+        attention: f32,
+    },
+}
+
+/// Writes an array as a list without its trailing zeros.
+mod padded {
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(values: &[f32; 64], to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(&values[..values.iter().rposition(|value| *value != 0.0).map_or(0, |last| last + 1)])
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<[f32; 64], D::Error> {
+        let mut values = Vec::<f32>::deserialize(from)?;
+        values.resize(values.len().max(64), 0.0);
+        values.try_into().map_err(|_| D::Error::custom("a list of factors has more than 64"))
+    }
 }
 
 impl From<LlamaShape> for DecoderShape {
@@ -134,6 +181,34 @@ impl DecoderShape {
             Some(RopeScaling::Llama3 { factor, low, high, original }) => {
                 above_zero(&[("rope.scaling.factor", factor), ("rope.scaling.low", low)])?;
                 above_zero(&[("rope.scaling.high less low", high - low)])?;
+                within(&[("rope.scaling.original", original.into(), 1, 1 << 24)])
+            }
+            Some(RopeScaling::Partial { channels }) if !channels.is_multiple_of(2) => {
+                Err(ModelError::OddHeads(channels))
+            }
+            Some(RopeScaling::Partial { channels }) => {
+                within(&[("rope.scaling.channels", channels.into(), 2, self.head_width.into())])
+            }
+            Some(RopeScaling::Yarn { factor, low, high, original, attention }) => {
+                above_zero(&[("rope.scaling.factor", factor), ("rope.scaling.low", low)])?;
+                above_zero(&[
+                    ("rope.scaling.high less low", high - low),
+                    ("rope.scaling.attention", attention),
+                ])?;
+                within(&[("rope.scaling.original", original.into(), 1, 1 << 24)])
+            }
+            Some(RopeScaling::LongRope { short, long, original, attention }) => {
+                let pairs = short.iter().take_while(|factor| **factor != 0.0).count();
+                within(&[(
+                    "the length of rope.scaling.short",
+                    pairs as u64,
+                    1,
+                    (self.head_width / 2).into(),
+                )])?;
+                for (short, long) in short.into_iter().zip(long).take(pairs) {
+                    above_zero(&[("rope.scaling.short", short), ("rope.scaling.long", long)])?;
+                }
+                above_zero(&[("rope.scaling.attention", attention)])?;
                 within(&[("rope.scaling.original", original.into(), 1, 1 << 24)])
             }
         }

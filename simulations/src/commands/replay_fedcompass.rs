@@ -29,7 +29,7 @@ pub fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let usage = |error: &dyn std::fmt::Display| {
         CommandError::Usage(format!("{}: {error}", arguments.trace.display()))
     };
-    let bytes = std::fs::read(&arguments.trace).map_err(|error| usage(&error))?;
+    let bytes = crate::input::read(&arguments.trace).map_err(|error| usage(&error))?;
     let trace = Trace::from_json(&bytes).map_err(|error| usage(&error))?;
     let found = trace.replay().map_err(|error| usage(&error))?;
     let (events, unequal) = (found.events, found.unequal);

@@ -261,7 +261,9 @@ impl Scenario {
             path: path.display().to_string(),
             reason: error.to_string(),
         };
-        std::fs::read_to_string(path).map_err(failed)
+        crate::input::read(path)
+            .and_then(|bytes| String::from_utf8(bytes).map_err(std::io::Error::other))
+            .map_err(failed)
     }
 
     /// Reads a text.

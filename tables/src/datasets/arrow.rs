@@ -11,8 +11,9 @@ use arrow_array::{Array, ArrayRef, RecordBatch, downcast_integer_array};
 use arrow_ipc::reader::{FileReader, StreamReader};
 use arrow_schema::{ArrowError, DataType, Fields};
 
-use super::{EachRecord, Json};
+use super::{EachRecord, Json, arrow_size};
 use crate::error::TableError;
+use crate::limits::max_expanded;
 
 /// The start of a Feather file.
 const FEATHER: &[u8] = b"ARROW1";
@@ -29,9 +30,20 @@ pub(super) fn is_arrow(start: &[u8]) -> bool {
 
 pub(super) fn read(path: &Path, each: &mut EachRecord<'_>) -> Result<(), TableError> {
     let damaged = |error: ArrowError| TableError::file(path, format!("this Arrow file is damaged: {error}"));
-    let file = File::open(path).map_err(|error| TableError::io(path, error))?;
-    let mut number = 0_u64;
-    for batch in batches(BufReader::new(file)).map_err(damaged)? {
+    let mut file = BufReader::new(File::open(path).map_err(|error| TableError::io(path, error))?);
+    let most = max_expanded(file.get_ref().metadata().map_err(|error| TableError::io(path, error))?.len());
+    let too_large = || {
+        TableError::file(
+            path,
+            "it expands to more than 200 times its size; save it as JSON Lines if that is intended",
+        )
+    };
+    let is_feather = is_feather(&mut file).map_err(|error| damaged(error.into()))?;
+    if arrow_size::decompressed(&mut file, is_feather).map_err(|error| damaged(error.into()))? > most {
+        return Err(too_large());
+    }
+    let (mut number, mut total) = (0_u64, 0);
+    for batch in batches(file, is_feather).map_err(damaged)? {
         let batch = batch.map_err(damaged)?;
         for row in 0..batch.num_rows() {
             number += 1;
@@ -43,25 +55,34 @@ pub(super) fn read(path: &Path, each: &mut EachRecord<'_>) -> Result<(), TableEr
                     format!("row {number} takes more than {} MiB", MOST_BYTES >> 20),
                 ));
             }
+            total += (MOST_BYTES - left.get() + size_of::<Json>()) as u64;
+            if total > most {
+                return Err(too_large());
+            }
             each(&record).map_err(|rejection| rejection.at(path, &format!("row {number}")))?;
         }
     }
     Ok(())
 }
 
-fn batches(mut file: BufReader<File>) -> Result<Batches, ArrowError> {
+/// Tells the two formats apart by their ends.
+fn is_feather(file: &mut BufReader<File>) -> io::Result<bool> {
     let mut end = [0; END_OF_STREAM.len()];
     file.seek(SeekFrom::End(-8))?;
     file.read_exact(&mut end)?;
-    file.rewind()?;
-    if end.ends_with(FEATHER) {
-        Ok(Box::new(FileReader::try_new(file, None)?))
-    } else if end == END_OF_STREAM {
-        Ok(Box::new(StreamReader::try_new(file, None)?))
-    } else {
+    match end.ends_with(FEATHER) {
         // The reader would silently stop where the file was cut off.
-        Err(io::Error::other("its end is missing").into())
+        false if end != END_OF_STREAM => Err(io::Error::other("its end is missing")),
+        is_feather => Ok(is_feather),
     }
+}
+
+fn batches(mut file: BufReader<File>, is_feather: bool) -> Result<Batches, ArrowError> {
+    file.rewind()?;
+    Ok(match is_feather {
+        true => Box::new(FileReader::try_new(file, None)?),
+        false => Box::new(StreamReader::try_new(file, None)?),
+    })
 }
 
 /// The named values of some columns in one row. They are incomplete if no bytes are `left` afterwards.

@@ -8,6 +8,10 @@ use serde::Deserialize;
 
 use super::Split;
 
+/// The most bytes, lists or maps in brackets, and aliases of `configs`. The parser's time grows with the square of the brackets'
+/// depth, and exponentially with the aliases.
+const LIMITS: [usize; 3] = [256 << 10, 1000, 8];
+
 /// What a dataset card says about the files of its folder.
 #[derive(Debug, Default)]
 pub(super) struct Card {
@@ -62,11 +66,22 @@ impl Card {
     pub(super) fn parse(readme: &str) -> Result<Card, Box<dyn std::error::Error>> {
         let mut card = Card::default();
         let rest = readme.trim_start_matches('\u{feff}').strip_prefix("---").unwrap_or_default();
-        let header: Vec<&str> = rest.lines().take_while(|line| line.trim_end() != "---").collect();
-        if !header.iter().any(|line| line.starts_with("configs:")) {
-            return Ok(card);
+        let header = rest.lines().take_while(|line| line.trim_end() != "---");
+        let mut lines = header.skip_while(|line| !line.starts_with("configs:"));
+        let Some(first) = lines.next() else { return Ok(card) };
+        let others = lines.take_while(|line| !line.starts_with(char::is_alphanumeric));
+        let configs = std::iter::once(first).chain(others).collect::<Vec<_>>().join("\n");
+        let is_alias =
+            |three: &&[u8]| b" \t\n[{,:?".contains(&three[0]) && three[1] == b'*' && three[2] != b'.';
+        let counts = [
+            configs.len(),
+            configs.matches(['[', '{']).count(),
+            configs.as_bytes().windows(3).filter(is_alias).count(),
+        ];
+        if counts.into_iter().zip(LIMITS).any(|(count, limit)| count > limit) {
+            return Err("they have more than 256 KiB, 1,000 brackets or 8 aliases".into());
         }
-        for config in serde_norway::from_str::<Header>(&header.join("\n"))?.configs.unwrap_or_default() {
+        for config in serde_norway::from_str::<Header>(&configs)?.configs.unwrap_or_default() {
             let (name, data_files) = match config {
                 Config::Name(name) => (name, None),
                 Config::Described { config_name, data_files } => (config_name, data_files),
@@ -98,5 +113,21 @@ impl Card {
         listing
             .map(|(split, _)| split.as_str())
             .min_by_key(|name| Split::called(name) == Some(Split::Training))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_card_that_would_take_minutes_is_refused_and_other_keys_are_not_parsed() {
+        let aliases = format!("\n- &a {{config_name: a}}{}", "\n- *a".repeat(9));
+        for configs in ["[".repeat(100_000), aliases, "\n- a".repeat(100_000)] {
+            let error = Card::parse(&format!("---\nconfigs: {configs}\n---")).unwrap_err().to_string();
+            assert!(error.contains("more than"), "{error}");
+            let card = Card::parse(&format!("---\nconfigs:\n- one\ntags: {configs}\n---")).unwrap();
+            assert_eq!(card.configs, BTreeSet::from(["one".to_owned()]));
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Selects the files of a dataset's folder by its dataset card, or else by the split names that Hugging Face uses.
 
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use super::card::Card;
@@ -12,6 +13,9 @@ pub(super) const DELIMITED: [&str; 3] = ["csv", "tsv", "tab"];
 const BINARY: [&str; 3] = ["parquet", "arrow", "feather"];
 /// The files in which `datasets` describes a dataset.
 const METADATA: [&str; 4] = ["dataset_info.json", "dataset_infos.json", "dataset_dict.json", "state.json"];
+
+/// How much of a README is read.
+const README_BYTES: u64 = 10 << 20;
 
 /// What a file is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +73,15 @@ impl Files {
         if !path.is_dir() {
             return Ok(Files { read: vec![(path.to_owned(), Split::Training)], skipped: Vec::new() });
         }
-        let all = list(path)?;
+        Files::among(path, list(path)?)
+    }
+
+    /// As [`Files::of`] for a folder that has `all` these files. Only its README has to exist.
+    ///
+    /// # Errors
+    /// As [`Files::of`].
+    #[doc(hidden)]
+    pub fn among(path: &Path, all: Vec<PathBuf>) -> Result<Files, TableError> {
         let card = card_of(path, &all)?;
         let relative = |file: &Path| file.strip_prefix(path).unwrap_or(file).to_owned();
         let declared = |file: &Path| card.split_of(&relative(file));
@@ -116,7 +128,9 @@ impl Files {
 fn card_of(folder: &Path, all: &[PathBuf]) -> Result<Card, TableError> {
     let readme = all.iter().find(|file| file.parent() == Some(folder) && name(file) == "readme.md");
     let Some(readme) = readme else { return Ok(Card::default()) };
-    let bytes = std::fs::read(readme).map_err(|error| TableError::io(readme, error))?;
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(readme).and_then(|file| file.take(README_BYTES).read_to_end(&mut bytes));
+    read.map_err(|error| TableError::io(readme, error))?;
     let card = Card::parse(&String::from_utf8_lossy(&bytes)).map_err(|error| {
         TableError::file(
             readme,

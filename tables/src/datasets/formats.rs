@@ -8,6 +8,26 @@ const CHATS: [&str; 3] = ["messages", "conversations", "conversation"];
 const TEXTS: [&str; 4] = ["text", "content", "document", "body"];
 /// The columns that a chat template gets beside the messages.
 const VARIABLES: [&str; 3] = ["tools", "documents", "chat_template_kwargs"];
+/// Columns that change which answer is right or how much it counts, in the formats of TRL, Axolotl, LLaMA-Factory and ms-swift.
+const DECISIVE: [&str; 14] = [
+    "image",
+    "images",
+    "video",
+    "videos",
+    "audio",
+    "audios",
+    "corrected",
+    "weight",
+    "sample_weight",
+    "loss_weight",
+    "loss_scale",
+    "loss_mask",
+    "completion_mask",
+    "assistant_masks",
+];
+/// The parts of a prompt. A column that differs from one only in its case would be missing from it.
+const PROMPT_PARTS: [&str; 4] = ["input", "context", "system", "history"];
+const UNDESIRABLE: &str = "undesirable answers, which are left out";
 /// The most unused columns that are remembered.
 const MOST_UNUSED: usize = 32;
 
@@ -89,6 +109,9 @@ impl<'a> Record<'a> {
             (Json::Object(_), []) => {}
             (Json::Object(_), [name]) if has(&name.as_str()) => return self.column(name),
             (Json::Object(_), [question, answer]) if has(&question.as_str()) && has(&answer.as_str()) => {
+                if answer == "completion" && !self.is_desirable()? {
+                    return Ok((UNDESIRABLE.into(), Content::Undesirable));
+                }
                 let messages =
                     vec![message("user", self.text(question)?), message("assistant", self.text(answer)?)];
                 return Ok((
@@ -105,9 +128,13 @@ impl<'a> Record<'a> {
         };
         let chat = CHATS.into_iter().find(is_list);
         let is_answer = chat.is_some() || has(&"completion") || answer.is_some();
+        let is_preference = has(&"chosen") && has(&"rejected");
+        if is_answer || is_preference {
+            self.check_unread()?;
+        }
         if is_answer && !self.is_desirable()? {
-            Ok(("undesirable answers, which are left out".into(), Content::Undesirable))
-        } else if has(&"chosen") && has(&"rejected") {
+            Ok((UNDESIRABLE.into(), Content::Undesirable))
+        } else if is_preference {
             let format = "the chosen answers of preferences (for DPO, use TRL with the Python package)";
             Ok((format.into(), self.chosen(chat)?))
         } else if let Some(name) = chat {
@@ -119,11 +146,33 @@ impl<'a> Record<'a> {
             Ok((format.into(), self.instruction(answer)?))
         } else if has(&"role") && (has(&"content") || has(&"text")) {
             Err("this is a single message; put each conversation into {\"messages\": [...]}".into())
+        } else if json
+            .get("segments")
+            .and_then(list)
+            .is_some_and(|all| all.iter().any(|one| one.get("label").is_some()))
+        {
+            Err("segments with labels are not supported; convert them to messages, or to prompt and completion".into())
         } else if let Some(name) = TEXTS.into_iter().find(filled).or(TEXTS.into_iter().find(has)) {
             Ok((format!("text in {name:?}"), Content::Document(self.text(name)?)))
         } else {
             self.wrapped(columns)
         }
+    }
+
+    /// Refuses a column without which an answer would be learned wrongly.
+    fn check_unread(&self) -> Result<(), String> {
+        let is_set =
+            |value: &Json| !value.is_empty() && !matches!(value, Json::List(items) if items.is_empty());
+        self.json.fields().iter().filter(|(_, value)| is_set(value)).try_for_each(|(name, _)| {
+            match PROMPT_PARTS.iter().find(|part| name != *part && name.eq_ignore_ascii_case(part)) {
+                Some(part) => Err(format!("the column {name:?} would not be read; rename it to {part:?}")),
+                None if DECISIVE.contains(&name.as_str()) => Err(format!(
+                    "the column {name:?} may change what should be learned, but is not supported; remove it, name the \
+                     columns to read with --column, or use TRL with the Python package"
+                )),
+                None => Ok(()),
+            }
+        })
     }
 
     /// The value of a column, which is null if there is none.
@@ -136,7 +185,9 @@ impl<'a> Record<'a> {
         match self.take(name) {
             Json::Text(text) => Ok(text),
             Json::Null => Ok(""),
-            _ => Err(format!("{name} is not a string")),
+            _ => Err(format!(
+                "{name} is not a string; convert it to text, or leave out --column if it holds messages"
+            )),
         }
     }
 

@@ -4,6 +4,7 @@
 //! of a file as `Json`, and `formats` decides what each record is.
 
 mod arrow;
+mod arrow_size;
 mod card;
 mod columns;
 mod files;

@@ -3,6 +3,7 @@
 use super::text::TextPasses;
 use super::{CpuEngine, EngineError, check_tokens, checked_logits};
 use crate::model::LanguageShape;
+use crate::model::{Family, RopeScaling};
 
 /// The most positions per pass, which bounds the memory for a long prompt.
 const CHUNK: usize = 256;
@@ -20,7 +21,17 @@ impl<'a> Decoding<'a> {
     /// For contexts of up to `window` tokens, or as many as the model supports if that is fewer.
     pub(crate) fn new(engine: &'a CpuEngine, window: usize) -> Result<Decoding<'a>, EngineError> {
         let shape = engine.shape().language().ok_or(EngineError::Kind { model: engine.shape().name() })?;
-        let shape = LanguageShape { window: window.clamp(1, shape.family.longest_window()), ..shape };
+        let longest = match shape.family {
+            // A longer window would switch to other frequencies than those that the model was trained with.
+            Family::Decoder(decoder)
+                if let Some(RopeScaling::LongRope { original, .. }) = decoder.rope.scaling
+                    && shape.window <= original =>
+            {
+                original.min(shape.family.longest_window())
+            }
+            _ => shape.family.longest_window(),
+        };
+        let shape = LanguageShape { window: window.clamp(1, longest), ..shape };
         let passes = TextPasses::new(&shape, engine.trained.token_layout(), CHUNK.min(shape.window));
         Ok(Decoding {
             engine,

@@ -70,7 +70,7 @@ fn on_the_cpu(shape: &Attention, qkv: &[f32], output_gradients: &[f32]) -> (Vec<
 
 /// Both passes of the definition, query by query in f64.
 fn by_definition(shape: &Attention, qkv: &[f32], output_gradients: &[f32]) -> Results {
-    let &Attention { sequences, length, heads, key_heads, depth } = shape;
+    let &Attention { sequences, length, heads, key_heads, depth, .. } = shape;
     let (stride, scale) = (shape.stride(), 1.0 / (depth as f64).sqrt());
     let mut outputs = vec![0.0; output_gradients.len()];
     let mut logarithms = Vec::new();
@@ -112,7 +112,7 @@ fn by_definition(shape: &Attention, qkv: &[f32], output_gradients: &[f32]) -> Re
 #[test]
 fn both_passes_agree_with_the_cpu_engine() {
     for (sequences, length, heads, depth) in [(2, 1, 2, 4), (3, 33, 2, 32), (1, 67, 2, 64)] {
-        let shape = Attention { sequences, length, heads, key_heads: heads, depth };
+        let shape = Attention { sequences, length, heads, key_heads: heads, depth, rotated: depth };
         let (qkv, output_gradients) = inputs(&shape);
         let found = on_the_gpu(&shape, &qkv, &output_gradients);
         let (outputs, qkv_gradients) = on_the_cpu(&shape, &qkv, &output_gradients);
@@ -124,7 +124,7 @@ fn both_passes_agree_with_the_cpu_engine() {
 #[test]
 fn heads_that_share_keys_agree_with_the_definition_and_repeat_their_bits() {
     for (sequences, length, heads, key_heads, depth) in [(2, 7, 6, 2, 8), (1, 70, 2, 1, 128)] {
-        let shape = Attention { sequences, length, heads, key_heads, depth };
+        let shape = Attention { sequences, length, heads, key_heads, depth, rotated: depth };
         let (qkv, output_gradients) = inputs(&shape);
         let found = on_the_gpu(&shape, &qkv, &output_gradients);
         let expected = by_definition(&shape, &qkv, &output_gradients);

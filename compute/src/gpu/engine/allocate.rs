@@ -29,6 +29,20 @@ impl GpuEngine {
         keep: Keep,
         base: Option<&MappedModel>,
     ) -> Result<GpuEngine, EngineError> {
+        let mut engine = GpuEngine::allocated_for(gpu, trained, options, sequences, keep, base)?;
+        base.into_iter().for_each(|base| engine.map_base(base));
+        Ok(engine)
+    }
+
+    /// As [`GpuEngine::with_base`], without copying the frozen weights.
+    pub(super) fn allocated_for(
+        gpu: &Arc<Gpu>,
+        trained: TrainedShape,
+        options: EngineOptions,
+        sequences: usize,
+        keep: Keep,
+        base: Option<&MappedModel>,
+    ) -> Result<GpuEngine, EngineError> {
         let shape = *trained.shape();
         if let Some(reason) = obstacle(&shape) {
             let adapter = gpu.adapter.name.clone();
@@ -37,7 +51,7 @@ impl GpuEngine {
         let mut arrangement = Arrangement::default();
         let model = Model::new(&trained, &mut arrangement);
         let model = model.ok_or(EngineError::NotOnGpu { model: shape.name() })?;
-        let mut engine = gpu.allocating(|| {
+        let engine = gpu.allocating(|| {
             let base = match &model {
                 Model::Text(places, Some(of_base)) => Some(Base::new(gpu, places, of_base, base)),
                 _ => None,
@@ -52,7 +66,6 @@ impl GpuEngine {
                 (sequences, keep),
             )
         })?;
-        base.into_iter().for_each(|base| engine.map_base(base));
         Ok(engine)
     }
 
@@ -107,6 +120,7 @@ impl GpuEngine {
             pending: 0,
             done: Vec::new(),
             under_way: VecDeque::new(),
+            monitor: None,
         }
     }
 }

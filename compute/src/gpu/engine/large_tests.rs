@@ -64,7 +64,9 @@ fn a_budget_leads_to_smaller_passes_and_then_to_a_refusal() {
             .1
     };
     let within = |budget| {
-        let open = || Ok(gpu().with(|gpu| gpu.memory = Memory::within(Some(budget)).into()));
+        let open = |is_trial: bool| {
+            Ok(gpu().with(|gpu| gpu.memory = Memory::within(is_trial.then_some(budget)).into()))
+        };
         GpuEngine::fitting(open, &GPT.into(), options, None)
     };
     assert_eq!(within(needed(4)).unwrap().sequences, 4);

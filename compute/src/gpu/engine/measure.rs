@@ -7,6 +7,7 @@ impl GpuEngine {
     /// As [`Engine::gradient`](crate::Engine::gradient).
     pub(crate) fn gradient(&mut self, batch: Batch<'_>, into: &mut [f32]) -> Result<f32, EngineError> {
         self.options.check_gradient()?;
+        self.monitor()?;
         let all = 0..self.trained.parameter_count();
         let samples = self.some(batch)?;
         let predictions = batch.predictions(self.shape());
@@ -50,6 +51,7 @@ impl GpuEngine {
     /// The summed loss of the batch, and the number of correct predictions.
     pub(crate) fn score(&mut self, batch: Batch<'_>) -> Result<Score, EngineError> {
         let samples = batch.check(self.shape())?;
+        self.monitor()?;
         let mut total = Score::default();
         for part in self.split(batch, samples) {
             let begun = Instant::now();

@@ -3,7 +3,8 @@ use crate::cpu::CpuEngine;
 use crate::data::Gathered;
 use crate::gpu::testing::{assert_close, gpu, random};
 use crate::model::{
-    Adapters, DecoderShape, Family, GptShape, LanguageShape, LlamaShape, MlpShape, Rope, RowShape,
+    Adapters, DecoderShape, Family, GptShape, LanguageShape, LlamaShape, MlpShape, Rope, RopeScaling,
+    RowShape,
 };
 use crate::optimizer::{Muon, Sgd};
 use crate::rng;
@@ -124,7 +125,7 @@ fn llamas_have_the_loss_and_the_gradient_of_the_cpu_engine() {
     }
 }
 
-/// Covers the settings of Qwen2, Qwen3 and SmolLM3, a head size that does not divide the width, and a short window.
+/// Covers the settings of Qwen2, Qwen3, SmolLM3 and Phi-3, a head size that does not divide the width, and a short window.
 #[test]
 fn every_setting_has_the_loss_and_the_gradient_of_the_cpu_engine() {
     let plain = DecoderShape { head_width: 12, ..LLAMA.into() };
@@ -133,6 +134,10 @@ fn every_setting_has_the_loss_and_the_gradient_of_the_cpu_engine() {
         DecoderShape { head_norms: true, ..plain },
         DecoderShape { biases: true, head_norms: true, rope: Rope { skipped: 2, ..plain.rope }, ..plain },
         DecoderShape { rope: Rope { skipped: 2, ..plain.rope }, ..plain },
+        DecoderShape {
+            rope: Rope { scaling: Some(RopeScaling::Partial { channels: 8 }), ..plain.rope },
+            ..plain
+        },
     ] {
         // Norms of small heads make differences larger: the largest found is 3e-5.
         near_loss_and_gradient(gpu(), shape.into(), if shape.head_norms { 1e-4 } else { TOLERANCE });

@@ -33,7 +33,7 @@ fn product(a: Matrix<'_>, b: Matrix<'_>, rows: usize, columns: usize) -> Vec<f32
 
 #[test]
 fn rope_rotates_queries_and_keys_and_their_gradients_back() {
-    let heads = Attention { sequences: 2, length: 7, heads: 6, key_heads: 2, depth: 8 };
+    let heads = Attention { sequences: 2, length: 7, heads: 6, key_heads: 2, depth: 8, rotated: 8 };
     let (rows, inputs, width) = (14, 20, heads.stride());
     let pairs = Pairs { end: 64, span: 8 };
     let (x, weights) = (random(1, rows * inputs), random(2, width * inputs));

@@ -167,6 +167,12 @@ fn is_learned(message: &Value, number: usize) -> Result<bool, String> {
     let marks = ["weight", "train", "training", "loss", "masked"].into_iter();
     let mut marks = marks.filter_map(|name| Some((name, field(message, name)?.to_string())));
     let is_answer = has_role(message, "assistant");
+    if let Some(name) = ["train_detail", "training_detail"]
+        .into_iter()
+        .find(|name| field(message, name).is_some_and(|parts| parts.is_true()))
+    {
+        return Err(format!("message {number} has {name}, but only whole answers can be learned; remove it"));
+    }
     marks.try_fold(is_answer, |is_learned, (name, value)| match value.as_str() {
         _ if !is_answer => Ok(false),
         "0" | "0.0" | "False" => Ok(is_learned && name == "masked"),

@@ -1,8 +1,8 @@
 //! Reads and writes `config.json` for Llama-style models: Llama, Mistral, Phi-3, Qwen2, Qwen3 and SmolLM3.
 
-use super::{ConfigFile, differs};
+use super::{ConfigFile, differs, rope};
 use crate::huggingface::{HuggingFaceError, fused};
-use crate::model::{DecoderShape, Rope, RopeScaling};
+use crate::model::{DecoderShape, Rope};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -111,36 +111,8 @@ struct Config {
     use_sliding_window: Option<bool>,
     no_rope_layers: Option<Vec<usize>>,
     no_rope_layer_interval: Option<usize>,
-    partial_rotary_factor: Option<f64>,
-    /// Used up to `transformers` 4, together with `rope_scaling`.
-    rope_theta: Option<f64>,
-    rope_scaling: Option<Angles>,
-    /// Replaces both from `transformers` 5 on.
-    rope_parameters: Option<Angles>,
-}
-
-impl Config {
-    /// The RoPE settings that `transformers` uses, with their field. The older field wins unless it is empty.
-    fn angles(&self) -> Option<(&'static str, &Angles)> {
-        let older = self.rope_scaling.as_ref().filter(|angles| **angles != Angles::default());
-        older
-            .map(|angles| ("rope_scaling", angles))
-            .or(self.rope_parameters.as_ref().map(|angles| ("rope_parameters", angles)))
-    }
-}
-
-/// The RoPE settings.
-#[derive(Default, Deserialize, PartialEq)]
-struct Angles {
-    rope_theta: Option<f64>,
-    rope_type: Option<String>,
-    /// The older name of `rope_type`. Many files have both.
-    r#type: Option<String>,
-    partial_rotary_factor: Option<f64>,
-    factor: Option<f32>,
-    low_freq_factor: Option<f32>,
-    high_freq_factor: Option<f32>,
-    original_max_position_embeddings: Option<usize>,
+    #[serde(flatten)]
+    rope: rope::Settings,
 }
 
 /// Whether this module reads the given `model_type`.
@@ -152,6 +124,7 @@ pub(super) fn is_one(model_type: &str) -> bool {
 fn family_of(shape: &DecoderShape) -> Family {
     let is_usual = Some(shape.head_width) == shape.width.checked_div(shape.heads);
     match shape {
+        _ if shape.rotates_partly() => PHI3,
         _ if shape.biases => QWEN2,
         _ if shape.head_norms => QWEN3,
         _ if shape.rope.skipped > 0 => SMOLLM3,
@@ -169,7 +142,6 @@ pub(super) fn title(shape: &DecoderShape) -> &'static str {
 /// they change.
 pub(super) fn to_json(shape: &DecoderShape) -> Value {
     let family = family_of(shape);
-    let theta = f64::from(shape.rope.theta);
     let mut config = json!({
         "architectures": [family.class],
         "model_type": family.name,
@@ -189,17 +161,13 @@ pub(super) fn to_json(shape: &DecoderShape) -> Value {
         "mlp_bias": false,
         "sliding_window": shape.sliding,
         "use_sliding_window": false,
-        "rope_theta": theta,
-        "rope_parameters": angles(&shape.rope),
         "initializer_range": 0.02,
         "bos_token_id": null,
         "eos_token_id": null,
         "pad_token_id": null,
         "torch_dtype": "float32",
     });
-    if shape.rope.scaling.is_some() {
-        config["rope_scaling"] = angles(&shape.rope);
-    }
+    rope::write(shape, &mut config);
     if shape.rope.skipped > 0 {
         let uses_rope: Vec<usize> =
             (0..shape.layers).map(|layer| shape.rope.uses_rope(layer).into()).collect();
@@ -213,20 +181,8 @@ pub(super) fn to_json(shape: &DecoderShape) -> Value {
 pub(in crate::huggingface) fn make_phi3(config: &mut Value) {
     config["architectures"] = json!([PHI3.class]);
     config["model_type"] = PHI3.name.into();
-    config["original_max_position_embeddings"] = config["max_position_embeddings"].clone();
-}
-
-fn angles(rope: &Rope) -> Value {
-    let theta = f64::from(rope.theta);
-    match rope.scaling {
-        None => json!({ "rope_type": "default", "rope_theta": theta }),
-        Some(RopeScaling::Linear { factor }) => {
-            json!({ "rope_type": "linear", "rope_theta": theta, "factor": factor })
-        }
-        Some(RopeScaling::Llama3 { factor, low, high, original }) => json!({
-            "rope_type": "llama3", "rope_theta": theta, "factor": factor, "low_freq_factor": low,
-            "high_freq_factor": high, "original_max_position_embeddings": original,
-        }),
+    if config.get(rope::ORIGINAL).is_none() {
+        config[rope::ORIGINAL] = config["max_position_embeddings"].clone();
     }
 }
 
@@ -246,13 +202,15 @@ pub(super) fn read(
     let kv_heads = family.kv_heads.filter(|_| value.get("num_key_value_heads").is_none());
     let config: Config = file.parse(value)?;
     let heads = config.num_attention_heads;
-    check_supported(&config, family, file)?;
+    check_supported(&config, file)?;
     let usual = config.hidden_size.checked_div(heads).unwrap_or(0);
+    let head_width = config.head_dim.or(family.head_width).unwrap_or(usual);
+    let is_phi3 = family.name == PHI3.name;
     Ok(DecoderShape {
         layers: config.num_hidden_layers,
         heads,
         kv_heads: config.num_key_value_heads.or(kv_heads).unwrap_or(heads),
-        head_width: config.head_dim.or(family.head_width).unwrap_or(usual),
+        head_width,
         width: config.hidden_size,
         hidden: config.intermediate_size,
         context: config.max_position_embeddings,
@@ -260,7 +218,7 @@ pub(super) fn read(
         rope: Rope {
             theta: theta(&config, family, file)?,
             skipped: skipped(&config, family, file)?,
-            scaling: scaling(&config, file)?,
+            scaling: config.rope.scaling(is_phi3, head_width, config.max_position_embeddings, file)?,
         },
         epsilon: epsilon(&config, family, file)?,
         tied: config.tie_word_embeddings.unwrap_or(family.tied),
@@ -273,8 +231,7 @@ pub(super) fn read(
 
 /// The RoPE base, which is an integer in every published model.
 fn theta(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<u32, HuggingFaceError> {
-    let of_rope = config.angles().and_then(|(_, angles)| angles.rope_theta);
-    let theta = of_rope.or(config.rope_theta).unwrap_or(family.theta);
+    let theta = config.rope.theta().unwrap_or(family.theta);
     let is_whole = theta.fract() == 0.0 && (2.0..=f64::from(u32::MAX)).contains(&theta);
     file.refuse("rope_theta", "an integer from 2 to 4294967295", (!is_whole).then_some(theta))?;
     Ok(theta as u32)
@@ -299,24 +256,6 @@ fn skipped(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<usiz
     Ok(0)
 }
 
-/// The RoPE scaling.
-fn scaling(config: &Config, file: ConfigFile<'_>) -> Result<Option<RopeScaling>, HuggingFaceError> {
-    let Some((field, angles)) = config.angles() else { return Ok(None) };
-    let kind = angles.rope_type.as_deref().or(angles.r#type.as_deref()).unwrap_or("default");
-    let missing = || file.unsupported(field, "all factors of its type", kind);
-    match kind {
-        "default" => Ok(None),
-        "linear" => Ok(Some(RopeScaling::Linear { factor: angles.factor.ok_or_else(missing)? })),
-        "llama3" => Ok(Some(RopeScaling::Llama3 {
-            factor: angles.factor.ok_or_else(missing)?,
-            low: angles.low_freq_factor.ok_or_else(missing)?,
-            high: angles.high_freq_factor.ok_or_else(missing)?,
-            original: angles.original_max_position_embeddings.ok_or_else(missing)?,
-        })),
-        other => Err(file.unsupported(field, "those of type default, linear or llama3", other)),
-    }
-}
-
 /// The norms' epsilon in billionths, which is an integer in every published model.
 fn epsilon(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<u32, HuggingFaceError> {
     let epsilon = config.rms_norm_eps.unwrap_or(family.epsilon);
@@ -328,10 +267,7 @@ fn epsilon(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<u32,
 }
 
 /// Refuses every setting under which `transformers` would compute something else than the engine.
-fn check_supported(config: &Config, family: Family, file: ConfigFile<'_>) -> Result<(), HuggingFaceError> {
-    let rotated =
-        config.angles().and_then(|(_, angles)| angles.partial_rotary_factor).or(config.partial_rotary_factor);
-    file.refuse("partial_rotary_factor", "1", differs(rotated.filter(|_| family.name == PHI3.name), 1.0))?;
+fn check_supported(config: &Config, file: ConfigFile<'_>) -> Result<(), HuggingFaceError> {
     file.refuse("hidden_act", "silu", differs(config.hidden_act.as_deref(), "silu"))?;
     file.refuse("attention_bias", "false", differs(config.attention_bias, false))?;
     file.refuse("mlp_bias", "false", differs(config.mlp_bias, false))?;

@@ -3,6 +3,7 @@
 
 mod decoder;
 mod gpt2;
+mod rope;
 
 pub(super) use decoder::make_phi3;
 
@@ -56,13 +57,6 @@ pub(super) fn read(path: &Path) -> Result<Shape, HuggingFaceError> {
         name if decoder::is_one(name) => {
             let name = name.to_owned();
             Family::Decoder(decoder::read(file, &name, value)?)
-        }
-        name if name.starts_with("gemma") => {
-            let reason = format!(
-                "model_type is {name:.40}, and Gemma is not supported: its blocks use GeGLU, and from Gemma 2 on also \
-                 four norms and local attention, which the engines do not implement; supported: {MODEL_TYPES}"
-            );
-            return Err(HuggingFaceError::Config { path: path.into(), reason });
         }
         other => return Err(file.unsupported("model_type", MODEL_TYPES, other)),
     };

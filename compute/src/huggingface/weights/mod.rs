@@ -3,6 +3,7 @@
 mod read;
 mod write;
 
+pub use read::listed_weights;
 pub(super) use read::{Place, WeightFiles, Weights};
 pub(super) use write::{Source, write, write_file, write_views};
 

@@ -39,7 +39,7 @@ impl WeightFiles {
         let (path, names) = if single.exists() || !index.exists() {
             (single, [WEIGHTS.into()].into())
         } else {
-            (index.clone(), listed(&index)?)
+            (index.clone(), listed_weights(&index)?)
         };
         let files = names.into_iter().map(|name| {
             let path = directory.join(name);
@@ -96,7 +96,11 @@ impl<'a> Weights<'a> {
 }
 
 /// The files that an index lists, all of which must be in its own folder.
-fn listed(index: &Path) -> Result<BTreeSet<String>, HuggingFaceError> {
+///
+/// # Errors
+/// Fails if the index is invalid.
+#[doc(hidden)]
+pub fn listed_weights(index: &Path) -> Result<BTreeSet<String>, HuggingFaceError> {
     let refused = |reason: String| HuggingFaceError::Config { path: index.into(), reason };
     let value = read_json(index, MAX_INDEX)?;
     let map = value.get("weight_map").and_then(Value::as_object);

@@ -58,3 +58,24 @@ for name, config, kind in [
         logits = model(tokens[:, :-1]).logits.flatten(0, 1)
     model.save_pretrained(name)
     print(name, torch.nn.functional.cross_entropy(logits, tokens[:, 1:].flatten()).item())
+
+# Position encodings whose original context is 16. They are tried within it, and beyond.
+longer = {**alike, "max_position_embeddings": 64, "num_attention_heads": 2, "num_key_value_heads": 1}
+phi3 = dict(longer, original_max_position_embeddings=16, partial_rotary_factor=0.75, pad_token_id=0, eos_token_id=2)
+longrope = {"rope_type": "longrope", "short_factor": [1.1, 1.3, 1.7], "long_factor": [1.5, 3.0, 9.0]}
+yarn = {"rope_type": "yarn", "factor": 4.0, "original_max_position_embeddings": 16, "beta_fast": 1.1, "beta_slow": 0.05}
+for name, config, kind in [
+    ("partial", Phi3Config(**phi3), Phi3ForCausalLM),
+    ("longrope", Phi3Config(**phi3, rope_parameters=longrope), Phi3ForCausalLM),
+    ("yarn", Qwen3Config(**longer, head_dim=16, rope_parameters=yarn), Qwen3ForCausalLM),
+]:
+    torch.manual_seed(9)
+    model = kind(config).eval()
+    with torch.no_grad():
+        for parameter in model.parameters():
+            parameter.add_(0.4 * torch.randn_like(parameter))
+        model.save_pretrained(name)
+        for length in (16, 48):
+            rows = torch.tensor([[(i * i + 3 * i) % 16, (5 * i + 2) % 16] for i in range(length + 1)]).T
+            logits = model(rows[:, :-1]).logits.flatten(0, 1)
+            print(name, length, torch.nn.functional.cross_entropy(logits, rows[:, 1:].flatten()).item())

@@ -14,7 +14,7 @@ use crate::bandwidth::Rate;
 use crate::blobs::bench;
 use crate::cli::flags::PretrainedFlags;
 use crate::creation::config::{self, Overrides};
-use crate::creation::hub::Files;
+use crate::creation::hub::{Files, Hub};
 use crate::daemon::settings::threads;
 use crate::engine::check_size;
 use crate::engine::device::Device;
@@ -110,15 +110,15 @@ pub struct ServeBlobsArguments {
 }
 
 /// Runs the selected benchmark.
-pub(crate) async fn run(options: &Options, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<(), CommandError> {
     match &options.what {
-        None => engine(options, output).await,
+        None => engine(options, hub, output).await,
         Some(BenchCommand::Blobs(options)) => blobs(options, output).await,
         Some(BenchCommand::Slot(options)) => crate::cli::demo::bench_slot(options, output).await,
     }
 }
 
-async fn engine(options: &Options, output: Output) -> Result<(), CommandError> {
+async fn engine(options: &Options, hub: &Hub, output: Output) -> Result<(), CommandError> {
     if !(options.seconds > 0.0 && options.seconds <= 86_400.0) {
         return Err(CommandError::Usage("--seconds must be greater than 0 and at most 86400".into()));
     }
@@ -126,7 +126,7 @@ async fn engine(options: &Options, output: Output) -> Result<(), CommandError> {
     let pretrained = options.pretrained.model(None);
     let (shape, training, base) = match &pretrained {
         Some(model) => {
-            let model = model.fetch(Files::All, output).await?;
+            let model = model.fetch(Files::All, hub, None).await?;
             let tuned = model.tuning()?;
             let draft = tuned.draft(Overrides::default())?;
             check_size(&draft).map_err(|error| CommandError::Failed(error.to_string()))?;

@@ -9,7 +9,8 @@ use driftless_output::{Inputs, OutputFolder};
 use serde_json::json;
 
 use crate::creation::fine_tuning::check_loadable;
-use crate::creation::hub::{self, Files};
+use crate::creation::hub::{Files, Hub};
+use crate::creation::source::pretrained::Pretrained;
 use crate::error::CommandError;
 use crate::files;
 use crate::store::Folder;
@@ -36,12 +37,17 @@ pub struct ImportArguments {
 }
 
 /// Validates the model and copies it to `DIR/imports/NAME`, in float32 with normalized tensor names.
-pub(crate) async fn run(options: &ImportArguments, dir: &Path, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(
+    options: &ImportArguments,
+    dir: &Path,
+    hub: &Hub,
+    output: Output,
+) -> Result<(), CommandError> {
     let failed = |source| CommandError::File { path: std::env::temp_dir(), source };
     let scratch = tempfile::tempdir().map_err(failed)?;
-    let shape = huggingface::read_shape(&hub::model_folder(&options.folder, Files::Settings, output).await?)?;
-    check_loadable(&shape)?;
-    let from = hub::model_folder(&options.folder, Files::All, output).await?;
+    let model = Pretrained { folder: options.folder.clone(), ..Pretrained::default() };
+    check_loadable(&huggingface::read_shape(&model.fetch(Files::Settings, hub, None).await?.folder)?)?;
+    let from = model.fetch(Files::All, hub, None).await?.folder;
     let whole = huggingface::import(&from)?.with_vocabulary(&from, scratch.path())?;
     let imported = match options.context {
         Some(context) => {

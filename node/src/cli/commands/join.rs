@@ -212,7 +212,13 @@ pub(crate) fn read_invitation(argument: &str) -> Result<String, CommandError> {
 fn read_text(argument: &str) -> Result<String, CommandError> {
     let limit = 4 * Invitation::MAX_TEXT as u64;
     let mut text = String::new();
-    let read = |from: &mut dyn Read, text: &mut String| from.take(limit).read_to_string(text);
+    let read = |from: &mut dyn Read, text: &mut String| {
+        let mut bytes = Vec::new();
+        from.take(limit).read_to_end(&mut bytes)?;
+        // This follows a byte order mark. PowerShell 5 writes UTF-16.
+        *text = encoding_rs::UTF_8.decode(&bytes).0.into_owned();
+        Ok::<(), std::io::Error>(())
+    };
     if argument == "-" {
         let path = PathBuf::from("standard input");
         let result = read(&mut std::io::stdin(), &mut text);

@@ -3,20 +3,23 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use driftless_compute::huggingface::{self, Imported};
+use driftless_compute::huggingface::{self, HuggingFaceError, Imported};
 use driftless_compute::sequences::Sample;
 use serde::Serialize;
 
 use crate::cli::flags::ColumnFlag;
-use crate::creation::hub::{self, Files};
+use crate::creation::hub::{Files, Hub};
 use crate::creation::source::pretrained;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
+use driftless_tables::datasets::Split;
 use driftless_tables::preparation::Dataset;
 use driftless_tables::preparation::Reads;
 
 /// The most characters that are shown of one span.
 const SHOWN: usize = 1200;
+/// The default sequence length for a model that only the Python package trains.
+const OTHER_CONTEXT: usize = 2048;
 
 /// Show what `new --from` would train on: the dataset's format, files and lengths, and its first samples with the
 /// learned text in [[double brackets]].
@@ -44,12 +47,23 @@ pub struct PreviewArguments {
     /// The number of samples to show [default: 3, or all with --json].
     #[arg(long, value_name = "N")]
     pub samples: Option<usize>,
+    /// With --json, print each sample's tokens instead of its text. Those that are not learned have 2^31 added.
+    #[arg(long)]
+    tokens: bool,
 }
 
 #[derive(Serialize)]
 struct SampleEvent<'a> {
     event: &'static str,
     spans: Vec<Span<'a>>,
+}
+
+#[derive(Serialize)]
+struct TokensEvent<'a> {
+    event: &'static str,
+    tokens: &'a [u32],
+    is_document: bool,
+    is_validation: bool,
 }
 
 #[derive(Serialize)]
@@ -71,34 +85,43 @@ fn model_of(options: &PreviewArguments, folder: &Path, scratch: &Path) -> Result
         Some(given) => Ok(Some(given.clone())),
         None => huggingface::find_tokenizer(folder, scratch),
     };
-    let mut model =
-        Imported { shape: huggingface::read_shape(folder)?, parameters: Vec::new(), tokenizer: tokenizer? };
-    if let Some(context) = options.context {
-        model = model
-            .with_context(context)
-            .map_err(|error| CommandError::Usage(format!("--context: {error}")))?;
-    }
+    let context = match (huggingface::read_shape(folder), options.context) {
+        (Err(HuggingFaceError::Unsupported { .. }), given) => given.unwrap_or(OTHER_CONTEXT),
+        (shape, None) => shape?.text().map_or(0, |text| text.context),
+        (shape, Some(given)) => {
+            let model = Imported { shape: shape?, parameters: Vec::new(), tokenizer: None };
+            model
+                .with_context(given)
+                .map(|_| given)
+                .map_err(|error| CommandError::Usage(format!("--context: {error}")))?
+        }
+    };
     Ok(Model {
-        context: model.shape.text().map_or(0, |text| text.context),
-        tokenizer: model.tokenizer,
+        context,
+        tokenizer: tokenizer?,
         companions: pretrained::companions(folder, options.tokenizer.as_deref(), scratch)?,
     })
 }
 
-pub(crate) async fn run(options: &PreviewArguments, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(options: &PreviewArguments, hub: &Hub, output: Output) -> Result<(), CommandError> {
     let scratch =
         tempfile::tempdir().map_err(|source| CommandError::File { path: std::env::temp_dir(), source })?;
-    let folder = hub::model_folder(&options.from, Files::Settings, output).await?;
+    let (folder, data) =
+        (hub.model(&options.from, Files::Settings).await?, hub.dataset(&options.data).await?.paths);
     let model = model_of(options, &folder, scratch.path())?;
     let reads = Reads { tokenizer: model.tokenizer.as_deref(), companions: model.companions.as_deref() };
-    let dataset = Dataset::new(&options.data, &options.columns.names, reads)?;
+    let dataset = Dataset::new(&data, &options.columns.names, reads)?;
     let is_fixed = options.context.is_some() || !dataset.needs_tokens()?;
     let most = options.samples.unwrap_or(if output.is_json() { usize::MAX } else { 3 });
     let (mut shown, mut count) = (Vec::new(), 0);
     // The default context is shorter than the model's only if every sample fits into it.
-    let summary = dataset.samples(&mut |sample, _| {
+    let summary = dataset.samples(&mut |sample, split| {
         count += 1;
-        if count <= most && output.is_json() {
+        if count <= most && output.is_json() && options.tokens {
+            let (tokens, is_document, is_validation) =
+                (sample.tokens(), sample.is_document(), split == Split::Validation);
+            output.object(&TokensEvent { event: "tokens", tokens, is_document, is_validation });
+        } else if count <= most && output.is_json() {
             let spans = sample.spans(model.context).into_iter().map(|(text, learned)| Span { text, learned });
             output.object(&SampleEvent { event: "sample", spans: spans.collect() });
         } else if count <= most {

@@ -1,16 +1,21 @@
-//! Downloads models by name from the Hugging Face Hub, into the cache that Python's libraries use too.
+//! Downloads models and datasets by name from the Hugging Face Hub, into the cache that Python's libraries use too.
 
-use std::io::Write;
+mod client;
+mod name;
+mod snapshot;
+
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use driftless_compute::huggingface;
-use hf_hub::api::RepoInfo;
-use hf_hub::api::tokio::{Api, ApiBuilder, ApiError};
-use hf_hub::{Cache, Repo, RepoType};
-use reqwest::StatusCode;
+use driftless_tables::datasets;
 
+use crate::daemon::settings::SettingsWithProxy;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
+use client::{Access, Client};
+pub(crate) use name::Name;
+use snapshot::Snapshot;
 
 /// Which of a model's files are needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,169 +26,172 @@ pub(crate) enum Files {
     All,
 }
 
-/// The `OWNER/NAME` that `from` is, unless it looks like a local path.
-pub(crate) fn model_name(from: &Path) -> Option<&str> {
-    let name = from.to_str()?;
-    let (owner, model) = name.split_once('/')?;
-    let is_part = |part: &str| {
-        part.starts_with(|first: char| first.is_ascii_alphanumeric())
-            && part.chars().all(|sign| sign.is_ascii_alphanumeric() || "-_.".contains(sign))
-    };
-    // A typo inside an existing folder is not sent to the Hub.
-    (is_part(owner) && is_part(model) && !Path::new(owner).exists()).then_some(name)
+/// Turns names on the Hub into local paths. It reads no settings until it meets such a name.
+pub(crate) struct Hub {
+    /// The command's own settings, and the data folder that has the others.
+    settings: SettingsWithProxy,
+    dir: Option<PathBuf>,
+    output: Output,
 }
 
-/// The folder of a model: `from` itself, or the cached download if it is a [`model_name`].
-pub(crate) async fn model_folder(from: &Path, files: Files, output: Output) -> Result<PathBuf, CommandError> {
-    match model_name(from) {
-        Some(name) => Hub::from_environment(output)?.fetch(name, files, output).await,
-        None => Ok(from.to_owned()),
-    }
-}
-
-fn api_builder(cache: Cache) -> ApiBuilder {
-    // The HTTP client needs a provider. This fails only if the process has one already.
-    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    ApiBuilder::from_cache(cache)
-}
-
-/// A client of the Hub and its cache.
-struct Hub {
-    /// `None` in offline mode.
-    api: Option<Api>,
-    cache: Cache,
+/// The local paths of a dataset.
+#[derive(Default)]
+pub(crate) struct Fetched {
+    pub paths: Vec<PathBuf>,
+    /// The names of those that are from the Hub, each with its commit.
+    pub pinned: Vec<String>,
 }
 
 impl Hub {
-    /// Follows the environment variables of `huggingface_hub`.
-    fn from_environment(output: Output) -> Result<Hub, CommandError> {
-        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let home = variable("HF_HOME").map(PathBuf::from);
-        let home = home.or_else(|| Some(Path::new(&variable("XDG_CACHE_HOME")?).join("huggingface")));
-        let home = home.or_else(|| Some(std::env::home_dir()?.join(".cache/huggingface")));
-        let home = home.ok_or_else(|| {
-            CommandError::Failed("there is no home folder for downloaded models; set HF_HOME".into())
-        })?;
-        let default = Cache::new(home.join("hub"));
-        let cache = variable("HF_HUB_CACHE").map_or_else(|| default.clone(), |path| Cache::new(path.into()));
-        if variable("HF_HUB_OFFLINE")
-            .is_some_and(|value| ["1", "on", "yes", "true"].contains(&value.to_lowercase().as_str()))
-        {
-            return Ok(Hub { api: None, cache });
-        }
-        let mut builder =
-            api_builder(default).with_cache_dir(cache.path().clone()).with_progress(output.is_live());
-        if let Some(token) = variable("HF_TOKEN") {
-            builder = builder.with_token(Some(token.trim().into()));
-        }
-        if let Some(endpoint) = variable("HF_ENDPOINT") {
-            builder = builder.with_endpoint(endpoint.trim_end_matches('/').into());
-        }
-        let api = builder.build().map_err(|error| {
-            CommandError::Failed(format!("cannot set up a client for the Hugging Face Hub: {error}"))
-        })?;
-        Ok(Hub { api: Some(api), cache })
+    /// A client with the proxy of `settings`, or else of the data folder.
+    pub(crate) fn new(settings: SettingsWithProxy, dir: Option<PathBuf>, output: Output) -> Hub {
+        Hub { settings, dir, output }
     }
 
-    /// Downloads what the cache lacks of the model's newest commit, and returns that commit's folder.
-    async fn fetch(&self, name: &str, files: Files, output: Output) -> Result<PathBuf, CommandError> {
-        let cached = self.cache.model(name.into());
-        let known = cached.get("config.json").and_then(|config| Some(config.parent()?.to_owned()));
-        let Some(api) = &self.api else {
-            let reason = format!(
-                "{name} is not a folder and not in {}, and HF_HUB_OFFLINE is set",
-                self.cache.path().display()
-            );
-            return known.ok_or(CommandError::Failed(reason));
-        };
-        let RepoInfo { siblings, sha } = match (api.model(name.into()).info().await, known) {
-            (Ok(info), _) => info,
-            (Err(error), Some(known)) => {
-                output.note(&format!(
-                    "note: using the cached copy of {name}, because the Hub did not answer: {error}"
-                ));
-                return Ok(known);
-            }
-            (Err(error), None) => return Err(failed(name, &error)),
-        };
-        if sha.is_empty() || !sha.chars().all(|digit| digit.is_ascii_hexdigit()) {
-            return Err(CommandError::Failed(format!(
-                "cannot download {name}: the Hub named an invalid commit"
-            )));
+    /// The folder of a model: `from` itself, or the cached download if it is a name.
+    pub(crate) async fn model(&self, from: &Path, files: Files) -> Result<PathBuf, CommandError> {
+        match Name::of_model(from) {
+            Some(name) => self.connect()?.model(name, files).await,
+            None => Ok(from.to_owned()),
         }
-        let names: Vec<String> = siblings.into_iter().map(|file| file.rfilename).collect();
+    }
+
+    /// The same for the arguments of `--data`.
+    pub(crate) async fn dataset(&self, data: &[PathBuf]) -> Result<Fetched, CommandError> {
+        let mut fetched = Fetched::default();
+        for path in data {
+            let Some(name) = Name::of_dataset(path) else {
+                fetched.paths.push(path.clone());
+                continue;
+            };
+            let (path, pinned) = self.connect()?.dataset(name).await?;
+            self.output.note(&format!("using {pinned}"));
+            fetched.paths.push(path);
+            fetched.pinned.push(pinned);
+        }
+        Ok(fetched)
+    }
+
+    /// Follows the environment variables of `huggingface_hub`.
+    fn connect(&self) -> Result<Connection, CommandError> {
+        let home = path_in("HF_HOME").or_else(|| Some(path_in("XDG_CACHE_HOME")?.join("huggingface")));
+        let home = home.or_else(|| Some(std::env::home_dir()?.join(".cache/huggingface")));
+        let failed = |text: &str| CommandError::Failed(text.into());
+        let home = home.ok_or_else(|| failed("there is no home folder for downloads; set HF_HOME"))?;
+        let (cache, output) = (path_in("HF_HUB_CACHE").unwrap_or(home.join("hub")), self.output);
+        if variable("HF_HUB_OFFLINE")
+            .is_some_and(|value| ["1", "on", "yes", "true"].contains(&&*value.to_lowercase()))
+        {
+            return Ok(Connection { client: None, cache, output });
+        }
+        let settings =
+            self.dir.as_ref().map_or(Ok(self.settings.clone()), |dir| self.settings.or_those_of(dir))?;
+        let saved = || std::fs::read_to_string(path_in("HF_TOKEN_PATH").unwrap_or(home.join("token"))).ok();
+        let token = variable("HF_TOKEN").or_else(saved).map(|token| token.trim().to_owned());
+        let endpoint = variable("HF_ENDPOINT").unwrap_or("https://huggingface.co".into());
+        let seconds = variable("HF_HUB_DOWNLOAD_TIMEOUT").and_then(|text| text.parse::<u32>().ok());
+        let access = Access {
+            endpoint: endpoint.parse().map_err(|_| failed("HF_ENDPOINT is not a URL"))?,
+            token: token.filter(|token| !token.is_empty()),
+            proxy: settings.proxy.and_then(|proxy| proxy.url()),
+            timeout: Duration::from_secs(seconds.unwrap_or(10).into()),
+            wait: Duration::from_millis(500),
+        };
+        let client = Client::new(access, output)
+            .map_err(|error| failed(&format!("cannot set up a client for the Hugging Face Hub: {error}")))?;
+        Ok(Connection { client: Some(client), cache, output })
+    }
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// The path in a variable, which may begin with `~`.
+fn path_in(name: &str) -> Option<PathBuf> {
+    let path = PathBuf::from(variable(name)?);
+    path.strip_prefix("~").ok().and_then(|rest| Some(std::env::home_dir()?.join(rest))).or(Some(path))
+}
+
+struct Connection {
+    /// `None` in offline mode.
+    client: Option<Client>,
+    cache: PathBuf,
+    output: Output,
+}
+
+impl Connection {
+    /// Downloads what the cache lacks of a model, and returns its folder.
+    async fn model(&self, name: Name<'_>, files: Files) -> Result<PathBuf, CommandError> {
+        let snapshot = Snapshot::find(name, &self.cache, self.client.as_ref(), self.output).await?;
+        let (names, folder): (Vec<String>, _) =
+            (snapshot.files().map(String::from).collect(), snapshot.folder());
         if let Some(reason) = huggingface::unsupported_format(&names) {
             return Err(CommandError::Failed(format!("{name}: {reason}")));
         }
-        let folder = cached.pointer_path(&sha);
-        let commit = api.repo(Repo::with_revision(name.into(), RepoType::Model, sha.clone()));
-        for file in needed(&names, files).into_iter().filter(|file| !folder.join(file).exists()) {
-            if is_weights(file) {
-                // Refuse an unsupported model before the long download.
-                huggingface::read_shape(&folder)?;
-                output.note(&format!("downloading {file} of {name} to {}", self.cache.path().display()));
+        let has = |file: &str| names.iter().any(|name| name == file);
+        let is_setting = |file: &&String| match file.as_str() {
+            "vocab.json" | "merges.txt" | "added_tokens.json" => !has("tokenizer.json"),
+            file => {
+                huggingface::is_exported(file) && !file.starts_with("model") && !file.starts_with("adapter_")
             }
-            let downloaded = match commit.download(file).await {
-                Err(ApiError::MissingHeader(_)) => {
-                    download_whole(api, &commit.url(file), &folder, file).await
-                }
-                done => done.map(drop),
-            };
-            downloaded.map_err(|error| failed(name, &error))?;
+        };
+        for file in names.iter().filter(is_setting) {
+            snapshot.fetch(file).await?;
         }
-        cached.create_ref(&sha).map_err(|source| CommandError::File { path: folder.clone(), source })?;
-        Ok(folder)
+        if files == Files::All {
+            // Refuse an unsupported model before the long download.
+            huggingface::read_shape(&folder)?;
+            let mut weights = vec!["model.safetensors".to_owned()];
+            if !has(&weights[0]) && has(INDEX) {
+                snapshot.fetch(INDEX).await?;
+                weights = huggingface::listed_weights(&folder.join(INDEX))?.into_iter().collect();
+            }
+            for file in weights {
+                snapshot.fetch(&file).await?;
+            }
+        }
+        snapshot.keep().map(|()| folder)
+    }
+
+    /// Downloads the files that would be read of a dataset. Returns its path, and its name with the commit.
+    async fn dataset(&self, name: Name<'_>) -> Result<(PathBuf, String), CommandError> {
+        let snapshot = Snapshot::find(name, &self.cache, self.client.as_ref(), self.output).await?;
+        let folder = snapshot.folder();
+        let is_wanted =
+            |file: &&str| Path::new(file).starts_with(name.path) && !format!("/{file}").contains("/.");
+        let mut files: Vec<&str> = snapshot.files().filter(is_wanted).collect();
+        let path = folder.join(name.path).components().collect::<PathBuf>();
+        if files.is_empty() {
+            return Err(CommandError::Failed(format!(
+                "the dataset {name} has no file or folder {:?}",
+                name.path
+            )));
+        }
+        if files != [name.path] {
+            if let Some(card) = files.iter().find(|file| folder.join(file) == path.join("README.md")) {
+                snapshot.fetch(card).await?;
+            }
+            let all = files.iter().map(|file| folder.join(file)).collect();
+            let selected = datasets::Files::among(&path, all).map_err(|error| {
+                let example = format!("{}/PATH", Name { path: "", ..name }.pinned(name.revision));
+                CommandError::Failed(format!("{error}. A part of a dataset on the Hub is named {example}"))
+            })?;
+            let read: std::collections::BTreeSet<PathBuf> =
+                selected.read.into_iter().map(|(file, _)| file).collect();
+            files.retain(|file| read.contains(&folder.join(file)));
+        }
+        for file in files {
+            snapshot.fetch(file).await?;
+        }
+        snapshot.keep().map(|()| (path, name.pinned(snapshot.commit())))
     }
 }
 
-/// Downloads a file in one request, straight into a commit's folder. `hf-hub` needs metadata in the answer to a range
-/// request, which some mirrors leave out.
-async fn download_whole(api: &Api, url: &str, folder: &Path, file: &str) -> Result<(), ApiError> {
-    let mut response = api.client().get(url).send().await?.error_for_status()?;
-    std::fs::create_dir_all(folder)?;
-    let mut partial = tempfile::NamedTempFile::new_in(folder)?;
-    while let Some(chunk) = response.chunk().await? {
-        partial.write_all(&chunk)?;
-    }
-    partial.as_file().sync_all()?;
-    partial.persist(folder.join(file)).map_err(|failure| failure.error)?;
-    Ok(())
-}
+const INDEX: &str = "model.safetensors.index.json";
 
 fn is_weights(file: &str) -> bool {
     file.ends_with(".safetensors")
-}
-
-/// The files of a repository that an import reads, with the weights last.
-fn needed(names: &[String], files: Files) -> Vec<&str> {
-    let has = |file: &str| names.iter().any(|name| name == file);
-    let is_needed = |name: &&str| match *name {
-        "vocab.json" | "merges.txt" | "added_tokens.json" => !has("tokenizer.json"),
-        name if is_weights(name) && files == Files::Settings => false,
-        name if name.starts_with("model") && name != "model.safetensors" && has("model.safetensors") => false,
-        name => huggingface::is_exported(name) && !name.starts_with("adapter_"),
-    };
-    let mut needed: Vec<&str> = names.iter().map(String::as_str).filter(is_needed).collect();
-    needed.sort_by_key(|name| is_weights(name));
-    needed
-}
-
-fn failed(name: &str, error: &ApiError) -> CommandError {
-    let status = if let ApiError::RequestError(error) = error { error.status() } else { None };
-    CommandError::Failed(match status {
-        Some(status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)) => format!(
-            "{name}: there is no such folder, and the Hugging Face Hub answered {status}. Check the name; for a \
-             private or gated model, accept its terms and set HF_TOKEN"
-        ),
-        _ => {
-            let causes =
-                std::iter::successors(Some(error as &dyn std::error::Error), |&error| error.source());
-            let cause = causes.last().map(ToString::to_string).unwrap_or_default();
-            format!(
-                "{name}: there is no such folder, and the download from the Hugging Face Hub failed: {cause}"
-            )
-        }
-    })
 }
 
 #[cfg(test)]

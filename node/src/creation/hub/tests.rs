@@ -1,95 +1,233 @@
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 
 const CONFIG: &str =
     r#"{"model_type": "gpt2", "n_layer": 1, "n_head": 1, "n_embd": 4, "n_positions": 4, "vocab_size": 4}"#;
+const WEIGHTS: &str = "0123456789abcdef";
+const CARD: &str = "---\nconfigs:\n- config_name: a\n- config_name: b\n---";
 /// The repositories of the mock, each with its files.
-const REPOSITORIES: [(&str, &[(&str, &str)]); 3] = [
+const REPOSITORIES: [(&str, &[(&str, &str)]); 6] = [
+    ("owner/tiny", &[("model.safetensors", WEIGHTS), ("config.json", CONFIG), ("onnx/model.onnx", "other")]),
+    ("owner/gguf", &[("tiny.Q4_K_M.gguf", WEIGHTS)]),
+    ("owner/awq", &[("model.safetensors", WEIGHTS), ("config.json", r#"{"quantization_config": {}}"#)]),
     (
-        "owner/tiny",
-        &[("model.safetensors", "weights"), ("config.json", CONFIG), ("onnx/model.onnx", "other")],
+        "owner/shards",
+        &[
+            ("config.json", CONFIG),
+            (INDEX, r#"{"weight_map": {"a": "one.safetensors"}}"#),
+            ("one.safetensors", WEIGHTS),
+            ("model-00001-of-00002.safetensors", "stale"),
+        ],
     ),
-    ("owner/gguf", &[("tiny.Q4_K_M.gguf", "weights")]),
-    ("owner/awq", &[("model.safetensors", "weights"), ("config.json", r#"{"quantization_config": {}}"#)]),
+    (
+        "datasets/owner/chats",
+        &[("data/train.jsonl", "{}"), ("data/test.jsonl", "{}"), ("../escape.jsonl", "{}")],
+    ),
+    ("datasets/owner/two", &[("README.md", CARD), ("a/train.jsonl", "{}"), ("b/train.jsonl", "{}")]),
 ];
 
 fn body_of(path: &str) -> Option<String> {
     REPOSITORIES.iter().find_map(|(name, files)| {
-        if path == format!("/api/models/{name}/revision/main") {
+        let kind = if name.starts_with("datasets/") { "" } else { "models/" };
+        if ["main", "v1"].iter().any(|revision| path == format!("/api/{kind}{name}/revision/{revision}")) {
             let siblings: Vec<_> = files.iter().map(|(file, _)| json!({ "rfilename": file })).collect();
             return Some(json!({ "sha": "c0ffee", "siblings": siblings }).to_string());
         }
-        files
-            .iter()
-            .find(|(file, _)| path == format!("/{name}/resolve/c0ffee/{file}"))
-            .map(|(_, body)| (*body).into())
+        let file = files.iter().find(|(file, _)| path == format!("/{name}/resolve/c0ffee/{file}"));
+        file.map(|(_, body)| (*body).into())
     })
 }
 
-/// Serves the repositories on loopback, and records the requested paths.
-async fn serve(listener: TcpListener, requests: Arc<Mutex<Vec<String>>>) {
-    loop {
-        let mut stream = BufReader::new(listener.accept().await.unwrap().0);
-        let mut head = String::new();
-        while stream.read_line(&mut head).await.unwrap() > 2 {}
-        let path = head.split(' ').nth(1).unwrap_or_default();
-        requests.lock().unwrap().push(path.into());
-        let (status, body) = body_of(path).map_or((404, String::new()), |body| (200, body));
-        let (len, etag) = (body.len(), blake3::hash(body.as_bytes()));
-        // Like some mirrors, it has no ETag for the weights.
-        let etag =
-            if path.ends_with(".safetensors") { String::new() } else { format!("etag: \"{etag}\"\r\n") };
-        let answer = format!(
-            "HTTP/1.1 {status} \r\nconnection: close\r\ncontent-length: {len}\r\ncontent-range: bytes 0-0/{len}\r\n\
-             {etag}x-repo-commit: c0ffee\r\n\r\n{body}"
-        );
-        stream.write_all(answer.as_bytes()).await.unwrap();
+#[derive(Default)]
+struct Log {
+    /// The heads of the requests, in lower case.
+    requests: Vec<String>,
+    /// What goes wrong with the next requests for weights.
+    faults: VecDeque<&'static str>,
+}
+
+/// A Hub on loopback. It redirects to itself under another name for weights, and serves as an HTTP proxy too.
+struct Mock {
+    port: u16,
+    log: Arc<Mutex<Log>>,
+    home: tempfile::TempDir,
+}
+
+impl Mock {
+    async fn start() -> Mock {
+        let (listener, log) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::<Mutex<Log>>::default());
+        let (port, shared) = (listener.local_addr().unwrap().port(), Arc::clone(&log));
+        tokio::spawn(async move {
+            loop {
+                tokio::spawn(answer(listener.accept().await.unwrap().0, Arc::clone(&shared)));
+            }
+        });
+        Mock { port, log, home: tempfile::tempdir().unwrap() }
     }
+
+    /// Its endpoint has no address, so a request that bypassed the proxy would fail.
+    fn connection(&self, timeout: Duration) -> Connection {
+        let access = Access {
+            endpoint: "http://hub.invalid".parse().unwrap(),
+            token: Some("secret".into()),
+            proxy: Some(format!("http://127.0.0.1:{}", self.port)),
+            timeout,
+            wait: Duration::ZERO,
+        };
+        let output = Output::new(true);
+        Connection {
+            client: Some(Client::new(access, output).unwrap()),
+            cache: self.home.path().into(),
+            output,
+        }
+    }
+
+    fn requested(&self) -> String {
+        std::mem::take(&mut self.log.lock().unwrap().requests).concat()
+    }
+}
+
+async fn answer(stream: TcpStream, log: Arc<Mutex<Log>>) {
+    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    while stream.read_line(&mut head).await.unwrap() > 2 {}
+    let url: reqwest::Url = head.split(' ').nth(1).unwrap().parse().unwrap();
+    let (head, path, is_store) = (head.to_lowercase(), url.path(), url.host_str() == Some("store.invalid"));
+    let from = head
+        .split_once("range: bytes=")
+        .map_or(0, |(_, rest)| rest.split('-').next().unwrap().parse().unwrap());
+    log.lock().unwrap().requests.push(head);
+    let is_served = is_store && url.query().is_some();
+    let fault = if is_served { log.lock().unwrap().faults.pop_front() } else { None };
+    let (status, header, body) = match (body_of(path), fault) {
+        (None, _) => (404, String::new(), String::new()),
+        _ if is_weights(path) && !is_store => {
+            (302, format!("location: http://store.invalid{path}\r\n"), String::new())
+        }
+        _ if is_store && !is_served => (307, format!("location: {path}?signed\r\n"), String::new()),
+        (_, Some(code @ ("503" | "429"))) => {
+            (code.parse().unwrap(), "retry-after: 0\r\n".into(), String::new())
+        }
+        (Some(body), _) if from == 0 || fault == Some("whole") => (200, String::new(), body),
+        (Some(body), _) => (206, format!("content-range: bytes {from}-15/16\r\n"), body[from..].into()),
+    };
+    let sent = if matches!(fault, Some("cut" | "stall")) { &body[..4] } else { &body };
+    let answer = format!(
+        "HTTP/1.1 {status} \r\nconnection: close\r\ncontent-length: {}\r\n{header}\r\n{sent}",
+        body.len()
+    );
+    stream.write_all(answer.as_bytes()).await.unwrap();
+    if fault == Some("stall") {
+        std::future::pending::<()>().await;
+    }
+}
+
+const PATIENT: Duration = Duration::from_secs(600);
+
+fn model(name: &str) -> Name<'_> {
+    Name::of_model(Path::new(name)).unwrap()
+}
+
+fn dataset(name: &str) -> Name<'_> {
+    Name::of_dataset(Path::new(name)).unwrap()
 }
 
 #[tokio::test]
 async fn a_model_is_downloaded_once_and_an_unusable_one_is_refused_before_its_weights() {
-    let (home, requests, output) = (tempfile::tempdir().unwrap(), Arc::default(), Output::new(true));
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let endpoint = format!("http://{}", listener.local_addr().unwrap());
-    let server = tokio::spawn(serve(listener, Arc::clone(&requests)));
-    let cache = Cache::new(home.path().join("hub"));
-    let api = api_builder(cache.clone()).with_endpoint(endpoint).with_progress(false).build().unwrap();
-    let hub = Hub { api: Some(api), cache: cache.clone() };
-    let requested = || std::mem::take(&mut *requests.lock().unwrap()).join(" ");
-
-    let folder = hub.fetch("owner/tiny", Files::Settings, output).await.unwrap();
-    assert_eq!(folder, home.path().join("hub/models--owner--tiny/snapshots/c0ffee"));
-    assert!(!requested().contains("safetensors"));
-    hub.fetch("owner/tiny", Files::All, output).await.unwrap();
-    assert_eq!(std::fs::read_to_string(folder.join("model.safetensors")).unwrap(), "weights");
-    let again = requested();
+    let mock = Mock::start().await;
+    let hub = mock.connection(PATIENT);
+    let folder = hub.model(model("owner/tiny"), Files::Settings).await.unwrap();
+    assert_eq!(folder, mock.home.path().join("models--owner--tiny/snapshots/c0ffee"));
+    assert!(!mock.requested().contains("safetensors"));
+    hub.model(model("owner/tiny"), Files::All).await.unwrap();
+    assert_eq!(std::fs::read_to_string(folder.join("model.safetensors")).unwrap(), WEIGHTS);
+    for request in &mock.log.lock().unwrap().requests {
+        assert_eq!(request.contains("bearer secret"), request.contains("//hub.invalid"), "{request}");
+    }
+    let again = mock.requested();
     assert!(!again.contains("config") && !again.contains("onnx"), "{again}");
 
-    for (name, reason) in [("owner/gguf", "GGUF"), ("owner/awq", "quantized"), ("owner/none", "HF_TOKEN")] {
-        let error = hub.fetch(name, Files::All, output).await.unwrap_err().to_string();
+    let refusals = [("owner/gguf", "GGUF"), ("owner/awq", "quantized"), ("owner/tiny@v2", "revision")];
+    for (name, reason) in refusals {
+        let error = hub.model(model(name), Files::All).await.unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
     }
-    assert!(!requested().contains("safetensors"));
+    assert!(!mock.requested().contains("safetensors"));
+    let shards = hub.model(model("owner/shards@v1"), Files::All).await.unwrap();
+    assert!(shards.join("one.safetensors").exists() && !mock.requested().contains("00001"));
 
-    server.abort();
-    assert!(server.await.unwrap_err().is_cancelled());
-    for hub in [hub, Hub { api: None, cache }] {
-        assert_eq!(hub.fetch("owner/tiny", Files::All, output).await.unwrap(), folder);
-        assert!(hub.fetch("owner/none", Files::All, output).await.is_err());
+    // The Hub does not know this commit by its name.
+    assert_eq!(hub.model(model("owner/tiny@c0ffee"), Files::All).await.unwrap(), folder);
+    let offline = Connection { client: None, ..hub };
+    assert_eq!(offline.model(model("owner/tiny"), Files::All).await.unwrap(), folder);
+    assert!(offline.model(model("owner/none"), Files::All).await.is_err());
+}
+
+#[tokio::test]
+async fn a_download_continues_after_faults_until_they_bring_nothing() {
+    for (faults, timeout) in [
+        (&["503", "cut", "429", "503", "503", "503", "cut", "503"][..], PATIENT),
+        (&["cut", "whole"], PATIENT),
+        (&["stall"], Duration::from_secs(2)),
+    ] {
+        let mock = Mock::start().await;
+        mock.log.lock().unwrap().faults.extend(faults);
+        let folder = mock.connection(timeout).model(model("owner/tiny"), Files::All).await.unwrap();
+        assert_eq!(std::fs::read_to_string(folder.join("model.safetensors")).unwrap(), WEIGHTS, "{faults:?}");
+        assert!(mock.requested().contains("range: bytes=3-"), "{faults:?}");
     }
+    let mock = Mock::start().await;
+    mock.log.lock().unwrap().faults.extend(["503"; 6]);
+    let error =
+        mock.connection(PATIENT).model(model("owner/tiny"), Files::All).await.unwrap_err().to_string();
+    assert!(error.contains("503") && error.contains("continues the download"), "{error}");
+    assert_eq!(client::delay("120"), Some(Duration::from_secs(120)));
+    assert_eq!(client::delay("Fri, 31 Dec 1999 23:59:59 GMT"), Some(Duration::ZERO));
+}
+
+#[tokio::test]
+async fn a_dataset_is_pinned_and_only_what_is_read_is_downloaded() {
+    let mock = Mock::start().await;
+    let hub = mock.connection(PATIENT);
+    let (folder, pinned) = hub.dataset(dataset("owner/chats")).await.unwrap();
+    assert_eq!(pinned, "hf://datasets/owner/chats@c0ffee");
+    let requested = mock.requested();
+    assert!(
+        folder.join("data/train.jsonl").exists()
+            && !requested.contains("test")
+            && !requested.contains("escape")
+    );
+
+    let error = hub.dataset(dataset("owner/two")).await.unwrap_err().to_string();
+    assert!(
+        error.contains("hf://datasets/owner/two@main/PATH") && !mock.requested().contains("train"),
+        "{error}"
+    );
+    for part in ["a", "b/train.jsonl"] {
+        let (path, pinned) = hub.dataset(dataset(&format!("hf://datasets/owner/two/{part}"))).await.unwrap();
+        assert!(path.exists() && path.ends_with(part) && pinned.ends_with(&format!("@c0ffee/{part}")));
+    }
+    let offline = Connection { client: None, ..hub };
+    assert_eq!(offline.dataset(dataset("hf://datasets/owner/chats@c0ffee")).await.unwrap().0, folder);
+    assert!(offline.dataset(dataset("hf://datasets/owner/chats/data/test.jsonl")).await.is_err());
 }
 
 #[test]
 fn paths_are_not_names() {
-    assert!(model_name(Path::new("HuggingFaceTB/SmolLM2-135M-Instruct")).is_some());
+    assert_eq!(model("HuggingFaceTB/SmolLM2-135M-Instruct").revision, "main");
+    assert_eq!(dataset("teknium/OpenHermes-2.5@v1").revision, "v1");
     // Tests run in the crate's folder, which has `src`.
-    for path in ["smollm2", "smollm2/", "./model", "../model", "/models/a", "a/b/c", "a/b c", "src/typo"] {
-        assert_eq!(model_name(Path::new(path)), None, "{path}");
+    for path in
+        ["smollm2", "smollm2/", "./model", "../model", "/models/a", "a/b/c", "a/b/", "a/b c", "src/typo"]
+    {
+        assert_eq!(Name::of_model(Path::new(path)), None, "{path}");
+    }
+    for path in ["typo/patients.csv", "hf://datasets/a/b/../c"] {
+        assert_eq!(Name::of_dataset(Path::new(path)), None, "{path}");
     }
 }

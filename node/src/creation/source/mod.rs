@@ -6,6 +6,7 @@ mod new_tokens;
 pub(crate) mod parent;
 pub(crate) mod preset;
 pub(crate) mod pretrained;
+mod pytorch;
 pub(crate) mod schema;
 mod scope;
 pub(crate) mod script;

@@ -33,7 +33,7 @@ pub(crate) fn find(from: &Path, dir: &Path) -> Result<Option<SessionFolder>, Com
         is_gguf || (from.is_dir() && !from.join("chain").is_dir() && !from.join("sessions").is_dir());
     let Some(text) = from.to_str().filter(|_| !is_model) else { return Ok(None) };
     match offline::find(dir, Some(text)) {
-        Err(_) if hub::model_name(from).is_some() => Ok(None),
+        Err(_) if hub::Name::of_model(from).is_some() => Ok(None),
         Err(error) if !from.exists() => {
             Err(CommandError::Failed(format!("--from {text:?}: there is no such folder, and {error}")))
         }

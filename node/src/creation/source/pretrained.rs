@@ -9,10 +9,11 @@ use driftless_protocol::agreed::manifest::Preset;
 use driftless_protocol::planner;
 
 use super::new_tokens::NewTokens;
+use super::pytorch;
 use super::texts::TextOptions;
 use crate::creation::config::{self, Overrides, TermsError};
 use crate::creation::fine_tuning::{FineTuning, check_loadable};
-use crate::creation::hub::{self, Files};
+use crate::creation::hub::{Files, Hub};
 use crate::creation::request::{Creator, Request};
 use crate::creation::tuning;
 use crate::engine::total_memory;
@@ -21,7 +22,7 @@ use crate::session::node::SessionFiles;
 use crate::terminal::output::{Output, bytes};
 
 /// A pretrained model, and how it is fine-tuned.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Pretrained {
     /// The model's folder, or its name on the Hub until it is fetched.
     pub folder: PathBuf,
@@ -45,8 +46,17 @@ pub(super) struct Weights {
 
 impl Pretrained {
     /// Downloads these `files` if the model is on the Hub, and returns it with its folder.
-    pub(crate) async fn fetch(&self, files: Files, output: Output) -> Result<Pretrained, CommandError> {
-        Ok(Pretrained { folder: hub::model_folder(&self.folder, files, output).await?, ..self.clone() })
+    /// An unsupported model is refused with the commands that train it with PyTorch, for the `request` if there is one.
+    pub(crate) async fn fetch(
+        &self,
+        files: Files,
+        hub: &Hub,
+        request: Option<&Request>,
+    ) -> Result<Pretrained, CommandError> {
+        let folder = hub.model(&self.folder, Files::Settings).await?;
+        huggingface::read_shape(&folder).map_err(|error| pytorch::instead(error, self, request))?;
+        let folder = if files == Files::All { hub.model(&self.folder, files).await? } else { folder };
+        Ok(Pretrained { folder, ..self.clone() })
     }
 
     /// What is trained, as far as the model's configuration tells.

@@ -64,6 +64,17 @@ pub(crate) struct ProxySetting {
     proxy: Option<Proxy>,
 }
 
+impl ProxySetting {
+    /// The URL for an HTTP client, with the password. It makes a SOCKS proxy resolve the names.
+    pub(crate) fn url(&self) -> Option<String> {
+        let (scheme, rest) = self.text.split_once(':')?;
+        Some(format!(
+            "{}:{rest}",
+            if scheme.trim().eq_ignore_ascii_case("http") { "http" } else { "socks5h" }
+        ))
+    }
+}
+
 impl TryFrom<String> for ProxySetting {
     type Error = InvalidProxy;
 

@@ -40,6 +40,8 @@ pub struct Extensions {
     /// The last this many values of an external model are running statistics. With several fragments they are the last one, which
     /// is averaged exactly, without the codec and the outer step.
     pub statistics: u64,
+    /// Where on the Hugging Face Hub the dataset is from, with the commits. Peers do not download from there.
+    pub hub_datasets: Option<Vec<String>>,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -56,6 +58,7 @@ impl Extensible for Extensions {
             owner,
             class_shares,
             statistics,
+            hub_datasets,
             #[cfg(test)]
             example,
         } = self;
@@ -68,6 +71,7 @@ impl Extensible for Extensions {
             Field { name: "owner", since: Version(0, 2, 0), value: owner },
             Field { name: "class_shares", since: Version(0, 2, 0), value: class_shares },
             Field { name: "statistics", since: Version(0, 2, 0), value: statistics },
+            Field { name: "hub_datasets", since: Version(0, 2, 0), value: hub_datasets },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]

@@ -4,7 +4,7 @@ use super::check::need;
 use super::{Extensions, Manifest, ManifestError, Optimizer, Origin, Schema};
 use crate::method::Method;
 use crate::method::codec::Codec;
-use crate::model::Model;
+use crate::model::{Family, Model, RopeScaling};
 
 /// The version of the state transition rules that every release supports.
 pub const RULES: u32 = 4;
@@ -62,7 +62,15 @@ impl Manifest {
     /// The lowest rules under which this configuration is valid, and the requirement in words.
     fn oldest_rules(&self) -> (u32, &'static str) {
         let schema = self.data.schema();
+        let scaling = self.model.language().and_then(|language| match language.family {
+            Family::Decoder(shape) => shape.rope.scaling,
+            Family::Gpt(_) => None,
+        });
         let extensible = [
+            (
+                !matches!(scaling, None | Some(RopeScaling::Linear { .. } | RopeScaling::Llama3 { .. })),
+                "7 with partial rotation, YaRN or LongRoPE",
+            ),
             (self.extensions() != Extensions::default(), "7 with extensions"),
             (schema.is_some_and(Schema::has_bins), "7 with binned columns"),
         ];

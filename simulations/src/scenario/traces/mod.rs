@@ -48,6 +48,9 @@ fn without_comments(text: &str) -> String {
     kept
 }
 
+const MOST_ROWS: usize = 1_000_000;
+const MOST_COLUMNS: usize = 4096;
+
 /// A CSV file with a header. Lines that start with `#` are comments.
 struct Table {
     path: PathBuf,
@@ -59,14 +62,17 @@ impl Table {
     fn read(path: &Path) -> Result<Table, ScenarioError> {
         let wrong = |reason: String| ScenarioError::File { path: path.display().to_string(), reason };
         let failed = |error: csv::Error| wrong(error.to_string());
-        let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
+        let bytes = crate::input::read(path).map_err(|error| wrong(error.to_string()))?;
         let text = without_comments(&decode(&bytes));
         let first = text.trim_start().lines().next().unwrap_or_default();
         let separator = SEPARATORS.chars().find(|separator| first.contains(*separator)).unwrap_or(',');
         let mut reader =
             ReaderBuilder::new().trim(Trim::All).delimiter(separator as u8).from_reader(text.as_bytes());
         let header = reader.headers().map_err(failed)?.clone();
-        let rows = reader.records().collect::<Result<_, _>>().map_err(failed)?;
+        let rows: Vec<_> = reader.records().take(MOST_ROWS + 1).collect::<Result<_, _>>().map_err(failed)?;
+        if rows.len() > MOST_ROWS || header.len() > MOST_COLUMNS {
+            return Err(wrong(format!("it has more than {MOST_ROWS} rows or {MOST_COLUMNS} columns")));
+        }
         let table = Table { path: path.into(), header, rows };
         let mut names = table.header.iter().enumerate().filter(|(_, name)| !name.is_empty());
         match names.find(|(at, name)| table.column(name) != Some(*at)) {

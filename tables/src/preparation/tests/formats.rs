@@ -279,3 +279,24 @@ fn arguments_that_are_a_string_of_json_are_not_encoded_twice() {
         "an empty turn is not learned"
     );
 }
+
+#[test]
+fn what_would_be_learned_wrongly_is_refused() {
+    let model = Model::chatml();
+    let detail = json!({ "role": "assistant", "content": "A", "train_detail": [{ "begin_offset": 0, "train": false }] });
+    for (record, reason) in [
+        (json!({ "instruction": "<image>Q", "output": "A", "images": ["a.png"] }), "\"images\" may change"),
+        (json!({ "instruction": "Q", "output": "BAD", "corrected": "A" }), "\"corrected\" may change"),
+        (json!({ "instruction": "Q", "Input": "I", "output": "A" }), "rename it"),
+        (
+            json!({ "segments": [{ "label": false, "text": "Q" }, { "label": true, "text": "A" }] }),
+            "segments",
+        ),
+        (json!({ "prompt": "Q", "completions": ["A", "BAD"], "labels": [true, false] }), "--column"),
+        (json!({ "role": "prompter", "text": "Q" }), "single message"),
+        (chat(json!(["Q", detail])), "train_detail"),
+    ] {
+        let error = model.read(&model.write("a.jsonl", record), &[], 64).unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
+}

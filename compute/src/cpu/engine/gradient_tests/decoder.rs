@@ -59,6 +59,7 @@ impl Reference<'_> {
                 let smooth = (original / wavelength - low) / (high - low);
                 (1.0 - smooth) * plain / factor + smooth * plain
             }
+            Some(other) => unreachable!("{other:?} is compared with transformers instead"),
         }
     }
 

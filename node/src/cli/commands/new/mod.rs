@@ -13,7 +13,7 @@ use driftless_tables::TableError;
 use super::identity;
 use crate::creation::config::TermsError;
 use crate::creation::disclosure;
-use crate::creation::hub::Files;
+use crate::creation::hub::{Fetched, Files, Hub};
 use crate::creation::private_texts::adopt_texts;
 use crate::creation::request::{Created, Creator, Request};
 use crate::creation::source::Source;
@@ -46,13 +46,19 @@ pub mod table {
 /// Creates a session and runs it until it ends or is stopped.
 pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Result<(), CommandError> {
     options.network.slow_down();
-    let mut request = options.request(&dir)?;
-    // Download before the node handles signals, so that Ctrl-C interrupts it.
-    if let Source::Pretrained(model) = &request.source {
-        model.fetch(Files::Settings, output).await?.check_memory(&request, !options.print_manifest)?;
-        request.source = Source::Pretrained(model.fetch(Files::All, output).await?);
-    }
     let mut typed = options.network.settings()?;
+    // Download before the node handles signals, so that Ctrl-C interrupts it.
+    let hub = Hub::new(typed.clone(), Some(dir.clone()), output);
+    let Fetched { paths, pinned } = hub.dataset(&options.data).await?;
+    let options = &Options { data: paths, ..options.clone() };
+    let mut request = Request { hub_datasets: pinned, ..options.request(&dir)? };
+    if let Source::Pretrained(model) = &request.source {
+        model
+            .fetch(Files::Settings, &hub, Some(&request))
+            .await?
+            .check_memory(&request, !options.print_manifest)?;
+        request.source = Source::Pretrained(model.fetch(Files::All, &hub, Some(&request)).await?);
+    }
     // The creator stays a candidate, so that it can be elected again.
     typed.settings.stand = Some(true);
     let (config, proxy) = typed.resolve(dir)?;

@@ -28,7 +28,7 @@ pub(crate) struct Options {
     ///
     /// For language models: text, conversations or prompts with completions, as plain text, JSON,
     /// Parquet, Arrow, CSV or TSV, or a folder of these; `driftless preview` shows how they are read. For other
-    /// models: tables (CSV, Excel, Parquet, LIBSVM, IDX).
+    /// models: tables (CSV, Excel, Parquet, LIBSVM, IDX). OWNER/NAME[@REVISION] names a dataset on the Hugging Face Hub.
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub data: Vec<PathBuf>,
     /// The model, such as gpt:tiny, llama:135m or mlp.

@@ -67,6 +67,7 @@ impl Options {
             name: self.name.clone(),
             source,
             data: driftless_compute::with_labels(&self.data),
+            hub_datasets: Vec::new(),
             seed: self.seed,
             rules: self.rules,
             voters: self.committee.as_deref().map(voters).transpose()?.unwrap_or_default(),

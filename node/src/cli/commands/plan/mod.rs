@@ -23,7 +23,7 @@ use crate::cli::flags::{PretrainedFlags, base_bits};
 use crate::creation::config::Overrides;
 use crate::creation::expected::{LATENCY, PEERS, forecast};
 use crate::creation::fine_tuning::FineTuning;
-use crate::creation::hub::Files;
+use crate::creation::hub::{Files, Hub};
 use crate::creation::request::{Request, for_estimates};
 use crate::creation::source::Source;
 use crate::creation::source::model::Untrained;
@@ -162,9 +162,9 @@ pub(super) fn tokens_per_second(text: &str) -> Result<f64, String> {
 
 impl Options {
     /// The session to estimate. Of a model on the Hub, this downloads only the configuration.
-    async fn request(&self, output: Output) -> Result<Request, CommandError> {
+    async fn request(&self, hub: &Hub) -> Result<Request, CommandError> {
         let source = match self.pretrained.model(self.base_bits) {
-            Some(model) => Source::Pretrained(model.fetch(Files::Settings, output).await?),
+            Some(model) => Source::Pretrained(model.fetch(Files::Settings, hub, None).await?),
             None => Source::Untrained(Untrained::named(&self.model, Default::default())?),
         };
         let (period, batch, members) = (self.period, self.batch, Some(self.peers));
@@ -184,8 +184,8 @@ struct Planned {
 }
 
 /// Estimates the requested methods and recommends one.
-pub(crate) async fn run(options: &Options, output: Output) -> Result<(), CommandError> {
-    let request = &options.request(output).await?;
+pub(crate) async fn run(options: &Options, hub: &Hub, output: Output) -> Result<(), CommandError> {
+    let request = &options.request(hub).await?;
     let tuned = if let Source::Pretrained(model) = &request.source { Some(model.tuning()?) } else { None };
     let model = options
         .pretrained

@@ -1,0 +1,200 @@
+//! HTTP requests to the Hub, with the timeouts and retries of `huggingface_hub`.
+
+use std::fs::File;
+use std::io::{Seek, Write};
+use std::time::Duration;
+
+use reqwest::header::{CONTENT_RANGE, LOCATION, RANGE, RETRY_AFTER};
+use reqwest::{Response, StatusCode, Url, redirect};
+
+use crate::terminal::output::Output;
+
+/// How often a request is repeated while it brings nothing.
+pub(super) const RETRIES: u32 = 5;
+/// The longest wait that `Retry-After` can ask for. The Hub's rate limits last five minutes.
+const LONGEST_WAIT: Duration = Duration::from_secs(300);
+const REDIRECTS: usize = 10;
+
+/// How the Hub is reached.
+pub(super) struct Access {
+    pub endpoint: Url,
+    pub token: Option<String>,
+    /// A URL. Without it, the usual variables such as `HTTPS_PROXY` apply.
+    pub proxy: Option<String>,
+    /// How long a connection may be silent.
+    pub timeout: Duration,
+    /// The wait before the first retry. It doubles with each.
+    pub wait: Duration,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("the Hub answered {0}")]
+    Status(StatusCode, Option<Duration>),
+    #[error("{0}")]
+    Connection(String),
+    #[error("{0}")]
+    Answer(&'static str),
+    #[error(transparent)]
+    Disk(#[from] std::io::Error),
+}
+
+impl From<reqwest::Error> for Failure {
+    fn from(error: reqwest::Error) -> Failure {
+        let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |&error| error.source());
+        Failure::Connection(causes.last().map(ToString::to_string).unwrap_or_default())
+    }
+}
+
+pub(super) struct Client {
+    http: reqwest::Client,
+    access: Access,
+    output: Output,
+}
+
+impl Client {
+    pub(super) fn new(access: Access, output: Output) -> Result<Client, Failure> {
+        // The HTTP client needs a provider. This fails only if the process has one already.
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let mut builder = reqwest::Client::builder()
+            .user_agent(concat!("driftless/", env!("CARGO_PKG_VERSION")))
+            .redirect(redirect::Policy::none())
+            .connect_timeout(access.timeout)
+            .read_timeout(access.timeout);
+        if let Some(proxy) = &access.proxy {
+            builder = builder.proxy(reqwest::Proxy::all(proxy)?);
+        }
+        Ok(Client { http: builder.build()?, access, output })
+    }
+
+    /// The address of these path segments on the Hub.
+    pub(super) fn url<'a>(&self, segments: impl IntoIterator<Item = &'a str>) -> Url {
+        let mut url = self.access.endpoint.clone();
+        if let Ok(mut path) = url.path_segments_mut() {
+            path.pop_if_empty().extend(segments);
+        }
+        url
+    }
+
+    /// A whole answer of at most `limit` bytes.
+    pub(super) async fn read(&self, url: &Url, limit: usize, retries: u32) -> Result<Vec<u8>, Failure> {
+        let mut failures = 0;
+        loop {
+            match self.read_once(url, limit).await {
+                Err(failure) if failures < retries => self.pause(failure, &mut failures).await?,
+                done => return done,
+            }
+        }
+    }
+
+    async fn read_once(&self, url: &Url, limit: usize) -> Result<Vec<u8>, Failure> {
+        let (mut response, mut bytes) = (self.get(url, 0).await?, Vec::new());
+        while let Some(chunk) = response.chunk().await? {
+            bytes.extend_from_slice(&chunk);
+            if bytes.len() > limit {
+                return Err(Failure::Answer("the Hub's answer is too long"));
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Appends what `file` still lacks.
+    pub(super) async fn download(&self, url: &Url, file: &mut File) -> Result<(), Failure> {
+        let (mut failures, mut longest) = (0, file.metadata()?.len());
+        loop {
+            let Err(failure) = self.download_once(url, file).await else { return Ok(()) };
+            let len = file.metadata()?.len();
+            if len > longest {
+                (failures, longest) = (0, len);
+            }
+            if failures == RETRIES {
+                return Err(failure);
+            }
+            self.pause(failure, &mut failures).await?;
+        }
+    }
+
+    async fn download_once(&self, url: &Url, file: &mut File) -> Result<(), Failure> {
+        // A range that begins at the end of a complete file would be refused.
+        let mut from = file.metadata()?.len().saturating_sub(1);
+        let mut response = self.get(url, from).await?;
+        if response.status() != StatusCode::PARTIAL_CONTENT {
+            from = 0;
+        } else if !header(&response, CONTENT_RANGE)
+            .is_some_and(|range| range.starts_with(&format!("bytes {from}-")))
+        {
+            return Err(Failure::Answer("the server sent another part of the file"));
+        }
+        file.set_len(from)?;
+        file.seek(std::io::SeekFrom::Start(from))?;
+        let bar =
+            progress_bar(response.content_length().map(|rest| from + rest), self.output).with_position(from);
+        while let Some(chunk) = response.chunk().await? {
+            file.write_all(&chunk)?;
+            bar.inc(chunk.len() as u64);
+        }
+        Ok(())
+    }
+
+    /// Follows redirects itself, so that no other server than the Hub sees the token.
+    async fn get(&self, url: &Url, from: u64) -> Result<Response, Failure> {
+        let mut url = url.clone();
+        for _ in 0..REDIRECTS {
+            let mut request = self.http.get(url.clone());
+            if let Some(token) =
+                self.access.token.as_ref().filter(|_| url.origin() == self.access.endpoint.origin())
+            {
+                request = request.bearer_auth(token);
+            }
+            if from > 0 {
+                request = request.header(RANGE, format!("bytes={from}-"));
+            }
+            let response = request.send().await?;
+            match (response.status(), header(&response, LOCATION).and_then(|next| url.join(next).ok())) {
+                (status, _) if status.is_success() => return Ok(response),
+                (status, Some(next)) if status.is_redirection() => url = next,
+                (status, _) => {
+                    return Err(Failure::Status(status, header(&response, RETRY_AFTER).and_then(delay)));
+                }
+            }
+        }
+        Err(Failure::Answer("the Hub redirects in a circle"))
+    }
+
+    /// Waits before a retry, or returns a failure that would only repeat.
+    async fn pause(&self, failure: Failure, failures: &mut u32) -> Result<(), Failure> {
+        let asked = match failure {
+            Failure::Status(status, asked) if matches!(status.as_u16(), 408 | 429 | 500 | 502..=504) => asked,
+            Failure::Connection(_) => None,
+            lasting => return Err(lasting),
+        };
+        let wait = asked.unwrap_or(self.access.wait * (1 << *failures)).min(LONGEST_WAIT);
+        *failures += 1;
+        self.output
+            .note(&format!("note: a download failed ({failure}); trying again in {} s", wait.as_secs_f32()));
+        tokio::time::sleep(wait).await;
+        Ok(())
+    }
+}
+
+fn header(response: &Response, name: reqwest::header::HeaderName) -> Option<&str> {
+    response.headers().get(name)?.to_str().ok()
+}
+
+/// The value of `Retry-After`, which is a number of seconds or a date.
+pub(super) fn delay(text: &str) -> Option<Duration> {
+    text.trim().parse().ok().map(Duration::from_secs).or_else(|| {
+        let left = chrono::DateTime::parse_from_rfc2822(text).ok()?.signed_duration_since(chrono::Utc::now());
+        Some(left.to_std().unwrap_or_default())
+    })
+}
+
+fn progress_bar(len: Option<u64>, output: Output) -> indicatif::ProgressBar {
+    let style = indicatif::ProgressStyle::with_template(
+        "{wide_bar} {decimal_bytes} of {decimal_total_bytes}, {eta} left",
+    );
+    match (len.filter(|_| output.is_live()), style) {
+        (Some(len), Ok(style)) => indicatif::ProgressBar::new(len).with_style(style),
+        _ => indicatif::ProgressBar::hidden(),
+    }
+}
