@@ -106,8 +106,15 @@ impl Collect {
         }
         let is_doubtful =
             |check: &Check| !accused.contains(&check.member) && scores.is_doubtful(&check.member);
-        let is_accused =
-            |check: &Check| *done >= FIRST_CHECKS && self.findings.against(&check.member).next().is_some();
+        // A sole voter cannot ban, so the members that it leaves out would take its checks for good. They get every other one.
+        let is_put_off = |member: PeerKey| {
+            cx.voters().len() == 1 && done % 2 == 0 && self.findings.leaves_out(cx, &member)
+        };
+        let is_accused = |check: &Check| {
+            *done >= FIRST_CHECKS
+                && self.findings.against(&check.member).next().is_some()
+                && !is_put_off(check.member)
+        };
         let is_new = |check: &Check| {
             let member = cx.state.control.member(&check.member);
             !checked.contains_key(&check.member)
