@@ -64,10 +64,10 @@ pub(super) fn state(status: &SessionStatus, stop_at: Option<u64>) -> Result<Stri
         (Some(reason), ..) => format!("halted: {reason}"),
         _ if status.disk.is_some() => "not voting: the disk cannot be written".into(),
         (.., Some(wait)) => return Err(wait),
-        _ if core.waiting == Waiting::No => "training".into(),
         _ if stop_at.is_some_and(|stop_at| core.tokens >= stop_at) => {
             "complete, and served for a moment to those who miss its end".into()
         }
+        _ if core.waiting == Waiting::No => "training".into(),
         // The driver has not yet worked out what the session waits for.
         _ => "starting".into(),
     })
@@ -118,9 +118,11 @@ mod tests {
             ended: None,
         };
         assert_eq!([None, Some(101)].map(|stop_at| state_label(&status, stop_at)), ["starting"; 2]);
+        let mut staying = status.clone();
+        staying.status.waiting = Waiting::No;
         assert_eq!(
-            state_label(&status, Some(100)),
-            "complete, and served for a moment to those who miss its end"
+            [status, staying].map(|status| state_label(&status, Some(100))),
+            ["complete, and served for a moment to those who miss its end"; 2]
         );
     }
 
