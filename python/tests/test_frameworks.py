@@ -106,6 +106,8 @@ def test_peft_classifiers_on_a_bfloat16_base_need_no_common_seed(folders, pretra
 
     def train(peer, model, optimizer):
         for ids, labels in peer.batches(dataset):
+            # At a constant rate, the last exchanges leave the accuracy to chance.
+            optimizer.param_groups[0]["lr"] = 5e-3 * (1 - peer.progress)
             loss = model(input_ids=ids, labels=labels).loss
             optimizer.zero_grad()
             loss.backward()
@@ -115,7 +117,7 @@ def test_peft_classifiers_on_a_bfloat16_base_need_no_common_seed(folders, pretra
 
     ids = torch.randint(1, 9, (512, 4))
     dataset, models = torch.utils.data.TensorDataset(ids, ids[:, -1] % 2), [classifier(), classifier()]
-    creator = create(folders[0], *models[0], start_with=2, epochs=3)
+    creator = create(folders[0], *models[0], start_with=2, epochs=6)
     peers = [creator, driftless.join(creator.invitation, *models[1], dir=folders[1])]
     runs = [in_background(train, peer, *model) for peer, model in zip(peers, models, strict=True)]
     first, second = (run.result() for run in runs)

@@ -80,7 +80,7 @@ def test_pytorch_takes_the_steps_of_the_built_in_engine(folders, pretrained, tex
 
 
 def test_both_engines_train_one_model(folders, pretrained, text):
-    creator, invitation = create(folders[0], "--from", pretrained, "--data", text, "--least-step", 20_000)
+    creator, invitation = create(folders[0], "--from", pretrained, "--data", text, "--forever", "--least-step", 20_000)
     joining = in_background(join_with_pytorch, folders[1], invitation)
     blocks = (event for event in map(json.loads, creator.stdout) if event["event"] == "block")
     together = (block for block in blocks if block["counted"] == 2)
