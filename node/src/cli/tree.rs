@@ -27,7 +27,6 @@ use super::commands::{
     service, sessions, set, stop, summarize, verify,
 };
 use super::{demo, overview};
-use crate::creation::hub::Hub;
 use crate::daemon::local_socket::Verb;
 use crate::daemon::settings;
 use crate::error::CommandError;
@@ -144,7 +143,7 @@ pub(super) enum Command {
 /// Runs the subcommand.
 pub(super) async fn dispatch(line: CommandLine, output: Output) -> Result<(), CommandError> {
     let dir = || settings::data_folder(line.dir.as_deref());
-    let hub = || Hub::new(Default::default(), dir().ok(), output);
+    let hub = || settings::SettingsWithProxy::default().hub(dir().ok(), output);
     match &line.command {
         Command::Demo(options) => demo::train(options, line.dir.as_deref(), line.verbose, output).await,
         Command::New(options) => new::run(options, dir()?, output).await,

@@ -112,8 +112,12 @@ impl<'a> Record<'a> {
                 if answer == "completion" && !self.is_desirable()? {
                     return Ok((UNDESIRABLE.into(), Content::Undesirable));
                 }
-                let messages =
-                    vec![message("user", self.text(question)?), message("assistant", self.text(answer)?)];
+                let mut text = |name| {
+                    self.text(name).map_err(|reason| {
+                        reason + "; convert it to text, or leave out --column if it holds messages"
+                    })
+                };
+                let messages = vec![message("user", text(question)?), message("assistant", text(answer)?)];
                 return Ok((
                     format!("questions in {question:?} with answers in {answer:?}"),
                     Content::Messages(messages),
@@ -185,9 +189,7 @@ impl<'a> Record<'a> {
         match self.take(name) {
             Json::Text(text) => Ok(text),
             Json::Null => Ok(""),
-            _ => Err(format!(
-                "{name} is not a string; convert it to text, or leave out --column if it holds messages"
-            )),
+            _ => Err(format!("{name} is not a string")),
         }
     }
 

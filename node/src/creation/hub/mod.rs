@@ -10,7 +10,6 @@ use std::time::Duration;
 use driftless_compute::huggingface;
 use driftless_tables::datasets;
 
-use crate::daemon::settings::SettingsWithProxy;
 use crate::error::CommandError;
 use crate::terminal::output::Output;
 use client::{Access, Client};
@@ -26,11 +25,12 @@ pub(crate) enum Files {
     All,
 }
 
+/// Gives the URL of the proxy, if one is set.
+type FindProxy = dyn Fn() -> Result<Option<String>, CommandError> + Send + Sync;
+
 /// Turns names on the Hub into local paths. It reads no settings until it meets such a name.
 pub(crate) struct Hub {
-    /// The command's own settings, and the data folder that has the others.
-    settings: SettingsWithProxy,
-    dir: Option<PathBuf>,
+    proxy: Box<FindProxy>,
     output: Output,
 }
 
@@ -43,9 +43,8 @@ pub(crate) struct Fetched {
 }
 
 impl Hub {
-    /// A client with the proxy of `settings`, or else of the data folder.
-    pub(crate) fn new(settings: SettingsWithProxy, dir: Option<PathBuf>, output: Output) -> Hub {
-        Hub { settings, dir, output }
+    pub(crate) fn new(proxy: Box<FindProxy>, output: Output) -> Hub {
+        Hub { proxy, output }
     }
 
     /// The folder of a model: `from` itself, or the cached download if it is a name.
@@ -84,8 +83,6 @@ impl Hub {
         {
             return Ok(Connection { client: None, cache, output });
         }
-        let settings =
-            self.dir.as_ref().map_or(Ok(self.settings.clone()), |dir| self.settings.or_those_of(dir))?;
         let saved = || std::fs::read_to_string(path_in("HF_TOKEN_PATH").unwrap_or(home.join("token"))).ok();
         let token = variable("HF_TOKEN").or_else(saved).map(|token| token.trim().to_owned());
         let endpoint = variable("HF_ENDPOINT").unwrap_or("https://huggingface.co".into());
@@ -93,7 +90,7 @@ impl Hub {
         let access = Access {
             endpoint: endpoint.parse().map_err(|_| failed("HF_ENDPOINT is not a URL"))?,
             token: token.filter(|token| !token.is_empty()),
-            proxy: settings.proxy.and_then(|proxy| proxy.url()),
+            proxy: (self.proxy)()?,
             timeout: Duration::from_secs(seconds.unwrap_or(10).into()),
             wait: Duration::from_millis(500),
         };

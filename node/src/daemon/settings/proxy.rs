@@ -8,7 +8,9 @@ use toml::de::{DeTable, Deserializer};
 
 use super::{CONFIG_FILE, Config, ConfigError, Settings, read_toml, with_defaults};
 use crate::control::{InvalidProxy, Proxy};
+use crate::creation::hub::Hub;
 use crate::daemon::limits::Limits;
+use crate::terminal::output::Output;
 
 /// Everything that a settings file holds. [`Settings`] and [`Config`] are public, so their fields are fixed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -45,6 +47,15 @@ impl SettingsWithProxy {
         Ok(self.clone().or(limits).or(SettingsWithProxy::read(&dir.join(CONFIG_FILE))?))
     }
 
+    /// A client of the Hugging Face Hub with this proxy, or else that of the data folder.
+    pub(crate) fn hub(self, dir: Option<PathBuf>, output: Output) -> Hub {
+        let proxy = move || {
+            let all = dir.as_ref().map_or(Ok(self.clone()), |dir| self.or_those_of(dir))?;
+            Ok(all.proxy.and_then(|proxy| proxy.url()))
+        };
+        Hub::new(Box::new(proxy), output)
+    }
+
     /// Resolves these settings against those of the data folder and the defaults.
     pub(crate) fn resolve(&self, dir: PathBuf) -> Result<(Config, Option<Proxy>), ConfigError> {
         let all = self.or_those_of(&dir)?;
@@ -66,7 +77,7 @@ pub(crate) struct ProxySetting {
 
 impl ProxySetting {
     /// The URL for an HTTP client, with the password. It makes a SOCKS proxy resolve the names.
-    pub(crate) fn url(&self) -> Option<String> {
+    fn url(&self) -> Option<String> {
         let (scheme, rest) = self.text.split_once(':')?;
         Some(format!(
             "{}:{rest}",

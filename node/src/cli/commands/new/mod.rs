@@ -13,7 +13,7 @@ use driftless_tables::TableError;
 use super::identity;
 use crate::creation::config::TermsError;
 use crate::creation::disclosure;
-use crate::creation::hub::{Fetched, Files, Hub};
+use crate::creation::hub::{Fetched, Files};
 use crate::creation::private_texts::adopt_texts;
 use crate::creation::request::{Created, Creator, Request};
 use crate::creation::source::Source;
@@ -48,7 +48,7 @@ pub(crate) async fn run(options: &Options, dir: PathBuf, output: Output) -> Resu
     options.network.slow_down();
     let mut typed = options.network.settings()?;
     // Download before the node handles signals, so that Ctrl-C interrupts it.
-    let hub = Hub::new(typed.clone(), Some(dir.clone()), output);
+    let hub = typed.clone().hub(Some(dir.clone()), output);
     let Fetched { paths, pinned } = hub.dataset(&options.data).await?;
     let options = &Options { data: paths, ..options.clone() };
     let mut request = Request { hub_datasets: pinned, ..options.request(&dir)? };
