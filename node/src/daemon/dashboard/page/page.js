@@ -91,7 +91,7 @@ class Card {
     this.part(".pause").textContent = session.paused ? "Resume" : "Pause";
     for (const button of [".pause", ".offline"]) this.part(button).hidden = session.ended !== false;
     showProblems(this.part(".problems"), problems);
-    this.part(".depends").textContent = session.depends_on ? sentence(session.depends_on) : "";
+    this.part(".depends").textContent = session.depends_on?.replace(/^./, (first) => first.toUpperCase()) ?? "";
     Object.assign(this.part("progress"), { hidden: !session.stop_at, max: session.stop_at ?? 1, value: session.tokens ?? 0 });
     showFigures(this.part(".figures"), session.height === undefined ? {} : {
       Tokens: count(session.tokens) + (session.stop_at ? ` of ${count(session.stop_at)}` : ""),
