@@ -201,12 +201,20 @@ def python_examples() -> Failures:
 
 
 def gpu() -> Failures:
-    """The validation layer writes its errors to a file, since a test would pass in spite of them."""
-    log = Path("validation.log").resolve()
-    layer = {"VK_INSTANCE_LAYERS": "VK_LAYER_KHRONOS_validation", "VK_KHRONOS_VALIDATION_LOG_FILENAME": str(log)}
+    """A test passes in spite of the validation layer's errors, so they are counted in its output."""
+    settings = Path("vk_layer_settings.txt").resolve()
+    lines = ("debug_action = VK_DBG_LAYER_ACTION_LOG_MSG", "report_flags = error,info")
+    settings.write_text("".join(f"khronos_validation.{line}\n" for line in lines))
+    layer = {"VK_INSTANCE_LAYERS": "VK_LAYER_KHRONOS_validation", "VK_LAYER_SETTINGS_PATH": str(settings)}
+    # Older layers reject debug information that names WGSL as the source language.
+    layer["WGPU_DEBUG"] = "0"
     tests = "cargo test --workspace --features driftless-sim/mutants --lib -- --include-ignored gpu::"
-    yield from run("env", *(f"{name}={value}" for name, value in layer.items()), *tests.split(), folder=ROOT)
-    yield from within("errors of Vulkan's validation layer", log.read_text().count("Validation Error"), 0, 0)
+    done = subprocess.run(tests.split(), cwd=ROOT, env=os.environ | layer, stdout=subprocess.PIPE, text=True)
+    print(done.stdout)
+    yield from within("exit code of the GPU tests", done.returncode, 0, 0)
+    yield from within("errors of Vulkan's validation layer", done.stdout.count("Validation Error"), 0, 0)
+    if "Validation Layer Active" not in done.stdout:
+        yield "the validation layer was not loaded"
 
 
 def api_documents() -> Failures:
