@@ -262,8 +262,8 @@ PARTS = {
     "worth": Part("the machines that 4, 16 and 64 peers are worth", worth, DICTIONARY),
     "time-to-loss": Part("16 and 4 peers on capped links", time_to_loss),
     # The published shares are rounded, and vary by a point between seeds, and more with failures.
-    "billion-8": Part("counted share of 8 peers", lambda: billion(8, 0.965)),
-    "billion-64": Part("counted share of 64 peers", lambda: billion(64, 0.935)),
+    "billion-8": Part("counted share of 8 peers", lambda: billion(8, 0.985)),
+    "billion-64": Part("counted share of 64 peers", lambda: billion(64, 0.965)),
     "billion-64-failures": Part(
         "the same with a failure per peer and hour",
         lambda: billion(64, 0.80, "peers.0.fails-every=1h", "peers.1.fails-every=1h"),
