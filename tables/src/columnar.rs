@@ -5,13 +5,12 @@ use std::path::{Path, PathBuf};
 
 use parquet::basic::{LogicalType, TimeUnit};
 use parquet::data_type::Decimal;
-use parquet::errors::ParquetError;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::{Field, Row};
 use parquet::schema::types::Type;
 
 use crate::cell::Cell;
-use crate::error::TableError;
+use crate::error::{TableError, guarded};
 use crate::limits::max_expanded;
 use crate::reading::Dialect;
 use crate::sheet::{Each, Stop};
@@ -34,7 +33,7 @@ impl Columnar {
     pub(crate) fn open(path: &Path) -> Result<Columnar, TableError> {
         let file = File::open(path).map_err(|error| TableError::io(path, error))?;
         let limit = max_expanded(file.metadata().map_err(|error| TableError::io(path, error))?.len());
-        let reader = SerializedFileReader::new(file).map_err(|error| wrong(path, &error))?;
+        let reader = guarded(path, "Parquet", || SerializedFileReader::new(file))?;
         let mut chunks = reader.metadata().row_groups().iter().flat_map(|group| group.columns());
         if chunks.any(|chunk| chunk.uncompressed_size().unsigned_abs() > limit) {
             let reason =
@@ -62,8 +61,8 @@ impl Columnar {
     }
 
     pub(crate) fn rows(&self) -> Result<impl Iterator<Item = Result<Row, TableError>>, TableError> {
-        let rows = self.reader.get_row_iter(None).map_err(|error| wrong(&self.path, &error))?;
-        Ok(rows.map(|row| row.map_err(|error| wrong(&self.path, &error))))
+        let mut rows = guarded(&self.path, "Parquet", || self.reader.get_row_iter(None))?;
+        Ok(std::iter::from_fn(move || guarded(&self.path, "Parquet", || rows.next().transpose()).transpose()))
     }
 
     pub(crate) fn each(&self, dialect: Dialect, with: &mut Each<'_>) -> Result<(), Stop> {
@@ -97,10 +96,6 @@ fn value_of(decimal: &Decimal) -> f64 {
     let sign = if decimal.data().first().is_some_and(|first| *first >= 0x80) { -1.0 } else { 0.0 };
     decimal.data().iter().fold(sign, |sum, byte| 256.0 * sum + f64::from(*byte))
         / 10_f64.powi(decimal.scale())
-}
-
-fn wrong(path: &Path, error: &ParquetError) -> TableError {
-    TableError::file(path, error.to_string())
 }
 
 fn cell(field: &Field, dialect: Dialect) -> Cell<'_> {

@@ -205,3 +205,17 @@ pub(crate) fn some(names: &[String]) -> String {
 pub(crate) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
+
+/// Calls a library that reads this `format`. Such libraries panic on some damaged files, which becomes an error too.
+pub(crate) fn guarded<T, E: std::fmt::Display>(
+    path: &Path,
+    format: &str,
+    call: impl FnOnce() -> Result<T, E>,
+) -> Result<T, TableError> {
+    let reason = match std::panic::catch_unwind(std::panic::AssertUnwindSafe(call)) {
+        Ok(Ok(value)) => return Ok(value),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "its reader failed".into(),
+    };
+    Err(TableError::file(path, format!("this {format} file is damaged or unsupported: {reason}")))
+}

@@ -2,6 +2,7 @@
 //!
 //! They live here so that every test run compiles and exercises them.
 
+use crate::datasets::{Contents, Example, Files, Source};
 use crate::date::{self, Reading};
 use crate::number::{self, Decimal};
 
@@ -27,6 +28,31 @@ pub fn dates(data: &[u8]) {
     }
 }
 
+/// A file is refused or read, and every conversation in it is JSON with messages.
+pub fn datasets(data: &[u8]) {
+    // Only delimited text is known by its name.
+    let suffix = if data.first().is_some_and(u8::is_ascii_alphabetic) { ".csv" } else { ".jsonl" };
+    let file = tempfile::NamedTempFile::with_suffix(suffix).expect("a temporary file");
+    std::fs::write(&file, data).expect("a temporary file");
+    let Ok(source) = Source::open(file.path()) else { return };
+    let _ = source.read(&[], &mut Contents::default(), &mut |example| {
+        if let Example::Conversation(text) = example {
+            assert!(text.starts_with('{') && text.contains("\"messages\":["), "{text}");
+        }
+        Ok(())
+    });
+}
+
+/// A dataset card is refused, or chooses among the files that are there.
+pub fn cards(data: &[u8]) {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let all = ["README.md", "data/train-0.parquet", "data/test.jsonl"].map(|name| folder.path().join(name));
+    std::fs::write(&all[0], data).expect("a temporary file");
+    if let Ok(files) = Files::among(folder.path(), all.to_vec()) {
+        assert!(files.read.iter().all(|(file, _)| all.contains(file)));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -42,6 +68,27 @@ mod tests {
                 numbers(changed.as_bytes());
                 dates(changed.as_bytes());
             }
+        }
+    }
+
+    #[test]
+    fn the_targets_accept_a_dataset_and_a_card_that_are_cut_anywhere() {
+        let dataset = br#"{"messages":[{"role":"user","content":"a"},{"role":"assistant","content":"b"}]}"#;
+        (0..=dataset.len()).for_each(|end| datasets(&dataset[..end]));
+        let card = b"---\nconfigs:\n- config_name: a\n  data_files: [{split: train, path: data/*}]\n---";
+        (0..=card.len()).for_each(|end| cards(&card[..end]));
+    }
+
+    /// The library asserts that a column's start and length are not negative.
+    #[test]
+    fn a_parquet_file_with_a_changed_footer_causes_no_panic() {
+        let valid = include_bytes!("preparation/tests/data/calls.parquet");
+        let footer = u32::from_le_bytes(*valid[valid.len() - 8..].first_chunk().unwrap()) as usize;
+        for at in valid.len() - 8 - footer..valid.len() {
+            let mut changed = *valid;
+            // This bit is the sign of Thrift's integers.
+            changed[at] ^= 1;
+            datasets(&changed);
         }
     }
 

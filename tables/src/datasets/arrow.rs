@@ -12,7 +12,7 @@ use arrow_ipc::reader::{FileReader, StreamReader};
 use arrow_schema::{ArrowError, DataType, Fields};
 
 use super::{EachRecord, Json, arrow_size};
-use crate::error::TableError;
+use crate::error::{TableError, guarded};
 use crate::limits::max_expanded;
 
 /// The start of a Feather file.
@@ -43,8 +43,8 @@ pub(super) fn read(path: &Path, each: &mut EachRecord<'_>) -> Result<(), TableEr
         return Err(too_large());
     }
     let (mut number, mut total) = (0_u64, 0);
-    for batch in batches(file, is_feather).map_err(damaged)? {
-        let batch = batch.map_err(damaged)?;
+    let mut batches = guarded(path, "Arrow", || batches(file, is_feather))?;
+    while let Some(batch) = guarded(path, "Arrow", || batches.next().transpose())? {
         for row in 0..batch.num_rows() {
             number += 1;
             let left = Cell::new(MOST_BYTES);
