@@ -26,7 +26,9 @@ def test_two_peers_fine_tune_with_the_printed_commands(kind, settings, flags, fo
     chats = [[{"role": "user", "content": f"{n}?"}, {"role": "assistant", "content": "yes"}] for n in range(200)]
     data.write_text("".join(json.dumps({"messages": chat}) + "\n" for chat in chats))
     new = ["driftless", "--dir", folders[0], "new", "t", "--from", model, "--data", data, "--learning-rate=0.01"]
+    quantized = subprocess.run([*new, "--lora", "--base-bits=4"], capture_output=True, text=True)
     refused = subprocess.run([*new, *flags], capture_output=True, text=True)
+    assert "have no --base-bits" in quantized.stderr and "have no" not in refused.stderr
     create, join = (shlex.split(line)[1:] for line in refused.stderr.splitlines() if line.startswith("  python -m"))
 
     creator = python(*create, "--start-with", 2, cwd=tmp_path)

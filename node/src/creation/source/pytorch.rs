@@ -48,12 +48,21 @@ pub(super) fn instead(
         common += &flag("privacy-unit", (unit == Unit::Record).then_some("record"));
     }
     let name = request.map_or("NAME".into(), |request| quoted(&request.name));
+    let lacking: String = [
+        ("--base-bits", model.quantization.is_some()),
+        ("--tokenizer", model.text.tokenizer.is_some()),
+        ("--stop-at or --tokens", request.is_some_and(|request| request.overrides.budget_tokens.is_some())),
+    ]
+    .iter()
+    .filter(|(_, is_given)| *is_given)
+    .map(|(name, _)| format!("These commands have no {name}. "))
+    .collect();
     CommandError::Failed(format!(
         "{error}.\nIf transformers loads it as a causal language model, the Python package can fine-tune it. Create the \
          session, and join it on other machines, with:\n\n  \
          python -m driftless finetune --name {name} {common}{own}{}\n  \
          python -m driftless finetune --join INVITATION {common}\n\n\
-         Options for the network and the method may follow",
+         {lacking}Options for the network and the method may follow",
         dir_flag()
     ))
 }
