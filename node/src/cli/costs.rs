@@ -26,6 +26,8 @@ use driftless_tables::preparation::sharding::is_sharded;
 const DAY: f64 = 86_400.0;
 /// The speed that is assumed for a thread, in operations per second, if the session reports none.
 const THREAD_SPEED: f64 = 30e9;
+/// The size that is assumed for a script's sample, which the manifest does not tell: a short text, or an image's patches.
+const SCRIPT_TOKENS: f64 = 256.0;
 /// A download, and a day's traffic or the disk space, are large from these sizes on.
 const LARGE_DOWNLOAD: u64 = 1_000_000_000;
 const LARGE: u64 = 10_000_000_000;
@@ -76,11 +78,10 @@ impl Costs {
             true => (Role::Contributor, Peers { contributors: others + 1, voters, followers: 0 }),
             false => (Role::Follower, Peers { contributors: others, voters, followers: 1 }),
         };
+        let per_sample =
+            if manifest.model.is_external() { SCRIPT_TOKENS } else { manifest.model.context().into() };
         // A forward and a backward pass take about six operations per parameter and token.
-        let per_step = 6.0
-            * parameters as f64
-            * f64::from(manifest.training.batch)
-            * f64::from(manifest.model.context());
+        let per_step = 6.0 * parameters as f64 * f64::from(manifest.training.batch) * per_sample;
         let measured = activity.and_then(|activity| activity.steps_per_second);
         let own = Line { up: config.caps.up, down: config.caps.down };
         let done = activity.map_or(manifest.origin.progress().tokens, |activity| activity.tokens);
