@@ -3,6 +3,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, IsTerminal};
 use std::os::windows::fs::{FileExt as _, OpenOptionsExt};
+use std::os::windows::io::{AsRawHandle, RawHandle};
 use std::os::windows::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -72,6 +73,27 @@ pub fn set_private_mode(path: &Path, _mode: u32) -> io::Result<bool> {
 /// Opens a file for reading.
 pub fn open_without_waiting(path: &Path) -> io::Result<File> {
     File::open(path)
+}
+
+/// Lets a file have holes. A file system without them, such as exFAT, refuses, and the file then takes its full length.
+pub fn allow_holes(file: &File) {
+    const FSCTL_SET_SPARSE: u32 = 0x0009_00c4;
+    #[link(name = "kernel32")]
+    unsafe extern "system" {
+        fn DeviceIoControl(
+            file: RawHandle,
+            code: u32,
+            input: *const u8,
+            input_len: u32,
+            output: *mut u8,
+            output_len: u32,
+            returned: &mut u32,
+            overlapped: *mut u8,
+        ) -> i32;
+    }
+    let (handle, none) = (file.as_raw_handle(), std::ptr::null_mut());
+    // SAFETY: the handle is open and synchronous, and this request needs no buffers.
+    unsafe { DeviceIoControl(handle, FSCTL_SET_SPARSE, none, 0, none, 0, &mut 0, none) };
 }
 
 /// Makes the names in a folder durable.

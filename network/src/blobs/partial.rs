@@ -200,6 +200,7 @@ fn sized_file(path: &Path, len: u64) -> Result<File, StoreError> {
         .create(true)
         .truncate(false)
         .open(path)
+        .inspect(driftless_platform::allow_holes)
         .and_then(|file| file.set_len(len).map(|()| file))
         .map_err(|error| StoreError::io(path, error))
 }

@@ -171,7 +171,9 @@ pub(crate) fn terminal_is_behind() -> bool {
 
 /// Where progress bars are drawn: on the terminal behind [`Stderr`].
 pub(crate) fn draw_target() -> ProgressDrawTarget {
-    match ProgressDrawTarget::stderr().is_hidden() {
+    // On Windows, this question also turns the console's escape sequences on.
+    let lacks_escapes = cfg!(windows) && !console::Term::stderr().features().colors_supported();
+    match lacks_escapes || ProgressDrawTarget::stderr().is_hidden() {
         true => ProgressDrawTarget::hidden(),
         false => ProgressDrawTarget::term_like_with_hz(Box::new(Terminal::default()), 20),
     }

@@ -38,7 +38,7 @@ enum Action {
 #[derive(Debug)]
 struct Service {
     /// The service's definition, and its path.
-    file: Option<(PathBuf, String)>,
+    file: (PathBuf, Vec<u8>),
     install: Vec<Vec<String>>,
     /// Succeeds if the service is installed.
     query: Vec<String>,
@@ -47,6 +47,11 @@ struct Service {
 
 fn words(fixed: &str, more: &[&str]) -> Vec<String> {
     fixed.split(' ').chain(more.iter().copied()).map(Into::into).collect()
+}
+
+/// Text within an XML element.
+fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
 impl Service {
@@ -63,7 +68,7 @@ impl Service {
         );
         let systemctl = |action: &str| words(&format!("systemctl --user {action}"), &[]);
         Service {
-            file: Some((config.join("systemd/user/driftless.service"), unit)),
+            file: (config.join("systemd/user/driftless.service"), unit.into()),
             install: ["daemon-reload", "enable driftless", "restart driftless"].map(systemctl).into(),
             query: systemctl("is-enabled driftless"),
             remove: vec![systemctl("disable --now driftless")],
@@ -71,15 +76,12 @@ impl Service {
     }
 
     fn launchd(home: &Path, command: &[&str]) -> Service {
-        let element = |word: &&str| {
-            format!(
-                "<string>{}</string>",
-                word.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
-            )
-        };
+        let element = |word: &&str| format!("<string>{}</string>", escaped(word));
+        // Without a `ProcessType`, launchd throttles an agent even on an idle machine.
         let plist = format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<plist version=\"1.0\"><dict>\n<key>Label</key><string>driftless</string>\n\
              <key>ProgramArguments</key><array>{}</array>\n<key>RunAtLoad</key><true/>\n\
+             <key>ProcessType</key><string>Interactive</string>\n\
              <key>Nice</key><integer>10</integer>\n<key>LowPriorityIO</key><true/>\n\
              <key>KeepAlive</key><dict><key>SuccessfulExit</key><false/></dict>\n</dict></plist>\n",
             command.iter().map(element).collect::<String>()
@@ -88,18 +90,37 @@ impl Service {
         let launchctl =
             |action: &str| vec![words(&format!("launchctl {action} -w"), &[&path.to_string_lossy()])];
         let (install, remove) = (launchctl("load"), launchctl("unload"));
-        Service { install, query: words("launchctl list driftless", &[]), remove, file: Some((path, plist)) }
+        Service { install, query: words("launchctl list driftless", &[]), remove, file: (path, plist.into()) }
     }
 
-    fn scheduled_task(command: &[&str]) -> Service {
-        let quoted = |word: &&str| format!("\"{}\"", word.trim_end_matches('\\'));
-        let line = command.iter().map(quoted).collect::<Vec<_>>().join(" ");
-        let schtasks = |action: &str, more| words(&format!("schtasks {action} /TN driftless"), more);
+    /// By default, a task does not run on battery, ends after three days, and shows a console window.
+    fn scheduled_task(folder: &Path, user: &str, command: &[&str]) -> Service {
+        // Backslashes before a closing quote are doubled.
+        let quoted = |word: &&str| format!("\"{word}{}\"", &word[word.trim_end_matches('\\').len()..]);
+        let line = escaped(&command.iter().map(quoted).collect::<Vec<_>>().join(" "));
+        let user = format!("<UserId>{}</UserId>", escaped(user));
+        let task = format!(
+            r#"<?xml version="1.0" encoding="UTF-16"?>
+<Task version="1.2" xmlns="http://schemas.microsoft.com/windows/2004/02/mit/task">
+<Triggers><LogonTrigger>{user}</LogonTrigger></Triggers>
+<Principals><Principal id="user">{user}<LogonType>InteractiveToken</LogonType></Principal></Principals>
+<Settings>
+<DisallowStartIfOnBatteries>false</DisallowStartIfOnBatteries>
+<StopIfGoingOnBatteries>false</StopIfGoingOnBatteries>
+<ExecutionTimeLimit>PT0S</ExecutionTimeLimit>
+<RestartOnFailure><Interval>PT1M</Interval><Count>255</Count></RestartOnFailure>
+</Settings>
+<Actions Context="user"><Exec><Command>conhost.exe</Command><Arguments>--headless {line}</Arguments></Exec></Actions>
+</Task>
+"#
+        );
+        let path = folder.join("driftless-task.xml");
+        let schtasks = |action: &str, more: &[&str]| words(&format!("schtasks {action} /TN driftless"), more);
         Service {
-            file: None,
-            install: vec![schtasks("/Create /F /SC ONLOGON", &["/TR", &line]), schtasks("/Run", &[])],
+            install: vec![schtasks("/Create /F", &["/XML", &path.to_string_lossy()]), schtasks("/Run", &[])],
             query: schtasks("/Query", &[]),
             remove: vec![schtasks("/End", &[]), schtasks("/Delete /F", &[])],
+            file: (path, format!("\u{feff}{task}").encode_utf16().flat_map(u16::to_le_bytes).collect()),
         }
     }
 
@@ -116,7 +137,12 @@ impl Service {
         };
         let command = [&program, "--dir", &dir, "run", "--wait"];
         if cfg!(windows) {
-            return Ok(Service::scheduled_task(&command));
+            let (Some(folder), [Ok(domain), Ok(name)]) =
+                (path_in("LOCALAPPDATA"), ["USERDOMAIN", "USERNAME"].map(std::env::var))
+            else {
+                return Err(failed("cannot find your account; set LOCALAPPDATA, USERDOMAIN and USERNAME"));
+            };
+            return Ok(Service::scheduled_task(&folder, &format!("{domain}\\{name}"), &command));
         }
         let home = path_in("HOME").ok_or_else(|| failed("cannot find your home folder; set HOME"))?;
         Ok(match cfg!(target_os = "macos") {
@@ -129,7 +155,10 @@ impl Service {
     }
 
     fn delete_file(&self) -> Result<(), CommandError> {
-        let Some((path, _)) = self.file.as_ref().filter(|(path, _)| path.exists()) else { return Ok(()) };
+        let (path, _) = &self.file;
+        if !path.exists() {
+            return Ok(());
+        }
         std::fs::remove_file(path).map_err(|source| CommandError::File { path: path.clone(), source })
     }
 }
@@ -151,12 +180,11 @@ pub(crate) async fn run(options: &ServiceArguments, dir: &Path, output: Output) 
     let was_running = OtherNode::find(dir).await.is_some();
     let (installed, text) = match options.action {
         Action::Install => {
-            if let Some((path, text)) = &service.file {
-                let folder = path.parent().unwrap_or(path);
-                std::fs::create_dir_all(folder)
-                    .map_err(|source| CommandError::File { path: folder.to_owned(), source })?;
-                files::write(path, text, &Inputs::default())?;
-            }
+            let (path, definition) = &service.file;
+            let folder = path.parent().unwrap_or(path);
+            std::fs::create_dir_all(folder)
+                .map_err(|source| CommandError::File { path: folder.to_owned(), source })?;
+            files::write(path, definition, &Inputs::default())?;
             service
                 .install
                 .iter()
@@ -203,12 +231,26 @@ mod tests {
     #[test]
     fn a_path_stays_one_word_for_each_service_manager() {
         let command = ["/bin/driftless", r#"/a "b" <&> 100%\"#];
-        let text = |service: Service| service.file.unwrap().1;
+        let text = |service: Service| String::from_utf8(service.file.1).unwrap();
         let unit = text(Service::systemd(Path::new("/"), &command));
         assert!(unit.contains(r#"ExecStart=:"/bin/driftless" "/a \"b\" <&> 100%%\\""#), "{unit}");
         let plist = text(Service::launchd(Path::new("/"), &command));
         assert!(plist.contains(r#"<string>/a "b" &lt;&amp;&gt; 100%\</string>"#), "{plist}");
-        let task = Service::scheduled_task(&[r"C:\Program Files\driftless.exe", r"D:\my data\"]);
-        assert_eq!(task.install[0].last().unwrap(), r#""C:\Program Files\driftless.exe" "D:\my data""#);
+    }
+
+    #[test]
+    fn a_scheduled_task_has_no_time_limit_and_keeps_its_paths() {
+        let command = [r"C:\Program Files\driftless.exe", r"D:\Zoë & Co\"];
+        let (path, bytes) = Service::scheduled_task(Path::new("/"), r"PC\Zoë", &command).file;
+        assert_eq!((path.to_str(), &bytes[..2]), (Some("/driftless-task.xml"), &[0xff, 0xfe][..]));
+        let task = encoding_rs::UTF_16LE.decode(&bytes).0;
+        for part in [
+            r#"--headless "C:\Program Files\driftless.exe" "D:\Zoë &amp; Co\\"</Arguments>"#,
+            r"<LogonTrigger><UserId>PC\Zoë</UserId>",
+            "<ExecutionTimeLimit>PT0S<",
+            "<StopIfGoingOnBatteries>false<",
+        ] {
+            assert!(task.contains(part), "{task}");
+        }
     }
 }
