@@ -1,4 +1,4 @@
-# Builds, tests and packages the programs on all three systems.
+# Tests and builds a release with the repository's scripts. A tag also publishes it (docs/releases.md).
 name: release
 
 on:
@@ -10,41 +10,69 @@ permissions:
   contents: read
 
 jobs:
-  package:
+  test:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install
+      # As root it installs what it needs, and can create network namespaces.
+      - run: sudo --preserve-env env "PATH=$PATH" ./test
+
+  build:
     strategy:
       fail-fast: false
       matrix:
-        os: [ubuntu-24.04, macos-15, windows-2025]
+        include:
+          - { target: x86_64-unknown-linux-gnu, os: ubuntu-24.04 }
+          - { target: aarch64-unknown-linux-gnu, os: ubuntu-24.04-arm }
+          - { target: aarch64-apple-darwin, os: macos-15 }
+          - { target: x86_64-apple-darwin, os: macos-15 }
+          - { target: x86_64-pc-windows-gnu, os: ubuntu-24.04 }
     runs-on: ${{ matrix.os }}
-    defaults:
-      run:
-        shell: bash
     steps:
-      # Tests compare files byte for byte.
-      - run: git config --global core.autocrlf false
       - uses: actions/checkout@v4
-      - run: rustup toolchain install
+      - uses: astral-sh/setup-uv@v6
+      - run: rustup toolchain install && rustup target add ${{ matrix.target }}
       - if: runner.os == 'Linux'
-        name: Run all tests
-        run: |
-          sudo apt-get update && sudo apt-get install -y mesa-vulkan-drivers
-          ./test
-      # Most other tests need Linux's signals and network namespaces.
-      - if: runner.os != 'Linux'
-        name: Test the protocol's digests and the network
-        run: cargo test --locked -p driftless-protocol -p driftless-network --lib
-      - run: cargo build --locked --release -p driftless -p driftless-bootstrap
-      - name: Train with four processes, and verify their folders
-        run: |
-          target/release/driftless demo --tokens 100k --dir demo
-          target/release/driftless verify demo/peer-0 --replay
-      - name: Package
-        run: |
-          suffix=${{ runner.os == 'Windows' && '.exe' || '' }}
-          mkdir package
-          cp "target/release/driftless$suffix" "target/release/driftless-bootstrap$suffix" README.md LICENSE-* package
-          tar -czf "driftless-$RUNNER_OS-$RUNNER_ARCH.tar.gz" -C package .
+        run: sudo apt-get update && sudo apt-get install -y buildah gcc-mingw-w64-x86-64 nasm zip
+      - run: release/build ${{ matrix.target }}
+      - if: contains(matrix.target, 'linux')
+        run: release/build image
       - uses: actions/upload-artifact@v4
         with:
-          name: driftless-${{ runner.os }}-${{ runner.arch }}
-          path: driftless-*.tar.gz
+          name: ${{ matrix.target }}
+          path: dist/*
+
+  try:
+    needs: build
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-22.04, ubuntu-24.04-arm, macos-15, windows-2025]
+    runs-on: ${{ matrix.os }}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: astral-sh/setup-uv@v6
+      - uses: actions/download-artifact@v4
+        with: { path: dist, merge-multiple: true }
+      - run: release/try
+        shell: bash
+
+  publish:
+    if: github.ref_type == 'tag'
+    needs: [test, try]
+    runs-on: ubuntu-24.04
+    environment: release
+    permissions:
+      contents: write
+      id-token: write
+    steps:
+      - uses: actions/checkout@v4
+      - uses: astral-sh/setup-uv@v6
+      - uses: actions/download-artifact@v4
+        with: { path: dist, merge-multiple: true }
+      - run: release/build checksums
+      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes dist/*
+        env:
+          GH_TOKEN: ${{ github.token }}
+      - run: uv publish --trusted-publishing always dist/*.whl

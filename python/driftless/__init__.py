@@ -10,6 +10,15 @@
 Afterwards `model` holds the certified parameters and running statistics, with the same bits on every peer.
 """
 
+import importlib.util
+import sys
+
+# The wheel also installs where only its programs are wanted.
+if sys.version_info < (3, 10):  # noqa: UP036
+    raise ImportError("the driftless package needs Python 3.10 or later")
+if not all(map(importlib.util.find_spec, ("numpy", "safetensors", "torch"))):
+    raise ImportError("the driftless package needs PyTorch: pip install numpy safetensors torch")
+
 from driftless._errors import DriftlessError
 from driftless._peer import Peer, create, join
 

@@ -14,10 +14,9 @@ from driftless._errors import DriftlessError
 @functools.cache
 def program() -> str:
     """The program that was installed with this package, or else the one on the PATH."""
-    try:
-        files = importlib.metadata.files("driftless") or []
-    except importlib.metadata.PackageNotFoundError:
-        files = []
+    # The first name is the wheel's, and the second that of an install from source.
+    found = (one for name in ("driftless-train", "driftless") for one in importlib.metadata.distributions(name=name))
+    files = (file for one in found for file in one.files or [])
     installed = (shutil.which(str(file.locate())) for file in files if file.name == "driftless")
     path = next(filter(None, installed), None) or shutil.which("driftless")
     if path is None:

@@ -22,7 +22,7 @@ const MARK: &str = "<!-- `driftless export` writes this file anew as long as thi
 pub(super) fn opening(offline: &Offline, data: &str) -> String {
     let control = &offline.state.control;
     format!(
-        "# {}\n\nTrained with [Driftless](https://github.com/driftless/driftless) by {} on {data}: {} \
+        "# {}\n\nTrained with Driftless by {} on {data}: {} \
          tokens, state `{}` at height {} of session `{}`.\n{}",
         plain(&offline.charter.manifest.name),
         match contributors(offline).len().max(1) {
