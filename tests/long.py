@@ -6,6 +6,7 @@ import itertools
 import json
 import os
 import random
+import re
 import shlex
 import shutil
 import subprocess
@@ -26,7 +27,7 @@ HEART_DISEASE = "DRIFTLESS_HEART_DISEASE"
 DICTIONARY = "/usr/share/dictd/gcide.dict.dz"
 VALIDATION_LAYER = "/usr/share/vulkan/explicit_layer.d/VkLayer_khronos_validation.json"
 
-# The expected values below are those of docs/benchmarks.md. A loss may exceed them by this many nats.
+# A loss may exceed its expected value by this many nats.
 LOSS_TOLERANCE = 0.03
 
 # A check yields a description of each of its failures.
@@ -62,7 +63,7 @@ def sweep(file: str, *values: str, out: str = "sweep") -> list[Any]:
 
 def encoded_mean() -> Failures:
     # The losses with the exact and the encoded mean, by the number of contributors beside four voters.
-    published = {
+    recorded = {
         "tern-loco": {0: (2.329, 2.329), 12: (2.291, 2.284), 60: (2.280, 2.268)},
         "tern-loco-thin": {0: (2.439, 2.440), 12: (2.459, 2.455), 60: (2.452, 2.454)},
     }
@@ -70,7 +71,7 @@ def encoded_mean() -> Failures:
         tuple(one["values"][field] for field in ("method", "peers.1.count", "aggregation")): one["validation_loss"]
         for one in sweep("studies/encoded-mean.toml")
     }
-    for method, sizes in published.items():
+    for method, sizes in recorded.items():
         for count, expected in sizes.items():
             name = f"{method} with {4 + count} peers"
             exact, encoded = (losses[method, str(count), mean] for mean in ("mean", "encoded-mean"))
@@ -222,6 +223,24 @@ def api_documents() -> Failures:
     yield from run("cargo doc --workspace --no-deps", folder=ROOT)
 
 
+def release() -> Failures:
+    """Follows the manual as a new user, with the release's files in the working directory."""
+    shutil.rmtree(ROOT / "dist", ignore_errors=True)
+    subprocess.run([ROOT / "release/build", f"{os.uname().machine}-unknown-linux-gnu"], check=True)
+    yield from run(str(ROOT / "release/try"))
+    shutil.copytree(ROOT / "dist", ".", dirs_exist_ok=True)
+    Path("simulations").symlink_to(ROOT / "simulations")
+    subprocess.run([sys.executable, "-m", "venv", "venv"], check=True)
+    for page in ("README.md", "docs/install.md", "docs/experiments.md", "docs/bootstrap.md"):
+        example = (ROOT / page).read_text().split("```")[1].strip()
+        # ./test runs those of `driftless` itself.
+        for line in (line for line in example.splitlines() if not line.startswith("driftless ")):
+            command = f"timeout 5 {line}; [ $? = 124 ]" if line == "driftless-bootstrap" else line
+            yield from run("bash -c", f". venv/bin/activate; {command}")
+    symbols = subprocess.check_output(["objdump", "-T", *Path("venv/bin").glob("driftless*")], text=True)
+    yield from within("newest minor version of glibc 2", max(map(int, re.findall(r"GLIBC_2\.(\d+)", symbols))), 0, 28)
+
+
 def dashboard() -> Failures:
     folder = ROOT / "tests/browser"
     subprocess.run(["npm", "install", "--no-package-lock"], cwd=folder, check=True)
@@ -251,6 +270,10 @@ PARTS = {
     "python": Part("the slower Python examples", python_examples),
     "dashboard": Part("the dashboard in a browser", dashboard, "npm node chromium promtool"),
     "gpu": Part("faults in every kernel, and Vulkan's validation layer", gpu, VALIDATION_LAYER),
+    "release": Part("a release installs as the manual says", release, "uv objdump"),
+    "dependencies": Part(
+        "licences and sources", lambda: run("cargo deny check bans licenses sources", folder=ROOT), "cargo-deny"
+    ),
     "rustdoc": Part("the API documentation has no warning", api_documents),
     "planner": Part("planned bytes per token, and memory of an 8B model", planner),
     "fine-tuning": Part("memory to fine-tune distilgpt2, which it downloads", fine_tuning),
@@ -286,6 +309,9 @@ REMEDIES = {
     "ip": "for example: apt-get install iproute2",
     "tc": "for example: apt-get install iproute2",
     "nft": "for example: apt-get install nftables",
+    "uv": "pip install uv",
+    "objdump": "for example: apt-get install binutils",
+    "cargo-deny": "cargo install --locked cargo-deny",
     "npm": "install Node.js 20 or later",
     "node": "install Node.js 20 or later",
     "chromium": "for example: apt-get install chromium",

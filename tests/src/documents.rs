@@ -188,3 +188,38 @@ fn every_document_is_linked_and_every_link_and_path_is_there() {
         }
     }
 }
+
+fn read(name: &str) -> String {
+    std::fs::read_to_string(root().join(name)).unwrap()
+}
+
+/// The numbers of a text, as they are written.
+fn numbers(text: &str) -> Vec<&str> {
+    let parts = text.split(|letter: char| !letter.is_ascii_digit() && !".,".contains(letter));
+    parts.map(|part| part.trim_matches(['.', ','])).filter(|part| !part.is_empty()).collect()
+}
+
+#[test]
+fn each_figure_of_the_readme_is_in_the_benchmarks() {
+    let (readme, benchmarks) = (read("README.md"), read("docs/benchmarks.md"));
+    let headline = readme.split("**").nth(1).unwrap();
+    let table = readme.split_once("## Figures").unwrap().1.split_once("\n## ").unwrap().0;
+    let (figures, measured) = ([numbers(headline), numbers(table)].concat(), numbers(&benchmarks));
+    assert!(figures.len() > 10, "{figures:?}");
+    for figure in figures {
+        assert!(measured.contains(&figure), "docs/benchmarks.md lacks {figure}");
+    }
+}
+
+#[test]
+fn the_guides_are_short_and_name_no_rules() {
+    let readme = read("README.md");
+    let rows = readme.split_once("## Documentation").unwrap().1.split_once("| Look up").unwrap().0;
+    let guides = rows.split("](").skip(1).map(|link| read(link.split_once(')').unwrap().0));
+    let all: String = guides.chain([readme.clone()]).collect();
+    assert!(!all.contains("`rules`") && !all.contains("--rules"));
+    for (text, most) in [(all, 16_000), (read("docs/benchmarks.md"), 3_500)] {
+        let words = text.split_whitespace().count();
+        assert!((1_000..=most).contains(&words), "{words} words");
+    }
+}

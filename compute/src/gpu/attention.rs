@@ -6,7 +6,7 @@
 //! Packed sequences are masked from each other. RoPE needs no restart for them, because a score depends only on the
 //! distance between its query and its key.
 //!
-//! These kernels are limited by registers. docs/benchmarks.md lists how many they use.
+//! These kernels are limited by registers. shaders/README.md lists how many they use.
 
 use driftless_shaders as shaders;
 

@@ -11,7 +11,7 @@ use crate::federated::race::{Course, Schedulers};
 use crate::table::Progress;
 use crate::table::federated::{COMPARED_AT, OTHERS, ROWS, Row};
 
-/// The results in docs/benchmarks.md, in the order of [`Row::ratios`] and [`Row::accuracies`]. They are the bounds,
+/// The results with seeds 1 to 10, in the order of [`Row::ratios`] and [`Row::accuracies`]. They are the bounds,
 /// because the reference has other seeds, on which some results depend more than on the scheduler.
 const PUBLISHED: [(&str, [f64; 3], [f64; 2]); 8] = [
     ("class-equal", [0.92, 1.78, 1.25], [0.919, 0.924]),

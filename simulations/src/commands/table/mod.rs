@@ -88,7 +88,7 @@ pub enum Table {
         after_help = "Example:\n  driftless-sim table federated --rows dir-normal --seeds 1,2,3,4,5\n\nThe last \
              line is {\"table\",\"cells\",\"reached\"}: the number of time ratios and accuracies that \
              have a bound from the independent reference, and how many meet it. Some do not, because results \
-             depend strongly on the seed. --check instead requires the results in docs/benchmarks.md, and \
+             depend strongly on the seed. --check instead requires the results that are recorded in the program, and \
              needs their --seeds 1,2,3,4,5,6,7,8,9,10."
     )]
     Federated(federated::Arguments),
