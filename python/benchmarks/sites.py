@@ -5,7 +5,6 @@ It compares the result with models that are fitted to the pooled rows. It needs 
 
 import argparse
 import contextlib
-import itertools
 import json
 import subprocess
 import tempfile
@@ -170,11 +169,10 @@ def accuracy(names: list[str], seeds: int) -> list[str]:
     return missed + (["it is too far from boosting"] if shares and np.mean(shares) < SHARE_OF_GAP else [])
 
 
-def calibration(names: list[str], seeds: int) -> list[str]:
+def calibration(names: list[str], seeds: int, thinned: float | None) -> list[str]:
     """The same for the mean risk and the log loss with a record-level epsilon of 8, on tables with two classes."""
     missed = []
-    cases = [(name, None) for name in names] + [(name, 0.02) for name in names if name == "lending_club"]
-    for (name, thinned), seed in itertools.product(cases, range(seeds)):
+    for name, seed in ((name, seed) for name in names for seed in range(seeds)):
         label, (sites, test) = TABLES[name].label, split(name, seed, thinned)
         classes = classes_of(test[label])
         if len(classes) != 2:
@@ -199,9 +197,13 @@ def main() -> None:
     parser.add_argument("tables", nargs="*", default=list(TABLES), help=f"some of {', '.join(TABLES)}")
     parser.add_argument("--seeds", type=int, default=3)
     parser.add_argument("--private", action="store_true", help="measure calibration with differential privacy instead")
+    parser.add_argument("--frequency", type=float, help="with --private, thin the rarer class to this share")
     args = parser.parse_args()
+    if args.frequency and not args.private:
+        parser.error("--frequency needs --private")
     warnings.simplefilter("ignore")
-    if missed := (calibration if args.private else accuracy)(args.tables, args.seeds):
+    common = args.tables, args.seeds
+    if missed := calibration(*common, args.frequency) if args.private else accuracy(*common):
         raise SystemExit("; ".join(missed))
 
 
