@@ -184,7 +184,7 @@ def install(*more: str) -> None:
 
 
 def hospitals() -> Failures:
-    """The bound is three standard deviations of a mean below the published 0.79, and above every hospital alone."""
+    """The bound is below the published 0.792 and 0.780, and above every hospital alone."""
     install("opacus", "pandas", "scikit-learn")
     script, data = ROOT / "python/benchmarks/tables.py", ROOT / os.environ[HEART_DISEASE]
     yield from run("python3", script, data, "defaults", "epsilon-8", "--at-least=0.775")
