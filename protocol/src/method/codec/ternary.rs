@@ -22,6 +22,8 @@ use super::CodecError;
 const CHUNK: usize = 4096;
 /// Bytes of the magnitude.
 const MAGNITUDE: usize = 2;
+/// Bits of the code that are read at a time.
+const LOADED: usize = 56;
 
 /// The byte budget of the ternary codec.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
@@ -92,29 +94,42 @@ impl Ternary {
             }
             let (mut position, end, mut at) = (chunk * CHUNK, values.min((chunk + 1) * CHUNK), 0);
             while at < 8 * code.len() {
-                let word = bits_from(code, at);
-                let zeros = (word as u8).trailing_zeros() as usize;
-                (at, position) = (at + zeros, position + (zeros << rice));
-                if zeros == 8 {
+                let (mut word, loaded) = (bits_from(code, at), at + LOADED);
+                if word as u32 == 0 {
+                    (at, position) = (at + 32, position + (32 << rice));
                     continue;
                 }
-                let word = word >> (zeros + 1);
-                (at, position) = (at + rice + 2, position + word % (1 << rice));
-                if position >= end || at > 8 * code.len() {
-                    return Err(CodecError::Places { chunk });
+                // The first value is whole, since it has fewer than 32 zeros and at most 13 further bits.
+                loop {
+                    let zeros = word.trailing_zeros() as usize;
+                    if at + zeros + rice + 2 > loaded {
+                        break;
+                    }
+                    word >>= zeros + 1;
+                    at += zeros + rice + 2;
+                    position += (zeros << rice) + word as usize % (1 << rice);
+                    if position >= end || at > 8 * code.len() {
+                        return Err(CodecError::Places { chunk });
+                    }
+                    word >>= rice;
+                    // A branch on the sign would be mispredicted half of the time.
+                    visit(position, f32::from_bits(magnitude.to_bits() | (word as u32) << 31));
+                    (word, position) = (word >> 1, position + 1);
                 }
-                visit(position, if word >> rice & 1 == 1 { -magnitude } else { magnitude });
-                position += 1;
             }
         }
         Ok(())
     }
 }
 
-/// At least 25 bits; zeros beyond the end.
-fn bits_from(code: &[u8], at: usize) -> usize {
-    let bytes = code[at / 8..].iter().take(4).rev();
-    bytes.fold(0, |word, byte| word << 8 | usize::from(*byte)) >> (at % 8)
+/// At least [`LOADED`] bits; zeros beyond the end.
+fn bits_from(code: &[u8], at: usize) -> u64 {
+    let bytes = &code[at / 8..];
+    let word = match bytes.first_chunk() {
+        Some(eight) => u64::from_le_bytes(*eight),
+        None => bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte)),
+    };
+    word >> (at % 8)
 }
 
 /// The number of dropped values before each of the ascending indices.
@@ -130,22 +145,55 @@ fn choose(chunk: &[f32], rice: usize, bits: usize) -> (f32, Vec<usize>) {
     };
     let mut ranks: Vec<_> = (0..chunk.len()).map(rank).collect();
     let most = (bits / (rice + 2)).clamp(1, chunk.len());
-    let least = *ranks.select_nth_unstable(most - 1).1;
+    ranks.select_nth_unstable(most - 1);
     ranks.truncate(most);
     ranks.sort_unstable();
-    let candidates: Vec<usize> = (0..chunk.len()).filter(|position| rank(*position) <= least).collect();
-    let down_to = |last| candidates.iter().copied().filter(move |position| rank(*position) <= last);
-    // One value more never makes the code shorter.
-    let length = |last| gaps(down_to(last)).map(|gap| (gap >> rice) + rice + 2).sum::<usize>();
-    let fitting = ranks.partition_point(|last| length(*last) <= bits);
+    let order: Vec<usize> = ranks.iter().map(|rank| usize::from(!(rank.0 as u16))).collect();
+    let fitting = fitting(&order, rice, bits);
     // k values of mean magnitude m take k m^2 off the squared error.
     let (mut sum, mut gain, mut best) = (0.0, 0.0, None);
     for (count, last) in (1_u32..).zip(&ranks[..fitting]) {
         sum += f64::from(f32::from_bits((last.0 >> 16) as u32));
         let mean = sum / f64::from(count);
         if sum * mean > gain {
-            (gain, best) = (sum * mean, Some((mean as f32, *last)));
+            (gain, best) = (sum * mean, Some((mean as f32, count as usize)));
         }
     }
-    best.map(|(mean, last)| (mean, down_to(last).collect())).unwrap_or_default()
+    best.map(|(mean, count)| (mean, ascending(&order[..count]))).unwrap_or_default()
+}
+
+/// How many of these positions, from the first on, can be coded in `bits` bits. One more never makes the code shorter.
+fn fitting(positions: &[usize], rice: usize, bits: usize) -> usize {
+    let cost = |before: u16, after: u16| (usize::from(after - before - 1) >> rice) + rice + 2;
+    // A doubly linked list of the positions plus one, in ascending order. Zero marks both ends.
+    let (mut links, mut last, mut length) = ([[0_u16; 2]; CHUNK + 1], 0, 0);
+    for own in ascending(positions).into_iter().map(|position| position as u16 + 1) {
+        (links[usize::from(last)][1], links[usize::from(own)][0]) = (own, last);
+        (length, last) = (length + cost(last, own), own);
+    }
+    let mut count = positions.len();
+    while length > bits {
+        count -= 1;
+        let own = positions[count] as u16 + 1;
+        let [before, after] = links[usize::from(own)];
+        length -= cost(before, own);
+        if after != 0 {
+            length = length + cost(before, after) - cost(own, after);
+        }
+        (links[usize::from(before)][1], links[usize::from(after)][0]) = (after, before);
+    }
+    count
+}
+
+/// Sorts positions within a chunk, through a bit set.
+fn ascending(positions: &[usize]) -> Vec<usize> {
+    let (mut set, mut sorted) = ([0_u64; CHUNK / 64], Vec::with_capacity(positions.len()));
+    positions.iter().for_each(|position| set[position / 64] |= 1 << (position % 64));
+    for (start, mut word) in (0..).step_by(64).zip(set) {
+        while word != 0 {
+            sorted.push(start + word.trailing_zeros() as usize);
+            word &= word - 1;
+        }
+    }
+    sorted
 }
