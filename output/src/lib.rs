@@ -24,6 +24,7 @@ mod file;
 mod folder;
 mod inputs;
 mod page;
+mod panics;
 #[cfg(all(test, unix))]
 mod tests;
 mod text;
@@ -32,4 +33,5 @@ pub use file::{OutputFile, Stream};
 pub use folder::OutputFolder;
 pub use inputs::Inputs;
 pub use page::{Cell, Page};
+pub use panics::caught;
 pub use text::{printable, without_formula};

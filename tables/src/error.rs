@@ -212,7 +212,7 @@ pub(crate) fn guarded<T, E: std::fmt::Display>(
     format: &str,
     call: impl FnOnce() -> Result<T, E>,
 ) -> Result<T, TableError> {
-    let reason = match std::panic::catch_unwind(std::panic::AssertUnwindSafe(call)) {
+    let reason = match driftless_output::caught(call) {
         Ok(Ok(value)) => return Ok(value),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "its reader failed".into(),

@@ -5,7 +5,6 @@
 //! opened.
 
 use std::fs::{File, OpenOptions};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -129,14 +128,10 @@ fn open_sled(folder: &Path) -> Result<sled::Db, StoreError> {
 /// Calls sled, converting its errors and panics to `StoreError`.
 fn guarded<T>(folder: &Path, call: impl FnOnce() -> sled::Result<T>) -> Result<T, StoreError> {
     let damaged = |reason: String| StoreError::Journal { folder: folder.to_owned(), reason };
-    match catch_unwind(AssertUnwindSafe(call)) {
+    match driftless_output::caught(call) {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(sled::Error::Io(error))) => Err(StoreError::io(folder, error)),
         Ok(Err(error)) => Err(damaged(error.to_string())),
-        Err(panic) => {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no reason given");
-            Err(damaged(format!("the database cannot be read ({text})")))
-        }
+        Err(text) => Err(damaged(format!("the database cannot be read ({text})"))),
     }
 }
