@@ -1,7 +1,9 @@
 //! HTTP requests to the Hub, with the timeouts and retries of `huggingface_hub`.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Seek, Write};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use reqwest::header::{CONTENT_RANGE, LOCATION, RANGE, RETRY_AFTER};
@@ -50,6 +52,7 @@ pub(super) struct Client {
     http: reqwest::Client,
     access: Access,
     output: Output,
+    answers: Mutex<BTreeMap<Url, Vec<u8>>>,
 }
 
 impl Client {
@@ -64,7 +67,7 @@ impl Client {
         if let Some(proxy) = &access.proxy {
             builder = builder.proxy(reqwest::Proxy::all(proxy)?);
         }
-        Ok(Client { http: builder.build()?, access, output })
+        Ok(Client { http: builder.build()?, access, output, answers: Mutex::default() })
     }
 
     /// The address of these path segments on the Hub.
@@ -76,13 +79,17 @@ impl Client {
         url
     }
 
-    /// A whole answer of at most `limit` bytes.
+    /// A whole answer of at most `limit` bytes. It is asked for once, so that a command takes all files from one commit.
     pub(super) async fn read(&self, url: &Url, limit: usize, retries: u32) -> Result<Vec<u8>, Failure> {
+        let answers = || self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(answer) = answers().get(url) {
+            return Ok(answer.clone());
+        }
         let mut failures = 0;
         loop {
             match self.read_once(url, limit).await {
                 Err(failure) if failures < retries => self.pause(failure, &mut failures).await?,
-                done => return done,
+                done => return done.inspect(|answer| drop(answers().insert(url.clone(), answer.clone()))),
             }
         }
     }

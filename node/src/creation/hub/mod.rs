@@ -5,6 +5,7 @@ mod name;
 mod snapshot;
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use driftless_compute::huggingface;
@@ -32,6 +33,7 @@ type FindProxy = dyn Fn() -> Result<Option<String>, CommandError> + Send + Sync;
 pub(crate) struct Hub {
     proxy: Box<FindProxy>,
     output: Output,
+    connection: OnceLock<Connection>,
 }
 
 /// The local paths of a dataset.
@@ -44,13 +46,13 @@ pub(crate) struct Fetched {
 
 impl Hub {
     pub(crate) fn new(proxy: Box<FindProxy>, output: Output) -> Hub {
-        Hub { proxy, output }
+        Hub { proxy, output, connection: OnceLock::new() }
     }
 
     /// The folder of a model: `from` itself, or the cached download if it is a name.
     pub(crate) async fn model(&self, from: &Path, files: Files) -> Result<PathBuf, CommandError> {
         match Name::of_model(from) {
-            Some(name) => self.connect()?.model(name, files).await,
+            Some(name) => self.connection()?.model(name, files).await,
             None => Ok(from.to_owned()),
         }
     }
@@ -63,12 +65,19 @@ impl Hub {
                 fetched.paths.push(path.clone());
                 continue;
             };
-            let (path, pinned) = self.connect()?.dataset(name).await?;
+            let (path, pinned) = self.connection()?.dataset(name).await?;
             self.output.note(&format!("using {pinned}"));
             fetched.paths.push(path);
             fetched.pinned.push(pinned);
         }
         Ok(fetched)
+    }
+
+    fn connection(&self) -> Result<&Connection, CommandError> {
+        match self.connection.get() {
+            Some(connection) => Ok(connection),
+            None => self.connect().map(|connection| self.connection.get_or_init(|| connection)),
+        }
     }
 
     /// Follows the environment variables of `huggingface_hub`.

@@ -150,7 +150,7 @@ async fn a_model_is_downloaded_once_and_an_unusable_one_is_refused_before_its_we
         assert_eq!(request.contains("bearer secret"), request.contains("//hub.invalid"), "{request}");
     }
     let again = mock.requested();
-    assert!(!again.contains("config") && !again.contains("onnx"), "{again}");
+    assert!(["config", "onnx", "/api/"].iter().all(|part| !again.contains(part)), "{again}");
 
     let refusals = [("owner/gguf", "GGUF"), ("owner/awq", "quantized"), ("owner/tiny@v2", "revision")];
     for (name, reason) in refusals {
