@@ -48,6 +48,9 @@ pub mod federated;
 #[allow(unreachable_pub)]
 #[doc(hidden)]
 pub mod flows;
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+pub mod fuzz;
 mod gossip;
 #[allow(unreachable_pub)]
 mod happening;

@@ -2,6 +2,11 @@
 //!
 //! They live here so that every test run compiles and exercises them.
 
+use std::path::Path;
+
+use driftless_compute::huggingface::listed_weights;
+use driftless_compute::shards::Index;
+
 use crate::datasets::{Contents, Example, Files, Source};
 use crate::date::{self, Reading};
 use crate::number::{self, Decimal};
@@ -53,9 +58,35 @@ pub fn cards(data: &[u8]) {
     }
 }
 
+/// An index of a dataset's shards or of a model's weights is refused, or names only what it may.
+pub fn indexes(data: &[u8]) {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&file, data).expect("a temporary file");
+    if let Ok(index) = Index::open(file.path()) {
+        let visited = index.shards_at([0; 32], &[0, 1, index.samples_each(), u64::MAX]);
+        assert!(visited.iter().all(|number| *number < index.shards().len()));
+    }
+    let mut weights = listed_weights(file.path()).into_iter().flatten();
+    assert!(weights.all(|name| Path::new(&name).file_name() == Some(name.as_ref())));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_target_accepts_valid_indexes_with_any_byte_changed() {
+        // Three samples of two tokens in shards of two, and one for validation.
+        let numbers = [1, 3, 2, 1, 0, 0, 0, 0, 4, 0, 0, 0, 0, 2].map(u64::to_le_bytes).concat();
+        let shards = [&b"\0driftless idx 1"[..], &numbers, b"ab"].concat();
+        for valid in [&shards[..], br#"{"weight_map": {"a": "one.safetensors"}}"#] {
+            for (at, byte) in (0..valid.len()).flat_map(|at| [0, 1, b'/', 255].map(|byte| (at, byte))) {
+                let mut changed = valid.to_vec();
+                changed[at] = byte;
+                indexes(&changed);
+            }
+        }
+    }
 
     #[test]
     fn the_targets_accept_valid_cells_with_any_character_inserted() {

@@ -79,7 +79,7 @@ impl Shard {
 }
 
 /// All combinations of a sweep. They are numbered so that the last axis changes fastest.
-pub(super) struct Grid {
+pub(crate) struct Grid {
     pub axes: Vec<Axis>,
     pub runs: usize,
     /// The scenario without its `[sweep]` table.
@@ -88,7 +88,7 @@ pub(super) struct Grid {
 
 impl Grid {
     /// The grid of a scenario's `[sweep]` table and the axes from the command line.
-    pub(super) fn new(text: &str, typed: &[Axis]) -> Result<Grid, ScenarioError> {
+    pub(crate) fn new(text: &str, typed: &[Axis]) -> Result<Grid, ScenarioError> {
         let (mut table, mut axes) = (Scenario::table(text)?, Vec::new());
         let text = match table.remove("sweep") {
             Some(sweep) => {
@@ -118,7 +118,7 @@ impl Grid {
     }
 
     /// A run's value on each axis.
-    pub(super) fn values(&self, run: usize) -> Vec<String> {
+    pub(crate) fn values(&self, run: usize) -> Vec<String> {
         let mut stride = self.runs;
         let value = |axis: &Axis| {
             stride /= axis.values.len();
@@ -128,7 +128,7 @@ impl Grid {
     }
 
     /// The scenario's text with these values.
-    pub(super) fn text(&self, values: &[String]) -> Result<String, ScenarioError> {
+    pub(crate) fn text(&self, values: &[String]) -> Result<String, ScenarioError> {
         let vary = |text: String, (axis, value): (&Axis, &String)| Scenario::vary(&text, &axis.field, value);
         self.axes.iter().zip(values).try_fold(self.text.clone(), vary)
     }

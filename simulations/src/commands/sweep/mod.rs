@@ -11,7 +11,7 @@
 //! | `figure.rs`, `page.rs` | the SVG figures and the HTML report |
 
 mod figure;
-mod grid;
+pub(crate) mod grid;
 mod groups;
 mod marks;
 mod page;
