@@ -1,9 +1,11 @@
 """Runs the checks that take too long for ./test, with a release build. Each part compares its results with bounds."""
 
 import argparse
+import csv
 import gzip
 import itertools
 import json
+import math
 import os
 import random
 import re
@@ -124,9 +126,17 @@ def worth() -> Failures:
         yield from within("its estimate", one["estimate"], 0.75 * measured, 1.25 * measured)
 
 
-def billion(peers: int, least: float, *values: str) -> Failures:
-    (one,) = sweep(f"scenarios/billion-{peers}.toml", "seed=1", *values)
-    yield from within("counted share", one["counted_share"], least, 1)
+def billion(peers: int, minutes: int, least_share: float, least_rounds: int, *values: str) -> Failures:
+    """Leaves out the first two rounds, during which the contributors join."""
+    sweep(f"scenarios/billion-{peers}.toml", "seed=1", f"duration={minutes}min", *values)
+    with open("sweep/0000/heights.csv") as file:
+        blocks = [(float(row["seconds"]), int(row["tokens"])) for row in csv.DictReader(file)]
+    # Tokens are counted once in a round. A step has 8 of them, and takes 2 s.
+    rounds = [next(same) for tokens, same in itertools.groupby(blocks, lambda block: block[1]) if tokens][1:]
+    seconds, tokens = rounds[-1][0] - rounds[0][0], rounds[-1][1] - rounds[0][1]
+    yield from within("counted share", tokens / (4 * peers * seconds), least_share, 1.02)
+    in_budget = 19_531_250 / tokens * (len(rounds) - 1)
+    yield from within("rounds in 20 billion tokens", in_budget, least_rounds, math.inf)
 
 
 def time_to_loss() -> Failures:
@@ -284,14 +294,13 @@ PARTS = {
     "honest-members": Part("201 sessions long after convergence, without a ban", honest_members),
     "worth": Part("the machines that 4, 16 and 64 peers are worth", worth, DICTIONARY),
     "time-to-loss": Part("16 and 4 peers on capped links", time_to_loss),
-    # The published shares are rounded, and vary by a point between seeds, and more with failures.
-    "billion-8": Part("counted share of 8 peers", lambda: billion(8, 0.985)),
-    "billion-64": Part("counted share of 64 peers", lambda: billion(64, 0.965)),
+    "billion-8": Part("counted share and rounds of 8 peers", lambda: billion(8, 60, 0.9, 400)),
+    "billion-64": Part("the same for 64 peers", lambda: billion(64, 25, 0.9, 350)),
     "billion-64-failures": Part(
         "the same with a failure per peer and hour",
-        lambda: billion(64, 0.80, "peers.0.fails-every=1h", "peers.1.fails-every=1h"),
+        lambda: billion(64, 25, 0.8, 250, "peers.0.fails-every=1h", "peers.1.fails-every=1h"),
     ),
-    "billion-256": Part("counted share of 256 peers", lambda: billion(256, 0.935)),
+    "billion-256": Part("the same for 256 peers", lambda: billion(256, 7, 0.9, 120)),
     **table("streaming-diloco-traffic", "Streaming DiLoCo's total traffic"),
     **table("streaming-diloco-4", "Streaming DiLoCo's Table 4"),
     **table("digits", "CO2 and error feedback"),

@@ -9,6 +9,7 @@ use driftless_protocol::agreed::block::{Announcement, Closing};
 use driftless_protocol::agreed::transition::{CandidateError, CandidateJob, Computed};
 use driftless_protocol::basics::identity::{Domain, PeerKey, Scope, Signed};
 use driftless_protocol::basics::time::{Span, Time};
+use driftless_protocol::planner::averaging_time;
 use driftless_protocol::session::contribute::worker::Work;
 use driftless_protocol::session::event::{Input, Output, Record, Recovered, Snapshot};
 use driftless_protocol::session::message::Message;
@@ -19,7 +20,7 @@ use crate::peer::Peer;
 use crate::setup::Lie;
 use crate::world::{Decided, Violation, World, read};
 
-/// Virtual time of computing a candidate state or putting a snapshot together.
+/// Virtual time of putting a snapshot together, and the least for a candidate state.
 const COMPUTE: Span = Span::millis(2);
 /// Candidate states that are kept for others.
 const CANDIDATES: usize = 16;
@@ -96,7 +97,8 @@ impl World {
                 self.push(peer, root, &to, copies, within)?;
             }
             Output::Evaluate(job) => {
-                self.schedule(self.now + COMPUTE, Scheduled::Compute { peer, life, job: Box::new(job) });
+                let done = self.now + self.averaging_time(&job).max(COMPUTE);
+                self.schedule(done, Scheduled::Compute { peer, life, job: Box::new(job) });
             }
             Output::Assemble(job) => {
                 self.schedule(self.now + COMPUTE, Scheduled::Assemble { peer, life, job: Box::new(job) });
@@ -296,6 +298,16 @@ impl World {
         let generation = self.certified().control.generation;
         let scope = Scope { session: self.charter.session, generation };
         self.peers[by].signer.seal(Domain::Announcement, scope, content)
+    }
+
+    /// The planner's estimate of the time that a job takes, at the model's nominal size.
+    fn averaging_time(&self, job: &CandidateJob) -> Span {
+        let time = |(stream, updates): (u16, usize)| {
+            let values = self.charter.lengths[usize::from(stream)] as u64;
+            let values = self.nominal.as_ref().map_or(values, |nominal| nominal.scaled(values));
+            averaging_time(&self.charter.manifest, values, updates as u64).0
+        };
+        Span(job.updates().filter(|_| self.counts_averaging).map(time).sum())
     }
 
     /// Computes a candidate state. The result is shared by all peers that have the inputs and no

@@ -129,12 +129,13 @@ impl ExpectedPeers {
         let share = plan.counted_share(&around.peers);
         output.note(&format!(
             "plan: with {contributors} peers at {up} up, {down} down and {:.2} steps per second, about {:.0}% of their compute \
-             is counted (codec {}, period {}, aggregation {}, up to {} contributors per slot)",
+             is counted (codec {}, period {}, aggregation {}{}, up to {} contributors per slot)",
             around.steps_per_second,
             100.0 * share,
             manifest.method.encoding(),
             manifest.method.period(),
             manifest.combine,
+            if manifest.features().forwarding { ", voters forward the updates" } else { "" },
             manifest.max_contributors,
         ));
         if share < LOW_SHARE {

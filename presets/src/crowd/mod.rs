@@ -41,6 +41,11 @@ pub fn suits(model: &Model, given: &Overrides, rules: Option<u32>) -> bool {
     model.is_of_texts() && is_open && is_mean && rules.is_none_or(|rules| rules >= EXTENSIBLE_RULES)
 }
 
+/// The fragments that a model's size asks for. Each takes a step of the period.
+fn needed_fragments(model: &Model) -> u64 {
+    model.parameters().div_ceil(LARGEST_FRAGMENT).min(model.layers().into()).max(1)
+}
+
 /// The expected peers, and which settings the creator has left open.
 #[derive(Debug, Clone, Copy)]
 pub struct Crowd {
@@ -90,8 +95,7 @@ impl Crowd {
         let batches: Vec<u32> = if self.batch { batches.collect() } else { vec![given.training.batch] };
         let mut choices = Vec::new();
         for (batch, bytes) in batches.into_iter().flat_map(|batch| UPDATES.map(|bytes| (batch, bytes))) {
-            for combine in self.aggregations(given) {
-                let mut manifest = Manifest { combine, ..given.clone() };
+            for mut manifest in self.aggregations(given) {
                 manifest.training.batch = batch;
                 let codec = Codec::Ternary(Ternary { bytes });
                 choices.extend(
@@ -129,7 +133,25 @@ impl Crowd {
         last.0
     }
 
-    fn aggregations(&self, given: &Manifest) -> Vec<Combine> {
+    /// The manifest with each aggregation that is open. Voters can forward updates only if their links are the better ones.
+    fn aggregations(&self, given: &Manifest) -> Vec<Manifest> {
+        let [voter, contributor] = [self.around.lines.voter, self.around.lines.contributor]
+            .map(|line| line.up.limit().unwrap_or(u64::MAX));
+        let mut manifests = Vec::new();
+        for combine in self.rules(given) {
+            let mut manifest = Manifest { combine, ..given.clone() };
+            manifests.push(manifest.clone());
+            if combine.encoding().is_some() && self.around.peers.voters > 2 && voter > contributor {
+                let mut extensions = manifest.extensions();
+                extensions.forwarding = true;
+                manifest.set_extensions(extensions);
+                manifests.push(manifest);
+            }
+        }
+        manifests
+    }
+
+    fn rules(&self, given: &Manifest) -> Vec<Combine> {
         let peers = self.around.peers;
         if !self.aggregation {
             return vec![given.combine];
@@ -148,7 +170,8 @@ impl Crowd {
         codec: Codec,
         fragments: u64,
     ) -> Vec<Choice> {
-        let mut period = if self.period { 1 } else { given.method.period() };
+        let mut period =
+            if self.period { needed_fragments(&given.model) as u32 } else { given.method.period() };
         let mut choices = Vec::new();
         loop {
             let choice = self.estimate(given, self.with_method(manifest.clone(), period, codec, fragments));
@@ -173,8 +196,7 @@ impl Crowd {
         fewest_fragments: u64,
     ) -> Manifest {
         let (parameters, layers) = (manifest.model.parameters(), manifest.model.layers());
-        let fragments = parameters
-            .div_ceil(LARGEST_FRAGMENT)
+        let fragments = needed_fragments(&manifest.model)
             .max(fewest_fragments)
             .min(layers.into())
             .min(period.max(1).into());

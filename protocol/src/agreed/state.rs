@@ -10,6 +10,8 @@
 //! arrays, in the order of the members' keys. The control page determines which members have one: those
 //! with a counted contribution since they joined.
 
+mod threaded;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -17,6 +17,7 @@ use super::codec::{Codec, CodecError};
 use super::norm::{decoded_norm, norm};
 use super::one_byte::LogError;
 use super::robust::{self, Combine};
+use super::threads::Threads;
 
 /// Updates with a smaller norm are treated as having no direction: their squares underflow in f32, so
 /// the computed norm is too small and dividing by it would inflate them.
@@ -97,15 +98,26 @@ pub fn aggregate(
     contributions: &[Contribution],
     out: &mut [f32],
 ) -> Result<Aggregate, (usize, MethodError)> {
-    out.fill(0.0);
+    aggregate_on(Threads::ONE, rules, contributions, out)
+}
+
+/// The same on several threads.
+pub(crate) fn aggregate_on(
+    threads: Threads,
+    rules: Rules,
+    contributions: &[Contribution],
+    out: &mut [f32],
+) -> Result<Aggregate, (usize, MethodError)> {
     if contributions.is_empty() {
+        out.fill(0.0);
         return Ok(Aggregate { norms: Vec::new(), weights: Vec::new() });
     }
-    let norms = norms(rules.codec, contributions, out.len())?;
+    let norms = norms(threads, rules.codec, contributions, out.len())?;
     let shares = shares(contributions.iter().map(|one| one.tokens))?;
     let clips = clips(rules.clip, contributions.iter().map(|one| one.missed.min(rules.max_lag)), &norms);
     let weights: Vec<f32> = match rules.combine {
         Combine::Median | Combine::TrimmedMean { .. } => {
+            out.fill(0.0);
             robust::combine(rules.combine, rules.codec, contributions, &clips, out);
             return Ok(Aggregate { norms, weights: clips });
         }
@@ -118,10 +130,12 @@ pub fn aggregate(
             shares.iter().zip(&norms).map(unit).collect()
         }
     };
-    for (index, (contribution, weight)) in contributions.iter().zip(&weights).enumerate() {
-        let added = rules.codec.decode_add(&contribution.bytes, *weight, out);
-        added.map_err(|error| (index, error.into()))?;
-    }
+    threads.sum(rules.codec, out, |section, sums| {
+        sums.fill(0.0);
+        for (contribution, weight) in contributions.iter().zip(&weights) {
+            rules.codec.add_checked(&contribution.bytes[section.bytes.clone()], *weight, sums);
+        }
+    });
     if rules.combine == Combine::RadialDirectional {
         let lengths = shares.iter().zip(&clips).zip(&norms).map(|((share, clip), norm)| share * clip * norm);
         set_length(out, lengths.fold(0.0, |sum, length| sum + length));
@@ -138,7 +152,9 @@ fn set_length(direction: &mut [f32], length: f32) {
     }
 }
 
+/// Also checks the payloads.
 fn norms(
+    threads: Threads,
     codec: Codec,
     contributions: &[Contribution],
     values: usize,
@@ -148,7 +164,7 @@ fn norms(
         let norm = norm.map_err(|error| (index, error.into()))?;
         if norm.is_finite() { Ok(norm) } else { Err((index, MethodError::Norm)) }
     };
-    contributions.iter().enumerate().map(norm).collect()
+    threads.map(contributions.iter().enumerate().collect(), norm).into_iter().collect()
 }
 
 /// Each weight as a fraction of their sum.

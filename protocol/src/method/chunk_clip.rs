@@ -8,6 +8,7 @@
 
 use super::aggregate::{Contribution, MethodError, SHORTEST, median, shares};
 use super::codec::Codec;
+use super::threads::Threads;
 
 /// Values that share a bound.
 const CHUNK: usize = 4096;
@@ -21,12 +22,11 @@ struct Sizes {
 
 impl Sizes {
     fn of(codec: Codec, bytes: &[u8], values: usize) -> Result<Sizes, MethodError> {
-        codec.check(bytes, values)?;
         let (mut square, mut largest) = (0.0, vec![0.0_f32; values.div_ceil(CHUNK)]);
-        codec.for_each_value(bytes, values, |at, value| {
+        codec.read(bytes, values, |at, value| {
             square += f64::from(value) * f64::from(value);
             largest[at / CHUNK] = largest[at / CHUNK].max(value.abs());
-        });
+        })?;
         let norm = (square as f32).sqrt();
         if norm.is_finite() { Ok(Sizes { norm, largest }) } else { Err(MethodError::Norm) }
     }
@@ -35,14 +35,16 @@ impl Sizes {
 /// The weighted mean of contributions to a fragment of `values` values, each clipped to `factor` times the medians, and
 /// the mean of their clipped norms. An error comes with the index of the contribution at fault.
 pub(crate) fn mean(
+    threads: Threads,
     codec: Codec,
     factor: f32,
     contributions: &[Contribution],
     values: usize,
 ) -> Result<(Vec<f32>, f32), (usize, MethodError)> {
     let mut nonzero = Vec::new();
-    for (index, contribution) in contributions.iter().enumerate() {
-        let sizes = Sizes::of(codec, &contribution.bytes, values).map_err(|error| (index, error))?;
+    let sizes = threads.map(contributions.iter().collect(), |one| Sizes::of(codec, &one.bytes, values));
+    for (index, (contribution, sizes)) in contributions.iter().zip(sizes).enumerate() {
+        let sizes = sizes.map_err(|error| (index, error))?;
         nonzero.extend((sizes.norm > SHORTEST).then_some((contribution, sizes)));
     }
     let mut mean = vec![0.0; values];
@@ -56,15 +58,23 @@ pub(crate) fn mean(
     let bounds: Vec<f32> = usual.iter().map(|size| factor * size.max(floor)).collect();
 
     let shares = shares(nonzero.iter().map(|(contribution, _)| contribution.tokens))?;
-    let mut length = 0.0;
-    for ((contribution, sizes), share) in nonzero.iter().zip(shares) {
-        let scale = (factor * usual_norm / sizes.norm).min(1.0);
-        length += share * scale * sizes.norm;
-        codec.for_each_value(&contribution.bytes, values, |at, value| {
-            let bound = bounds[at / CHUNK];
-            mean[at] += share * (scale * value).clamp(-bound, bound);
-        });
-    }
+    let scaled = || {
+        let scale = |sizes: &Sizes| (factor * usual_norm / sizes.norm).min(1.0);
+        nonzero
+            .iter()
+            .zip(&shares)
+            .map(move |((contribution, sizes), share)| (contribution, sizes, share, scale(sizes)))
+    };
+    threads.sum(codec, &mut mean, |section, sums| {
+        let bounds = &bounds[section.values.start / CHUNK..];
+        for (contribution, _, share, scale) in scaled() {
+            codec.for_each_value(&contribution.bytes[section.bytes.clone()], sums.len(), |at, value| {
+                let bound = bounds[at / CHUNK];
+                sums[at] += share * (scale * value).clamp(-bound, bound);
+            });
+        }
+    });
+    let length = scaled().fold(0.0, |length, (_, sizes, share, scale)| length + share * scale * sizes.norm);
     Ok((mean, length))
 }
 
@@ -78,9 +88,15 @@ mod tests {
             Codec::F32.encode(values, 0, &mut bytes).unwrap();
             Contribution { bytes, tokens: 1, missed: 7 }
         };
-        mean(Codec::F32, 2.0, &updates.iter().map(contribution).collect::<Vec<_>>(), updates[0].len())
-            .unwrap()
-            .0
+        mean(
+            Threads::ONE,
+            Codec::F32,
+            2.0,
+            &updates.iter().map(contribution).collect::<Vec<_>>(),
+            updates[0].len(),
+        )
+        .unwrap()
+        .0
     }
 
     /// The spike has twice the others' norm of 64, which a clip of the norm lets through.

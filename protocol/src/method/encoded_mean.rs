@@ -15,6 +15,7 @@ use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use super::codec::{Codec, CodecError, largest_magnitude};
+use super::threads::Threads;
 
 /// Bytes of a piece's index and gain.
 const HEADER: usize = 5;
@@ -56,11 +57,15 @@ impl EncodedMean {
     }
 
     /// Encodes a mean. `seed` decides any stochastic rounding.
-    pub(crate) fn encode(self, mut mean: Vec<f32>, seed: u64) -> Result<Vec<Vec<u8>>, CodecError> {
+    pub(crate) fn encode(
+        self,
+        threads: Threads,
+        mut mean: Vec<f32>,
+        seed: u64,
+    ) -> Result<Vec<Vec<u8>>, CodecError> {
         let scale = (largest_magnitude(&mean) / RANGE).max(f32::MIN_POSITIVE);
         mean.iter_mut().for_each(|value| *value /= scale);
-        let mut payload = Vec::new();
-        self.codec.encode(&mean, seed, &mut payload)?;
+        let mut payload = threads.encode(self.codec, &mean, seed)?;
 
         let square = mean.iter().fold(0.0, |sum, value| sum + f64::from(*value) * f64::from(*value));
         let mut kept = 0.0;
@@ -75,7 +80,12 @@ impl EncodedMean {
     }
 
     /// The `values` values that the pieces of a result stand for.
-    pub(crate) fn decode(self, pieces: &[Vec<u8>], values: usize) -> Result<Vec<f32>, CodecError> {
+    pub(crate) fn decode(
+        self,
+        threads: Threads,
+        pieces: &[Vec<u8>],
+        values: usize,
+    ) -> Result<Vec<f32>, CodecError> {
         let (expected, mut gain, mut payload) = (self.piece_bytes(values), 0.0, Vec::new());
         for piece in pieces {
             match piece.split_first_chunk::<HEADER>() {
@@ -87,8 +97,12 @@ impl EncodedMean {
             }
         }
         payload.truncate(self.codec.encoded_len(values) as usize);
+        self.codec.check(&payload, values)?;
         let mut mean = vec![0.0; values];
-        self.codec.decode_add(&payload, gain, &mut mean).map(|()| mean)
+        threads.sum(self.codec, &mut mean, |section, sums| {
+            self.codec.add_checked(&payload[section.bytes.clone()], gain, sums);
+        });
+        Ok(mean)
     }
 }
 
@@ -98,9 +112,9 @@ mod tests {
 
     fn round_trip(codec: &str, pieces: u8, mean: &[f32]) -> Vec<f32> {
         let encoding = EncodedMean { codec: codec.parse().unwrap(), pieces };
-        let pieces = encoding.encode(mean.to_vec(), 7).unwrap();
+        let pieces = encoding.encode(Threads::ONE, mean.to_vec(), 7).unwrap();
         assert_eq!(pieces.iter().map(|piece| piece.len() as u64).sum::<u64>(), encoding.bytes(mean.len()));
-        encoding.decode(&pieces, mean.len()).unwrap()
+        encoding.decode(Threads::ONE, &pieces, mean.len()).unwrap()
     }
 
     /// By hand: the signs times the mean magnitude 2 have a product of 8 with (3, -1), whose square is 10.
@@ -131,9 +145,9 @@ mod tests {
     fn zeros_stay_zeros_and_a_short_piece_is_refused() {
         assert_eq!(round_trip("stat2", 32, &[0.0; 3]), [0.0; 3]);
         let encoding = EncodedMean::default();
-        let mut pieces = encoding.encode(vec![1.0; 100], 0).unwrap();
+        let mut pieces = encoding.encode(Threads::ONE, vec![1.0; 100], 0).unwrap();
         pieces[3].pop();
-        assert!(encoding.decode(&pieces, 100).is_err());
-        assert!(encoding.decode(&pieces[..2], 100).is_err());
+        assert!(encoding.decode(Threads::ONE, &pieces, 100).is_err());
+        assert!(encoding.decode(Threads::ONE, &pieces[..2], 100).is_err());
     }
 }

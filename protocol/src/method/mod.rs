@@ -27,6 +27,8 @@ pub mod robust;
 pub mod sparse_loco;
 pub mod streaming_diloco;
 pub mod tern_loco;
+#[doc(hidden)]
+pub mod threads;
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};

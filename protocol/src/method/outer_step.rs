@@ -6,6 +6,7 @@ use super::outer_optimizer::OuterOptimizer;
 use super::robust::Combine;
 use super::sparse_loco::SparseLoCo;
 use super::tern_loco::TernLoCo;
+use super::threads::Threads;
 
 impl Method {
     /// Moves a fragment's replicated arrays by a slot's contributions, given in the order of
@@ -23,9 +24,20 @@ impl Method {
         contributions: &[Contribution],
         rules: Rules,
     ) -> Result<(), (usize, MethodError)> {
+        self.outer_step_on(Threads::ONE, arrays, contributions, rules)
+    }
+
+    /// The same on several threads.
+    pub(crate) fn outer_step_on(
+        &self,
+        threads: Threads,
+        arrays: &mut [Vec<f32>],
+        contributions: &[Contribution],
+        rules: Rules,
+    ) -> Result<(), (usize, MethodError)> {
         assert_eq!(arrays.len(), self.arrays(), "as many arrays as the method has");
         let mut delta = vec![0.0; arrays[0].len()];
-        aggregate::aggregate(rules, contributions, &mut delta)?;
+        aggregate::aggregate_on(threads, rules, contributions, &mut delta)?;
         let agreed = (!contributions.is_empty()).then_some(&delta[..]);
         match (rules.combine, self, agreed) {
             (Combine::FedHyper(follows), Method::StreamingDiLoCo(method), Some(mean)) => {

@@ -33,6 +33,8 @@ pub(super) struct Deliveries {
     pub voters_fetch: bool,
     /// With an encoded mean: how many times its transfer time a result takes to reach all peers.
     pub swarm: Option<f64>,
+    /// The blobs that each voter forwards to the others, once the pushes have arrived.
+    pub forwarded: f64,
 }
 
 /// The average role of the mirrors in delivering one blob.
@@ -107,6 +109,7 @@ pub(super) fn deliveries(peers: &Peers, selected: u32) -> Deliveries {
         per_peer: ByRole::new(delivered),
         voters_fetch: mean(|author| author.from_voters + author.from_others) > 1e-9,
         swarm: None,
+        forwarded: 0.0,
     }
 }
 
@@ -125,28 +128,36 @@ pub(super) fn deliveries_beside_lists(peers: &Peers, selected: u32) -> Deliverie
         },
         Role::Follower => Delivered { received: f64::from(selected), ..Delivered::default() },
     };
-    Deliveries { per_peer: ByRole::new(delivered), voters_fetch: false, swarm: None }
+    Deliveries { per_peer: ByRole::new(delivered), voters_fetch: false, swarm: None, forwarded: 0.0 }
 }
 
 /// The deliveries with an encoded mean, whose `pieces` pieces are together `result` times as long as a contribution.
-/// Authors serve all voters, voters hand out a few copies of the result, and the other peers pass it on
+/// Authors serve all voters, or two with `forwarding`. Voters hand out a few copies of the result, and the other peers pass it on
 /// (`session/follow/swarm.rs`).
-pub(super) fn deliveries_of_results(peers: &Peers, selected: u32, result: f64, pieces: u8) -> Deliveries {
+pub(super) fn deliveries_of_results(
+    peers: &Peers,
+    selected: u32,
+    result: f64,
+    pieces: u8,
+    forwarding: bool,
+) -> Deliveries {
     let [contributors, voters, selected] = [peers.contributors, peers.voters, selected].map(f64::from);
     let (share, others) = (selected / contributors, peers.count() - peers.voters);
     let copies = others.min(seeded_copies(peers.voters as usize) as u32);
     let passed_on = result * (1.0 - f64::from(copies) / f64::from(others.max(1)));
+    let uploads = if forwarding { voters.min(COPIES) } else { voters };
+    let forwarded = share * (contributors - voters) * (voters - uploads) / voters;
     let delivered = |role: Role| match role {
         Role::Voter => Delivered {
-            sent: share * (voters - 1.0) + result * f64::from(copies) / voters,
+            sent: share * (voters - 1.0) + forwarded + result * f64::from(copies) / voters,
             received: selected - share,
             sent_first: share * (voters - 1.0),
             pushed: 0.0,
         },
         Role::Contributor => Delivered {
-            sent: share * voters + passed_on,
+            sent: share * uploads + passed_on,
             received: result,
-            sent_first: share * voters,
+            sent_first: share * uploads,
             pushed: 0.0,
         },
         Role::Follower => Delivered { sent: passed_on, received: result, ..Delivered::default() },
@@ -154,7 +165,12 @@ pub(super) fn deliveries_of_results(peers: &Peers, selected: u32, result: f64, p
     // The copies of a piece double in the time of one piece.
     let doublings = (others / copies.max(1)).checked_ilog2().unwrap_or(0);
     let swarm = SWARM_SLACK * (1.0 + f64::from(doublings) / f64::from(pieces));
-    Deliveries { per_peer: ByRole::new(delivered), voters_fetch: voters > COPIES, swarm: Some(swarm) }
+    Deliveries {
+        per_peer: ByRole::new(delivered),
+        voters_fetch: voters > COPIES,
+        swarm: Some(swarm),
+        forwarded,
+    }
 }
 
 #[cfg(test)]
@@ -176,6 +192,14 @@ mod tests {
             assert!((received - all).abs() < 1e-6, "{peers:?}: {received} of {all}");
             assert!((sent - all).abs() < 1e-6, "{peers:?}: {sent} of {all}");
         }
+    }
+
+    #[test]
+    fn with_forwarding_a_contributor_uploads_two_copies_and_the_voters_the_rest() {
+        let peers = Peers { contributors: 256, voters: 16, followers: 0 };
+        let Deliveries { per_peer, .. } = deliveries_of_results(&peers, 256, 0.0, 16, true);
+        // Each voter sends 1 / 16 of the 240 contributors' updates to 14 others, and its own to 15.
+        assert_eq!([per_peer.contributor.sent, per_peer.voter.sent], [2.0, 15.0 * 14.0 + 15.0]);
     }
 
     #[test]

@@ -12,12 +12,14 @@
 //! | `deliveries.rs` | blob transfers per slot |
 //! | `control.rs` | control messages per slot |
 //! | `pace.rs` | the duration of an exchange, and compute utilization |
+//! | `averaging.rs` | the CPU time for a slot's outer step |
 //! | `path.rs` | what packet loss costs |
 //! | `memory.rs`, `disk.rs` | memory and disk use |
 //! | `fit.rs` | exceeded limits, and the nearest configuration that fits |
 //! | `advice.rs` | the recommended method |
 
 mod advice;
+mod averaging;
 #[allow(unreachable_pub)]
 mod control;
 mod deliveries;
@@ -31,6 +33,8 @@ mod period;
 mod tests;
 
 pub use advice::{Advice, MEASURED, measured_loss, recommend};
+#[doc(hidden)]
+pub use averaging::averaging_time;
 pub use disk::Disk;
 #[doc(hidden)]
 pub use disk::{KEPT_CHAIN, LARGE_CHECKPOINT};
@@ -255,23 +259,25 @@ fn plan_with(manifest: &Manifest, around: &Circumstances, counts_messages: bool)
     let deliveries = match (manifest.method.one_byte(), manifest.combine.encoding()) {
         (Some(_), _) => deliveries::deliveries_beside_lists(&around.peers, selected),
         (_, Some(encoding)) => {
-            deliveries::deliveries_of_results(&around.peers, selected, result / mean, encoding.pieces)
+            let (result, forwarding) = (result / mean, manifest.extensions().forwarding);
+            deliveries::deliveries_of_results(&around.peers, selected, result, encoding.pieces, forwarding)
         }
         _ => deliveries::deliveries(&around.peers, selected),
     };
     let messages = control::messages(manifest, &around.peers, selected);
     let bytes =
         |again| if counts_messages { messages.bytes(&around.peers, again) } else { ByRole::default() };
-    let once = pace::pace(manifest, around, steps, &blobs, &deliveries, &bytes(false));
+    let streams = pace::streams(manifest, &around.peers, selected, &blobs);
+    let once = pace::pace(manifest, around, steps, &streams, &deliveries, &bytes(false));
     let again = once.exchange > control::RESENT_AFTER;
     let messages = bytes(again);
-    let cycle = pace::cycle(around, &blobs, &deliveries, &messages).max(once.exchange);
+    let cycle = pace::cycle(around, &streams, &deliveries, &messages).max(once.exchange);
     let steps =
         stretched(manifest, steps, once.exchange * around.steps_per_second, cycle * around.steps_per_second);
     let tokens = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
     let round = f64::from(steps) * tokens * f64::from(selected);
     let slots = around.tokens as f64 / round * blobs.len() as f64;
-    let pace = pace::pace(manifest, around, steps, &blobs, &deliveries, &messages);
+    let pace = pace::pace(manifest, around, steps, &streams, &deliveries, &messages);
     let roles = ByRole::new(|role| {
         let (blob, message_bytes) = (deliveries.per_peer.of(role), messages.of(role));
         let bytes = Bytes {

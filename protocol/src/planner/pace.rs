@@ -4,11 +4,12 @@
 //! keeps training for `tau + max_overrun` steps without the certificate (for a slot or more if the
 //! window is 2), and contributes to a slot once it is open. This is simulated for some periods, as
 //! `driftless-sim table streaming-diloco-4` does for the paper's methods; the utilization is the
-//! fraction of the time spent training. The CPU time for candidate states and encoding is not counted.
+//! fraction of the time spent training. The CPU time for encoding an update is not counted.
 
+use super::averaging::averaging_time;
 use super::control::MessageBytes;
 use super::deliveries::Deliveries;
-use super::{ByRole, Circumstances, Line, Role};
+use super::{ByRole, Circumstances, Line, Peers, Role};
 use crate::agreed::manifest::Manifest;
 use crate::basics::rate::Rate;
 use crate::method::Method;
@@ -67,10 +68,34 @@ pub struct Pace {
     pub seconds: f64,
 }
 
+/// What the slots of one stream cost.
+pub(super) struct Stream {
+    /// The link capacity that one update uses up, in bytes.
+    blob: f64,
+    /// The seconds in which the voters compute the next state: first the proposer, and then the others.
+    voting: f64,
+    /// The seconds in which a peer without a seat then computes it.
+    applying: f64,
+    /// The slots whose exchanges may be under way at a time.
+    overlapping: usize,
+}
+
+/// The streams of a session whose updates have these lengths.
+pub(super) fn streams(manifest: &Manifest, peers: &Peers, selected: u32, blobs: &[u64]) -> Vec<Stream> {
+    let applied = if manifest.combine.encoding().is_some() { 0 } else { selected };
+    let (fragments, overlapping) = (manifest.layout().fragments, manifest.overlapping_slots());
+    let stream = |(values, blob): (u64, &u64)| {
+        let seconds = |updates: u32| averaging_time(manifest, values, updates.into()).0 as f64 / 1e6;
+        let voting = f64::from(peers.voters.min(2)) * seconds(selected);
+        Stream { blob: *blob as f64 * ON_A_LINE, voting, applying: seconds(applied), overlapping }
+    };
+    fragments.iter().map(|fragment| fragment.len).zip(blobs).map(stream).collect()
+}
+
 /// One exchange.
 #[derive(Clone, Copy, PartialEq, Debug)]
 struct Exchange {
-    /// How long the busiest link is occupied.
+    /// How long the busiest link is occupied, or the voters compute.
     line: f64,
     /// The time until all contributors have all blobs.
     transfer: f64,
@@ -88,11 +113,11 @@ fn covered(method: &Method, steps: u32) -> u64 {
 /// The time that the links need for one exchange of every stream.
 pub(super) fn cycle(
     around: &Circumstances,
-    blobs: &[u64],
+    streams: &[Stream],
     deliveries: &Deliveries,
     message_bytes: &ByRole<MessageBytes>,
 ) -> f64 {
-    blobs.iter().map(|blob| exchange(around, *blob as f64 * ON_A_LINE, deliveries, message_bytes).line).sum()
+    streams.iter().map(|stream| exchange(around, stream, deliveries, message_bytes).line).sum()
 }
 
 /// Plans the times of a session whose contributors take `steps` between contributions to a stream.
@@ -100,14 +125,12 @@ pub(super) fn pace(
     manifest: &Manifest,
     around: &Circumstances,
     steps: u32,
-    blobs: &[u64],
+    streams: &[Stream],
     deliveries: &Deliveries,
     message_bytes: &ByRole<MessageBytes>,
 ) -> Pace {
-    let exchanges: Vec<Exchange> = blobs
-        .iter()
-        .map(|blob| exchange(around, *blob as f64 * ON_A_LINE, deliveries, message_bytes))
-        .collect();
+    let exchanges: Vec<Exchange> =
+        streams.iter().map(|stream| exchange(around, stream, deliveries, message_bytes)).collect();
     let largest = exchanges.iter().copied().max_by(|a, b| a.whole.total_cmp(&b.whole));
     let largest = largest.unwrap_or(Exchange { line: 0.0, transfer: 0.0, whole: 0.0 });
     let step = 1.0 / around.steps_per_second;
@@ -157,10 +180,10 @@ fn through(bytes: f64, rate: Rate) -> f64 {
     rate.limit().map_or(0.0, |limit| bytes / limit as f64)
 }
 
-/// An exchange of blobs of this many bytes. Followers are not waited for.
+/// An exchange of one stream. Followers are not waited for.
 fn exchange(
     around: &Circumstances,
-    blob: f64,
+    &Stream { blob, voting, applying, overlapping }: &Stream,
     deliveries: &Deliveries,
     message_bytes: &ByRole<MessageBytes>,
 ) -> Exchange {
@@ -178,9 +201,12 @@ fn exchange(
     // First the transfers that voters need: the pushes, and the fetches from mirrors.
     let first = slowest(&|role, line| {
         let one = deliveries.per_peer.of(role);
-        let down = if role == Role::Voter { one.received } else { one.pushed };
+        let down = if role == Role::Voter { one.received - deliveries.forwarded } else { one.pushed };
         through(one.sent_first * blob, line.up).max(through(down * blob, line.down))
     });
+    let (forwarded, Line { up, down }) = (deliveries.forwarded * blob, around.lines.voter);
+    let forwarding = through(forwarded, up).max(through(forwarded, down));
+    let first = first + forwarding;
     // Then, if non-voting contributors wait too, their fetches from the authors.
     let others = peers.with_role(Role::Contributor) > 0;
     let second = slowest(&|role, line| {
@@ -196,9 +222,19 @@ fn exchange(
         ways += if peers.voters > 1 { VOTES } else { 0.0 };
         ways += if others { BLOCK + FETCH } else { 0.0 };
     }
-    let whole = transfer + ways * around.latency.0 as f64 / 1e6;
-    // A peer pushes its next contribution only once it has the result, so the two halves do not overlap.
-    Exchange { line: if deliveries.swarm.is_some() { whole } else { line }, transfer, whole }
+    let computing = voting + if others { applying } else { 0.0 };
+    let whole = transfer + ways * around.latency.0 as f64 / 1e6 + computing;
+    let line = match deliveries.swarm {
+        None => line.max(voting),
+        // A peer pushes its next contribution only once it has the result, so the two halves do not overlap.
+        Some(_) if overlapping == 1 => whole,
+        // The contributors' links, the voters' links and the voters' CPUs each work on another slot.
+        Some(_) => {
+            let deciding = voting + VOTES * around.latency.0 as f64 / 1e6;
+            (transfer - forwarding).max(line).max(deciding).max(whole / overlapping as f64)
+        }
+    };
+    Exchange { line, transfer, whole }
 }
 
 /// A contribution whose certificate is awaited.

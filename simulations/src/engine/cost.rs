@@ -115,7 +115,8 @@ impl Nominal {
         u64::try_from(scaled).unwrap_or(u64::MAX).max(1)
     }
 
-    fn scaled(&self, count: u64) -> u64 {
+    /// The nominal number of values or bytes for this many of the stand-in.
+    pub(crate) fn scaled(&self, count: u64) -> u64 {
         let scaled = u128::from(count) * u128::from(self.parameters) / u128::from(self.stand_in);
         u64::try_from(scaled).unwrap_or(u64::MAX)
     }

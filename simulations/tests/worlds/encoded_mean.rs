@@ -51,6 +51,25 @@ fn a_members_traffic_does_not_grow_with_the_session() {
     }
 }
 
+fn forwarding(mut setup: Setup) -> Setup {
+    let mut extensions = setup.manifest.extensions();
+    extensions.forwarding = true;
+    setup.manifest.set_extensions(extensions);
+    setup.manifest.rules = setup.manifest.needed_rules();
+    setup
+}
+
+#[test]
+fn with_forwarding_a_contributor_uploads_two_copies_whatever_the_number_of_voters() {
+    for voters in [4, 12] {
+        let others = [vec![PeerSetup::default(); voters - VOTERS], vec![PeerSetup::contributor(); 2]];
+        let [direct, forwarded] = [setup(others.concat()), forwarding(setup(others.concat()))].map(traffic);
+        // The voters hand the result to both contributors, so those upload nothing but their updates.
+        let copies = voters as f64 * mean(&forwarded[voters..], 0) / mean(&direct[voters..], 0);
+        assert!((1.9..2.1).contains(&copies), "{voters} voters: {copies}");
+    }
+}
+
 #[test]
 fn followers_add_nothing_to_the_voters_upload() {
     let with = |followers| {
@@ -81,8 +100,9 @@ fn peers_keep_the_results_and_delete_the_contributions() {
 
 #[test]
 fn a_voter_that_dies_at_any_moment_of_an_exchange_costs_no_other_contribution() {
-    for outputs in (0..120).step_by(6) {
-        let mut setup = setup(vec![PeerSetup::contributor(); 6]);
+    for (outputs, forwards) in (0..120).step_by(6).flat_map(|outputs| [(outputs, false), (outputs, true)]) {
+        let setup = setup(vec![PeerSetup::contributor(); 6]);
+        let mut setup = if forwards { forwarding(setup) } else { setup };
         setup
             .peers
             .iter_mut()
@@ -95,7 +115,7 @@ fn a_voter_that_dies_at_any_moment_of_an_exchange_costs_no_other_contribution() 
         let mut closed = world.decided()[10..].iter().flat_map(|decided| &decided.closed);
         assert!(
             closed.all(|(_, counted)| counted.iter().filter(|peer| **peer != 1).count() == 9),
-            "{outputs}: {:?}",
+            "{outputs}, {forwards}: {:?}",
             world.decided()
         );
     }

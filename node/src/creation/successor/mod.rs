@@ -227,6 +227,7 @@ pub(crate) fn create_under(
         manifest.rules = rules_for(&manifest);
     }
     let mut extensions = manifest.extensions();
+    extensions.forwarding &= manifest.combine.encoding().is_some();
     extensions.outer_gain &= matches!(manifest.combine, Combine::Mean | Combine::EncodedMean(_));
     manifest.set_extensions(extensions);
     let mut manifest = manifest.with_rules(rules)?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use driftless_protocol::agreed::charter::Charter;
 use driftless_protocol::agreed::transition::CandidateJob;
 use driftless_protocol::basics::time::Span;
+use driftless_protocol::method::threads::{Task, Threads};
 use driftless_protocol::session::event::{Input, Output, Record, Recovered, Snapshot, least_rate, patience};
 use driftless_protocol::session::message::Message;
 use driftless_protocol::{Hash, PeerKey};
@@ -167,6 +168,7 @@ impl Driver {
     }
 
     fn evaluate(&self, job: CandidateJob) {
+        let job = job.on(Threads { count: self.parts.threads, run: in_parallel });
         let (reader, answers) = (self.parts.reader.clone(), self.answers.clone());
         tokio::task::spawn_blocking(move || {
             let id = job.id;
@@ -175,6 +177,10 @@ impl Driver {
             let _ = answers.blocking_send(Input::Computed { id, result });
         });
     }
+}
+
+fn in_parallel(tasks: Vec<Task<'_>>) {
+    std::thread::scope(|scope| tasks.into_iter().for_each(|task| drop(scope.spawn(task))));
 }
 
 /// What was recovered, with the genesis state where there is no snapshot.

@@ -137,6 +137,8 @@ pub(crate) struct Parts {
     pub site: Arc<Site>,
     /// Present if the built-in engine trains on a table under rules 6.
     pub validating: Option<Validating>,
+    /// The threads that may compute an outer step.
+    pub threads: usize,
     pub signer: Signer,
     /// This peer's display name.
     pub name: watch::Receiver<Option<DisplayName>>,

@@ -288,6 +288,7 @@ impl Node {
             hello: self.data_addresses(&plane),
             admittance: options.ticket.as_ref().map(|ticket| ticket.admit(id, self.key())),
             stand: options.stand,
+            threads: options.compute.threads,
             neighbours: {
                 let router = inner.router.clone();
                 Arc::new(move || router.addresses())

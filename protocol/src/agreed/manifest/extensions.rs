@@ -42,6 +42,8 @@ pub struct Extensions {
     pub statistics: u64,
     /// Where on the Hugging Face Hub the dataset is from, with the commits. Peers do not download from there.
     pub hub_datasets: Option<Vec<String>>,
+    /// See [`Features::forwarding`](super::Features::forwarding).
+    pub forwarding: bool,
     /// Shows what a new field takes, and lets tests follow one through every form of a manifest.
     #[cfg(test)]
     pub example: Option<f32>,
@@ -59,6 +61,7 @@ impl Extensible for Extensions {
             class_shares,
             statistics,
             hub_datasets,
+            forwarding,
             #[cfg(test)]
             example,
         } = self;
@@ -72,6 +75,7 @@ impl Extensible for Extensions {
             Field { name: "class_shares", since: Version(0, 2, 0), value: class_shares },
             Field { name: "statistics", since: Version(0, 2, 0), value: statistics },
             Field { name: "hub_datasets", since: Version(0, 2, 0), value: hub_datasets },
+            Field { name: "forwarding", since: Version(0, 2, 0), value: forwarding },
             #[cfg(test)]
             Field { name: "example", since: Version(0, 1, 0), value: example },
         ]
@@ -160,7 +164,10 @@ impl Manifest {
     }
 
     pub(super) fn check_extensions(&self) -> Result<(), ManifestError> {
-        let Extensions { outer_gain, cooldown, beta1, class_shares, statistics, .. } = self.extensions();
+        let Extensions { outer_gain, cooldown, beta1, class_shares, statistics, forwarding, .. } =
+            self.extensions();
+        let allowed = "omitted, unless the voters encode the mean";
+        need(!forwarding || self.combine.encoding().is_some(), "extensions.forwarding", "set", allowed)?;
         let fits =
             self.model.is_external() && statistics < self.model.parameters() && self.averages_statistics();
         let allowed = "omitted, unless the model is external and larger, and its method can average them";

@@ -40,6 +40,8 @@ pub struct Features {
     pub repeatable: bool,
     /// The outer step is longer the less a slot's updates agree, and so grows with their number.
     pub outer_gain: bool,
+    /// A contributor uploads its update to two voters, which forward it to the others.
+    pub forwarding: bool,
     /// The session's first owner, if it can be changed while it runs.
     pub owner: Option<PeerKey>,
     /// Invitations can be restricted and revoked, and members removed.
@@ -75,6 +77,7 @@ impl Manifest {
             extensions: self.rules >= EXTENSIBLE_RULES,
             repeatable: self.extensions().repeatable,
             outer_gain: self.extensions().outer_gain,
+            forwarding: self.extensions().forwarding,
             owner,
             revocations: closed || owner.is_some(),
             quick_seats: owner.is_some() && self.admission != Admission::Open,

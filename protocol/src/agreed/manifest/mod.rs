@@ -320,6 +320,13 @@ impl Manifest {
         if self.method.trains_on() { 64 } else { self.pacing.max_lag() }
     }
 
+    /// The slots whose exchanges may be under way at a time. With an encoded mean, one is uploaded while one is decided and
+    /// one's result spreads, as long as that delays none by more than a quarter of the period.
+    pub(crate) fn overlapping_slots(&self) -> usize {
+        let most = if self.combine.encoding().is_some() { 3 } else { 1 };
+        usize::from(self.method.fragments() / 4).clamp(1, most)
+    }
+
     /// Whether the session uses secure aggregation.
     pub(crate) fn is_masked(&self) -> bool {
         self.method.codec() == Some(Codec::Masked)

@@ -15,6 +15,7 @@ use crate::basics::wire;
 use crate::method::codec::Codec;
 use crate::method::norm::decoded_norm;
 use crate::method::one_byte::{Audit, Log, OneByte};
+use crate::method::threads::Threads;
 use crate::method::{Contribution, Ef21, Method, MethodError, ef21, masking};
 
 /// The expensive half of a transition, which the session's driver runs.
@@ -30,6 +31,7 @@ pub struct CandidateJob {
     result: Vec<Hash>,
     /// A blob to return for a spot check.
     sample: Option<Hash>,
+    threads: Threads,
 }
 
 /// Returns a blob's bytes by its root.
@@ -109,7 +111,8 @@ pub enum CandidateError {
 impl CandidateJob {
     /// Prepares the job.
     pub fn new(id: u64, charter: Arc<Charter>, state: State, plan: Plan) -> CandidateJob {
-        CandidateJob { id, charter, state, plan, audits: Arc::default(), result: Vec::new(), sample: None }
+        let (audits, threads) = (Arc::default(), Threads::ONE);
+        CandidateJob { id, charter, state, plan, audits, result: Vec::new(), sample: None, threads }
     }
 
     /// Makes the job fail if a contribution contradicts one of these audits.
@@ -184,14 +187,12 @@ impl CandidateJob {
             return Ok(());
         }
         for (array, fragments) in self.state.arrays.iter().enumerate() {
-            let mut pages = fragments[fragment].pages().iter();
-            if let Some(page) = pages.position(|page| Hash::of(page.bytes()) != page.hash()) {
+            if let Some(page) = fragments[fragment].damaged_page(self.threads) {
                 return Err(CandidateError::Damaged { array, fragment, page });
             }
         }
         for (index, estimate) in self.state.estimates.values().enumerate() {
-            let mut pages = estimate.pages().iter();
-            if let Some(page) = pages.position(|page| Hash::of(page.bytes()) != page.hash()) {
+            if let Some(page) = estimate.damaged_page(self.threads) {
                 return Err(CandidateError::Damaged {
                     array: self.state.arrays.len() + index,
                     fragment: 0,
@@ -212,16 +213,13 @@ impl CandidateJob {
         let fragment = usize::from(slot.stream);
         self.check_pages(fragment)?;
         let mut arrays: Vec<Vec<f32>> =
-            self.state.arrays.iter().map(|array| array[fragment].to_vec()).collect();
+            self.state.arrays.iter().map(|array| array[fragment].to_vec_on(self.threads)).collect();
         let pieces = match self.charter.manifest.combine.encoding().filter(|_| !self.result.is_empty()) {
             Some(encoding) => self.apply_result(encoding, slot, &mut arrays, read).map(|()| Vec::new())?,
             None => self.apply_contributions(aggregation, &mut arrays, read)?,
         };
-        if arrays.iter().flatten().any(|value| !value.is_finite()) {
-            return Err(CandidateError::NotFinite(slot));
-        }
         for (array, values) in self.state.arrays.iter_mut().zip(arrays) {
-            array[fragment] = Array::new(&values);
+            array[fragment] = Array::finite(self.threads, &values).ok_or(CandidateError::NotFinite(slot))?;
         }
         Ok(pieces)
     }

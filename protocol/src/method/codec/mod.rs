@@ -29,6 +29,7 @@ mod name;
 #[allow(unreachable_pub)]
 mod noise;
 mod random;
+mod sections;
 mod sign;
 mod sparse;
 mod statistical;
@@ -40,6 +41,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use masked::mean as masked_mean;
 pub use random::RandK;
+pub(crate) use sections::Section;
 pub use sparse::TopK;
 pub use ternary::Ternary;
 
@@ -222,10 +224,15 @@ impl Codec {
     /// `accumulator[i] += weight * value[i]`: a multiplication, then an addition, for every value that is
     /// sent. On an error the accumulator is as it was.
     pub fn decode_add(&self, bytes: &[u8], weight: f32, accumulator: &mut [f32]) -> Result<(), CodecError> {
-        self.check(bytes, accumulator.len())?;
+        self.check(bytes, accumulator.len()).map(|()| self.add_checked(bytes, weight, accumulator))
+    }
+
+    /// The same for a payload that has been checked.
+    pub(crate) fn add_checked(&self, bytes: &[u8], weight: f32, accumulator: &mut [f32]) {
         let Some(dense) = self.dense() else {
-            self.for_each_kept(bytes, accumulator.len(), |index, value| accumulator[index] += weight * value);
-            return Ok(());
+            return self.for_each_kept(bytes, accumulator.len(), |index, value| {
+                accumulator[index] += weight * value
+            });
         };
         let mut buffer = [0.0; statistical::CHUNK];
         for (bytes, sums) in bytes.chunks(dense.bytes).zip(accumulator.chunks_mut(dense.values)) {
@@ -235,32 +242,31 @@ impl Codec {
                 *sum += weight * *value;
             }
         }
-        Ok(())
     }
 
     /// Visits all values that are sent, in order, in blocks of 256 of which only the last may be shorter:
-    /// whatever is not sent is zero.
+    /// whatever is not sent is zero. An error may come after some visits.
     pub fn for_each_block(
         &self,
         bytes: &[u8],
         values: usize,
         mut visit: impl FnMut(&[f32]),
     ) -> Result<(), CodecError> {
-        self.check(bytes, values)?;
         let Some(dense) = self.dense() else {
             let (mut block, mut filled) = ([0.0; BLOCK], 0);
-            self.for_each_kept(bytes, values, |_, value| {
+            self.read(bytes, values, |_, value| {
                 (block[filled], filled) = (value, filled + 1);
                 if filled == BLOCK {
                     visit(&block);
                     filled = 0;
                 }
-            });
+            })?;
             if filled > 0 {
                 visit(&block[..filled]);
             }
             return Ok(());
         };
+        self.check(bytes, values)?;
         let (mut buffer, mut left) = ([0.0; statistical::CHUNK], values);
         for bytes in bytes.chunks(dense.bytes) {
             let decoded = &mut buffer[..left.min(dense.values)];
@@ -269,6 +275,22 @@ impl Codec {
             left -= decoded.len();
         }
         Ok(())
+    }
+
+    /// Checks a payload and visits its values, in one pass if the check has to decode them. An error may come after some
+    /// visits.
+    pub(crate) fn read(
+        &self,
+        bytes: &[u8],
+        values: usize,
+        visit: impl FnMut(usize, f32),
+    ) -> Result<(), CodecError> {
+        match self {
+            Codec::Ternary(ternary) if bytes.len() as u64 == self.encoded_len(values) => {
+                ternary.read(bytes, values, visit)
+            }
+            _ => self.check(bytes, values).map(|()| self.for_each_value(bytes, values, visit)),
+        }
     }
 
     /// Visits the values that a checked payload sends, with their indices, in ascending order.

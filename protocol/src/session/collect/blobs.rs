@@ -63,6 +63,19 @@ impl Blobs {
         }
     }
 
+    /// The same without the fallback sources.
+    pub(super) fn fetch_only_from(
+        &mut self,
+        cx: &mut Context,
+        root: Hash,
+        length: u64,
+        sources: Vec<PeerKey>,
+    ) {
+        if !self.is_at_hand(&root) {
+            self.fetch_from(cx, root, length, sources, &[]);
+        }
+    }
+
     pub fn fetch_all(&mut self, now: Time, cx: &mut Context, missing: Vec<(Hash, u64, Vec<PeerKey>)>) {
         missing.iter().for_each(|(root, ..)| self.forget_failed(now, root));
         let missing: Vec<_> = missing.into_iter().filter(|(root, ..)| !self.is_at_hand(root)).collect();
@@ -99,6 +112,12 @@ impl Blobs {
     pub fn missing_pieces(&self, cx: &Context, block: &Block) -> Vec<(Hash, u64, Vec<PeerKey>)> {
         let missing = needed_blobs(cx, block).into_iter().filter(|(root, _)| !self.holds(root));
         missing.map(|(root, length)| (root, length, cx.shuffled_voters(&root))).collect()
+    }
+
+    /// Whether a blob is not being fetched, and may be asked for by now.
+    pub(super) fn is_due(&self, now: Time, root: &Hash) -> bool {
+        let may_retry = |again: &Option<Time>| again.is_some_and(|again| again <= now);
+        self.fetching.get(root).is_none_or(may_retry)
     }
 
     fn is_at_hand(&self, root: &Hash) -> bool {

@@ -3,14 +3,21 @@
 
 use super::Collect;
 use super::slots::COPIES;
-use crate::basics::identity::PeerKey;
+use crate::basics::identity::{Hash, PeerKey};
 use crate::session::context::Context;
 
 impl Collect {
     /// The peers that are offered this peer's contribution, best first. Other peers than voters and sampled members are
     /// offered it only if no voter is in reach: nothing is known about their links, and a push that hangs delays the slot.
     pub fn mirror_candidates(&self, cx: &Context) -> Vec<PeerKey> {
-        let circle = self.circle_after(cx, &cx.me);
+        let mut circle = self.circle_after(cx, &cx.me);
+        if cx.charter.features.forwarding && !circle.is_empty() {
+            // The voters' keys are not evenly spaced, so they take turns, and a faulty one cannot keep holding up one member.
+            let turn = cx.state.control.index_of(&cx.me).unwrap_or(0) + cx.height() as usize;
+            let first = turn % circle.len();
+            circle.sort_unstable();
+            circle.rotate_left(first);
+        }
         let has_voter = circle.iter().any(|key| cx.state.control.seats.contains(key));
         let rest = cx.connected.iter().filter(|key| !has_voter && !circle.contains(key));
         circle.iter().filter(|key| **key != cx.me).chain(rest).copied().collect()
@@ -36,10 +43,29 @@ impl Collect {
         circle
     }
 
+    /// Fetches an announced contribution. If voters forward it, only those that hold it are asked, since a fetch uses
+    /// several sources at once. Its author is asked once that has failed.
+    pub(super) fn fetch_announced(
+        &mut self,
+        cx: &mut Context,
+        (root, length): (Hash, u64),
+        author: PeerKey,
+        mirrors: &[PeerKey],
+    ) {
+        let mut holders = self.holders(cx, author, mirrors);
+        let forwards = |key: &PeerKey| cx.connected.contains(key) && cx.state.control.seats.contains(key);
+        if cx.charter.features.forwarding && holders.iter().any(forwards) {
+            holders.retain(forwards);
+            self.blobs.fetch_only_from(cx, root, length, holders);
+        } else {
+            self.blobs.fetch(cx, root, length, holders);
+        }
+    }
+
     /// The holders of an announced contribution, in the order in which this voter asks them. Among the
     /// voters without a copy, the first after the author asks the author, the next ones ask its mirrors,
     /// and so on. This balances the load whichever mirror finished first.
-    pub fn holders(&self, cx: &Context, author: PeerKey, mirrors: &[PeerKey]) -> Vec<PeerKey> {
+    fn holders(&self, cx: &Context, author: PeerKey, mirrors: &[PeerKey]) -> Vec<PeerKey> {
         if cx.charter.manifest.combine.encoding().is_some() {
             // If each author serves all voters, no link carries more as the session grows.
             let mut mirrors = mirrors.to_vec();

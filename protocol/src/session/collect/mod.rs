@@ -83,8 +83,7 @@ impl Collect {
                 if let Some((root, length)) = announcement.content.payload.blob() {
                     let slot = announcement.content.slot;
                     self.take_from_lists(cx, open_batch, slot, &announcement.by, root, length);
-                    let holders = self.holders(cx, announcement.by, mirrors);
-                    self.blobs.fetch(cx, root, length, holders);
+                    self.fetch_announced(cx, (root, length), announcement.by, mirrors);
                     if self.blobs.held.contains(&root) {
                         self.slots.blob_stored(now, &root);
                     }
@@ -157,9 +156,14 @@ impl Collect {
 
     /// Announced blobs whose fetch failed are tried again.
     pub fn fetch_missing(&mut self, now: Time, cx: &mut Context) {
-        let missing = self.slots.missing().into_iter();
-        let missing = missing.map(|(root, length, author)| (root, length, vec![author]));
-        self.blobs.fetch_all(now, cx, missing.chain(self.coordinating.missing_updates()).collect());
+        let missing = self.slots.missing().into_iter().filter(|(root, ..)| self.blobs.is_due(now, root));
+        // Where voters forward updates, most failures are those of busy mirrors, and other voters hold the blob by now.
+        let forwarders =
+            |root| if cx.charter.features.forwarding { cx.shuffled_voters(&root) } else { Vec::new() };
+        let missing =
+            missing.map(|(root, length, author)| (root, length, [forwarders(root), vec![author]].concat()));
+        let missing = missing.chain(self.coordinating.missing_updates()).collect();
+        self.blobs.fetch_all(now, cx, missing);
     }
 
     pub fn holdings(&self, cx: &Context, to: Tell<'_>) {

@@ -3,7 +3,8 @@
 //!
 //! A push waits until earlier slots have closed. If exchanges take longer than the steps between them,
 //! it would otherwise compete for bandwidth with the earlier slot, which all peers are waiting for.
-//! Pushes that start together, at a block, also finish together.
+//! Pushes that start together, at a block, also finish together. With an encoded mean, links are idle while the
+//! voters compute, so the exchanges of a few fragments may overlap.
 
 use std::collections::BTreeMap;
 
@@ -237,9 +238,11 @@ impl Outgoing {
     pub fn push_encoded(&mut self, now: Time, cx: &mut Context, collect: &Collect) {
         let schedule = cx.charter.manifest.method.schedule();
         let due = |slot: Slot| schedule.due(slot.stream, slot.ordinal);
+        let overlapping = cx.charter.manifest.overlapping_slots();
         for own in &mut self.own {
             let (Stage::Encoded { until }, Some(root)) = (&own.stage, own.root()) else { continue };
-            if now < *until && collect.slots.open().any(|other| due(other) < due(own.slot())) {
+            let earlier = collect.slots.open().filter(|other| due(*other) < due(own.slot()));
+            if now < *until && earlier.count() >= overlapping {
                 continue;
             }
             (own.since, own.stage) = (now, Stage::Pushing);

@@ -105,6 +105,14 @@ pub(super) fn outer_gain(setup: &mut Setup) {
     manifest.set_extensions(extensions);
 }
 
+/// Voters that encode the mean may forward the updates to each other.
+pub(super) fn forwarding(setup: &mut Setup) {
+    let mut extensions = setup.manifest.extensions();
+    extensions.forwarding =
+        setup.manifest.combine.encoding().is_some() && Random::new(setup.seed, "forwarding").chance(500);
+    setup.manifest.set_extensions(extensions);
+}
+
 /// Voters may encode the mean. Such a session gets more peers without a seat, for its swarm.
 pub(super) fn encoded_mean(setup: &mut Setup) {
     let mut random = Random::new(setup.seed, "encoded mean");

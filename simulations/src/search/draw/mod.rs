@@ -59,6 +59,7 @@ impl Draw {
         if Random::new(seed, "rules").chance(500) {
             draw.setup.manifest.rules = EXTENSIBLE_RULES;
             methods::outer_gain(&mut draw.setup);
+            methods::forwarding(&mut draw.setup);
             changes::changes(&mut draw);
         }
         draw

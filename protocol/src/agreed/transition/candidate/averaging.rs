@@ -7,6 +7,7 @@ use crate::basics::identity::{Hash, PeerKey};
 use crate::basics::mutant::Mutant;
 use crate::method::aggregate::Rules;
 use crate::method::codec::Codec;
+use crate::method::threads::Threads;
 use crate::method::{Aggregate, Contribution, EncodedMean, MethodError, aggregate, chunk_clip, outer_gain};
 
 impl CandidateJob {
@@ -20,6 +21,22 @@ impl CandidateJob {
     #[doc(hidden)]
     pub fn stream(&self) -> Option<u16> {
         self.plan.aggregations.first().map(|aggregation| aggregation.slot.stream)
+    }
+
+    /// Lets the job decode and encode on these threads.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn on(self, threads: Threads) -> CandidateJob {
+        let values = self.charter.lengths.iter().copied().max().unwrap_or(0);
+        CandidateJob { threads: threads.useful_for(values), ..self }
+    }
+
+    /// The stream of each slot that the job closes, and the number of updates that it reads for it.
+    #[doc(hidden)]
+    pub fn updates(&self) -> impl Iterator<Item = (u16, usize)> {
+        let read =
+            |aggregation: &Aggregation| if self.result.is_empty() { aggregation.parts.len() } else { 0 };
+        self.plan.aggregations.iter().map(move |aggregation| (aggregation.slot.stream, read(aggregation)))
     }
 
     /// Makes the job also return this blob, for a spot check.
@@ -47,7 +64,7 @@ impl CandidateJob {
             read(root).map_err(|reason| CandidateError::Missing { member, root: *root, reason })
         };
         let pieces = self.result.iter().map(piece).collect::<Result<Vec<_>, _>>()?;
-        let mean = encoding.decode(&pieces, arrays[0].len());
+        let mean = encoding.decode(self.threads, &pieces, arrays[0].len());
         let mean =
             mean.map_err(|error| CandidateError::Contribution { member, slot, reason: error.into() })?;
         self.charter.manifest.method.step(arrays, Some(&mean));
@@ -64,6 +81,7 @@ impl CandidateJob {
     ) -> Result<Vec<Vec<u8>>, (usize, MethodError)> {
         let (manifest, values) = (&self.charter.manifest, arrays[0].len());
         let (method, rules) = (&manifest.method, manifest.aggregation(codec));
+        let threads = self.threads;
         if let Some(codec) = manifest.exact_codec(aggregation.slot.stream.into()) {
             let mut mean = vec![0.0; values];
             aggregate::aggregate(Rules { codec, clip: None, ..rules }, contributions, &mut mean)?;
@@ -74,13 +92,14 @@ impl CandidateJob {
             (manifest.clip.filter(|_| self.charter.features.chunk_clipping), manifest.combine.encoding());
         let has_gain = self.charter.features.outer_gain;
         if contributions.is_empty() || chunks.is_none() && encoding.is_none() && !has_gain {
-            return method.outer_step(arrays, contributions, rules).map(|()| Vec::new());
+            return method.outer_step_on(threads, arrays, contributions, rules).map(|()| Vec::new());
         }
         let (mut mean, length) = match chunks {
-            Some(clip) => chunk_clip::mean(codec, clip.factor, contributions, values)?,
+            Some(clip) => chunk_clip::mean(threads, codec, clip.factor, contributions, values)?,
             None => {
                 let mut mean = vec![0.0; values];
-                let Aggregate { norms, weights } = aggregate::aggregate(rules, contributions, &mut mean)?;
+                let Aggregate { norms, weights } =
+                    aggregate::aggregate_on(threads, rules, contributions, &mut mean)?;
                 (mean, norms.iter().zip(weights).fold(0.0, |sum, (norm, weight)| sum + weight * norm))
             }
         };
@@ -94,8 +113,8 @@ impl CandidateJob {
         let exact = Mutant::StepsWithExactMean.lives().then(|| mean.clone());
         let seed = u64::from(aggregation.slot.ordinal) << 16 | u64::from(aggregation.slot.stream);
         // The mean of finite updates is finite, so neither step fails.
-        let pieces = encoding.encode(mean, seed).map_err(|error| (0, error.into()))?;
-        let decoded = encoding.decode(&pieces, values).map_err(|error| (0, error.into()))?;
+        let pieces = encoding.encode(threads, mean, seed).map_err(|error| (0, error.into()))?;
+        let decoded = encoding.decode(threads, &pieces, values).map_err(|error| (0, error.into()))?;
         method.step(arrays, Some(&exact.unwrap_or(decoded)));
         Ok(pieces)
     }

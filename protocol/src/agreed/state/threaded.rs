@@ -1,0 +1,28 @@
+//! Copies and hashes the pages of an array on several threads.
+
+use super::{Array, PAGE_VALUES, Page};
+use crate::basics::identity::Hash;
+use crate::method::threads::Threads;
+
+impl Array {
+    /// As [`Array::to_vec`]. Several threads help, since new memory takes longer to get than to fill.
+    pub(crate) fn to_vec_on(&self, threads: Threads) -> Vec<f32> {
+        let mut values = vec![0.0; self.len()];
+        let pages = self.pages.iter().zip(values.chunks_mut(PAGE_VALUES)).collect();
+        threads.map(pages, |(page, values)| values.copy_from_slice(&page.values));
+        values
+    }
+
+    /// As [`Array::new`], on several threads. `None` if a value is NaN or infinite.
+    pub(crate) fn finite(threads: Threads, values: &[f32]) -> Option<Array> {
+        let page = |values: &[f32]| values.iter().all(|value| value.is_finite()).then(|| Page::new(values));
+        let pages = threads.map(values.chunks(PAGE_VALUES).collect(), page);
+        Some(Array { pages: pages.into_iter().collect::<Option<_>>()? })
+    }
+
+    /// The first page that no longer has its hash.
+    pub(crate) fn damaged_page(&self, threads: Threads) -> Option<usize> {
+        let whole = threads.map(self.pages.iter().collect(), |page| Hash::of(page.bytes()) == page.hash);
+        whole.iter().position(|is_whole| !is_whole)
+    }
+}
