@@ -307,7 +307,7 @@ impl World {
             let values = self.nominal.as_ref().map_or(values, |nominal| nominal.scaled(values));
             averaging_time(&self.charter.manifest, values, updates as u64).0
         };
-        Span(job.updates().filter(|_| self.counts_averaging).map(time).sum())
+        Span(job.updates().map(time).sum())
     }
 
     /// Computes a candidate state. The result is shared by all peers that have the inputs and no

@@ -8,8 +8,10 @@ fn targets_and_bodies_match() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let read = |path: &str| fs::read_to_string(root.join(path)).unwrap();
     let (manifest, mut bodies) = (read("fuzz/Cargo.toml"), 0);
-    for member in ["protocol", "network", "tables"] {
-        for line in read(&format!("{member}/src/fuzz.rs")).lines() {
+    let members =
+        [("protocol", "protocol"), ("network", "network"), ("tables", "tables"), ("simulations", "sim")];
+    for (folder, member) in members {
+        for line in read(&format!("{folder}/src/fuzz.rs")).lines() {
             let Some(name) = line.strip_prefix("pub fn ") else { continue };
             let name = name.strip_suffix("(data: &[u8]) {").unwrap();
             let target = format!("fuzz_targets/{name}.rs");

@@ -12,7 +12,7 @@
 //! | `deliveries.rs` | blob transfers per slot |
 //! | `control.rs` | control messages per slot |
 //! | `pace.rs` | the duration of an exchange, and compute utilization |
-//! | `averaging.rs` | the CPU time for a slot's outer step |
+//! | `averaging.rs` | the CPU time for an encoded mean |
 //! | `path.rs` | what packet loss costs |
 //! | `memory.rs`, `disk.rs` | memory and disk use |
 //! | `fit.rs` | exceeded limits, and the nearest configuration that fits |

@@ -4,7 +4,7 @@
 //! keeps training for `tau + max_overrun` steps without the certificate (for a slot or more if the
 //! window is 2), and contributes to a slot once it is open. This is simulated for some periods, as
 //! `driftless-sim table streaming-diloco-4` does for the paper's methods; the utilization is the
-//! fraction of the time spent training. The CPU time for encoding an update is not counted.
+//! fraction of the time spent training. The CPU time for encoding an update and for an exact mean is not counted.
 
 use super::averaging::averaging_time;
 use super::control::MessageBytes;
@@ -82,12 +82,11 @@ pub(super) struct Stream {
 
 /// The streams of a session whose updates have these lengths.
 pub(super) fn streams(manifest: &Manifest, peers: &Peers, selected: u32, blobs: &[u64]) -> Vec<Stream> {
-    let applied = if manifest.combine.encoding().is_some() { 0 } else { selected };
     let (fragments, overlapping) = (manifest.layout().fragments, manifest.overlapping_slots());
     let stream = |(values, blob): (u64, &u64)| {
         let seconds = |updates: u32| averaging_time(manifest, values, updates.into()).0 as f64 / 1e6;
         let voting = f64::from(peers.voters.min(2)) * seconds(selected);
-        Stream { blob: *blob as f64 * ON_A_LINE, voting, applying: seconds(applied), overlapping }
+        Stream { blob: *blob as f64 * ON_A_LINE, voting, applying: seconds(0), overlapping }
     };
     fragments.iter().map(|fragment| fragment.len).zip(blobs).map(stream).collect()
 }
@@ -212,7 +211,8 @@ fn exchange(
     let second = slowest(&|role, line| {
         let one = deliveries.per_peer.of(role);
         let down = if role == Role::Contributor { one.received - one.pushed } else { 0.0 };
-        through((one.sent - one.sent_first) * blob, line.up).max(through(down * blob, line.down))
+        let forwarded = if role == Role::Voter { deliveries.forwarded } else { 0.0 };
+        through((one.sent - one.sent_first - forwarded) * blob, line.up).max(through(down * blob, line.down))
     });
     let transfer = (first + if others { second * deliveries.swarm.unwrap_or(1.0) } else { 0.0 }).max(line);
     let mut ways = 0.0;
@@ -225,7 +225,7 @@ fn exchange(
     let computing = voting + if others { applying } else { 0.0 };
     let whole = transfer + ways * around.latency.0 as f64 / 1e6 + computing;
     let line = match deliveries.swarm {
-        None => line.max(voting),
+        None => line,
         // A peer pushes its next contribution only once it has the result, so the two halves do not overlap.
         Some(_) if overlapping == 1 => whole,
         // The contributors' links, the voters' links and the voters' CPUs each work on another slot.

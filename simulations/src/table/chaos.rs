@@ -8,7 +8,7 @@
 //! everything since the last checkpoint, which is free and written as often as ours. It restarts as soon
 //! as all peers are up.
 //!
-//! The table isolates the cost of failures, so bandwidth, the voters' connections and their CPUs are unlimited.
+//! The table isolates the cost of failures, so bandwidth and the voters' connections are unlimited.
 
 use driftless_protocol::agreed::limits::INCOMING_CONNECTIONS;
 use driftless_protocol::agreed::manifest::Pacing;
@@ -98,7 +98,6 @@ impl Cell {
     /// An invariant is violated.
     pub fn measure(&self, terms: Terms, method: MethodName) -> Result<(Outcome, Timesheet), String> {
         let mut world = World::new(self.setup_of(terms, method)).map_err(|error| error.to_string())?;
-        world.counts_averaging = false;
         world.run_until(Time(terms.lasting.0), |_| false).map_err(|violation| violation.to_string())?;
         let control = &world.certified().control;
         let outcome = Outcome {

@@ -97,8 +97,6 @@ pub struct World {
     pub(crate) detection: Span,
     /// Lengths of blobs, if the model is a nominal one.
     pub(crate) nominal: Option<Nominal>,
-    /// Whether an outer step takes the time that its size needs.
-    pub(crate) counts_averaging: bool,
     pub(crate) decided: Vec<Decided>,
     /// Certified blocks as the disks share them.
     blocks: BTreeMap<Height, Vec<Arc<CertifiedBlock>>>,
@@ -171,7 +169,6 @@ impl World {
             updates,
             detection: setup.detection,
             nominal,
-            counts_averaging: true,
             decided: Vec::new(),
             blocks: BTreeMap::new(),
             candidates: VecDeque::new(),
