@@ -236,6 +236,11 @@ impl Crowd {
         let mut extensions = manifest.extensions();
         extensions.outer_gain = true;
         manifest.set_extensions(extensions);
+        if manifest.combine.encoding().is_some() {
+            // A peer that is further behind downloads a snapshot, which is far larger than the results of as many rounds.
+            manifest.snapshot_every =
+                manifest.snapshot_every.saturating_mul(manifest.method.fragments().into());
+        }
         // A link is not refused for being slower than a default that this session does not need.
         let slowest = [around.lines.voter.up, around.lines.contributor.up]
             .into_iter()

@@ -25,7 +25,7 @@ fn every_scenario_comes_to_its_end() {
         let text = Scenario::text(&file).unwrap();
         let mut scenario =
             Scenario::parse(&text).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
-        if scenario.tokens == 0 {
+        if scenario.tokens == 0 || text.contains("\nduration = ") {
             // It ends at a time, which `measurements` tests.
             scenario.located_at(&file).plan().unwrap();
             continue;
