@@ -12,7 +12,7 @@ import driftless
 
 @pytest.mark.parametrize(
     "framework",
-    ["pytorch", "trainer", *(pytest.param(one, marks=pytest.mark.long) for one in ("accelerate", "lightning"))],
+    ["pytorch", *(pytest.param(one, marks=pytest.mark.long) for one in ("trainer", "accelerate", "lightning"))],
 )
 def test_two_peers_end_with_one_state_dict_although_one_is_killed(folders, tmp_path, framework):
     def example(peer, *words):

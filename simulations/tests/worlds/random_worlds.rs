@@ -7,9 +7,10 @@ use driftless_sim::search::{Draw, Finding, search, shrink, try_out};
 
 use crate::support::at;
 
+/// `./test long search` tries 20,000.
 #[test]
-fn three_hundred_random_simulations_keep_every_invariant_and_finish() {
-    let found = search(0..300, 2, &|_| {});
+fn a_hundred_random_simulations_keep_every_invariant_and_finish() {
+    let found = search(0..100, 2, &|_| {});
     assert!(found.is_none(), "{found:?}");
 }
 

@@ -91,7 +91,7 @@ fn a_joiner_is_told_what_the_session_cannot_use_and_a_follower_needs_no_table() 
         (Site::with(&ward("patient", 0..100, 0.0)), Site::with(&ward("patient", 100..200, 0.4)), Site::new());
     let (_creator, invitation) = north.create("");
     let mut joiner = south.start(&format!("join {invitation} --data TABLE"));
-    await_phrase(&mut joiner, "\"converged\"");
+    joiner.event("block");
     let said = joiner.interrupt();
     assert!(said.contains("the session does not use these columns: patient, ventilated"), "{said}");
     let invitation = north.last_line("invite ward --role follow")["invitation"].as_str().unwrap().to_owned();
