@@ -31,7 +31,9 @@ fn a_paused_peer_follows_and_votes_and_trains_again_when_resumed() {
     world.command(at(2_000), 3, Command::Pause);
     world.command(at(12_000), 3, Command::Resume);
     until(&mut world, 11_900, |_| false);
-    assert!(has_event(&world, 3, |event| *event == Event::Waiting(Waiting::Paused)));
+    let pauses =
+        world.peers()[3].events().iter().filter(|(_, event)| *event == Event::Waiting(Waiting::Paused));
+    assert_eq!(pauses.count(), 1, "the blocks of ten seconds do not interrupt the pause");
     let paused = counted(&world, 3).len();
     let height = |peer: usize| world.peers()[peer].session().unwrap().state().control.height;
     assert_eq!(height(3), height(0));

@@ -221,7 +221,6 @@ impl Contribute {
                 self.set_waiting(cx, why);
             }
             (Next::Work(work), _) => {
-                self.set_waiting(cx, Waiting::No);
                 let order = match &work {
                     Work::Train { .. } => Order::Train,
                     Work::Encode { slot, .. } => {
@@ -232,6 +231,10 @@ impl Contribute {
                     }
                     _ => Order::Change,
                 };
+                // Applying the other peers' updates does not end a pause, or the wait for a turn.
+                if !matches!(order, Order::Change) || self.training.why_wait() != Some(self.waiting) {
+                    self.set_waiting(cx, Waiting::No);
+                }
                 self.orders.order(now, cx, order, work);
             }
             (Next::Contribute(_), _) => return true,

@@ -133,7 +133,8 @@ impl Training {
         self.stopped.or(self.paused.then_some(Waiting::Paused))
     }
 
-    fn why_wait(&self) -> Option<Waiting> {
+    /// Why this peer takes no steps, whatever the state of its slots.
+    pub(in crate::session) fn why_wait(&self) -> Option<Waiting> {
         if let Some(why) = self.halted() {
             return Some(why);
         }
