@@ -51,7 +51,7 @@ impl Pair {
         let internet = Internet::build()?;
         let (first, link) = (internet.link(Families::V4)?, internet.link(Families::V4)?);
         let (owner, user) = (Person::at(&first.end), Person::at(&link.end));
-        let (creator, invitation) = owner.creates_at(session, "");
+        let (creator, invitation) = owner.creates_at(session, "--forever");
         let mut member = user.starts(&format!("join {invitation} --threads 1 {member}"));
         member.event("announced");
         Ok(Pair { creator, member, owner, user, link, _others: (internet, first) })
@@ -183,7 +183,7 @@ fn disk(heights: u64) -> Result<bool, Failure> {
     let internet = Internet::build()?;
     let link = internet.link(Families::V4)?;
     let user = Person::at(&link.end);
-    let (mut member, _) = user.creates_at("--model gpt:1-1-8-4 --period 2 --batch 1", "");
+    let (mut member, _) = user.creates_at("--model gpt:1-1-8-4 --period 2 --batch 1", "--forever");
     let mut sizes = Vec::new();
     for height in [heights / 10, heights] {
         while user.height() < height {
