@@ -1,4 +1,4 @@
-//! `driftless new`: creates a session and trains in it. [`crate::creation`] builds its manifest.
+//! `driftless new`: creates a session and trains in it. The module `creation` builds its manifest.
 
 mod estimate;
 mod options;
