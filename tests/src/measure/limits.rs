@@ -149,9 +149,8 @@ fn cpu() -> Result<bool, Failure> {
     Ok(pair.cost(&format!("with {:.0}% of a core allowed", 100.0 * allowed))[0] <= 1.05 * allowed)
 }
 
-/// A paused member's cost is that of applying blocks, so their rate is fixed: four in 30 seconds.
 fn pause() -> Result<bool, Failure> {
-    let mut pair = Pair::start("--least-step 1000000 --period 30", "--least-step 1000000")?;
+    let mut pair = Pair::start("--least-step 1000000", "--least-step 1000000")?;
     pair.cost("training");
     pair.user.asks("pause").done();
     pair.pass(Duration::from_secs(320));
