@@ -141,7 +141,7 @@ fn live(draw: &Draw) -> Result<Hash, Finding> {
     if come_to_the_end { Ok(world.trace()) } else { Err(Finding::Stuck(standing(&world))) }
 }
 
-/// The status of every peer.
+/// The time of the last block, which tells a stall from a slow session, and the status of every peer.
 fn standing(world: &World) -> String {
     let line = |(index, peer): (usize, &crate::peer::Peer)| {
         let status = peer.session().map(|session| session.status());
@@ -155,7 +155,9 @@ fn standing(world: &World) -> String {
         };
         format!("  peer {index}: {stands}\n")
     };
-    world.peers().iter().enumerate().map(line).collect()
+    let last =
+        world.decided().last().map(|last| format!("  the last block came at {} s\n", last.at.0 / 1_000_000));
+    last.into_iter().chain(world.peers().iter().enumerate().map(line)).collect()
 }
 
 thread_local! {

@@ -45,6 +45,8 @@ pub(super) fn volunteers(seed: u64) -> Option<Draw> {
     if setup.manifest.method.is_lockstep() && random.chance(500) {
         // A batch may take longer than a slot may.
         setup.manifest.deadline.maximum = Span::seconds(15);
+        // Such short batches count about half as many steps in the same time, and the nights must fall near the end.
+        setup.manifest.stop_at = setup.manifest.stop_at.map(|tokens| tokens / 2);
     }
     Some(Draw { setup, wishes: Vec::new(), everybody: true })
 }

@@ -33,6 +33,12 @@ fn no_peer_waits_for_a_slow_link_where_others_have_the_blob() {
     }
 }
 
+/// Nine peers with steps of a second and many audits, in batches that the deadline cuts short.
+#[test]
+fn the_slowest_kind_of_simulation_finishes_in_time() {
+    assert_eq!(try_out(&Draw::new(3_941)), Ok(()));
+}
+
 /// Each optional feature occurs in a tenth to a quarter of the simulations.
 #[test]
 fn every_kind_of_fault_occurs_in_some_simulations() {
