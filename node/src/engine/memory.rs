@@ -3,13 +3,25 @@
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
-/// Makes the allocator return large freed blocks to the system. By default glibc starts keeping blocks of up
-/// to 32 MB as soon as one is freed.
+/// Makes the allocator return the state's pages and larger blocks to the system when they are freed. By default glibc
+/// starts keeping blocks of up to 32 MB as soon as one is freed. A few smaller ones are kept: each exchange of a small
+/// model needs three, and new memory takes longer to get than to fill.
 pub fn give_back() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    // SAFETY: it changes a setting of the allocator, and nothing that was allocated.
+    // SAFETY: it changes settings of the allocator, and nothing that was allocated.
     unsafe {
-        libc::mallopt(libc::M_MMAP_THRESHOLD, 128 << 10);
+        let page = driftless_protocol::agreed::state::PAGE_BYTES as i32;
+        libc::mallopt(libc::M_MMAP_THRESHOLD, page);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 3 * page);
+    }
+}
+
+/// Returns the smaller freed blocks to the system too.
+pub(crate) fn trim() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    // SAFETY: it touches only memory that is free.
+    unsafe {
+        libc::malloc_trim(0);
     }
 }
 

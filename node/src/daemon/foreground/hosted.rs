@@ -14,6 +14,7 @@ use crate::bandwidth::Caps;
 use crate::daemon::limits::{Demand, Hold};
 use crate::daemon::local_socket::Request;
 use crate::daemon::settings::SettingsWithProxy;
+use crate::engine::memory;
 use crate::error::CommandError;
 use crate::session::node::{SessionControl, SessionHandle, SessionOptions, SessionStatus};
 use crate::session::wait::{Matter, Wait};
@@ -179,6 +180,10 @@ impl Hosted {
         options: &SessionOptions,
         has_engine: bool,
     ) -> f64 {
+        if !has_engine {
+            // The session may have had one until now.
+            memory::trim();
+        }
         let earlier = self.seconds();
         self.began.get_or_insert_with(Instant::now);
         let (control, status, fixed) =

@@ -2,6 +2,7 @@
 
 use super::{Array, PAGE_VALUES, Page};
 use crate::basics::identity::Hash;
+use crate::method::codec::largest_magnitude;
 use crate::method::threads::Threads;
 
 impl Array {
@@ -15,7 +16,7 @@ impl Array {
 
     /// As [`Array::new`], on several threads. `None` if a value is NaN or infinite.
     pub(crate) fn finite(threads: Threads, values: &[f32]) -> Option<Array> {
-        let page = |values: &[f32]| values.iter().all(|value| value.is_finite()).then(|| Page::new(values));
+        let page = |values: &[f32]| largest_magnitude(values).is_finite().then(|| Page::new(values));
         let pages = threads.map(values.chunks(PAGE_VALUES).collect(), page);
         Some(Array { pages: pages.into_iter().collect::<Option<_>>()? })
     }

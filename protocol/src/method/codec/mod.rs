@@ -124,7 +124,7 @@ impl CodecError {
 }
 
 /// The largest magnitude, or something that is not finite if any value is.
-pub(super) fn largest_magnitude(block: &[f32]) -> f32 {
+pub(crate) fn largest_magnitude(block: &[f32]) -> f32 {
     // The bit patterns of magnitudes sort like their values, and NaN comes after infinity.
     let bits = block.iter().fold(0, |largest: u32, value| largest.max(value.to_bits() & 0x7fff_ffff));
     f32::from_bits(bits)
