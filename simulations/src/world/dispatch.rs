@@ -127,7 +127,13 @@ impl World {
 
     fn wish(&mut self, peer: usize, command: Command) -> Result<(), Violation> {
         match self.peers[peer].is_up() {
-            true => self.input(peer, Input::Command(command)),
+            true => {
+                // As in `node`, a pause or its end is stored at once, even while the driver waits for the disk.
+                if let Command::Pause | Command::Resume = command {
+                    self.peers[peer].paused = command == Command::Pause;
+                }
+                self.input(peer, Input::Command(command))
+            }
             false => {
                 if self.peers[peer].ending().is_none() {
                     self.peers[peer].wishes.push(command);
@@ -166,9 +172,6 @@ impl World {
         self.tell(peer)?;
         if let Input::Command(_) | Input::Reseat(_) | Input::Revoke(_) | Input::Change(_) = &input {
             self.checkers.progress.disturbed(self.now);
-        }
-        if let Input::Command(command @ (Command::Pause | Command::Resume)) = &input {
-            self.peers[peer].paused = *command == Command::Pause;
         }
         if let Input::Command(Command::Stop) = &input {
             self.checkers.caps.stops(peer);

@@ -39,6 +39,12 @@ fn the_slowest_kind_of_simulation_finishes_in_time() {
     assert_eq!(try_out(&Draw::new(3_941)), Ok(()));
 }
 
+/// The only peer is resumed while its disk is full, and crashes before there is space again.
+#[test]
+fn a_crash_does_not_undo_the_end_of_a_pause() {
+    assert_eq!(try_out(&Draw::new(8_716)), Ok(()));
+}
+
 /// Each optional feature occurs in a tenth to a quarter of the simulations.
 #[test]
 fn every_kind_of_fault_occurs_in_some_simulations() {
