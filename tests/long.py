@@ -309,8 +309,9 @@ PARTS = {
     **table("federated", "FedCompass and its baselines", "--seeds=1,2,3,4,5,6,7,8,9,10"),
     **table("fedhyper", "FedHyper's learning rates"),
     **table("chaos", "goodput under failures"),
-    **table("methods", "loss and bytes of every method"),
-    **table("streaming-diloco-learning", "Streaming DiLoCo's loss"),
+    # Each seed of these two tables takes an hour on two cores. One seed must meet the bounds for the mean of three.
+    **table("methods", "loss and bytes of every method", "--seeds=1"),
+    **table("streaming-diloco-learning", "Streaming DiLoCo's loss", "--seeds=1"),
 }
 
 REMEDIES = {
