@@ -105,9 +105,10 @@ impl Decide {
                 }
                 self.voting.consensus.validity(now, hash, valid);
             }
-            // It waits like one that came before this voter's deadline.
+            // It waits like one that came before this voter's deadline. If that wait counted as work, it would lengthen
+            // the timeouts of the following heights.
             Err(CandidateError::Missing { .. } | CandidateError::Doubted { .. }) => {
-                if self.candidates.wait_again(proposed).is_some() {
+                if self.candidates.wait_again(Proposed { since: None, ..proposed }).is_some() {
                     self.voting.consensus.validity(now, hash, false);
                 }
             }
