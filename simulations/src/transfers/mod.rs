@@ -244,7 +244,10 @@ impl World {
 
     /// Checks the transfer against both links' bandwidths.
     fn carried(&mut self, carried: &Carried) -> Result<(), Violation> {
-        let Carried { transfer: Transfer { from, to, .. }, began, length } = *carried;
+        let Carried { transfer: Transfer { from, to, push, .. }, began, length } = *carried;
+        if push.is_none() {
+            self.checkers.stalls.downloaded(self.now, from, began);
+        }
         let (up, down) = (self.transfers.fastest[from].up, self.transfers.fastest[to].down);
         for (peer, way, rate) in [(from, Way::Up, up), (to, Way::Down, down)] {
             if let Some(rate) = rate {

@@ -45,6 +45,18 @@ fn a_crash_does_not_undo_the_end_of_a_pause() {
     assert_eq!(try_out(&Draw::new(8_716)), Ok(()));
 }
 
+/// A voter has objected to a liar's update for 13 s, and it is a halted voter's turn to propose.
+#[test]
+fn an_objection_does_not_lengthen_later_timeouts() {
+    assert_eq!(try_out(&Draw::new(11_615)), Ok(()));
+}
+
+/// Voters began to download from a member with a slow link just before its retry failed.
+#[test]
+fn a_download_that_outlasts_a_retry_is_not_another_timeout() {
+    assert_eq!(try_out(&Draw::new(16_479)), Ok(()));
+}
+
 /// Each optional feature occurs in a tenth to a quarter of the simulations.
 #[test]
 fn every_kind_of_fault_occurs_in_some_simulations() {
