@@ -180,10 +180,8 @@ impl Hosted {
         options: &SessionOptions,
         has_engine: bool,
     ) -> f64 {
-        if !has_engine {
-            // The session may have had one until now.
-            memory::trim();
-        }
+        // Reading a tokenizer leaves tens of megabytes in small blocks, and so does an engine that was released.
+        memory::trim();
         let earlier = self.seconds();
         self.began.get_or_insert_with(Instant::now);
         let (control, status, fixed) =
