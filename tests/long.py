@@ -309,7 +309,7 @@ PARTS = {
     **table("federated", "FedCompass and its baselines", "--seeds=1,2,3,4,5,6,7,8,9,10"),
     **table("fedhyper", "FedHyper's learning rates"),
     **table("chaos", "goodput under failures"),
-    # Each seed of these two tables takes an hour on two cores. One seed must meet the bounds for the mean of three.
+    # These two tables together take over an hour per seed on two cores, so they run one, with the usual bounds.
     **table("methods", "loss and bytes of every method", "--seeds=1"),
     **table("streaming-diloco-learning", "Streaming DiLoCo's loss", "--seeds=1"),
 }

@@ -45,7 +45,7 @@ fn a_crash_does_not_undo_the_end_of_a_pause() {
     assert_eq!(try_out(&Draw::new(8_716)), Ok(()));
 }
 
-/// A voter has objected to a liar's update for 13 s, and it is a halted voter's turn to propose.
+/// A voter has objected to a liar's update at the height before, and it is a halted voter's turn to propose.
 #[test]
 fn an_objection_does_not_lengthen_later_timeouts() {
     assert_eq!(try_out(&Draw::new(11_615)), Ok(()));
