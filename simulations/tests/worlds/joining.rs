@@ -167,3 +167,21 @@ fn a_joiner_cut_off_in_the_middle_of_a_snapshot_resumes_it() {
         assert_eq!(fetched.len(), all, "seed {seed}: something came twice");
     }
 }
+
+#[test]
+fn peers_that_join_together_spread_their_downloads_of_a_snapshot() {
+    let mut setup = with_a_late_joiner(1, 5_300, 4);
+    let joiner = setup.peers[4].clone();
+    setup.peers.extend(vec![joiner; 11]);
+    let mut world = world(setup);
+    let sent = |world: &World| [0, 1, 2, 3].map(|voter| world.peers()[voter].traffic().blobs_sent);
+    until(&mut world, 5_299, |_| false);
+    let before = sent(&world);
+    assert!(until(&mut world, 60_000, |world| world.peers()[4..]
+        .iter()
+        .all(|peer| peer.fetched().len() >= 4)));
+    let after = sent(&world);
+    let served = [0, 1, 2, 3].map(|voter| after[voter] - before[voter]);
+    // Each voter's even share is a quarter.
+    assert!(served.iter().all(|bytes| 3 * bytes < served.iter().sum()), "{served:?}");
+}

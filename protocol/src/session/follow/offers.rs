@@ -99,19 +99,22 @@ impl Follow {
         }
     }
 
-    /// Each page is first requested from a different peer, to spread the load.
+    /// Each page is first requested from a different peer, to spread the load. Peers that join together take different orders,
+    /// and ask each other last.
     fn fetch_page(&self, cx: &mut Context, blobs: &mut Blobs, root: Hash) {
         let Some((index, length)) = self.catch_up.page_place(&root) else { return };
+        let (ahead, behind): (Vec<PeerKey>, Vec<PeerKey>) =
+            cx.connected.iter().partition(|key| self.catch_up.may_have_snapshot(key));
         let (mut voters, mut others): (Vec<PeerKey>, Vec<PeerKey>) =
-            cx.connected.iter().partition(|key| cx.voters().contains(key));
+            ahead.into_iter().partition(|key| cx.voters().contains(key));
         // A few neighbours alone would be slower than they and the voters together.
         if others.len() < ENOUGH_SOURCES {
-            others = std::mem::take(&mut voters).into_iter().chain(others).collect();
-            others.sort_unstable();
+            others.append(&mut voters);
         }
+        cx.shuffle(&mut others, &cx.charter.session);
         let first = index % others.len().max(1);
         others.rotate_left(first);
-        blobs.fetch(cx, root, length, [others, voters].concat());
+        blobs.fetch(cx, root, length, [others, voters, behind].concat());
     }
 
     /// Pages that failed are asked for again.

@@ -350,6 +350,13 @@ impl CatchUp {
         (was_missing && pending.missing.is_empty()).then(|| pending.offer.clone())
     }
 
+    /// Whether a peer claims to have reached the snapshot that is being fetched.
+    pub(crate) fn may_have_snapshot(&self, peer: &PeerKey) -> bool {
+        self.snapshot
+            .as_ref()
+            .is_some_and(|pending| self.claimed_head(peer) >= pending.offer.block.block.height)
+    }
+
     /// Whether `root` is a page that is being fetched.
     pub fn wants_page(&self, root: &Hash) -> bool {
         self.snapshot.as_ref().is_some_and(|pending| pending.missing.contains(root))
