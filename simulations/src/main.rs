@@ -103,7 +103,7 @@ enum AnyTable {
     #[command(
         after_help = "Example:\n  driftless-sim table worth --data gcide.txt --peers 4,16 --seeds 1\n\nThe worth is the \
          time that one tuned machine needs to reach the crowd's final validation loss, divided by the crowd's time. The \
-         whole table takes about half an hour on one core. --check requires 3.2, 10 and 20 machines of 4, 16 and 64 \
+         whole table takes about an hour on one core. --check requires 3.2, 10 and 20 machines of 4, 16 and 64 \
          peers, and an estimate within 25%."
     )]
     Worth(worth::Arguments),

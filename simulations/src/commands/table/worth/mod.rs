@@ -27,7 +27,7 @@ const ESTIMATE: f64 = 0.25;
 #[derive(Debug, clap::Args)]
 #[non_exhaustive]
 pub struct Arguments {
-    /// A text with at least 24 bytes for each of the model's parameters, so that nothing is seen twice
+    /// A text with at least 28 bytes for each of the model's parameters, so that nothing is seen twice
     #[arg(long, value_name = "FILE")]
     data: PathBuf,
     /// The model, which trains on 20 tokens per parameter
@@ -51,6 +51,9 @@ pub struct Arguments {
     /// Keep the single machine's runs in this file, and reuse those that it has
     #[arg(long, value_name = "FILE")]
     results: Option<PathBuf>,
+    /// Tune the single machine only in runs of at most 1/2^N of the crowd's tokens; longer runs keep those settings
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..8))]
+    tuning_halvings: u32,
     /// Draw the worth against the number of peers into this SVG file
     #[arg(long, value_name = "FILE")]
     figure: Option<PathBuf>,
@@ -77,11 +80,16 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
     let inputs = Inputs::new([&arguments.data]).and(&arguments.results);
     let output = |path| OutputFile::new(path, &inputs).map_err(|error| failed(path, &error));
     let output = arguments.figure.as_deref().map(output).transpose()?;
-    let mut curve = Curve::new(&task, &choice, arguments.results.as_deref())?;
+    let mut curve = Curve::new(&task, &choice, arguments.results.as_deref(), arguments.tuning_halvings)?;
     let progress = Progress::new(task.tokens * (arguments.peers.len() * seeds.len()) as u64);
     let crowds = run_all(&arguments.peers, &choice, &progress, |peers, seed| {
         let crowd = task.crowd(peers.into(), arguments.rough, &arguments.set, seed, &progress);
-        crowd.map_err(|error| format!("{peers} peers: {error}"))
+        let crowd = crowd.map_err(|error| format!("{peers} peers: {error}"))?;
+        let Crowd { loss, tokens_of_one, settings, .. } = &crowd;
+        eprintln!(
+            "{peers} peers reach {loss:.4} with seed {seed}, while one machine trains on {tokens_of_one:.0} tokens; {settings}"
+        );
+        Ok(crowd)
     })?;
     let (mut bounds, mut points) = (Bounds::default(), Vec::new());
     for (peers, runs) in crowds {

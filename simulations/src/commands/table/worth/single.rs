@@ -1,7 +1,8 @@
 //! The loss that one tuned machine reaches with a number of tokens.
 //!
 //! It is measured at the crowd's tokens, and at halves of them. Each point is a run of its own, whose schedule ends there. Its batch
-//! size, both learning rates and the cooldown are tuned by coordinate descent with the first seed.
+//! size, both learning rates and the cooldown are tuned by coordinate descent with the first seed. They are offsets from formulas of
+//! the run's length, so a run that is too long to be tuned can keep those of a shorter one.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -34,6 +35,8 @@ pub(super) struct Curve<'a> {
     losses: BTreeMap<u32, f64>,
     /// The best settings of the last point, from which the next search starts.
     best: Offsets,
+    /// The halvings of the longest run that is tuned.
+    longest_tuned: u32,
 }
 
 impl<'a> Curve<'a> {
@@ -41,6 +44,7 @@ impl<'a> Curve<'a> {
         task: &'a Task,
         choice: &'a Choice,
         results: Option<&Path>,
+        longest_tuned: u32,
     ) -> Result<Curve<'a>, CommandError> {
         let open = |path| Results::open(path).map_err(|error| super::failed(path, &error));
         Ok(Curve {
@@ -48,14 +52,15 @@ impl<'a> Curve<'a> {
             choice,
             results: results.map(open).transpose()?,
             losses: BTreeMap::new(),
-            best: [0, 0, 0, 1],
+            best: [-1, 0, -1, 2],
+            longest_tuned,
         })
     }
 
     /// The tokens that the machine needs for this loss. Beyond the crowd's own tokens it is not extrapolated.
     pub(super) fn tokens_to(&mut self, loss: f64) -> Result<f64, CommandError> {
         // The shortest runs cost least, so the searches begin there.
-        let mut halvings = 3;
+        let mut halvings = self.longest_tuned.max(3);
         while halvings < HALVINGS && self.loss(halvings)? < loss {
             halvings += 1;
         }
@@ -78,7 +83,8 @@ impl<'a> Curve<'a> {
         }
         let (tokens, first) = (self.task.tokens >> halvings, &self.choice.seeds[..1]);
         let mut tried = BTreeMap::from([(self.best, self.measure(tokens, self.best, first)?)]);
-        for (dimension, step) in (0..4).flat_map(|dimension| [(dimension, -1), (dimension, 1)]) {
+        let dimensions = if halvings >= self.longest_tuned { 4 } else { 0 };
+        for (dimension, step) in (0..dimensions).flat_map(|dimension| [(dimension, -1), (dimension, 1)]) {
             loop {
                 let mut next = self.best;
                 next[dimension] += step;

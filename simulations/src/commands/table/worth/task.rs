@@ -41,7 +41,7 @@ pub(super) struct Crowd {
     pub loss: f64,
     /// The tokens that one machine trains in the crowd's time.
     pub tokens_of_one: f64,
-    /// The machines that were online, on average.
+    /// The machines that had joined, on average. Those that are down after a failure count too.
     pub present: f64,
     pub counted_share: f64,
     pub rounds: f64,
@@ -58,8 +58,8 @@ impl Task {
             ));
         }
         let tokens = TOKENS_PER_PARAMETER * model.parameters();
-        // A tenth is held out, and a window has one byte more than it predicts.
-        let text = sample(data, tokens * 6 / 5).map_err(|error| super::failed(data, &error))?;
+        // A tenth is held out, and a rough crowd trains on more than is counted.
+        let text = sample(data, tokens * 7 / 5).map_err(|error| super::failed(data, &error))?;
         Ok(Task { model: name.into(), text, tokens, speed: SPEED * model.parameters() as f64 })
     }
 
