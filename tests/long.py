@@ -193,6 +193,26 @@ def install(*more: str) -> None:
     subprocess.run([PYTHON / "pip", "install", "--quiet", "-r", requirements, *more], check=True)
 
 
+def lora_peers() -> Failures:
+    """Four peers with 80 steps each must reach the loss of one with 200."""
+    install()
+    subprocess.run(
+        [PYTHON / "hf", "download", "HuggingFaceTB/SmolLM2-135M-Instruct", "--local-dir=model", "--exclude=*/*"],
+        check=True,
+    )
+    Path("text.txt").write_bytes((ROOT / "compute/data/tinyshakespeare.txt").read_bytes()[:260_000])
+
+    def loss(peers: int, steps: int) -> float:
+        Path(f"{peers}.toml").write_text(
+            "name = 'lora'\nfrom = 'model'\ndata = 'text.txt'\nlora = 16\ncontext = 128\nbatch = 1\nmethod = 'auto'\n"
+            f"tokens = {128 * peers * steps}\n[network]\nlatency = '25ms'\n"
+            f"[[peers]]\ncount = {peers}\nrole = 'voter'\nstep = '2s'\nup = '20Mbit'\ndown = '100Mbit'\n"
+        )
+        return float(results(f"driftless-sim run {peers}.toml")[-1]["validation_loss"])
+
+    yield from within("loss of four peers", loss(4, 80), 0, loss(1, 200))
+
+
 def hospitals() -> Failures:
     """The bound is below the published 0.792 and 0.780, and above every hospital alone."""
     install("opacus", "pandas", "scikit-learn")
@@ -287,6 +307,7 @@ PARTS = {
     "rustdoc": Part("the API documentation has no warning", api_documents),
     "planner": Part("planned bytes per token, and memory of an 8B model", planner),
     "fine-tuning": Part("memory to fine-tune distilgpt2, which it downloads", fine_tuning),
+    "lora-peers": Part("four peers against one, with LoRA on SmolLM2, which it downloads", lora_peers),
     "hospitals": Part("accuracy on the heart disease data", hospitals, HEART_DISEASE),
     "sites": Part("accuracy and calibration on eight public tables", sites),
     "encoded-mean": Part("loss with the exact and the encoded mean", encoded_mean),

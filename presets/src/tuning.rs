@@ -1,6 +1,6 @@
 //! Default hyperparameters for fine-tuning, chosen so that a pretrained model does not forget.
 
-use driftless_protocol::agreed::manifest::{Optimizer, Preset, Training};
+use driftless_protocol::agreed::manifest::{Manifest, Optimizer, Preset, Training};
 use driftless_protocol::method::MethodName;
 
 use crate::TermsError;
@@ -15,6 +15,8 @@ pub const EPOCHS: u32 = 1;
 const LEARNING_RATE: f32 = 5e-5;
 /// The usual learning rate for LoRA adapters.
 const ADAPTERS_RATE: f32 = 2e-4;
+/// The largest factor by which that rate grows with the number of peers.
+const ADAPTERS_SCALING: u16 = 3;
 /// Maximum batch size, so that a small dataset still gives enough steps.
 const BATCH: u32 = 8;
 /// Minimum number of synchronizations in a schedule, even for a small dataset.
@@ -49,6 +51,20 @@ pub fn apply(requested: Overrides, preset: Preset) -> Result<Preset, TermsError>
         *learning_rate = rate;
     }
     Ok(preset)
+}
+
+/// Lets the default learning rate of LoRA follow the number of peers that share a dataset. The mean of their updates has less
+/// noise than one of them, but gets no further. This needs the rules with extensions.
+#[doc(hidden)]
+pub fn scale_with_peers(manifest: &mut Manifest, requested: &Overrides) {
+    let has_adapters = manifest.model.language().is_some_and(|model| model.adapters.is_some());
+    let is_default = requested.learning_rate.is_none() && requested.method.is_none();
+    if has_adapters && is_default && !manifest.data.is_private() {
+        let mut extensions = manifest.extensions();
+        extensions.rate_scaling = Some(ADAPTERS_SCALING);
+        manifest.set_extensions(extensions);
+        manifest.rules = manifest.rules.max(manifest.needed_rules());
+    }
 }
 
 /// Chooses H so that training on `tokens` with this many `peers` has enough synchronizations.

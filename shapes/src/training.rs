@@ -25,8 +25,9 @@ pub fn optimizer_of(manifest: &Manifest) -> Optimizer {
 #[must_use]
 pub fn adamw_of(manifest: &Manifest) -> AdamW {
     let (Training { weight_decay, clip, .. }, usual) = (&manifest.training, AdamW::default());
-    let beta1 = manifest.extensions().beta1.unwrap_or(usual.beta1);
-    AdamW { weight_decay: *weight_decay, clip: *clip, beta1, ..usual }
+    let extensions = manifest.extensions();
+    let (beta1, beta2) = (extensions.beta1.unwrap_or(usual.beta1), extensions.beta2.unwrap_or(usual.beta2));
+    AdamW { weight_decay: *weight_decay, clip: *clip, beta1, beta2, ..usual }
 }
 
 /// The learning rate over a session's token budget.

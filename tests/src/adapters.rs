@@ -112,6 +112,27 @@ fn adapters_learn_what_is_answered_and_leave_in_either_form() {
 }
 
 #[test]
+fn only_the_default_learning_rate_of_shared_adapters_follows_the_peers() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = |name: &str| text(&folder.path().join(name)).to_owned();
+    std::fs::create_dir(at("hf")).unwrap();
+    write_model(at("hf").as_ref());
+    std::fs::write(at("chats.jsonl"), chats(100)).unwrap();
+    let (from, data, dir) = (at("hf"), at("chats.jsonl"), at("dir"));
+    let new = ["new", "tune", "--from", &from, "--data", &data, "--dir", &dir, "--print-manifest"];
+    for (flags, is_scaled) in [
+        (&["--lora=4"][..], true),
+        (&["--lora=4", "--learning-rate=2e-4"], false),
+        (&["--lora=4", "--rules=6"], false),
+        (&["--lora=4", "--private"], false),
+        (&[], false),
+    ] {
+        let manifest = run([&new[..], flags].concat()).done();
+        assert_eq!(manifest.contains("[extensions.rate_scaling]"), is_scaled, "{flags:?}");
+    }
+}
+
+#[test]
 fn chats_need_a_model_that_says_how_it_reads_them() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| text(&folder.path().join(name)).to_owned();

@@ -21,8 +21,9 @@ const UPDATES: [u16; 6] = [768, 520, 336, 200, 116, 64];
 const RESULTS: [u16; 3] = [768, 520, 336];
 /// Twice the traffic must be worth this much more, and so must four times the blocks.
 const PRICE: f64 = 0.04;
-/// A period may stretch to four times its length while exchanges fall behind, as they do when more peers join than expected.
-const OVERRUN: u32 = 8;
+/// A period may stretch to eight times its length: on a peer that is faster than the slowest, after a failure, or when more
+/// peers join than expected.
+const OVERRUN: u32 = 16;
 /// Fragments shorten the delay of each exchange, but each needs a block and steps of its own.
 const FRAGMENTS: [u64; 2] = [1, 4];
 /// A fragment has at most about this many parameters, which bounds the memory of an exchange.

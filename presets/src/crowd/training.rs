@@ -8,6 +8,9 @@ use driftless_protocol::model::{Family, Model};
 const COOLDOWN: f32 = 0.4;
 /// AdamW's momentum. The delay of an exchange acts as momentum too, and the usual 0.9 would oscillate.
 const BETA1: f32 = 0.6;
+/// AdamW's second moment remembers at least this many tokens. With fewer, a rare token's gradient is divided by little but
+/// itself. That is a bias, which no number of peers averages away.
+const REMEMBERED_TOKENS: f64 = 32_768.0;
 /// Shorter runs get no higher learning rate than one of this many steps.
 const FEWEST_STEPS: f64 = 150.0;
 
@@ -38,10 +41,35 @@ pub fn set_training(manifest: &mut Manifest, steps: f64) {
     };
     let mut extensions = manifest.extensions();
     (extensions.cooldown, extensions.beta1) = (Some(COOLDOWN), Some(BETA1));
+    let batch = f64::from(manifest.training.batch) * f64::from(manifest.model.context());
+    let forgotten = rounded(batch / REMEMBERED_TOKENS).max(1e-3);
+    extensions.beta2 = (forgotten < 0.01).then_some(1.0 - forgotten);
     manifest.set_extensions(extensions);
 }
 
 /// Two significant digits, so that a manifest is readable and does not depend on the last bit of `powf`.
 fn rounded(value: f64) -> f32 {
     format!("{value:.1e}").parse().unwrap_or(value as f32)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use driftless_protocol::Hash;
+    use driftless_protocol::agreed::committee::Committee;
+    use driftless_protocol::agreed::manifest::Data;
+    use driftless_protocol::basics::identity::PeerKey;
+
+    #[test]
+    fn the_second_moment_of_a_small_batch_remembers_more_steps() {
+        let (committee, data) =
+            (Committee::Steward { key: PeerKey(Hash::of(b"").0) }, Data::Private { max_tokens_per_slot: 1 });
+        let mut manifest = Manifest::preset("gpt:tiny").unwrap().manifest(committee, data);
+        // A sample has 64 tokens, and 512 / 32,768 is above the usual 0.01.
+        for (batch, beta2) in [(1, Some(1.0 - 0.002)), (4, Some(1.0 - 0.0078)), (8, None)] {
+            manifest.training.batch = batch;
+            set_training(&mut manifest, 1000.0);
+            assert_eq!(manifest.extensions().beta2, beta2);
+        }
+    }
 }

@@ -59,7 +59,7 @@ impl TernLoCo {
         need(within(0.0, 100.0, self.eta) && self.eta > 0.0, "eta", self.eta, "above 0 and at most 100")?;
         need(within(0.0, 1.0, self.gamma), "gamma", self.gamma, "0 to 1")?;
         need(self.beta >= 0.0 && self.beta + self.gamma <= 1.0, "beta", self.beta, "0 to 1 - gamma")?;
-        need(self.overrun <= 8, "overrun", self.overrun, "at most 8")?;
+        need(self.overrun <= 32, "overrun", self.overrun, "at most 32")?;
         need(self.codec.is_possible(), "codec", self.codec, "a codec with valid parameters")
     }
 }

@@ -6,7 +6,7 @@ use driftless_presets::presets::Overrides;
 use driftless_presets::sizing::{Open, Sizing};
 use driftless_presets::{TermsError, step_size, tuning};
 use driftless_protocol::agreed::committee::Committee;
-use driftless_protocol::agreed::manifest::{Data, DeadlineBounds, Manifest, Preset, text};
+use driftless_protocol::agreed::manifest::{Data, DeadlineBounds, EXTENSIBLE_RULES, Manifest, Preset, text};
 use driftless_protocol::method::{Combine, MethodName};
 use driftless_protocol::model::Model;
 use driftless_protocol::planner::plan_of_blobs;
@@ -179,13 +179,19 @@ impl<'a> Draft<'a> {
         Overrides { gamma: step_size::of_rows(&preset, &task.data), ..Overrides::default() }.apply(preset)
     }
 
+    fn requested_rules(&self) -> Option<u32> {
+        self.scenario.session.get("rules")?.as_integer()?.try_into().ok()
+    }
+
+    /// Whether the session may have the defaults that need extensions.
+    fn has_newest_rules(&self) -> bool {
+        self.requested_rules().is_none_or(|rules| rules >= EXTENSIBLE_RULES)
+    }
+
     /// Whether the scenario's own settings allow those for a crowd, as the flags of `driftless new` would.
     fn suits_a_crowd(&self) -> Result<bool, ScenarioError> {
-        let session = &self.scenario.session;
-        let rules =
-            session.get("rules").and_then(toml::Value::as_integer).and_then(|rules| rules.try_into().ok());
-        Ok(crowd::suits(&self.preset.model, &self.overrides(None)?, rules)
-            && !session.contains_key("combine"))
+        Ok(crowd::suits(&self.preset.model, &self.overrides(None)?, self.requested_rules())
+            && !self.scenario.session.contains_key("combine"))
     }
 
     /// The valid manifest for a method, or for the model's default method.
@@ -218,6 +224,9 @@ impl<'a> Draft<'a> {
         manifest.combine = requested.combine.unwrap_or(manifest.combine);
         if let Some(sizing) = sizing {
             manifest = sizing.apply(manifest);
+        }
+        if self.scenario.method_choice()? == Some(MethodChoice::Auto) && self.has_newest_rules() {
+            tuning::scale_with_peers(&mut manifest, &self.overrides(None)?);
         }
         let nominal = Manifest { model: self.preset.model, ..manifest.clone() };
         // An empty batch or period is refused later.

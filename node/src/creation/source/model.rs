@@ -135,6 +135,9 @@ fn draft(
         sizing.period = draft.manifest.method.period();
         draft.manifest = sizing.apply(draft.manifest);
     }
+    if is_tuned && request.has_newest_rules() && request.privacy.is_none() {
+        driftless_presets::tuning::scale_with_peers(&mut draft.manifest, &request.overrides);
+    }
     if request.is_for_crowd() {
         draft.manifest.check().map_err(TermsError::from)?;
         let crowd = request.peers.crowd(request, &draft.manifest);

@@ -229,6 +229,8 @@ pub(crate) fn create_under(
     let mut extensions = manifest.extensions();
     extensions.forwarding &= manifest.combine.encoding().is_some();
     extensions.outer_gain &= matches!(manifest.combine, Combine::Mean | Combine::EncodedMean(_));
+    // A learning rate that is given applies as it is.
+    extensions.rate_scaling.take_if(|_| options.overrides.learning_rate.is_some());
     manifest.set_extensions(extensions);
     let mut manifest = manifest.with_rules(rules)?;
     let owner = manifest.features().extensions.then(|| creator.key());

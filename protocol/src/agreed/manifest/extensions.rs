@@ -33,6 +33,10 @@ pub struct Extensions {
     pub cooldown: Option<f32>,
     /// The decay of AdamW's first moment, if it is not 0.9.
     pub beta1: Option<f32>,
+    /// The decay of AdamW's second moment, if it is not 0.99.
+    pub beta2: Option<f32>,
+    /// The learning rates are multiplied by the number of selected contributors, up to this factor.
+    pub rate_scaling: Option<u16>,
     /// The key that may change the running session, until it hands that right on.
     pub owner: Option<PeerKey>,
     /// The frequency of each class of a table. The predicted class is then the one whose probability is highest relative to it.
@@ -57,6 +61,8 @@ impl Extensible for Extensions {
             outer_gain,
             cooldown,
             beta1,
+            beta2,
+            rate_scaling,
             owner,
             class_shares,
             statistics,
@@ -71,6 +77,8 @@ impl Extensible for Extensions {
             Field { name: "outer_gain", since: Version(0, 2, 0), value: outer_gain },
             Field { name: "cooldown", since: Version(0, 2, 0), value: cooldown },
             Field { name: "beta1", since: Version(0, 2, 0), value: beta1 },
+            Field { name: "beta2", since: Version(0, 2, 0), value: beta2 },
+            Field { name: "rate_scaling", since: Version(0, 2, 0), value: rate_scaling },
             Field { name: "owner", since: Version(0, 2, 0), value: owner },
             Field { name: "class_shares", since: Version(0, 2, 0), value: class_shares },
             Field { name: "statistics", since: Version(0, 2, 0), value: statistics },
@@ -164,8 +172,17 @@ impl Manifest {
     }
 
     pub(super) fn check_extensions(&self) -> Result<(), ManifestError> {
-        let Extensions { outer_gain, cooldown, beta1, class_shares, statistics, forwarding, .. } =
-            self.extensions();
+        let Extensions {
+            outer_gain,
+            cooldown,
+            beta1,
+            beta2,
+            rate_scaling,
+            class_shares,
+            statistics,
+            forwarding,
+            ..
+        } = self.extensions();
         let allowed = "omitted, unless the voters encode the mean";
         need(!forwarding || self.combine.encoding().is_some(), "extensions.forwarding", "set", allowed)?;
         let fits =
@@ -183,9 +200,11 @@ impl Manifest {
                 "one share above 0 for each class of a table",
             )?;
         }
-        let (cooldown, beta1) = (cooldown.unwrap_or(1.0), beta1.unwrap_or(0.0));
+        let (cooldown, beta1, beta2) = (cooldown.unwrap_or(1.0), beta1.unwrap_or(0.0), beta2.unwrap_or(0.9));
         need((0.001..=1.0).contains(&cooldown), "extensions.cooldown", cooldown, "0.001 to 1")?;
         need((0.0..=0.999).contains(&beta1), "extensions.beta1", beta1, "0 to 0.999")?;
+        need((0.5..=0.9999).contains(&beta2), "extensions.beta2", beta2, "0.5 to 0.9999")?;
+        need(rate_scaling != Some(0), "extensions.rate_scaling", 0, "at least 1")?;
         let is_mean = matches!(self.combine, Combine::Mean | Combine::EncodedMean(_));
         let allowed =
             "omitted, unless the voters take the mean or the encoded mean of updates that they can read";

@@ -42,6 +42,8 @@ pub struct Features {
     pub outer_gain: bool,
     /// A contributor uploads its update to two voters, which forward it to the others.
     pub forwarding: bool,
+    /// The largest factor by which the learning rates follow the number of selected contributors, if they do.
+    pub rate_scaling: Option<u16>,
     /// The session's first owner, if it can be changed while it runs.
     pub owner: Option<PeerKey>,
     /// Invitations can be restricted and revoked, and members removed.
@@ -78,6 +80,7 @@ impl Manifest {
             repeatable: self.extensions().repeatable,
             outer_gain: self.extensions().outer_gain,
             forwarding: self.extensions().forwarding,
+            rate_scaling: self.extensions().rate_scaling,
             owner,
             revocations: closed || owner.is_some(),
             quick_seats: owner.is_some() && self.admission != Admission::Open,

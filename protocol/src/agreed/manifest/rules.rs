@@ -73,6 +73,10 @@ impl Manifest {
             ),
             (self.extensions() != Extensions::default(), "7 with extensions"),
             (schema.is_some_and(Schema::has_bins), "7 with binned columns"),
+            (
+                matches!(&self.method, Method::TernLoCo(method) if method.overrun > 8),
+                "7 with an overrun above 8",
+            ),
         ];
         let strict = [
             (

@@ -132,7 +132,15 @@ fn a_new_manifest_gets_older_rules_only_if_it_loses_nothing() {
     assert_eq!([None, Some(4), Some(6)].map(|requested| rules(sample(), requested)), [Ok(7), Ok(4), Ok(6)]);
     assert_eq!([rules(table(TABLE_RULES), None), rules(newest(), Some(6))], [Ok(5), Ok(6)]);
     let encoded = Manifest { combine: "encoded-mean".parse().unwrap(), ..sample() };
+    let mut patient = sample();
+    let Method::TernLoCo(method) =
+        Manifest::preset("gpt:tiny").unwrap().with_method(MethodName::TernLoCo).method
+    else {
+        unreachable!()
+    };
+    patient.method = Method::TernLoCo(crate::method::TernLoCo { overrun: 9, ..method });
     for (manifest, requested, reason) in [
+        (patient, 6, "7 with an overrun above 8"),
         (sample(), 8, "4 to 7"),
         (sample(), 5, "4 or 7"),
         (encoded, 5, "6 or higher with an encoded mean"),

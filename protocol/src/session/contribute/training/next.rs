@@ -212,7 +212,8 @@ impl Training {
 
     /// The next inner steps, up to local step `limit`; `None` if the leases are used up.
     pub(super) fn train(&mut self, limit: u64, state: &State) -> Option<Work> {
-        let factor = self.settings.rate_factor;
+        let scaling = self.contributors.min(self.charter.features.rate_scaling.map_or(1, u32::from));
+        let factor = self.settings.rate_factor * scaling as f32;
         if std::mem::replace(&mut self.rate_factor, factor) != factor {
             return Some(Work::ScaleRates(factor));
         }

@@ -412,3 +412,19 @@ fn what_is_to_be_put_back_and_cannot_be_holds_up_no_checkpoint_and_is_not_in_it(
     assert!(matches!(back.peer.training.next(&rounds.peer.state), Next::Work(Work::Reset { .. })));
     assert_eq!(back.peer.training.streams[0].steps, 0);
 }
+
+#[test]
+fn the_learning_rate_follows_the_contributors_up_to_its_limit() {
+    let mut manifest = manifest();
+    let mut extensions = manifest.extensions();
+    extensions.rate_scaling = Some(3);
+    manifest.set_extensions(extensions);
+    let charter = Arc::new(Charter::new(manifest.with_rules(None).unwrap()).unwrap());
+    let state = charter.genesis_state();
+    let Peer { mut training, state } = Peer::at(charter, state);
+    for (contributors, factor) in [(2, 2.0), (5, 3.0), (1, 1.0)] {
+        training.set_draws(&[(0, vec![keys()[0]; contributors])]);
+        let work = training.train(u64::MAX, &state);
+        assert!(matches!(work, Some(Work::ScaleRates(found)) if found == factor), "{contributors}: {work:?}");
+    }
+}
