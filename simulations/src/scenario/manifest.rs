@@ -59,7 +59,10 @@ impl Scenario {
             period: is_free && self.period.is_none(),
             aggregation: self.aggregation.is_none() && !self.session.contains_key("combine"),
         };
-        let timed = Setup { peers: self.with_step_times(setup, &draft.base), ..setup.clone() };
+        // A step takes longer with a larger batch. An empty one is refused later.
+        let mut base = draft.base.clone();
+        base.training.batch = self.batch.filter(|batch| *batch > 0).unwrap_or(base.training.batch);
+        let timed = Setup { peers: self.with_step_times(setup, &base), ..setup.clone() };
         let is_crowd =
             self.method_choice()? == Some(MethodChoice::Auto) && open.method && draft.suits_a_crowd()?;
         let (name, sizing) = match self.method_choice()? {
@@ -68,7 +71,7 @@ impl Scenario {
                 choice.map(|choice| choice.resolve(default, open, &timed, nominal)).transpose()?.unzip()
             }
         };
-        let crowd = is_crowd.then(|| self.crowd(timed, &draft.base, open));
+        let crowd = is_crowd.then(|| self.crowd(timed, base, open));
         let (manifest, worth) = draft.manifest_for(name, sizing.flatten(), crowd)?;
         (setup.peers, setup.manifest) = (self.with_step_times(setup, &manifest), manifest);
         if let Some(task) = &task {
@@ -79,8 +82,8 @@ impl Scenario {
     }
 
     /// The peers as the planner's search sees them. Their steps are timed for the `base` manifest.
-    fn crowd(&self, mut timed: Setup, base: &Manifest, open: Open) -> Crowd {
-        timed.manifest = base.clone();
+    fn crowd(&self, mut timed: Setup, base: Manifest, open: Open) -> Crowd {
+        timed.manifest = base;
         self.fit_budget(&mut timed);
         Crowd {
             around: circumstances(&timed, timed.manifest.training.budget_tokens),

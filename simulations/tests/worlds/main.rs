@@ -45,3 +45,4 @@ mod random_worlds; // what a seed makes up
 mod recorded; // a session computed again, and as a scenario
 mod sweeps; // tables, figures and shards
 mod textbook; // the paper's loop without a session
+mod worth; // the defaults for a crowd, and what it is worth

@@ -5,32 +5,33 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 use driftless_protocol::Hash;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::table::runs::Outcome;
 
 /// A line of the file.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Run {
+pub(super) struct Run<O = Outcome> {
     pub row: String,
     pub model: String,
     pub seed: u64,
     #[serde(flatten)]
-    pub outcome: Outcome,
+    pub outcome: O,
     /// The manifest's id, which changes with any hyperparameter, the dataset or the seed.
     pub session: Hash,
 }
 
 /// An append-only JSON Lines file.
-pub(super) struct Results {
+pub(super) struct Results<O = Outcome> {
     file: File,
-    runs: Vec<Run>,
+    runs: Vec<Run<O>>,
 }
 
-impl Results {
+impl<O: Clone + Serialize + DeserializeOwned> Results<O> {
     /// Opens the file. A truncated line is skipped; a file with other content is refused and left
     /// unchanged.
-    pub fn open(path: &Path) -> io::Result<Results> {
+    pub fn open(path: &Path) -> io::Result<Results<O>> {
         let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
         let (mut text, mut runs) = (String::new(), Vec::new());
         file.read_to_string(&mut text)?;
@@ -51,11 +52,11 @@ impl Results {
         Ok(Results { file, runs })
     }
 
-    pub fn find(&self, session: Hash) -> Option<Outcome> {
-        self.runs.iter().find(|run| run.session == session).map(|run| run.outcome)
+    pub fn find(&self, session: Hash) -> Option<O> {
+        self.runs.iter().find(|run| run.session == session).map(|run| run.outcome.clone())
     }
 
-    pub fn add(&self, run: &Run) -> io::Result<()> {
+    pub fn add(&self, run: &Run<O>) -> io::Result<()> {
         // One write, so that lines of two threads do not mix.
         (&self.file).write_all((serde_json::to_string(run)? + "\n").as_bytes())
     }
@@ -76,7 +77,7 @@ mod tests {
         assert_eq!((again.find(run.session), again.find(Hash::of(b"other"))), (Some(outcome), None));
 
         std::fs::write(&file, "my notes").unwrap();
-        assert!(Results::open(file.path()).is_err());
+        assert!(Results::<Outcome>::open(file.path()).is_err());
         assert_eq!(std::fs::read(&file).unwrap(), b"my notes");
     }
 }

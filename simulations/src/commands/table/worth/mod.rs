@@ -9,12 +9,15 @@ mod task;
 use std::path::{Path, PathBuf};
 
 use driftless_output::{Inputs, OutputFile};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::bounds::Bounds;
 use super::cells::{Choice, each, mean, run_all};
+use super::results::Results;
 use crate::commands::CommandError;
 use crate::table::Progress;
+use crate::table::runs::Outcome;
 use single::Curve;
 use task::{Crowd, Task};
 
@@ -48,7 +51,7 @@ pub struct Arguments {
     /// With --check, require only this share of each goal
     #[arg(long, value_name = "SHARE", default_value_t = 1.0)]
     goal: f64,
-    /// Keep the single machine's runs in this file, and reuse those that it has
+    /// Keep the finished runs in this file, and reuse those that it has
     #[arg(long, value_name = "FILE")]
     results: Option<PathBuf>,
     /// Tune the single machine only in runs of at most 1/2^N of the crowd's tokens; longer runs keep those settings
@@ -63,6 +66,14 @@ pub struct Arguments {
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
+}
+
+/// A run in the file of `--results`.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Finished {
+    Single(Outcome),
+    Crowd(Crowd),
 }
 
 fn failed(path: &Path, error: &dyn std::error::Error) -> CommandError {
@@ -80,10 +91,13 @@ pub fn run(arguments: &Arguments, check: bool) -> Result<(), CommandError> {
     let inputs = Inputs::new([&arguments.data]).and(&arguments.results);
     let output = |path| OutputFile::new(path, &inputs).map_err(|error| failed(path, &error));
     let output = arguments.figure.as_deref().map(output).transpose()?;
-    let mut curve = Curve::new(&task, &choice, arguments.results.as_deref(), arguments.tuning_halvings)?;
+    let open = |path| Results::open(path).map_err(|error| failed(path, &error));
+    let results = arguments.results.as_deref().map(open).transpose()?;
+    let mut curve = Curve::new(&task, &choice, results.as_ref(), arguments.tuning_halvings);
     let progress = Progress::new(task.tokens * (arguments.peers.len() * seeds.len()) as u64);
     let crowds = run_all(&arguments.peers, &choice, &progress, |peers, seed| {
-        let crowd = task.crowd(peers.into(), arguments.rough, &arguments.set, seed, &progress);
+        let crowd =
+            task.crowd(peers.into(), arguments.rough, &arguments.set, seed, results.as_ref(), &progress);
         let crowd = crowd.map_err(|error| format!("{peers} peers: {error}"))?;
         let Crowd { loss, tokens_of_one, settings, .. } = &crowd;
         eprintln!(

@@ -5,13 +5,13 @@
 //! the run's length, so a run that is too long to be tuned can keep those of a shorter one.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use driftless_presets::crowd::set_training;
 use driftless_protocol::agreed::manifest::Optimizer;
 
 use super::super::cells::{Choice, mean, run_all};
 use super::super::results::{Results, Run};
+use super::Finished;
 use super::task::Task;
 use crate::commands::CommandError;
 use crate::setup::Setup;
@@ -30,7 +30,7 @@ type Offsets = [i32; 4];
 pub(super) struct Curve<'a> {
     task: &'a Task,
     choice: &'a Choice,
-    results: Option<Results>,
+    results: Option<&'a Results<Finished>>,
     /// The mean loss over the seeds, by the number of halvings.
     losses: BTreeMap<u32, f64>,
     /// The best settings of the last point, from which the next search starts.
@@ -43,18 +43,10 @@ impl<'a> Curve<'a> {
     pub(super) fn new(
         task: &'a Task,
         choice: &'a Choice,
-        results: Option<&Path>,
+        results: Option<&'a Results<Finished>>,
         longest_tuned: u32,
-    ) -> Result<Curve<'a>, CommandError> {
-        let open = |path| Results::open(path).map_err(|error| super::failed(path, &error));
-        Ok(Curve {
-            task,
-            choice,
-            results: results.map(open).transpose()?,
-            losses: BTreeMap::new(),
-            best: [-1, 0, -1, 2],
-            longest_tuned,
-        })
+    ) -> Curve<'a> {
+        Curve { task, choice, results, losses: BTreeMap::new(), best: [-1, 0, -1, 2], longest_tuned }
     }
 
     /// The tokens that the machine needs for this loss. Beyond the crowd's own tokens it is not extrapolated.
@@ -153,11 +145,12 @@ impl<'a> Curve<'a> {
                 seed,
             );
             let session = driftless_protocol::Hash::of(format!("{settings:?}").as_bytes());
-            if let Some(outcome) = self.results.as_ref().and_then(|results| results.find(session)) {
+            if let Some(Finished::Single(outcome)) = self.results.and_then(|results| results.find(session)) {
                 return Ok(outcome.loss);
             }
             let outcome = runs::one_engine(&setup, tokens, &progress)?;
-            let run = Run { row: format!("{offsets:?}"), model, seed, outcome, session };
+            let run =
+                Run { row: format!("{offsets:?}"), model, seed, outcome: Finished::Single(outcome), session };
             self.results
                 .iter()
                 .try_for_each(|results| results.add(&run))

@@ -4,13 +4,17 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
+use driftless_protocol::Hash;
 use driftless_protocol::basics::time::Time;
 use driftless_protocol::model::Model;
+use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
+use super::super::results::{Results, Run};
+use super::Finished;
 use crate::commands::CommandError;
 use crate::random::Random;
-use crate::scenario::Scenario;
+use crate::scenario::{Plan, Scenario};
 use crate::setup::Setup;
 use crate::table::Progress;
 use crate::world::Validator;
@@ -37,6 +41,7 @@ pub(super) struct Task {
 }
 
 /// The result of one run of a crowd.
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Crowd {
     pub loss: f64,
     /// The tokens that one machine trains in the crowd's time.
@@ -45,6 +50,8 @@ pub(super) struct Crowd {
     pub present: f64,
     pub counted_share: f64,
     pub rounds: f64,
+    /// The planner's estimate, which is not stored because it needs no run.
+    #[serde(skip)]
     pub estimate: Option<f64>,
     pub settings: String,
 }
@@ -60,7 +67,9 @@ impl Task {
         let tokens = TOKENS_PER_PARAMETER * model.parameters();
         // A tenth is held out, and a rough crowd trains on more than is counted.
         let text = sample(data, tokens * 7 / 5).map_err(|error| super::failed(data, &error))?;
-        Ok(Task { model: name.into(), text, tokens, speed: SPEED * model.parameters() as f64 })
+        // A scenario's peers and links have lower limits.
+        let speed = (SPEED * model.parameters() as f64).max(1.0);
+        Ok(Task { model: name.into(), text, tokens, speed })
     }
 
     fn scenario(&self, tokens: u64, seed: u64, peers: &str, values: &[String]) -> Result<Scenario, String> {
@@ -116,12 +125,14 @@ impl Task {
         groups
     }
 
+    /// Trains with a crowd, unless the `results` have that run.
     pub(super) fn crowd(
         &self,
         peers: usize,
         is_rough: bool,
         values: &[String],
         seed: u64,
+        results: Option<&Results<Finished>>,
         progress: &Progress,
     ) -> Result<Crowd, String> {
         let plan_of = |groups: String| {
@@ -133,6 +144,21 @@ impl Task {
         if is_rough {
             (plan, chosen) = plan_of(self.rough(peers, chosen.worth.map_or(200.0, |worth| worth.rounds)))?;
         }
+        let estimate = chosen.worth.map(|worth| worth.machines);
+        let row = format!("{peers} peers{}", if is_rough { ", rough" } else { "" });
+        let session = Hash::of(format!("{:?}", (&plan.setup.manifest, &row, values)).as_bytes());
+        if let Some(Finished::Crowd(crowd)) = results.and_then(|results| results.find(session)) {
+            progress.add(self.tokens);
+            return Ok(Crowd { estimate, ..crowd });
+        }
+        let crowd = self.train(&plan, progress)?;
+        let run =
+            Run { row, model: self.model.clone(), seed, outcome: Finished::Crowd(crowd.clone()), session };
+        results.iter().try_for_each(|results| results.add(&run)).map_err(|error| error.to_string())?;
+        Ok(Crowd { estimate, ..crowd })
+    }
+
+    fn train(&self, plan: &Plan, progress: &Progress) -> Result<Crowd, String> {
         let (mut world, mut booked) = (plan.world().map_err(|error| error.to_string())?, 0);
         let ended = world.run_until(Time(8760 * 3_600_000_000), |world| {
             let counted = world.certified().control.counted_tokens;
@@ -155,7 +181,7 @@ impl Task {
             present: possible / tokens_of_one,
             counted_share: booked as f64 / possible,
             rounds: f64::from(world.certified().control.closed[0]),
-            estimate: chosen.worth.map(|worth| worth.machines),
+            estimate: None,
             settings: format!(
                 "batch {batch}, period {}, {} fragments, {}, {}",
                 method.period(),

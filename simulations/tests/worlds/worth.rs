@@ -1,0 +1,55 @@
+//! Tests of the defaults for a crowd, and of the table that measures what it is worth.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use driftless_sim::scenario::Scenario;
+use serde_json::Value;
+
+use crate::command_line::{said, sim};
+
+#[test]
+fn a_scenario_that_names_the_planners_batch_size_gets_the_same_session() {
+    let manifest = |batch: &str| {
+        let text = format!(
+            "name = 'crowd'\nmodel = 'gpt:2-3-48-32'\nmethod = 'auto'\ntokens = 1_400_000\n{batch}\n\
+             [[peers]]\ncount = 8\nrole = 'voter'\ntokens-per-second = 3.0\nup = '14kbit'\ndown = '70kbit'\n"
+        );
+        Scenario::parse(&text).unwrap().plan().unwrap().setup.manifest
+    };
+    let chosen = manifest("");
+    assert_ne!(chosen.training.batch, 12, "the model's usual batch size would show nothing");
+    assert_eq!(manifest(&format!("batch = {}", chosen.training.batch)), chosen);
+}
+
+#[test]
+fn the_worth_table_tunes_only_short_runs_if_asked_to_and_repeats_no_finished_run() {
+    let folder = tempfile::tempdir().unwrap();
+    let text = Path::new(env!("CARGO_MANIFEST_DIR")).join("../compute/data/tinyshakespeare.txt");
+    std::fs::copy(text, folder.path().join("text")).unwrap();
+    let table = || {
+        let words = "table worth --data text --model gpt:1-1-4-32 --peers 4 --seeds 1 --set batch=4 --set period=4 \
+                     --tuning-halvings 5 --results runs --json";
+        let (code, out, err) = said(&sim(folder.path(), &words.split(' ').collect::<Vec<_>>()));
+        assert_eq!(code, Some(0), "{err}");
+        (
+            serde_json::from_str::<Value>(&out).unwrap(),
+            std::fs::read_to_string(folder.path().join("runs")).unwrap(),
+        )
+    };
+    let (first, runs) = table();
+    let mut by_tokens = BTreeMap::<u64, usize>::new();
+    for run in runs.lines().skip(1).map(|line| serde_json::from_str::<Value>(line).unwrap()) {
+        *by_tokens.entry(run["tokens"].as_u64().unwrap()).or_default() += 1;
+    }
+    let counts: Vec<usize> = by_tokens.into_values().collect();
+    assert!(counts[0] > 4 && counts.ends_with(&[1]), "{runs}");
+
+    let (second, same_runs) = table();
+    assert_eq!(same_runs, runs);
+    let worth = |line: &Value| line["worth"].as_f64().unwrap();
+    assert!(
+        (worth(&second) - worth(&first)).abs() < 1e-9 && second["estimate"] == first["estimate"],
+        "{second}"
+    );
+}
