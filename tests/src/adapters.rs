@@ -130,6 +130,20 @@ fn only_the_default_learning_rate_of_shared_adapters_follows_the_peers() {
         let manifest = run([&new[..], flags].concat()).done();
         assert_eq!(manifest.contains("[extensions.rate_scaling]"), is_scaled, "{flags:?}");
     }
+
+    let mut creator = Running::start(
+        [&new[..8], &["--lora=4", "--forever", "--threads=1", "--listen=127.0.0.1:0"]].concat(),
+    );
+    creator.event("block");
+    let changed = run(["change", "--learning-rate=1e-4", "--dir", &dir]);
+    assert!(changed.stderr.contains("by the number of peers, up to 3 times"), "{}", changed.stderr);
+    changed.done();
+    creator.interrupt();
+    let next = ["new", "next", "--from", "tune", "--dir", &dir, "--print-manifest"];
+    for (flags, is_scaled) in [(&[][..], true), (&["--learning-rate=2e-4"], false)] {
+        let manifest = run([&next[..], flags].concat()).done();
+        assert_eq!(manifest.contains("[extensions.rate_scaling]"), is_scaled, "a successor with {flags:?}");
+    }
 }
 
 #[test]

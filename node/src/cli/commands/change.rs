@@ -74,14 +74,21 @@ fn rate(text: &str) -> Result<LearningRate, &'static str> {
 }
 
 impl LearningRate {
-    fn change(self, manifest: &Manifest) -> Result<Change, CommandError> {
+    fn change(self, manifest: &Manifest, output: Output) -> Result<Change, CommandError> {
         let factor = match self {
             LearningRate::Percent(percent) => percent / 100.0,
             LearningRate::Peak(_) if manifest.model.is_external() => {
                 let what = "this session's learning rate is set by its script; give a percentage of that, such as 50%";
                 return Err(CommandError::Usage(what.into()));
             }
-            LearningRate::Peak(peak) => peak / f64::from(manifest.training.learning_rate),
+            LearningRate::Peak(peak) => {
+                if let Some(most) = manifest.extensions().rate_scaling {
+                    output.note(&format!(
+                        "note: this session multiplies its learning rate by the number of peers, up to {most} times"
+                    ));
+                }
+                peak / f64::from(manifest.training.learning_rate)
+            }
         };
         Ok(Change::LearningRate((factor * f64::from(Change::WHOLE_RATE)).round() as u32))
     }
@@ -89,12 +96,12 @@ impl LearningRate {
 
 impl Options {
     /// The owner changes last, because it could change nothing after that.
-    fn changes(&self, folder: &Folder) -> Result<Vec<Change>, CommandError> {
+    fn changes(&self, folder: &Folder, output: Output) -> Result<Vec<Change>, CommandError> {
         let key = |typed: &Option<String>| {
             typed.as_ref().map(|typed| resolve(folder, &typed.trim().to_lowercase(), &self.which)).transpose()
         };
         let rate = |rate: LearningRate| {
-            rate.change(offline::pick(folder, self.which.session.as_deref())?.manifest()?.manifest())
+            rate.change(offline::pick(folder, self.which.session.as_deref())?.manifest()?.manifest(), output)
         };
         let changes = [
             self.pause.then_some(Change::Pause),
@@ -111,7 +118,7 @@ impl Options {
 
 pub(crate) async fn run(options: &Options, dir: &Path, output: Output) -> Result<(), CommandError> {
     let folder = Folder::open(dir)?;
-    let changes = options.changes(&folder)?;
+    let changes = options.changes(&folder, output)?;
     let question = about(Verb::Change, &options.which).changing(changes.clone()).meant(options.yes);
     let objects = match ask(&folder, question).await {
         Err(AskError::NotRunning { .. }) => return Err(not_running(&folder)),
