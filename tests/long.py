@@ -316,10 +316,10 @@ PARTS = {
     "worth": Part("the machines that 4, 16 and 64 peers are worth", worth, DICTIONARY),
     "time-to-loss": Part("16 and 4 peers on capped links", time_to_loss),
     "billion-8": Part("counted share and rounds of 8 peers", lambda: billion(8, 60, 0.985, 1700)),
-    "billion-64": Part("the same for 64 peers", lambda: billion(64, 25, 0.965, 350)),
+    "billion-64": Part("the same for 64 peers", lambda: billion(64, 25, 0.965, 400)),
     "billion-64-failures": Part(
         "the same with a failure per peer and hour",
-        lambda: billion(64, 25, 0.8, 350, "peers.0.fails-every=1h", "peers.1.fails-every=1h"),
+        lambda: billion(64, 25, 0.8, 400, "peers.0.fails-every=1h", "peers.1.fails-every=1h"),
     ),
     "billion-256": Part("the same for 256 peers", lambda: billion(256, 7, 0.935, 190)),
     **table("streaming-diloco-traffic", "Streaming DiLoCo's total traffic"),

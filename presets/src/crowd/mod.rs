@@ -19,6 +19,8 @@ use crate::sizing::{FULL_MESH, Sizing};
 /// The bytes per 4,096 values that are tried for updates, and for the voters' result.
 const UPDATES: [u16; 6] = [768, 520, 336, 200, 116, 64];
 const RESULTS: [u16; 3] = [768, 520, 336];
+/// A crowd of this many peers also tries updates of this many bytes. In a smaller one, `beta` forgets what is not sent sooner.
+const THIN_UPDATES: (u32, u16) = (64, 48);
 /// Twice the traffic must be worth this much more, and so must four times the blocks.
 const PRICE: f64 = 0.04;
 /// A period may stretch to eight times its length: on a peer that is faster than the slowest, after a failure, or when more
@@ -94,8 +96,10 @@ impl Crowd {
         let batches =
             (0..20).map(|doublings| 1 << doublings).take_while(|batch| *batch <= 8 * given.training.batch);
         let batches: Vec<u32> = if self.batch { batches.collect() } else { vec![given.training.batch] };
+        let thin = (self.around.peers.contributors >= THIN_UPDATES.0).then_some(THIN_UPDATES.1);
+        let updates = |batch| UPDATES.into_iter().chain(thin).map(move |bytes| (batch, bytes));
         let mut choices = Vec::new();
-        for (batch, bytes) in batches.into_iter().flat_map(|batch| UPDATES.map(|bytes| (batch, bytes))) {
+        for (batch, bytes) in batches.into_iter().flat_map(updates) {
             for mut manifest in self.aggregations(given) {
                 manifest.training.batch = batch;
                 let codec = Codec::Ternary(Ternary { bytes });

@@ -11,7 +11,7 @@ const CRITICAL_STEPS: f64 = 100.0;
 /// In more steps than this, a batch is too noisy for Muon's momentum.
 const MOST_STEPS: f64 = 30_000.0;
 /// The largest model, the most peers and the fewest rounds with which the estimate has been compared.
-const MEASURED: (u64, u32, f64) = (100_000, 64, 150.0);
+const MEASURED: (u64, u32, f64) = (300_000, 64, 100.0);
 
 /// What a session is estimated to achieve.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -42,7 +42,8 @@ impl Worth {
         // In a large crowd, a coarse result costs less than the rounds that it saves.
         let coarseness = 0.15 * (16.0 / peers).min(1.0).powi(2) / (result_bits * result_bits);
         let codecs = bits.min(1.5).powf(-0.5) * (1.0 + coarseness);
-        let excess = 115.0 * (1.0 - 1.0 / peers).powi(3) * codecs * (1.0 + 0.85 * delay) / rounds.powf(0.8)
+        let crowding = (1.0 - 1.0 / peers).powi(3) * (peers / 16.0).max(1.0).powf(0.25);
+        let excess = 115.0 * crowding * codecs * (1.0 + 0.85 * delay) / rounds.powf(0.8)
             * f64::from(plan.steps).powf(0.1);
 
         let alone = (0..40).map(|doublings| f64::from(manifest.model.context()) * 2_f64.powi(doublings));
