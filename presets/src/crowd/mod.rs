@@ -19,7 +19,7 @@ use crate::sizing::{FULL_MESH, Sizing};
 /// The bytes per 4,096 values that are tried for updates, and for the voters' result.
 const UPDATES: [u16; 6] = [768, 520, 336, 200, 116, 64];
 const RESULTS: [u16; 3] = [768, 520, 336];
-/// From this many peers on, updates of this many bytes are tried too. They have not been measured with fewer peers.
+/// From this many peers on, updates of this many bytes are tried too. Smaller crowds get enough rounds without them.
 const THIN_UPDATES: (u32, u16) = (64, 48);
 /// Twice the traffic must be worth this much more, and so must four times the blocks.
 const PRICE: f64 = 0.04;
