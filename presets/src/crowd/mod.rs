@@ -23,7 +23,7 @@ const RESULTS: [u16; 3] = [768, 520, 336];
 const THIN_UPDATES: (u32, u16) = (64, 48);
 /// Twice the traffic must be worth this much more, and so must four times the blocks.
 const PRICE: f64 = 0.04;
-/// A period may stretch to eight times its length: on a peer that is faster than the slowest, after a failure, or when more
+/// A period may stretch by this many periods: on a peer that is faster than the slowest, after a failure, or when more
 /// peers join than expected.
 const OVERRUN: u32 = 16;
 /// Fragments shorten the delay of each exchange, but each needs a block and steps of its own.
