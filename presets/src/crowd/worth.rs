@@ -11,7 +11,7 @@ const CRITICAL_STEPS: f64 = 100.0;
 /// In more steps than this, a batch is too noisy for Muon's momentum.
 const MOST_STEPS: f64 = 30_000.0;
 /// The largest model, the most peers and the fewest rounds with which the estimate has been compared.
-const MEASURED: (u64, u32, f64) = (300_000, 64, 100.0);
+const MEASURED: (u64, u32, f64) = (850_000, 64, 100.0);
 
 /// What a session is estimated to achieve.
 #[derive(Debug, Clone, Copy, PartialEq)]
