@@ -152,7 +152,7 @@ impl ExpectedPeers {
 pub(crate) fn forecast(choice: &Choice, useful_peers: u32) -> String {
     let Choice { manifest, around, worth, .. } = choice;
     let basis = match worth.is_extrapolated {
-        true => "extrapolated from smaller models, at most 64 peers and at least 100 rounds",
+        true => "extrapolated from sessions with a smaller model, fewer peers or more rounds",
         false => "estimated from measurements of this size",
     };
     format!(

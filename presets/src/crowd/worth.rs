@@ -10,8 +10,10 @@ use driftless_protocol::planner::{Circumstances, Plan};
 const CRITICAL_STEPS: f64 = 100.0;
 /// In more steps than this, a batch is too noisy for Muon's momentum.
 const MOST_STEPS: f64 = 30_000.0;
-/// The largest model, the most peers and the fewest rounds with which the estimate has been compared.
-const MEASURED: (u64, u32, f64) = (850_000, 64, 100.0);
+/// The largest sessions with which the estimate has been compared, as parameters and peers.
+const MEASURED: [(u64, u32); 2] = [(300_000, 64), (850_000, 16)];
+/// No measured session had fewer rounds than this.
+const FEWEST_ROUNDS: f64 = 100.0;
 
 /// What a session is estimated to achieve.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -20,13 +22,17 @@ pub struct Worth {
     pub machines: f64,
     /// The outer steps of the whole model.
     pub rounds: f64,
-    /// Whether the model is larger, the peers are more or the rounds are fewer than in any measurement.
+    /// Whether no measured session had so large a model with so many peers, or so few rounds.
     pub is_extrapolated: bool,
 }
 
 /// The time of a run in this many `steps` of `batch` tokens, relative to the time of its tokens in an ideal one.
 fn inner_cost(steps: f64, batch: f64, overhead: f64) -> f64 {
     (1.0 + CRITICAL_STEPS / steps + steps / MOST_STEPS) * (1.0 + overhead / batch)
+}
+
+fn is_measured(parameters: u64, peers: u32, rounds: f64) -> bool {
+    rounds >= FEWEST_ROUNDS && MEASURED.iter().any(|&(largest, most)| parameters <= largest && peers <= most)
 }
 
 impl Worth {
@@ -53,7 +59,21 @@ impl Worth {
         Worth {
             machines: peers * plan.pace.utilization * alone / cost,
             rounds,
-            is_extrapolated: plan.parameters > MEASURED.0 || plan.drawn > MEASURED.1 || rounds < MEASURED.2,
+            is_extrapolated: !is_measured(plan.parameters, plan.drawn, rounds),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The sizes are those of the Llama and `gpt:tiny` in docs/benchmarks.md.
+    #[test]
+    fn only_sessions_within_a_measured_one_count_as_measured() {
+        assert!(is_measured(275_424, 64, 300.0));
+        assert!(is_measured(834_304, 16, 826.0));
+        assert!(!is_measured(834_304, 64, 826.0));
+        assert!(!is_measured(834_304, 16, 50.0));
     }
 }
