@@ -12,11 +12,13 @@ from transformers import AutoConfig, AutoModelForCausalLM, AutoTokenizer
 SIZES = dict(vocab_size=257, hidden_size=32, intermediate_size=64, num_hidden_layers=2, max_position_embeddings=64)
 HEADS = dict(num_attention_heads=2, num_key_value_heads=1, head_dim=16, bos_token_id=256, eos_token_id=256)
 EXPERTS = dict(num_experts=4, num_experts_per_tok=2, moe_intermediate_size=16)
+# LoRA freezes the output layer. With the default of 0.02 its logits stay below 0.7, and training stalls in some runs.
+LARGE_WEIGHTS = dict(initializer_range=0.2)
 
 
 @pytest.mark.parametrize(
     ("kind", "settings", "flags"),
-    [("gemma3_text", {}, ["--lora"]), pytest.param("qwen3_moe", EXPERTS, [], marks=pytest.mark.long)],
+    [("gemma3_text", LARGE_WEIGHTS, ["--lora"]), pytest.param("qwen3_moe", EXPERTS, [], marks=pytest.mark.long)],
 )
 def test_two_peers_fine_tune_with_the_printed_commands(kind, settings, flags, folders, pretrained, tmp_path):
     model, data = tmp_path / "a model", tmp_path / "chats.jsonl"
