@@ -93,9 +93,22 @@ pub fn run_with_base(
     threads: usize,
     seconds: f64,
 ) -> Result<BenchReport, EngineError> {
-    let work = Work::of(&shape)?;
-    let mut engine =
-        CpuEngine::new(shape, EngineOptions { threads, batch, optimizer: Optimizer::default() })?;
+    run_with(shape, base, EngineOptions { threads, batch, optimizer: Optimizer::default() }, seconds)
+}
+
+/// Benchmarks an engine with these options, which name the optimizer. `base` is the frozen model of LoRA adapters.
+///
+/// # Errors
+/// Fails for invalid options, and for a model that is not a language model.
+#[doc(hidden)]
+pub fn run_with(
+    shape: Shape,
+    base: Option<MappedModel>,
+    options: EngineOptions,
+    seconds: f64,
+) -> Result<BenchReport, EngineError> {
+    let (work, threads, batch) = (Work::of(&shape)?, options.threads, options.batch);
+    let mut engine = CpuEngine::new(shape, options)?;
     engine.write(0..engine.parameter_count(), &rng::initialise(shape, 1));
     if let Some(base) = base {
         engine.map_base(base.into());

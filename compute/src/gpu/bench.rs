@@ -60,10 +60,25 @@ pub struct GpuBenchReport {
 /// # Errors
 /// Fails if there is no such GPU, or the model is not a language model that it can train.
 pub fn run(shape: Shape, batch: usize, on: &GpuOptions, seconds: f64) -> Result<GpuBenchReport, EngineError> {
+    run_with(shape, batch, Optimizer::default(), on, seconds)
+}
+
+/// Benchmarks a GPU with this optimizer in the place of AdamW.
+///
+/// # Errors
+/// Fails if there is no such GPU, or the model is not a language model that it can train.
+#[doc(hidden)]
+pub fn run_with(
+    shape: Shape,
+    batch: usize,
+    optimizer: Optimizer,
+    on: &GpuOptions,
+    seconds: f64,
+) -> Result<GpuBenchReport, EngineError> {
     let language = shape.language().ok_or(EngineError::Kind { model: shape.name() })?;
     let flops_per_token = language.training_flops_per_token();
     let text = shape.text().ok_or(EngineError::Kind { model: shape.name() })?;
-    let options = EngineOptions { threads: 1, batch, optimizer: Optimizer::default() };
+    let options = EngineOptions { threads: 1, batch, optimizer };
     let mut engine = GpuEngine::new(shape, options, on)?;
     engine.write(0..shape.parameter_count(), &rng::initialise(shape, 1));
     let mut random = rng::stream([2; 32], 0);

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use driftless_compute::gpu_bench::GpuBenchReport;
 use driftless_compute::huggingface::MappedModel;
-use driftless_compute::{AdapterChoice, GpuOptions, Shape};
+use driftless_compute::{AdamW, AdapterChoice, EngineOptions, GpuOptions, Muon, Optimizer, Shape};
 use driftless_protocol::basics::quantity::{self, size};
 use driftless_protocol::basics::time::Span;
 use serde_json::json;
@@ -50,11 +50,21 @@ pub(crate) struct Options {
     /// Batch size [default: the model's].
     #[arg(long)]
     pub batch: Option<usize>,
+    /// The optimizer [default: that of a new session, which is muon, or adamw with --from].
+    #[arg(long, value_enum)]
+    pub optimizer: Option<OptimizerName>,
     /// Duration of the measurement.
     #[arg(long, default_value_t = 10.0, value_parser = seconds)]
     pub seconds: f64,
     #[command(flatten)]
     pub pretrained: PretrainedFlags,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum OptimizerName {
+    Muon,
+    Adamw,
 }
 
 pub(in crate::cli) fn seconds(text: &str) -> Result<f64, String> {
@@ -139,15 +149,24 @@ async fn engine(options: &Options, hub: &Hub, output: Output) -> Result<(), Comm
             (config::engine_shape(&options.model).map_err(wrong)?, preset.training, None)
         }
     };
+    let name = options.optimizer.unwrap_or(if pretrained.is_some() {
+        OptimizerName::Adamw
+    } else {
+        OptimizerName::Muon
+    });
+    let optimizer = match name {
+        OptimizerName::Muon => Optimizer::Muon { muon: Muon::new(1.0), adamw: AdamW::default() },
+        OptimizerName::Adamw => Optimizer::default(),
+    };
     let model = pretrained.map_or(options.model.clone(), |model| model.folder.display().to_string());
-    let options = &Options { model, ..options.clone() };
+    let options = &Options { model, optimizer: Some(name), ..options.clone() };
     if shape.text().is_none() {
         return Err(CommandError::Usage("--model must be a language model, such as gpt:tiny".into()));
     }
     let batch = options.batch.unwrap_or(training.batch as usize);
     match &options.device {
         Device::Cpu => {}
-        Device::Gpu(adapter) => return gpu(options, shape, batch, adapter, output),
+        Device::Gpu(adapter) => return gpu(options, shape, batch, optimizer, adapter, output),
         Device::Auto => {
             let text = "bench needs a specific device: use --device cpu, gpu or gpu:NAME";
             return Err(CommandError::Usage(text.into()));
@@ -157,8 +176,12 @@ async fn engine(options: &Options, hub: &Hub, output: Output) -> Result<(), Comm
         "training {} on {} threads with batch size {batch} for about {} s",
         options.model, options.threads, options.seconds
     ));
-    let report =
-        driftless_compute::bench::run_with_base(shape, base, batch, options.threads, options.seconds)?;
+    let report = driftless_compute::bench::run_with(
+        shape,
+        base,
+        EngineOptions { threads: options.threads, batch, optimizer },
+        options.seconds,
+    )?;
     let object = json!({
         "tokens_per_second": report.tokens_per_second,
         "tokens_per_cpu_second": report.tokens_per_cpu_second,
@@ -167,6 +190,7 @@ async fn engine(options: &Options, hub: &Hub, output: Output) -> Result<(), Comm
         "ceiling_gflops": report.ceiling_gflops,
         "threads": report.threads,
         "model": options.model,
+        "optimizer": options.optimizer,
         "device": "cpu",
         "losses": report.losses.iter().take(20).collect::<Vec<_>>(),
     });
@@ -188,13 +212,14 @@ fn gpu(
     options: &Options,
     shape: Shape,
     batch: usize,
+    optimizer: Optimizer,
     adapter: &AdapterChoice,
     output: Output,
 ) -> Result<(), CommandError> {
     output
         .note(&format!("training {} with batch size {batch} for about {} s", options.model, options.seconds));
     let on = GpuOptions { adapter: adapter.clone(), f16: options.gpu_f16, ..GpuOptions::default() };
-    let report = driftless_compute::gpu_bench::run(shape, batch, &on, options.seconds)?;
+    let report = driftless_compute::gpu_bench::run_with(shape, batch, optimizer, &on, options.seconds)?;
     let kernels = report.kernels.iter().map(|(name, kernel)| {
         json!({ "name": name, "count": kernel.count, "seconds": kernel.seconds, "gflops": kernel.gflops })
     });
@@ -208,6 +233,7 @@ fn gpu(
         "submit_seconds": report.submit_seconds,
         "allocated_bytes": report.allocated.1,
         "model": options.model,
+        "optimizer": options.optimizer,
         "device": report.adapter.name,
         "software": report.adapter.software,
         "kernels": kernels.collect::<Vec<_>>(),
