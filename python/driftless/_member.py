@@ -18,6 +18,9 @@ from driftless._opening import Opened
 from driftless._parameters import Parameters, read, write
 from driftless._rates import RateScale
 
+# A GradScaler skips single steps. This many in a row are worth a warning.
+MAX_SKIPPED_STEPS = 20
+
 
 class Member:
     """All ranks call the same methods in the same order. Only rank 0 has the node and the connection."""
@@ -38,6 +41,7 @@ class Member:
         self._fresh: Sequence[torch.optim.Optimizer] = ()
         self._scales: list[RateScale] = []
         self._last_loss = 0.0
+        self._skipped = 0
         self.unsent_steps = 0
 
     def adopt(self, parameters: Parameters, optimizers: Sequence[torch.optim.Optimizer]) -> None:
@@ -103,6 +107,7 @@ class Member:
     def finish_order(self, losses: Sequence[torch.Tensor]) -> None:
         """Reports the loss of each step. Only this waits for a GPU."""
         means = self.group.mean(torch.stack([loss.float().cpu() for loss in losses]))
+        self._count_skipped(means)
         if not means.isfinite().all():
             if not self._parameters.are_finite():
                 raise DriftlessError("training has diverged, and its parameters were not sent; lower the learning rate")
@@ -110,6 +115,16 @@ class Member:
             means = means.where(means.isfinite(), self._last_loss)
         self._last_loss = float(means[-1])
         self._send(means)
+
+    def _count_skipped(self, losses: torch.Tensor) -> None:
+        for is_finite in losses.isfinite().tolist():
+            self._skipped = 0 if is_finite else self._skipped + 1
+            if self._skipped == MAX_SKIPPED_STEPS:
+                logger.warning(
+                    "the loss has not been finite for %d steps in a row, so this peer trains nothing; "
+                    "check the inputs, or use bfloat16 instead of float16",
+                    self._skipped,
+                )
 
     def _send(self, message: dict[str, Any] | torch.Tensor) -> None:
         if self._connection is not None:
