@@ -1,4 +1,5 @@
 //! Stores the sites' latest validation metrics of a table session, and the certified state with the lowest validation loss.
+//! Of a language model it stores only the latest loss.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead};
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{SessionFolder, StoreError, plain};
 
 const LATEST: &str = "validation.json";
+const LOSS: &str = "validation-loss.json";
 /// A line of JSON, then the control page, then the pages.
 const BEST: &str = "best-state";
 
@@ -94,6 +96,15 @@ pub(crate) fn latest(folder: &SessionFolder) -> Reports {
 
 pub(crate) fn keep_latest(folder: &SessionFolder, reports: &Reports) -> Result<(), StoreError> {
     folder.put(LATEST, &serde_json::to_vec(reports).unwrap_or_default())
+}
+
+/// The height and the value of a language model's latest validation loss. A damaged file is ignored.
+pub(crate) fn loss(folder: &SessionFolder) -> Option<(u64, f32)> {
+    serde_json::from_slice(&plain::read(&folder.path().join(LOSS), 256).ok()?).ok()
+}
+
+pub(crate) fn keep_loss(folder: &SessionFolder, height: u64, loss: f32) -> Result<(), StoreError> {
+    folder.put(LOSS, &serde_json::to_vec(&(height, loss)).unwrap_or_default())
 }
 
 #[derive(Serialize, Deserialize)]

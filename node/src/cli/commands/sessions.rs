@@ -125,6 +125,8 @@ pub(crate) async fn send_request(dir: &Path, question: Question, output: Output)
         _ => "answered",
     };
     for object in &objects {
+        let is_held = verb == Verb::Resume && object.get("note").is_some();
+        let done = if is_held { "is not paused on this peer, but does not train yet" } else { done };
         output.result(object, || with_dir(&format!("session {} {done}", text_of(object, "session"))));
         if let Some(note) = object.get("note").and_then(Value::as_str) {
             output.note(&format!("note: {note}"));

@@ -99,6 +99,10 @@ impl Foreground {
         for (object, session) in objects.iter_mut().zip(sessions).filter(|_| pause.is_none()) {
             if let Some(wait) = self.sessions.get(session).and_then(|hosted| hosted.held()) {
                 object["note"] = format!("a limit still applies: {}", wait.text()).into();
+            } else if self.sessions.get(session).is_some_and(|hosted| hosted.is_paused_by_owner()) {
+                object["note"] =
+                    "the owner has paused the whole session, and ends that with `driftless change --resume`"
+                        .into();
             }
         }
         Ok(objects)

@@ -112,7 +112,14 @@ impl Hosted {
         let loss = status.loss.filter(|loss| *loss > 0.0 && status.tokens_per_second > 0.0);
         let (tokens, tokens_per_second, validation_loss) =
             (status.status.tokens, status.tokens_per_second, self.validation_loss());
-        self.history.offer(Sample { time, loss, validation_loss, tokens_per_second, tokens });
+        self.history.offer(Sample {
+            time,
+            loss,
+            validation_loss,
+            tokens_per_second,
+            tokens,
+            changes: self.change_count(),
+        });
         if let Some(file) = &mut self.tensorboard {
             file.progress(tokens, loss, tokens_per_second, status.status.members);
         }

@@ -19,6 +19,8 @@ pub(super) struct Sample {
     pub tokens_per_second: f32,
     /// The session's counted tokens.
     pub tokens: u64,
+    /// The number of the owner's changes so far.
+    pub changes: usize,
 }
 
 #[derive(Debug, Default)]
@@ -72,6 +74,7 @@ mod tests {
                     time: second as f64,
                     loss: None,
                     validation_loss: None,
+                    changes: 0,
                     tokens_per_second: 0.0,
                     tokens,
                 });

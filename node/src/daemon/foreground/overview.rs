@@ -23,6 +23,17 @@ impl Hosted {
         (tokens, tokens as f64 / credit.tokens().max(1) as f64)
     }
 
+    pub(super) fn is_paused_by_owner(&self) -> bool {
+        self.running
+            .iter()
+            .any(|running| running.control.roster().head.iter().any(|(_, control)| control.is_paused()))
+    }
+
+    /// The number of the owner's changes so far.
+    pub(super) fn change_count(&self) -> usize {
+        self.running.as_ref().map_or(0, |running| running.control.roster().changes().len())
+    }
+
     pub(super) fn time_left(&self) -> Option<Duration> {
         self.history.time_left(self.stop_at()?)
     }

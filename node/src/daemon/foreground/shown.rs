@@ -65,7 +65,7 @@ pub(super) fn state(status: &SessionStatus, stop_at: Option<u64>) -> Result<Stri
         _ if status.disk.is_some() => "not voting: the disk cannot be written".into(),
         (.., Some(wait)) => return Err(wait),
         _ if stop_at.is_some_and(|stop_at| core.tokens >= stop_at) => {
-            "complete, and served for a moment to those who miss its end".into()
+            "complete, and online for peers that missed its end".into()
         }
         _ if core.waiting == Waiting::No => "training".into(),
         // The driver has not yet worked out what the session waits for.
@@ -122,7 +122,7 @@ mod tests {
         staying.status.waiting = Waiting::No;
         assert_eq!(
             [status, staying].map(|status| state_label(&status, Some(100))),
-            ["complete, and served for a moment to those who miss its end"; 2]
+            ["complete, and online for peers that missed its end"; 2]
         );
     }
 

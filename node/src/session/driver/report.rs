@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use driftless_protocol::Hash;
+use driftless_protocol::agreed::block::Change;
 use driftless_protocol::basics::time::Time;
 use driftless_protocol::session::event::{Ending, Event, Waiting};
 use driftless_protocol::session::{Obstacle, Status};
@@ -13,6 +14,7 @@ use crate::disk_use::DiskUse;
 use crate::session::node::Traffic;
 use crate::session::wait::{Matter, Scene, Wait};
 use crate::store::held_out::{self, Figures};
+use crate::store::validation;
 
 /// The status is computed at most this often.
 const STATUS_EVERY: Duration = Duration::from_millis(250);
@@ -137,6 +139,27 @@ impl Driver {
         (all.sent, all.received)
     }
 
+    /// Whether the owner's latest change that concerns this peer is a ban.
+    fn was_revoked(&self) -> bool {
+        let (me, changes) = (self.parts.control.key(), self.session.state().control.changes());
+        let latest = changes
+            .iter()
+            .map(|(_, change)| *change)
+            .rfind(|change| [Change::Ban(me), Change::Unban(me)].contains(change));
+        latest == Some(Change::Ban(me))
+    }
+
+    /// Keeps the latest validation loss on a shared dataset for the model card.
+    fn keep_loss(&self, height: u64, loss: f32) {
+        let manifest = &self.parts.charter.manifest;
+        if manifest.model.is_of_texts()
+            && !manifest.data.is_private()
+            && let Err(error) = validation::keep_loss(&self.parts.folder, height, loss)
+        {
+            tracing::warn!("cannot save the validation loss: {error}");
+        }
+    }
+
     /// Explains why this peer is not training.
     fn present_wait(&mut self) -> Option<Wait> {
         let now = self.now();
@@ -145,7 +168,10 @@ impl Driver {
         let before = before.filter(|(before, _)| is_same(before, &obstacle));
         let began = before.map_or(now, |(_, began)| began);
         let (connected, files) = (self.session.connected(), !self.parts.plane.connected().is_empty());
-        let wait = self.reporter.scene.explain(&obstacle, began, now, connected, files);
+        let mut wait = self.reporter.scene.explain(&obstacle, began, now, connected, files);
+        if matches!(obstacle, Obstacle::Convicted) && self.was_revoked() {
+            wait.what = "this peer was removed from the session by its owner, with `driftless revoke`".into();
+        }
         self.reporter.obstacle = Some((obstacle, began));
         if wait.matter == Matter::Paused && self.parts.script.is_some() && !self.session.has_trainer() {
             let advice = vec![
@@ -216,6 +242,8 @@ impl Driver {
                     tracing::warn!("cannot save a site's validation metrics: {error}");
                 }
             }
+            Event::Evaluated { height, loss, .. } => self.keep_loss(*height, *loss as f32),
+            Event::Validated { metrics, .. } => self.keep_loss(metrics.height, f32::from_bits(metrics.loss)),
             Event::Warning(text) => {
                 tracing::warn!("{text}");
                 self.reporter.warning = Some(text.clone());

@@ -10,6 +10,7 @@ use crate::error::CommandError;
 use crate::files;
 use crate::offline::Offline;
 use crate::privacy::Ledger;
+use crate::store::validation;
 use crate::terminal::report::noise_parts;
 use crate::verify;
 
@@ -110,11 +111,16 @@ fn card(offline: &Offline) -> Result<String, CommandError> {
             format!("block `{block}`, signed by {signed} of {} voters", offline.state.control.seats.len())
         }
     };
+    let measured =
+        validation::loss(&offline.folder).filter(|(height, _)| *height <= offline.state.control.height);
+    let loss = measured.map_or(String::new(), |(height, loss)| {
+        format!("| Validation loss | {loss:.4} nats per token, at height {height} |\n")
+    });
     let training = &manifest.training;
     Ok(format!(
         "---\nlibrary_name: transformers\npipeline_tag: text-generation\n---\n{MARK}\n{}\n| | \
          |\n|---|---|\n| Certificate | {certificate} |\n| Initialized from | {beginning} |\n| Parameters | \
-         {} |\n| Peak learning rate | {} |\n| Batch size per peer | {} sequences of {} tokens |\n",
+         {} |\n| Peak learning rate | {} |\n| Batch size per peer | {} sequences of {} tokens |\n{loss}",
         opening(offline, data),
         manifest.model.parameters(),
         training.learning_rate,

@@ -51,7 +51,13 @@ function plot(parent, labels) {
   const axis = { stroke: color("--quiet"), grid: { stroke: color("--line"), width: 1 }, ticks: { show: false } };
   const value = (_, number) => (number == null ? "-" : count(number));
   const clock = (_, times) => times.map((time) => new Date(1000 * time).toTimeString().slice(0, times.at(-1) - times[0] < 600 ? 8 : 5));
-  const series = labels.map((label, at) => ({ label, value, width: 2, points: { show: false }, stroke: color(at ? "--second" : "--first") }));
+  // A continuous line, a line through single measurements, and marks without a line.
+  const styles = [
+    { stroke: color("--first"), points: { show: false } },
+    { stroke: color("--second"), points: { show: true, size: 5 }, spanGaps: true },
+    { stroke: color("--quiet"), points: { show: true, size: 11 }, paths: () => null },
+  ];
+  const series = labels.map((label, at) => ({ label, value, width: 2, ...styles[at] }));
   const axes = [{ ...axis, space: 90, size: 30, values: clock }, { ...axis, values: (_, all) => all.map(count) }];
   const chart = new uPlot({ width: 300, height: 180, series: [{}, ...series], axes, legend: { live: false } }, [], parent);
   new ResizeObserver(() => requestAnimationFrame(() => chart.setSize({ width: parent.clientWidth, height: 180 }))).observe(parent);
@@ -63,7 +69,7 @@ class Card {
   constructor(id) {
     this.root = byId("session").content.firstElementChild.cloneNode(true);
     byId("sessions").append(this.root);
-    this.loss = plot(this.part(".loss"), ["training", "validation"]);
+    this.loss = plot(this.part(".loss"), ["training", "validation", "change by the owner"]);
     this.speed = plot(this.part(".speed"), ["tokens per second"]);
     const pause = (paused, offline) => request("pause", { session: id, paused, offline }).then(refresh);
     this.part(".pause").onclick = () => pause(!this.isPaused, false);
@@ -102,7 +108,10 @@ class Card {
       "Up and down": `${bytes(session.bytes_sent)}, ${bytes(session.bytes_received)}`,
     });
     const columns = (...names) => ["time", ...names].map((name) => history.map((sample) => sample[name]));
-    this.loss.setData(columns("loss", "validation_loss"));
+    const isNew = (name, at) => history[at][name] !== history[at - 1]?.[name];
+    const measured = history.map((sample, at) => (isNew("validation_loss", at) ? sample.validation_loss : null));
+    const changed = history.map((sample, at) => (at && isNew("changes", at) ? (sample.loss ?? sample.validation_loss) : null));
+    this.loss.setData([...columns("loss"), measured, changed]);
     this.speed.setData(columns("tokens_per_second"));
     fill(this.part(".peers tbody"), peers.map((peer) => {
       const name = element("td", element("bdi", peer.name ?? ""), ` ${peer.key.slice(0, 8)}${peer.own ? " (you)" : ""}`);
